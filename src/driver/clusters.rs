@@ -189,6 +189,11 @@ impl ClusterNode {
         engine.set_cluster_distance(self.node, self.router.distance());
     }
 
+    /// Returns the error for a timeout now, if any server's connection waits for a DNS lookup.
+    pub(super) fn pending_lookup(&self, network: &Network) -> Option<NodeError> {
+        self.links.iter().find_map(|link| network.pending_lookup(*link))
+    }
+
     pub(super) fn stale_certificates(&self, network: &Network) -> Option<Arc<str>> {
         self.links.iter().find_map(|link| network.stale_certificates(*link))
     }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     config::{Address, Config, NodeConfig, RestartGuard},
-    error::{Attempt, ConnectError, NodeError, Vote},
+    error::{Attempt, ConnectError, Ending, NodeError, Vote},
     redlock::{
         cluster::{self, Cluster},
         engine::{Engine, SendWindow, Settings},
@@ -57,12 +57,20 @@ impl QuorumWait {
 
     /// Returns the result if the wait for a connected quorum has ended. The wait fails before its
     /// deadline if permanent errors, such as a wrong password, rule out a quorum.
-    pub(crate) fn check(&mut self, now: Time, engine: &Engine) -> Option<ConnectResult> {
+    pub(crate) fn check(&mut self, now: Time, driver: &Driver) -> Option<ConnectResult> {
+        let engine = &driver.engine;
         if !self.has_quorum {
             match engine.connections() {
                 (Verdict::Won, _) => {}
                 (Verdict::Open, _) if now < self.deadline => return None,
-                (_, votes) => return Some(Err((engine.names(), votes))),
+                (_, votes) => {
+                    let explain = |(node, vote)| match (vote, driver.pending_lookup(node)) {
+                        (Vote::Pending, Some(error)) if now >= self.deadline => Vote::Failed(error),
+                        (vote, _) => vote,
+                    };
+                    let votes = engine.nodes().zip(votes).map(explain).collect();
+                    return Some(Err((engine.names(), votes)));
+                }
             }
             self.has_quorum = true;
             let grace = now.since(self.started).min(self.grace);
@@ -83,7 +91,7 @@ impl Driver {
         let mut quorum = QuorumWait::new(started, timeout, Duration::MAX);
         loop {
             self.run_once(Some(quorum.deadline));
-            if let Some(result) = quorum.check(clock::now(), self.engine()) {
+            if let Some(result) = quorum.check(clock::now(), self) {
                 return result.map_err(|votes| no_quorum(started, timeout, votes));
             }
         }
@@ -205,6 +213,7 @@ pub(crate) fn no_quorum(
         .collect();
     ConnectError::NoQuorum(Box::new(Attempt {
         elapsed,
+        ending: Ending::Voted,
         names,
         number: 1,
         permit_mismatch: None,

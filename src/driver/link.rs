@@ -7,6 +7,7 @@ use mio::{Registry, Token, Waker};
 use super::{
     files::{PasswordFile, read_timeout_error},
     race::Race,
+    resolve::pending_lookup,
     sentinels::{Master, MasterState, MasterStatus},
     socket::{Socket, Target},
     tls::Client,
@@ -191,6 +192,13 @@ impl Link {
         matches!(self.state, State::Resolving) && **name == *host
     }
 
+    /// Returns the error for a timeout now, if the connection attempt waits for the DNS lookup of
+    /// the server or of a sentinel.
+    pub(super) fn pending_lookup(&self) -> Option<NodeError> {
+        let waits = matches!(self.state, State::Resolving | State::AwaitingMaster);
+        waits.then(|| pending_lookup(&self.address))?
+    }
+
     /// Prepares a connection attempt to the `addresses` from a host name lookup, using the port of
     /// `self.address`.
     pub(super) fn resolved(
@@ -290,10 +298,11 @@ impl Link {
     ///
     /// If the connection attempt was stalled, returns an error that names the cause, for use in
     /// place of a generic timeout. The causes covered are a wait for the password or certificate
-    /// files, for the sentinels, and for the first TLS reply.
+    /// files, for the sentinels, for a DNS lookup, and for the first TLS reply.
     pub(super) fn close(&mut self, registry: &Registry) -> Option<NodeError> {
         match mem::replace(&mut self.state, State::Closed) {
-            State::Closed | State::Resolving => {}
+            State::Closed => {}
+            State::Resolving => return pending_lookup(&self.address),
             State::AwaitingMaster => return Some(self.no_master_error()),
             State::ReadingFiles => return Some(read_timeout_error()),
             State::Connecting(race) => race.close(registry),

@@ -43,8 +43,10 @@ use self::{
 };
 use crate::{
     config::Credentials,
+    error::{AcquireError, NodeError},
     redlock::{
         engine::{Engine, Event},
+        kind::LockKind,
         util::NodeId,
     },
     telemetry::{self, Nodes},
@@ -120,6 +122,17 @@ impl Driver {
                 cluster.router.replace_if_idle(now, deadline);
             }
         }
+    }
+
+    /// Returns the error with which the first waiter for `resource` would time out now.
+    pub(crate) fn explain_wait(
+        &mut self,
+        now: Time,
+        kind: LockKind,
+        resource: &[u8],
+    ) -> Option<AcquireError> {
+        self.report_lookups();
+        self.engine.explain_wait(now, kind, resource)
     }
 
     /// Returns `true` if this driver was inherited across `fork`. Such a copy shares its parent's
@@ -399,10 +412,27 @@ impl Driver {
         self.network.unthrottle_handshakes();
         self.handle_io_events(Until::Drained);
         if self.is_timer_due() {
+            self.report_lookups();
             self.engine.handle_timeout(self.checked_at);
             self.close_abandoned();
         }
         true
+    }
+
+    /// Informs the engine of the nodes that wait for a DNS lookup, so that no timeout blames them.
+    fn report_lookups(&mut self) {
+        for node in self.engine.nodes() {
+            self.engine.set_pending_lookup(node, self.pending_lookup(node));
+        }
+    }
+
+    /// Returns the error for a timeout now, if `node` is not ready and waits for a DNS lookup.
+    fn pending_lookup(&self, node: NodeId) -> Option<NodeError> {
+        match self.clusters.get(node) {
+            _ if self.engine.is_ready(node) => None,
+            Some(cluster) => cluster.pending_lookup(&self.network),
+            None => self.network.pending_lookup(node),
+        }
     }
 
     fn is_timer_due(&mut self) -> bool {

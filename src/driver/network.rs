@@ -131,6 +131,11 @@ impl Network {
         self.links[node.index()].stale_certificates()
     }
 
+    /// Returns the error for a timeout now, if the connection to `node` waits for a DNS lookup.
+    pub(super) fn pending_lookup(&self, node: NodeId) -> Option<NodeError> {
+        self.links[node.index()].pending_lookup()
+    }
+
     /// Returns `true` if events are waiting to be handled, or if the last poll may have left some
     /// in the kernel.
     pub(super) fn has_pending(&self) -> bool {

@@ -18,7 +18,11 @@ use std::{
 use mio::Waker;
 
 use super::clock;
-use crate::{error::NodeError, types::Time};
+use crate::{
+    config::{Address, Host},
+    error::NodeError,
+    types::Time,
+};
 
 /// A host name and the result of looking it up. The addresses have no port yet.
 pub(super) type Resolved = (Arc<str>, Result<Vec<SocketAddr>, NodeError>);
@@ -52,8 +56,35 @@ pub(super) fn resolve_within(timeout: Duration, host: &str) -> Result<Vec<Socket
     let (sender, results) = channel();
     match subscribe(host, &sender, None)? {
         Some(addresses) => Ok(addresses),
-        None => results.recv_timeout(timeout).map_err(|_| NodeError::Timeout)?.1,
+        None => results.recv_timeout(timeout).map_err(|_| timeout_error(host))?.1,
     }
+}
+
+/// Returns the error for a connection attempt to `address` that times out now, if the lookup of one
+/// of its host names is still in progress.
+pub(super) fn pending_lookup(address: &Address) -> Option<NodeError> {
+    let servers = match address {
+        Address::Service(service) => &service.sentinels[..],
+        Address::Cluster(seeds) => seeds,
+        Address::Tcp { .. } | Address::Unix(_) => std::slice::from_ref(address),
+    };
+    let is_pending = |name: &str| {
+        let is_running =
+            |it: &Lookup| *it.host == *name && matches!(it.state, State::InProgress(_));
+        lookups().1.iter().any(is_running)
+    };
+    servers.iter().find_map(|server| match server {
+        Address::Tcp { host: Host::Name(name), .. } if is_pending(name) => {
+            Some(timeout_error(name))
+        }
+        _ => None,
+    })
+}
+
+/// Returns the error for a lookup of `host` that takes too long. Its kind is not `TimedOut`, which
+/// reports take to mean a file that cannot be read.
+fn timeout_error(host: &str) -> NodeError {
+    io::Error::other(format!("timed out waiting for the DNS lookup of {host}")).into()
 }
 
 struct Lookup {

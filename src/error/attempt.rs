@@ -15,6 +15,7 @@ type ContendedResources = Arc<Vec<(usize, Box<[u8]>)>>;
 #[derive(Clone)]
 pub struct Attempt {
     pub(crate) elapsed: Duration,
+    pub(crate) ending: Ending,
     /// The node names for display. The name of a Sentinel node ends in ` (master HOST:PORT)`.
     pub(crate) names: Arc<[Box<str>]>,
     pub(crate) number: u32,
@@ -22,6 +23,17 @@ pub struct Attempt {
     /// For a multi-resource lock, the resource that caused each node's refusal.
     pub(crate) taken: Option<ContendedResources>,
     pub(crate) votes: Votes,
+}
+
+/// The cause of a failed attempt, if its votes do not show it.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Ending {
+    /// The votes show the outcome.
+    Voted,
+    /// A quorum listed the client as a candidate for a permit, but other clients were ahead of it.
+    NoPermit,
+    /// The request's deadline passed before the nodes had used up their time to reply.
+    CutShort,
 }
 
 impl Attempt {
@@ -35,7 +47,8 @@ impl Attempt {
     ///
     /// Returns 0 if the lock was [handed over](crate::Builder::hand_overs) by another guard of the
     /// same locker, without contacting the nodes. This record then describes the attempt that
-    /// originally acquired the lock.
+    /// originally acquired the lock. The number is also 0 if the request timed out before it could
+    /// make an attempt of its own.
     pub fn number(&self) -> u32 {
         self.number
     }
@@ -68,6 +81,13 @@ impl Attempt {
         self.permit_mismatch.map(u32::from)
     }
 
+    /// Returns `true` if the request's timeout ended this attempt before the nodes could decide it.
+    ///
+    /// The nodes may be healthy, but further away than the timeout allows for.
+    pub fn is_cut_short(&self) -> bool {
+        self.ending == Ending::CutShort
+    }
+
     /// Returns the number of nodes that granted the request.
     pub fn granted(&self) -> usize {
         self.count(|vote| matches!(vote, Vote::Granted))
@@ -94,20 +114,34 @@ impl Attempt {
         self.count(|vote| vote.error().is_some_and(NodeError::is_permanent))
     }
 
-    /// Returns `true` if at least one node refused, and the failed nodes alone do not prevent a
-    /// quorum.
+    /// Returns `true` if the failed nodes alone prevent a quorum.
+    pub(crate) fn lacks_quorum(&self) -> bool {
+        self.failed() > self.votes.len() - self.quorum()
+    }
+
+    /// Returns `true` if the attempt failed because of other clients, and not because of the nodes.
     pub(crate) fn is_contended(&self) -> bool {
-        self.refused() > 0 && self.failed() <= self.votes.len() - self.quorum()
+        let is_refused = self.refused() > 0 && self.granted() < self.quorum();
+        self.ending == Ending::NoPermit || is_refused && !self.lacks_quorum()
+    }
+
+    /// Describes what other clients were doing if the attempt [is contended](Self::is_contended).
+    pub(crate) fn contention(&self) -> &'static str {
+        match self.ending {
+            Ending::NoPermit => "all permits are taken or requested by others",
+            Ending::Voted | Ending::CutShort => ALREADY_LOCKED,
+        }
     }
 
     /// Returns the advice to append to an error message if the attempt failed because nodes did not
     /// reply in time. Otherwise returns an empty string.
     pub(crate) fn timeout_hint(&self) -> &'static str {
-        let timed_out = self.count(|vote| matches!(vote, Vote::Unknown(NodeError::Timeout)));
-        if timed_out == 0 || self.is_contended() {
-            return "";
+        match self.count(|vote| matches!(vote, Vote::Unknown(NodeError::Timeout))) {
+            _ if self.is_cut_short() => "; for slow or distant nodes, raise the timeout",
+            0 => "",
+            _ if self.is_contended() => "",
+            _ => "; for slow or distant nodes, raise node_timeout",
         }
-        "; for slow or distant nodes, raise node_timeout"
     }
 
     fn count(&self, predicate: impl Fn(&Vote) -> bool) -> usize {
@@ -195,6 +229,9 @@ impl fmt::Display for Vote {
         }
     }
 }
+
+/// The usual cause of contention.
+pub(super) const ALREADY_LOCKED: &str = "the resource is already locked";
 
 /// Strips the suffix ` (master HOST:PORT)` from the display name of a Sentinel node.
 fn without_master(name: &str) -> &str {

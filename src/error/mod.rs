@@ -14,14 +14,15 @@ mod tests;
 mod votes;
 
 pub(crate) use self::votes::Votes;
+pub(crate) use self::{
+    attempt::Ending,
+    config::{NODES_MAX, truncated},
+    request::RESOURCE_LEN_MAX,
+};
 pub use self::{
     attempt::{Attempt, Vote},
     config::ConfigError,
     node::{NodeError, ProtocolError},
     operation::{AcquireError, CloseError, ConnectError, ExtendError, LostReason, ReleaseError},
     request::InvalidRequest,
-};
-pub(crate) use self::{
-    config::{NODES_MAX, truncated},
-    request::RESOURCE_LEN_MAX,
 };

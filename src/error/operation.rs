@@ -3,7 +3,7 @@
 use std::{error::Error, fmt, io, sync::Arc, time::Duration};
 
 use super::{
-    attempt::{Attempt, Vote},
+    attempt::{ALREADY_LOCKED, Attempt, Vote},
     config::ConfigError,
     node::NodeError,
     request::InvalidRequest,
@@ -16,6 +16,9 @@ use super::{
 /// is [`Contended`](Self::Contended). If a quorum granted the lock too late, it is
 /// [`Expired`](Self::Expired). A request that waits retries after these failures, and normally
 /// fails with [`DeadlineExceeded`](Self::DeadlineExceeded) instead.
+///
+/// To tell a busy lock from an outage, whether or not the request waited, use
+/// [`is_contended`](Self::is_contended) and [`is_unavailable`](Self::is_unavailable).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum AcquireError {
@@ -25,9 +28,12 @@ pub enum AcquireError {
     /// it. Enough nodes were working for a quorum to be possible.
     #[doc(alias("WouldBlock", "Busy"))]
     Contended(Box<Attempt>),
-    /// The request's timeout or deadline passed. Contains the votes of the last attempt, or `None`
-    /// if no attempt completed. If the deadline cut the last attempt short, the votes may come from
-    /// the attempt before it.
+    /// The request's timeout or deadline passed. Exactly one of [`is_contended`](Self::is_contended)
+    /// and [`is_unavailable`](Self::is_unavailable) returns `true`.
+    ///
+    /// Contains the latest votes that show the cause. The value is `None` if the lock was busy but
+    /// no attempt of this request was refused, for example because the request was queued behind
+    /// others on the same locker.
     #[doc(alias("Timeout", "TimedOut"))]
     DeadlineExceeded(Option<Box<Attempt>>),
     /// A quorum granted the lock too late: no validity was left, or less than the requested
@@ -44,7 +50,7 @@ pub enum AcquireError {
 }
 
 impl AcquireError {
-    /// Returns the nodes' votes in the last attempt, or `None` if no attempt completed.
+    /// Returns the nodes' votes that explain the error, if there are any.
     pub fn attempt(&self) -> Option<&Attempt> {
         match self {
             Self::Contended(attempt)
@@ -56,18 +62,42 @@ impl AcquireError {
         }
     }
 
-    /// Returns `true` if the request failed because the resource was already locked.
+    /// Returns `true` if the request failed because the resource was already locked, or promised to
+    /// an earlier waiter.
     ///
-    /// A timeout also returns `true` if, in the last attempt, at least one node refused the lock
-    /// and at least a quorum of nodes was working. A timeout without any attempt returns `false`.
-    /// That happens, for example, if the request stayed queued behind other waiters on the same
-    /// locker.
+    /// This covers [`Contended`](Self::Contended), and a timeout on a lock that was busy while a
+    /// quorum of nodes was working.
+    #[doc(alias = "is_busy")]
     pub fn is_contended(&self) -> bool {
         match self {
-            Self::Contended(_) => true,
+            Self::Contended(_) | Self::DeadlineExceeded(None) => true,
             Self::DeadlineExceeded(Some(attempt)) => attempt.is_contended(),
             _ => false,
         }
+    }
+
+    /// Returns `true` if the request failed because too few nodes could vote in time. The resource
+    /// may be free.
+    ///
+    /// This covers [`NoQuorum`](Self::NoQuorum), and every timeout that is not
+    /// [contended](Self::is_contended): the nodes were down, quarantined or overloaded, or the
+    /// timeout was [too short](Attempt::is_cut_short) for them to reply.
+    /// [`attempt`](Self::attempt) has each node's outcome.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use quorlock::Locker;
+    ///
+    /// let locker = Locker::builder().node("unix:/no/such/socket").connect_lazily()?;
+    /// let error = locker.lock("r").timeout(Duration::from_millis(50)).acquire().unwrap_err();
+    /// assert!(error.is_unavailable() && !error.is_contended());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("is_outage", "is_no_quorum"))]
+    pub fn is_unavailable(&self) -> bool {
+        matches!(self, Self::NoQuorum(_) | Self::DeadlineExceeded(_)) && !self.is_contended()
     }
 }
 
@@ -75,30 +105,26 @@ impl fmt::Display for AcquireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Closed => f.write_str("the locker is closed"),
-            Self::Contended(attempt) => write!(f, "contended: {attempt}"),
-            Self::DeadlineExceeded(None) => {
-                f.write_str("deadline exceeded before an attempt completed")
-            }
+            Self::Contended(attempt) => write!(f, "contended: {}: {attempt}", attempt.contention()),
+            Self::DeadlineExceeded(None) => write!(f, "timed out: {ALREADY_LOCKED}"),
             Self::DeadlineExceeded(Some(attempt)) => {
-                let (number, hint) = (attempt.number, attempt.timeout_hint());
-                let plural = if number == 1 { "" } else { "s" };
-                write!(
-                    f,
-                    "deadline exceeded after {number} attempt{plural}; the last: {attempt}{hint}"
-                )
+                let cause = match attempt {
+                    _ if attempt.is_contended() => attempt.contention(),
+                    _ if attempt.is_cut_short() => "the nodes had too little time to reply",
+                    _ if attempt.granted() >= attempt.quorum() => TOO_LATE,
+                    _ => "no quorum",
+                };
+                write!(f, "timed out: {cause}: {attempt}{}", attempt.timeout_hint())
             }
-            Self::Expired(attempt) => {
-                write!(
-                    f,
-                    "expired: the quorum replied too late to leave enough validity; raise the ttl: {attempt}"
-                )
-            }
+            Self::Expired(attempt) => write!(f, "expired: {TOO_LATE}: {attempt}"),
             Self::InvalidRequest(invalid) => invalid.fmt(f),
             Self::NoQuorum(attempt) => write!(f, "no quorum: {attempt}{}", attempt.timeout_hint()),
             Self::NotHeld(attempt) => write!(f, "no longer held by this token: {attempt}"),
         }
     }
 }
+
+const TOO_LATE: &str = "the quorum replied too late to leave enough validity; raise the ttl";
 
 impl Error for AcquireError {}
 
@@ -124,7 +150,7 @@ impl From<AcquireError> for io::Error {
 pub enum ExtendError {
     /// The locker is closed.
     Closed,
-    /// The lock's validity ended before or during the extension.
+    /// The lock's validity ended before or during the extension, or the lock was already lost.
     Expired,
     /// The request is invalid. Nothing was sent.
     InvalidRequest(InvalidRequest),
@@ -166,7 +192,7 @@ impl fmt::Display for ExtendError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Closed => f.write_str("the locker is closed"),
-            Self::Expired => f.write_str("expired: the lock's validity has ended"),
+            Self::Expired => f.write_str("too late to extend: the lock has expired or was lost"),
             Self::InvalidRequest(invalid) => invalid.fmt(f),
             Self::Lost(attempt) => {
                 write!(f, "lost: a quorum of nodes no longer holds the lock: {attempt}")
@@ -206,7 +232,9 @@ impl fmt::Display for ReleaseError {
             Self::NoQuorum(attempt) => {
                 write!(f, "release not confirmed: {attempt}{}", attempt.timeout_hint())
             }
-            Self::NotHeld(attempt) => write!(f, "no longer held when released: {attempt}"),
+            Self::NotHeld(attempt) => {
+                write!(f, "the lock had expired or been deleted before its release: {attempt}")
+            }
         }
     }
 }
@@ -231,10 +259,10 @@ pub enum LostReason {
 impl fmt::Display for LostReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Closed => "the locker is closed",
-            Self::Expired => "its validity has ended",
-            Self::Refused => "a quorum of nodes does not hold it",
-            Self::Released => "it was released",
+            Self::Closed => "the locker was closed",
+            Self::Expired => "the TTL ran out before the lock was extended or released",
+            Self::Refused => "the lock's key is gone or was replaced on a quorum of nodes",
+            Self::Released => "the lock was released",
         })
     }
 }
@@ -308,10 +336,10 @@ impl From<ConfigError> for ConnectError {
 pub enum CloseError {
     /// The locker was already closed, or its event loop has failed.
     Closed,
-    /// Some releases were not confirmed by every node in time. Any remaining keys expire with their
-    /// TTL.
+    /// Some releases were not confirmed by a quorum of nodes in time. Those resources may stay
+    /// locked until their TTL ends.
     Unconfirmed {
-        /// The number of locks whose release was not acknowledged by every node.
+        /// The number of locks whose release no quorum has confirmed.
         releases: usize,
     },
 }
@@ -320,7 +348,11 @@ impl fmt::Display for CloseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Closed => f.write_str("the locker is closed"),
-            Self::Unconfirmed { releases } => write!(f, "{releases} releases are not confirmed"),
+            Self::Unconfirmed { releases } => write!(
+                f,
+                "no quorum confirmed {releases} release{}; the keys expire with their TTL",
+                if *releases == 1 { "" } else { "s" }
+            ),
         }
     }
 }

@@ -9,6 +9,7 @@ fn attempt(votes: Vec<Vote>) -> Box<Attempt> {
     let elapsed = Duration::from_micros(4_120);
     Box::new(Attempt {
         elapsed,
+        ending: Ending::Voted,
         permit_mismatch: None,
         taken: None,
         names,
@@ -35,18 +36,31 @@ fn display_is_one_line_with_vote_counts() {
                     10.0.0.3:6379: LOADING Redis is loading; \
                     for slow or distant nodes, raise node_timeout";
     let refusals = "2 of 5 nodes granted, 3 refused (need 3) in 4.1ms";
-    let second = Duration::from_secs(1);
+    let (second, locked) = (Duration::from_secs(1), "the resource is already locked");
     let no_quorum = ExtendError::NoQuorum { attempt: failed(), validity: second };
-    let cases: [(Box<dyn std::error::Error>, String); 12] = [
+    let cases: [(Box<dyn std::error::Error>, String); 16] = [
         (AcquireError::Closed.into(), "the locker is closed".into()),
-        (AcquireError::Contended(contended()).into(), format!("contended: {refusals}")),
-        (
-            AcquireError::DeadlineExceeded(None).into(),
-            "deadline exceeded before an attempt completed".into(),
-        ),
+        (AcquireError::Contended(contended()).into(), format!("contended: {locked}: {refusals}")),
+        (AcquireError::DeadlineExceeded(None).into(), format!("timed out: {locked}")),
         (
             AcquireError::DeadlineExceeded(Some(contended())).into(),
-            format!("deadline exceeded after 2 attempts; the last: {refusals}"),
+            format!("timed out: {locked}: {refusals}"),
+        ),
+        (
+            AcquireError::DeadlineExceeded(Some(failed())).into(),
+            format!("timed out: no quorum: {failures}"),
+        ),
+        (
+            CloseError::Unconfirmed { releases: 1 }.into(),
+            "no quorum confirmed 1 release; the keys expire with their TTL".into(),
+        ),
+        (
+            LostReason::Expired.into(),
+            "the TTL ran out before the lock was extended or released".into(),
+        ),
+        (
+            LostReason::Refused.into(),
+            "the lock's key is gone or was replaced on a quorum of nodes".into(),
         ),
         (
             AcquireError::Expired(attempt(vec![Granted])).into(),
@@ -59,7 +73,10 @@ fn display_is_one_line_with_vote_counts() {
             AcquireError::InvalidRequest(InvalidRequest::Ttl(Duration::ZERO)).into(),
             "ttl 0ns is out of range (10 ms to 24 h, and more than the drift allowance)".into(),
         ),
-        (ExtendError::Expired.into(), "expired: the lock's validity has ended".into()),
+        (
+            ExtendError::Expired.into(),
+            "too late to extend: the lock has expired or was lost".into(),
+        ),
         (
             ExtendError::Lost(contended()).into(),
             format!("lost: a quorum of nodes no longer holds the lock: {refusals}"),
@@ -67,7 +84,7 @@ fn display_is_one_line_with_vote_counts() {
         (no_quorum.into(), format!("no quorum, still valid for 1.0s: {failures}")),
         (
             ReleaseError::NotHeld(contended()).into(),
-            format!("no longer held when released: {refusals}"),
+            format!("the lock had expired or been deleted before its release: {refusals}"),
         ),
         (ReleaseError::NoQuorum(failed()).into(), format!("release not confirmed: {failures}")),
     ];
@@ -112,11 +129,19 @@ fn contention_is_distinguished_from_node_failures() {
     use Vote::*;
     let refused = || attempt(vec![Refused, Refused, Granted]);
     let failed = || attempt(vec![Refused, Failed(io()), Failed(io())]);
-    assert!(AcquireError::Contended(refused()).is_contended());
-    assert!(AcquireError::DeadlineExceeded(Some(refused())).is_contended());
-    assert!(!AcquireError::DeadlineExceeded(Some(failed())).is_contended());
-    assert!(!AcquireError::DeadlineExceeded(None).is_contended());
-    assert!(!AcquireError::NoQuorum(failed()).is_contended());
+    let late = attempt(vec![Granted, Granted, Refused]);
+    for (error, is_contended) in [
+        (AcquireError::Contended(refused()), true),
+        (AcquireError::DeadlineExceeded(Some(refused())), true),
+        (AcquireError::DeadlineExceeded(None), true),
+        (AcquireError::DeadlineExceeded(Some(failed())), false),
+        (AcquireError::DeadlineExceeded(Some(late)), false),
+        (AcquireError::NoQuorum(failed()), false),
+    ] {
+        let both = (error.is_contended(), error.is_unavailable());
+        assert_eq!(both, (is_contended, !is_contended), "{error}");
+    }
+    assert!(!AcquireError::Closed.is_contended() && !AcquireError::Closed.is_unavailable());
 }
 
 #[test]

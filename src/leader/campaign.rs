@@ -100,6 +100,14 @@ impl Campaign {
         completion
     }
 
+    /// Returns the error for a caller that stops waiting for this candidate to be elected.
+    pub(super) fn timeout_error(&self) -> AcquireError {
+        let LockRequest { locker, resource, .. } = &self.request;
+        let error = locker.explain_wait(self.request.release_kind(), resource.as_ref());
+        // No request waits for an instant after an acquisition has ended, or the lock was lost.
+        error.unwrap_or(AcquireError::DeadlineExceeded(None))
+    }
+
     /// Runs the state machine until it has to wait for the lock to be acquired or lost. The
     /// campaign registers itself as the waker, so this method runs again when that happens.
     fn advance(self: &Arc<Self>) {

@@ -135,20 +135,25 @@ impl Leader {
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::DeadlineExceeded`] if `timeout` expires. The candidate stays in the
-    ///   election.
+    /// - [`AcquireError::DeadlineExceeded`] if `timeout` expires. It is
+    ///   [contended](AcquireError::is_contended) if another candidate leads, and otherwise
+    ///   [unavailable](AcquireError::is_unavailable). The candidate stays in the election.
     /// - [`AcquireError::NoQuorum`] if [permanent errors](crate::NodeError::is_permanent), such as
     ///   rejected credentials, rule out a quorum. The candidate stays in the election.
     /// - [`AcquireError::Closed`] if the locker is closed, which withdraws the candidate.
     ///
     /// # Blocking
     ///
-    /// Blocks for at most `timeout`.
+    /// Blocks for at most `timeout`, plus the time that the event loop takes to report the cause.
     pub fn elected(&self, timeout: Duration) -> Result<Term, AcquireError> {
         let outcome = self.campaign.outcome();
-        outcome.wait_for(timeout).unwrap_or_else(|| match outcome.abandon() {
-            Poll::Pending => Err(AcquireError::DeadlineExceeded(None)),
-            Poll::Ready(outcome) => outcome.unwrap_or(Err(AcquireError::Closed)),
+        outcome.wait_for(timeout).unwrap_or_else(|| {
+            // This comes first, so that an outcome that arrives meanwhile takes precedence.
+            let error = self.campaign.timeout_error();
+            match outcome.abandon() {
+                Poll::Pending => Err(error),
+                Poll::Ready(outcome) => outcome.unwrap_or(Err(AcquireError::Closed)),
+            }
         })
     }
 

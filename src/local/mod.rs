@@ -11,6 +11,7 @@ use crate::{
     driver::{Driver, clock, connect},
     error::{ConfigError, ConnectError},
     lock_request::LockRequest,
+    redlock::engine::ReleaseWait,
     telemetry::OperationSpan,
     types::Resource,
 };
@@ -178,10 +179,13 @@ impl LocalLocker {
     /// harmless because the commands still reach them. Call this method if the process is about to
     /// exit without dropping the locker.
     ///
+    /// A release that is [confirmed](crate::Locker::close) does not count if only failed nodes have
+    /// yet to acknowledge it.
+    ///
     /// # Blocking
     ///
-    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
-    /// went down while it had a lock can use up the whole timeout.
+    /// Blocks until a quorum and every other working node have acknowledged each release, for at
+    /// most `timeout`. A failed minority of the nodes does not use up the timeout.
     pub fn flush(&self, timeout: Duration) -> usize {
         let mut driver = self.shared.driver.borrow_mut();
         if driver.is_inherited() {
@@ -190,10 +194,14 @@ impl LocalLocker {
         driver.resume();
         let deadline = clock::now().after(timeout);
         driver.expedite_releases(clock::now(), deadline);
-        while driver.engine().releasing() > 0 && clock::now() < deadline {
-            driver.run_once(Some(deadline));
+        let mut wait = ReleaseWait::new(clock::now(), deadline, driver.engine());
+        loop {
+            let now = clock::now();
+            match wait.poll(now, driver.engine()) {
+                None => return wait.pending(now, driver.engine()),
+                due => driver.run_once(due),
+            }
         }
-        driver.engine().releasing()
     }
 
     /// Replaces the user name and password for all nodes.

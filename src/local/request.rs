@@ -48,7 +48,8 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::DeadlineExceeded`], with the last attempt, if the timeout expires.
+    /// - [`AcquireError::DeadlineExceeded`] if the timeout expires. It is either
+    ///   [contended](AcquireError::is_contended) or [unavailable](AcquireError::is_unavailable).
     /// - [`AcquireError::NoQuorum`], without waiting, if [permanent
     ///   errors](crate::NodeError::is_permanent) such as rejected credentials rule out a quorum.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.

@@ -19,8 +19,9 @@ pub use self::{
 };
 use crate::{
     config::{Builder, Config, Credentials},
-    error::{CloseError, ConfigError, ConnectError},
+    error::{AcquireError, CloseError, ConfigError, ConnectError},
     lock_request::LockRequest,
+    redlock::kind::LockKind,
     service::{Handle, Message, PendingFlush, WaitFor},
     types::{Resource, Stats},
 };
@@ -229,6 +230,11 @@ impl Locker {
     /// Every held lock is marked as lost and released, and every pending request fails. A caller
     /// that releases a guard while the locker is closing still receives the nodes' result.
     ///
+    /// A release is confirmed once a quorum of nodes is known not to have the lock, or the lock's
+    /// TTL has passed since the release. The other nodes are waited for while they work. One that
+    /// refuses connections is skipped, and so is one that stays silent for `timeout / 8`. That time
+    /// is at most two connect timeouts, but at least 100 ms and the node timeout.
+    ///
     /// A connection may have died unnoticed while it was idle. If such a connection does not reply
     /// in time, its releases are normally resent on a new connection. The time allowed is the
     /// longer of `timeout / 2` and the node timeout. [`flush`](Self::flush) does the same. So does
@@ -242,8 +248,8 @@ impl Locker {
     ///
     /// # Blocking
     ///
-    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
-    /// went down while it had a lock can use up the whole timeout.
+    /// Blocks until a quorum and every other working node have acknowledged each release, for at
+    /// most `timeout`. A failed minority of the nodes does not use up the timeout.
     #[doc(alias = "shutdown")]
     pub fn close(self, timeout: Duration) -> Result<(), CloseError> {
         self.end_close(&self.begin_close(timeout))
@@ -280,10 +286,13 @@ impl Locker {
     /// in a `static`. Returns 0 if the locker is closed, because [`close`](Self::close) has already
     /// reported the unconfirmed releases.
     ///
+    /// A release that is [confirmed](Self::close) does not count if only failed nodes have yet to
+    /// acknowledge it. The locker still sends it to them if they return.
+    ///
     /// # Blocking
     ///
-    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
-    /// went down while it had a lock can use up the whole timeout.
+    /// Blocks until a quorum and every other working node have acknowledged each release, for at
+    /// most `timeout`. A failed minority of the nodes does not use up the timeout.
     pub fn flush(&self, timeout: Duration) -> usize {
         self.end_flush(&self.begin_flush(timeout))
     }
@@ -407,10 +416,19 @@ impl Locker {
         self.handle.current_config()
     }
 
+    /// Returns the error with which the first waiter for `resource` would time out now.
+    pub(crate) fn explain_wait(&self, kind: LockKind, resource: &[u8]) -> Option<AcquireError> {
+        self.handle.call(|answer| Message::ExplainWait {
+            kind,
+            resource: resource.into(),
+            answer,
+        })?
+    }
+
     /// Starts closing the locker without waiting, so that a caller can close several lockers
     /// concurrently. Pass the result to [`end_close`](Self::end_close).
     pub(crate) fn begin_close(&self, timeout: Duration) -> PendingFlush {
-        self.handle.begin_flush(true, WaitFor::All, timeout)
+        self.handle.begin_flush(true, WaitFor::Quorum, timeout)
     }
 
     /// Blocks until a close started by [`begin_close`](Self::begin_close) finishes or times out.
@@ -421,7 +439,7 @@ impl Locker {
     /// Starts a flush, which is a wait for the nodes to acknowledge pending releases, but does not
     /// block. Pass the result to [`end_flush`](Self::end_flush).
     pub(crate) fn begin_flush(&self, timeout: Duration) -> PendingFlush {
-        self.handle.begin_flush(false, WaitFor::All, timeout)
+        self.handle.begin_flush(false, WaitFor::Quorum, timeout)
     }
 
     /// Blocks until a flush started by [`begin_flush`](Self::begin_flush) finishes or times out.

@@ -11,7 +11,7 @@ use super::kind::{
 };
 use crate::{
     config::RetryPolicy,
-    error::{AcquireError, Attempt, NodeError, Vote},
+    error::{AcquireError, Attempt},
     redlock::{quorum::Verdict, rules::Supervision, util::LeaseId},
     types::{Fencing, Time, Token, Ttl, node_timeout::widen},
 };
@@ -86,11 +86,48 @@ pub struct Request {
     /// `true` while the engine postpones the next attempt because too many commands to the nodes
     /// are unanswered.
     is_deferred: bool,
-    /// The votes of the latest failed attempt, kept so that the error can include them if the
-    /// deadline passes.
-    last_failure: Option<Box<Attempt>>,
+    obstacle: Obstacle,
     /// The duration of the latest failed attempt.
     elapsed: Duration,
+}
+
+/// The latest known reason why a waiting request does not have its lock. It becomes the cause in
+/// the error if the deadline passes.
+#[derive(Clone, Debug, Default)]
+pub enum Obstacle {
+    #[default]
+    Unknown,
+    /// Other clients have the lock or are ahead in its queue. Contains the request's latest refused
+    /// attempt, if it has made one.
+    Holder(Option<Box<Attempt>>),
+    /// The nodes failed this attempt, which may have been made by another request for the same key.
+    Nodes(Box<Attempt>),
+}
+
+impl Obstacle {
+    /// Returns the obstacle that the failed `attempt` has met.
+    pub fn of(attempt: &Attempt) -> Self {
+        let attempt = Box::new(attempt.clone());
+        if attempt.is_contended() { Self::Holder(Some(attempt)) } else { Self::Nodes(attempt) }
+    }
+
+    /// Returns the part of this knowledge that applies to later requests for the same key.
+    pub fn for_successor(&self) -> Self {
+        match self {
+            Self::Holder(_) => Self::Holder(None),
+            Self::Nodes(attempt) if !attempt.is_cut_short() => self.clone(),
+            Self::Nodes(_) | Self::Unknown => Self::Unknown,
+        }
+    }
+
+    /// Replaces this obstacle with the more recent `news`, unless that reveals less.
+    pub fn update(&mut self, news: Self) {
+        match (&*self, &news) {
+            (_, Self::Unknown) | (Self::Holder(_), Self::Holder(None)) => {}
+            (Self::Holder(_) | Self::Nodes(_), Self::Nodes(attempt)) if attempt.is_cut_short() => {}
+            _ => *self = news,
+        }
+    }
 }
 
 impl Request {
@@ -102,7 +139,8 @@ impl Request {
         self.slots = SlotCursor::new(spec.kind, spec.resource);
         (self.requested_at, self.final_deadline) = (now, spec.final_deadline(now));
         (self.attempts, self.elapsed) = (0, Duration::ZERO);
-        (self.lease, self.offer, self.is_deferred, self.last_failure) = (None, None, false, None);
+        (self.lease, self.offer, self.is_deferred) = (None, None, false);
+        self.obstacle = Obstacle::Unknown;
     }
 
     pub fn spec(&self) -> &Spec<'static> {
@@ -225,9 +263,12 @@ impl Request {
         std::mem::replace(&mut self.offer, lease)
     }
 
-    /// Replaces the stored votes of the latest failed attempt, and returns the previous ones.
-    pub fn replace_failure(&mut self, attempt: Option<Box<Attempt>>) -> Option<Box<Attempt>> {
-        std::mem::replace(&mut self.last_failure, attempt)
+    pub fn obstacle(&self) -> &Obstacle {
+        &self.obstacle
+    }
+
+    pub fn obstacle_mut(&mut self) -> &mut Obstacle {
+        &mut self.obstacle
     }
 
     /// Returns the deadline for the votes on an attempt that starts at `now`.
@@ -249,21 +290,22 @@ impl Request {
         starts.into_iter().find(|start| now < *start)
     }
 
-    /// Returns the error for a request whose final `attempt` failed with `verdict`.
-    pub fn error(&mut self, verdict: Verdict, attempt: Attempt, timed_out: bool) -> AcquireError {
-        let mut attempt = Box::new(attempt);
-        let is_silent = |vote: &Vote| matches!(vote, Vote::Unknown(NodeError::Timeout));
-        let was_cut_short =
-            attempt.elapsed < self.spec.node_timeout && attempt.votes.iter().any(is_silent);
-        if was_cut_short && !attempt.is_contended() {
-            // The deadline hid the real reason, so report the contention that was seen before.
-            if let Some(before) = self.last_failure.take().filter(|before| before.is_contended()) {
-                *attempt = Attempt { number: attempt.number, ..*before };
-            }
-        }
+    /// Returns the error for a timeout, or `None` if the request knows of no obstacle.
+    pub fn timeout_error(&self) -> Option<AcquireError> {
+        let mut attempt = match self.obstacle.clone() {
+            Obstacle::Unknown => return None,
+            Obstacle::Holder(attempt) => attempt,
+            Obstacle::Nodes(attempt) => Some(attempt),
+        };
+        attempt.iter_mut().for_each(|attempt| attempt.number = self.attempts);
+        Some(AcquireError::DeadlineExceeded(attempt))
+    }
+
+    /// Returns the error for a request that does not wait, after `attempt` failed with `verdict`.
+    pub fn error(&self, verdict: Verdict, attempt: Attempt) -> AcquireError {
+        let attempt = Box::new(attempt);
         let spare = attempt.votes.len() - attempt.quorum();
         match verdict {
-            _ if timed_out => AcquireError::DeadlineExceeded(Some(attempt)),
             Verdict::Won => AcquireError::Expired(attempt),
             Verdict::Contended if self.spec.token.is_none() => AcquireError::Contended(attempt),
             // Only refusals prove that an adopted lock is gone: a silent node may still have it.

@@ -8,11 +8,11 @@ use super::{
     message::{Flush, WaitFor},
 };
 use crate::{
-    driver::connect::{ConnectResult, QuorumWait},
-    redlock::{
-        engine::Engine,
-        util::{LeaseId, NodeSet},
+    driver::{
+        Driver,
+        connect::{ConnectResult, QuorumWait},
     },
+    redlock::engine::{Engine, ReleaseWait},
     types::Time,
 };
 
@@ -24,22 +24,26 @@ pub(super) struct Flushes {
     nodes: Vec<(QuorumWait, Promise<ConnectResult>)>,
 }
 
-/// A wait in progress for the nodes to acknowledge lock releases, with the list of those releases.
+/// A caller that waits for the nodes to acknowledge lock releases.
 pub(super) struct ActiveFlush {
     flush: Flush,
-    /// The locks whose release some node may not have acknowledged yet. While the flush is in
-    /// progress, entries are checked and removed only from the back of this list.
-    releases: Vec<LeaseId>,
+    wait: ReleaseWait,
+    /// When to check the wait again if no input arrives, or `None` if it is over.
+    due: Option<Time>,
 }
 
 impl Flushes {
     /// Starts to wait for the nodes to acknowledge the lock releases that are pending now.
-    pub(super) fn begin(&mut self, flush: Flush, engine: &Engine) {
+    pub(super) fn begin(&mut self, now: Time, flush: Flush, engine: &mut Engine) {
         if flush.close {
             // The locker is closing, so fail the waits for a quorum.
             self.nodes.clear();
         }
-        self.releases.push(ActiveFlush { flush, releases: engine.releases().collect() });
+        let wait = match flush.wait_for {
+            WaitFor::Quorum => ReleaseWait::new(now, flush.deadline, engine),
+            WaitFor::Connected => ReleaseWait::lingering(flush.deadline, engine),
+        };
+        self.releases.push(ActiveFlush { flush, wait, due: Some(now) });
     }
 
     pub(super) fn await_nodes(&mut self, quorum: QuorumWait, answer: Promise<ConnectResult>) {
@@ -50,25 +54,26 @@ impl Flushes {
         self.releases.is_empty() && self.nodes.is_empty()
     }
 
-    /// Returns the earliest deadline of any wait for releases or for a connected quorum.
+    /// Returns the earliest time at which a wait can end without any input.
     pub(super) fn deadline(&self) -> Option<Time> {
         let nodes = self.nodes.iter().map(|(quorum, _)| quorum.deadline);
-        self.releases.iter().map(|active| active.flush.deadline).chain(nodes).min()
+        self.releases.iter().filter_map(|active| active.due).chain(nodes).min()
     }
 
     /// Removes every wait whose condition holds or whose deadline has passed. A wait for a
     /// connected quorum gets its result here. Waits for lock releases are returned instead, and the
     /// caller must complete them.
-    pub(super) fn take_ended(&mut self, now: Time, engine: &Engine) -> Vec<ActiveFlush> {
+    pub(super) fn take_ended(&mut self, now: Time, driver: &mut Driver) -> Vec<ActiveFlush> {
         for (mut quorum, answer) in mem::take(&mut self.nodes) {
-            match quorum.check(now, engine) {
+            match quorum.check(now, driver) {
                 Some(connected) => answer.complete(connected),
                 None => self.nodes.push((quorum, answer)),
             }
         }
-        self.releases.iter_mut().for_each(|active| active.remove_confirmed(engine));
-        let is_done =
-            |active: &ActiveFlush| active.releases.is_empty() || active.flush.deadline <= now;
+        for active in &mut self.releases {
+            active.due = active.wait.poll(now, driver.engine());
+        }
+        let is_done = |active: &ActiveFlush| active.due.is_none();
         let (ended, running) = mem::take(&mut self.releases).into_iter().partition(is_done);
         self.releases = running;
         ended
@@ -76,24 +81,11 @@ impl Flushes {
 }
 
 impl ActiveFlush {
-    /// Ends the wait, and sends the waiting caller the number of lock releases that some node has
-    /// not acknowledged.
-    pub(super) fn end(self, engine: &Engine) {
-        let unconfirmed = self.releases.iter().filter(|id| !engine.pending_nodes(**id).is_empty());
-        self.flush.answer.complete(unconfirmed.count());
-    }
-
-    /// Pops entries off the back of `self.releases` as long as all awaited nodes have acknowledged
-    /// them. Stops at the first unacknowledged release, so that repeated calls do not rescan the
-    /// list.
-    fn remove_confirmed(&mut self, engine: &Engine) {
-        let disconnected = match self.flush.wait_for {
-            WaitFor::All => NodeSet::default(),
-            WaitFor::Connected => engine.disconnected_nodes(),
-        };
-        let is_done = |id: &LeaseId| engine.pending_nodes(*id).without(disconnected).is_empty();
-        while self.releases.last().is_some_and(is_done) {
-            self.releases.pop();
-        }
+    /// Ends the wait, and sends the caller its result.
+    pub(super) fn end(self, now: Time, engine: &Engine) {
+        self.flush.answer.complete(match self.flush.close {
+            true => self.wait.unconfirmed(now, engine),
+            false => self.wait.pending(now, engine),
+        });
     }
 }

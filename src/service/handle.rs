@@ -163,8 +163,8 @@ impl Handle {
         PendingFlush { deadline, answer }
     }
 
-    /// Blocks until `flush`, a wait for pending lock releases, has ended. Returns the number of
-    /// locks whose release some node has not acknowledged.
+    /// Blocks until `flush`, a wait for pending lock releases, has ended. Returns the result of
+    /// the [`Flush`].
     ///
     /// Returns `None` if the locker was inherited across `fork`, or if it closed before it could
     /// finish the wait.

@@ -228,8 +228,8 @@ impl ShardedLocker {
     ///
     /// # Blocking
     ///
-    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
-    /// went down while it had a lock can use up the whole timeout.
+    /// Blocks until a quorum and every other working node have acknowledged each release, for at
+    /// most `timeout`. A failed minority of the nodes does not use up the timeout.
     pub fn close(self, timeout: Duration) -> Result<(), CloseError> {
         let closing: Vec<_> =
             self.groups.iter().map(|group| group.locker.begin_close(timeout)).collect();
@@ -259,8 +259,8 @@ impl ShardedLocker {
     ///
     /// # Blocking
     ///
-    /// Blocks until the nodes have acknowledged each release, for at most `timeout`. A node that
-    /// went down while it had a lock can use up the whole timeout.
+    /// Blocks until a quorum and every other working node have acknowledged each release, for at
+    /// most `timeout`. A failed minority of the nodes does not use up the timeout.
     pub fn flush(&self, timeout: Duration) -> usize {
         let flushing: Vec<_> =
             self.groups.iter().map(|group| group.locker.begin_flush(timeout)).collect();

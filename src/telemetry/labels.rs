@@ -14,8 +14,7 @@ impl ErrorLabel for AcquireError {
         match self {
             Self::Closed => "closed",
             Self::Contended(_) => "contended",
-            // The request timed out because nodes failed, not because the lock was held.
-            Self::DeadlineExceeded(Some(_)) if !self.is_contended() => "no_quorum",
+            Self::DeadlineExceeded(_) if self.is_unavailable() => "no_quorum",
             Self::DeadlineExceeded(_) => "timed_out",
             Self::Expired(_) => "expired",
             Self::InvalidRequest(_) => "invalid",

@@ -22,7 +22,8 @@ pub struct Stats {
     pub attempts: u64,
     /// The number of locks granted to callers.
     pub acquired: u64,
-    /// The number of attempts that failed because the resource was already locked.
+    /// The number of attempts that failed because the resource was already locked. This includes a
+    /// last attempt on a busy lock that the request's deadline cut short.
     pub contended: u64,
     /// The number of attempts that failed because too many nodes had errors, did not reply or were
     /// quarantined after a restart.

@@ -69,10 +69,33 @@ fn conflict_does_not_wait_for_a_silent_node() {
 fn key_of_another_type_is_named_as_the_cause() {
     let servers = servers(1);
     servers[0].command(&["LPUSH", "r", "x"]).unwrap();
-    let cause = "\"r\": not a lock: the key holds another Redis data type on 1 of 1 nodes; \
+    let cause = "\"r\": not a lock: the key holds other data on 1 of 1 nodes; \
                  use another name or a --key-prefix\n";
     assert_eq!(conflict(&servers, &["-n", "r"]), format!("quorlock: cannot lock {cause}"));
     let status = output(&mut quorlock_on(&servers, &["status", "r"]));
     assert_code(&status, 1);
     assert!(stdout(&status).ends_with(cause), "{status:?}");
+}
+
+#[test]
+fn node_that_replies_with_an_error_is_not_reported_as_silent() {
+    let servers = servers(1);
+    servers[0].command(&["CONFIG", "SET", "requirepass", "secret"]).unwrap();
+    let status = output(&mut quorlock_on(&servers, &["status", "r"]));
+    assert_code(&status, 69);
+    assert!(stdout(&status).contains("  error: "), "{status:?}");
+    assert!(!stdout(&status).contains("answer"), "{status:?}");
+}
+
+#[test]
+fn release_with_a_dead_minority_is_not_reported_as_unconfirmed() {
+    let mut servers = servers(3);
+    let scratch = Scratch::new("dead-minority");
+    let running = start(&mut run(&servers, &["-v", "r", "-c", &scratch.until_end()]));
+    wait_until_held(&servers);
+    servers[2].kill().unwrap();
+    scratch.end();
+    let output = running.output();
+    assert_code(&output, 0);
+    assert!(!stderr(&output).contains("confirm"), "{output:?}");
 }

@@ -194,7 +194,7 @@ Exit codes:
   0    the lock is held on a quorum; with --all, the list is complete
   {CONFLICT:<3}  no client holds the lock on a quorum
   {USAGE:<3}  invalid argument, environment variable or configuration file
-  {NO_QUORUM:<3}  too few nodes replied; with --all, the list may be incomplete
+  {NO_QUORUM:<3}  too few nodes could be read; with --all, the list may be incomplete
   {SYSTEM:<3}  operating system error, such as a failure to write the output
 
 --all scans each node for up to five seconds or 10000 locks, and lists only

@@ -18,6 +18,7 @@ use super::{
     files::PasswordFile,
     link::LinkConfig,
     network::{IoEvent, Network},
+    resolve::pending_lookup,
     tls::Client,
 };
 use crate::{
@@ -66,7 +67,10 @@ pub(super) fn resolve_master(
     let Some(master_state) = start_monitor(node, timeout)? else {
         return Ok(Cow::Borrowed(node));
     };
-    let master = master_state.wait(until)?;
+    let master = master_state.wait(until).map_err(|error| match error {
+        NodeError::Timeout => pending_lookup(node.address()).unwrap_or(error),
+        error => error,
+    })?;
     let mut node = node.with_master(master.address);
     node.tenure = master.tenure;
     Ok(Cow::Owned(node))

@@ -6,7 +6,7 @@ use crate::{
     redlock::{
         kind::{LockKind, Verb},
         quorum::Verdict,
-        request::Spec,
+        request::{Obstacle, Spec},
         util::{LeaseId, NodeSet, RequestId},
         wait::Step,
     },
@@ -46,11 +46,16 @@ impl Engine {
     /// Returns `true` if `kind` is exclusive and requests in this process are already queued for
     /// `resource`.
     pub fn has_queue(&mut self, kind: LockKind, resource: &[u8]) -> bool {
-        if self.waiters.is_empty() || !kind.is_exclusive() {
-            return false;
+        kind.is_exclusive() && self.first_waiter(kind, resource).is_some()
+    }
+
+    /// Returns the first request in the local queue for `resource`.
+    pub(super) fn first_waiter(&mut self, kind: LockKind, resource: &[u8]) -> Option<RequestId> {
+        if self.waiters.is_empty() {
+            return None;
         }
         kind.write_keys(&mut self.scratch, &self.settings.key_prefix, resource, b"");
-        self.waiters.head(&self.scratch).is_some()
+        self.waiters.head(&self.scratch)
     }
 
     /// Handles the timer of a request that is waiting for a lock, which may start its next attempt
@@ -150,28 +155,35 @@ impl Engine {
         };
         let mut attempt = lease.end_claim(now, verdict, request.attempts(), &self.settings);
         self.stats.permit_mismatches += u64::from(attempt.permit_mismatch.is_some());
-        for (node, vote) in self.stats.nodes.iter_mut().zip(attempt.votes.iter()) {
-            node.record_vote(vote);
-        }
         let validity = lease.valid_until().since(now);
         let is_in_time = request.final_deadline().is_none_or(|deadline| now <= deadline);
         let is_valid = is_in_time && !validity.is_zero() && validity >= request.spec().min_validity;
         if is_complete && is_valid {
             let is_queue_grant = lease.is_offer();
             lease.acquired(now, attempt.elapsed);
+            self.count_votes(&attempt);
             return self.grant(now, id, by, attempt, is_queue_grant);
         }
+        lease.name_conflicts(&mut attempt, &self.settings);
+        let verdict = self.review_failure(now, by, verdict, &mut attempt);
+        self.count_votes(&attempt);
         match verdict {
             Verdict::Won => self.stats.expired += 1,
             Verdict::Contended => self.stats.contended += 1,
             Verdict::NoQuorum | Verdict::Open => self.stats.no_quorum += 1,
         }
-        lease.name_conflicts(&mut attempt, &self.settings);
         if let Some(request) = self.requests.get_mut(by) {
             request.end_attempt(attempt.elapsed);
         }
         self.begin_release(now, id, false);
         self.retry_or_fail(now, by, verdict, attempt);
+    }
+
+    #[inline]
+    fn count_votes(&mut self, attempt: &Attempt) {
+        for (node, vote) in self.stats.nodes.iter_mut().zip(attempt.votes.iter()) {
+            node.record_vote(vote);
+        }
     }
 
     /// Reports to the caller that request `by` has acquired the lock with lease `id`, and ends that
@@ -211,33 +223,30 @@ impl Engine {
         let Some(request) = self.requests.get_mut(id) else {
             return;
         };
+        let waits = request.spec().deadline.is_some()
+            && attempt.permanently_failed() <= self.quorum.spare();
+        if waits {
+            request.obstacle_mut().update(Obstacle::of(&attempt));
+        }
         if verdict == Verdict::Contended && request.slots().has_more() && !request.is_over(now) {
             return self.attempt_or_defer(now, id);
         }
-        let can_succeed = attempt.permanently_failed() <= self.quorum.spare();
-        if can_succeed && request.latest_retry(now).is_some() {
+        if waits && request.latest_retry(now).is_some() {
             let step = self.waiting().attempt_failed(now, id, &attempt);
             if self.output.includes_attempts {
-                self.emit(Event::Attempted { request: id, attempt: Box::new(attempt.clone()) });
-            }
-            if let Some(request) = self.requests.get_mut(id) {
-                request.replace_failure(Some(Box::new(attempt)));
+                self.emit(Event::Attempted { request: id, attempt: Box::new(attempt) });
             }
             return self.take_step(now, id, step);
         }
-        let timed_out = can_succeed && request.spec().deadline.is_some();
-        self.stats.timed_out += u64::from(timed_out);
-        let error = request.error(verdict, attempt, timed_out);
-        self.emit(Event::NotAcquired { request: id, error });
-        self.end_request(now, id, None);
+        let timeout = waits.then(|| request.timeout_error()).flatten();
+        let error = timeout.unwrap_or_else(|| request.error(verdict, attempt));
+        self.fail(now, id, error);
     }
 
-    /// Fails a request that has no time left for another attempt. The error includes the nodes'
-    /// votes on its last failed attempt, if there was one.
-    pub(super) fn time_out(&mut self, now: Time, id: RequestId) {
-        let last = self.requests.get_mut(id).and_then(|request| request.replace_failure(None));
-        self.stats.timed_out += 1;
-        self.emit(Event::NotAcquired { request: id, error: AcquireError::DeadlineExceeded(last) });
+    /// Ends request `id` with `error`.
+    pub(super) fn fail(&mut self, now: Time, id: RequestId, error: AcquireError) {
+        self.stats.timed_out += u64::from(matches!(error, AcquireError::DeadlineExceeded(_)));
+        self.emit(Event::NotAcquired { request: id, error });
         self.end_request(now, id, None);
     }
 
@@ -250,7 +259,9 @@ impl Engine {
         }
         self.request_timers.reset(id.slot());
         // The slab keeps a freed request for reuse, so drop its boxed votes now.
-        drop(self.requests.get_mut(id).and_then(|request| request.replace_failure(None)));
+        if let Some(request) = self.requests.get_mut(id) {
+            *request.obstacle_mut() = Obstacle::Unknown;
+        }
         self.requests.free(id);
     }
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use super::Engine;
 use crate::{
     config::Credentials,
-    error::{NodeError, Vote},
+    error::{Attempt, NodeError, Vote},
     redlock::{
         connection::session::{Caller, Output, Purpose},
         quorum::{Tally, Verdict},
@@ -157,6 +157,23 @@ impl Engine {
         self.session(node).set_timeout_reason(cause);
     }
 
+    /// Sets the error to report if the connection attempt to `node` takes too long while it waits
+    /// for a DNS lookup. `None` means that it waits for none.
+    pub fn set_pending_lookup(&mut self, node: NodeId, error: Option<NodeError>) {
+        self.lookups[node.index()] = error;
+    }
+
+    /// Names the DNS lookup in each vote that was not sent because the node still waits for one.
+    pub(super) fn name_lookups(&self, attempt: &mut Attempt) {
+        let explain = |(vote, lookup): (&Vote, &Option<NodeError>)| match (vote, lookup) {
+            (Vote::NotSent(NodeError::Connecting), Some(error)) => Vote::NotSent(error.clone()),
+            _ => vote.clone(),
+        };
+        if self.lookups.iter().any(Option::is_some) {
+            attempt.votes = attempt.votes.iter().zip(&self.lookups).map(explain).collect();
+        }
+    }
+
     /// Takes the round-trip time of `node`, if one was measured since the last call.
     pub fn round_trip(&mut self, node: NodeId) -> Option<Duration> {
         self.session(node).take_round_trip()
@@ -225,6 +242,11 @@ impl Engine {
         self.sessions[node.index()].has_claim()
     }
 
+    /// Returns `true` if the handshake with `node` has completed.
+    pub fn is_ready(&self, node: NodeId) -> bool {
+        self.sessions[node.index()].is_ready()
+    }
+
     /// Returns `true` if any node is connecting or in its handshake.
     pub fn is_connecting(&self) -> bool {
         self.sessions.iter().any(|session| !session.is_ready() && !session.is_disconnected())
@@ -241,7 +263,8 @@ impl Engine {
             return self.retry_parked(now, node);
         }
         if !self.session(node).is_disconnected() {
-            self.disconnect(now, node, NodeError::Timeout);
+            let error = self.lookups[node.index()].take().unwrap_or(NodeError::Timeout);
+            self.disconnect(now, node, error);
         }
         // A connection that has worked is reopened without backoff.
         if self.session(node).is_due(now) {

@@ -24,17 +24,22 @@ mod connections;
 mod dispatch;
 mod event;
 mod extend;
+mod flush;
 mod queue;
 mod release;
 mod settle;
+mod timeout;
 
 use std::collections::VecDeque;
 
-pub use self::event::{Event, Grant};
 use self::{backlog::Backlog, queue::Offers};
+pub use self::{
+    event::{Event, Grant},
+    flush::ReleaseWait,
+};
 pub use super::settings::{SendWindow, Settings};
 use crate::{
-    error::{AcquireError, LostReason},
+    error::{AcquireError, LostReason, NodeError},
     redlock::{
         connection::session::Session,
         lease::{Lease, Phase},
@@ -45,7 +50,7 @@ use crate::{
         wait::{Waiters, Waiting},
         wire::handshake::HandshakeConfig,
     },
-    types::{Stats, Time},
+    types::{Stats, Time, Ttl},
 };
 
 /// The Redlock state machine of one client: its acquire requests, its locks and the state of its
@@ -57,6 +62,8 @@ pub struct Engine {
     sessions: Vec<Session>,
     /// The nodes whose distance can raise the node timeout, because none is configured for them.
     adaptive_nodes: NodeSet,
+    /// For each node whose connection attempt waits for a DNS lookup, the error that says so.
+    lookups: Vec<Option<NodeError>>,
     quarantines: Quarantines,
     requests: Slab<Request, RequestTag>,
     request_timers: Timers,
@@ -70,6 +77,9 @@ pub struct Engine {
     /// reply in flight arrives. A node that got the lock late, for example from a repair, can vote
     /// only after an extension.
     spreading: usize,
+    /// The longest TTL of any lost lock. It bounds the life of the keys that the guard of such a
+    /// lock releases after its lease was freed.
+    longest_lost_ttl: Ttl,
     waiters: Waiters,
     offers: Offers,
     backlog: Backlog,
@@ -110,6 +120,7 @@ impl Engine {
         let mut random = TokenSource::new(seed);
         Self {
             quorum: Quorum::of(nodes),
+            lookups: vec![None; sessions.len()],
             sessions,
             adaptive_nodes: NodeSet::default(),
             quarantines: Quarantines::new(&settings, now),
@@ -119,6 +130,7 @@ impl Engine {
             lease_timers: Timers::default(),
             releasing: 0,
             spreading: 0,
+            longest_lost_ttl: Ttl::NONE,
             waiters: Waiters::new(&mut random),
             offers: Offers::default(),
             backlog: Backlog::default(),

@@ -48,6 +48,9 @@ impl Engine {
         // A lease that was handed off has a new ID, and its keys belong to the next holder.
         let is_known = self.leases.latest(id).is_some();
         let id = if is_known { id } else { self.recover(now, owner) };
+        if let Some(lease) = self.leases.get_mut(id).filter(|_| !is_known) {
+            lease.set_longest_ttl(self.longest_lost_ttl);
+        }
         // A lost lock may have come from an offer, which a node can still grant.
         if self.leases.get(id).is_some_and(Lease::is_recovered) {
             self.offers.release(owner.token);

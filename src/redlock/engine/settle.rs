@@ -105,6 +105,9 @@ impl Engine {
         let is_done = lease.is_finished();
         if is_done || lease.phase() == Phase::Lost {
             self.releasing -= usize::from(is_done);
+            if !is_done {
+                self.longest_lost_ttl = self.longest_lost_ttl.max(lease.longest_ttl());
+            }
             if lease.is_offer() {
                 self.offers.remove(lease.token());
             }

@@ -139,7 +139,7 @@ impl Waiting<'_> {
                 WaitQuery { request: id, check, key_index, is_tracked, is_last: is_last(index) };
             let operation = match waiter.check.kind {
                 CheckKind::Ttl => {
-                    is_sent = session.query_ttl(key, query, overdue);
+                    is_sent = session.query_ttl(now, key, query, overdue);
                     continue;
                 }
                 CheckKind::Clock => Operation::Leave,

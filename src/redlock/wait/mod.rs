@@ -34,7 +34,10 @@ use self::{
     waiter::Waiter,
 };
 use super::{
-    connection::session::Session, lease::Lease, quarantines::Quarantines, request::Request,
+    connection::session::Session,
+    lease::Lease,
+    quarantines::Quarantines,
+    request::{Obstacle, Request},
     settings::Settings,
 };
 use crate::{
@@ -300,7 +303,12 @@ impl Waiting<'_> {
         let Some(head) = was_queued.then(|| queues.leave(request.key(), id)).flatten() else {
             return;
         };
-        let delay = match lease.filter(|_| request.kind().is_exclusive()) {
+        // The new head may have too little time left to learn anything from the nodes.
+        let news =
+            lease.map_or_else(|| request.obstacle().for_successor(), |_| Obstacle::Holder(None));
+        let excludes = lease.filter(|_| request.kind().is_exclusive());
+        self.record_obstacle(head, news);
+        let delay = match excludes {
             // `lock_ended` wakes the next request, which would be refused until then.
             Some(lease) if lease.is_supervised() => Duration::MAX,
             Some(_) => self.backoff(id),
@@ -395,7 +403,7 @@ impl Waiting<'_> {
     }
 
     /// Returns `true` if this locker is known to hold the exclusive lock that request `id` wants.
-    fn is_held_here(&mut self, id: RequestId) -> bool {
+    pub(super) fn is_held_here(&mut self, id: RequestId) -> bool {
         self.requests.get(id).is_some_and(|request| {
             let holder = self.waiters.contention.of(request.kind().first(request.key())).holder;
             holder.and_then(|holder| self.leases.get(holder)).is_some_and(|lease| {
@@ -404,6 +412,12 @@ impl Waiting<'_> {
                     && lease.key() == request.key()
             })
         })
+    }
+
+    fn record_obstacle(&mut self, id: RequestId, news: Obstacle) {
+        if let Some(request) = self.requests.get_mut(id) {
+            request.obstacle_mut().update(news);
+        }
     }
 
     fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {

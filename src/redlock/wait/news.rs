@@ -15,6 +15,7 @@ use crate::{
     redlock::{
         connection::session::{Command, WaitQuery},
         kind::Verb,
+        request::Obstacle,
         util::{NodeId, RequestId},
         wire::{
             notification::RemainingTtl,
@@ -123,6 +124,9 @@ impl Waiting<'_> {
             self.placed(now, id, (query.key_index.into(), node), place);
         }
         if has_quorum {
+            if self.waiter(id).views.iter().any(|view| view.place().is_some()) {
+                self.record_obstacle(id, Obstacle::Holder(None));
+            }
             self.adjust_pace(now, id);
         }
         self.plan(now, id);

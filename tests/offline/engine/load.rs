@@ -203,7 +203,7 @@ fn backlogged_request_fails_at_its_deadline() {
     let deadline = Some(world.now.after(ms(20)));
     let last = world.acquire(Spec { deadline, node_timeout: ms(20), ..spec("last") });
     world.pass(ms(20));
-    let [Event::NotAcquired { request, error: AcquireError::DeadlineExceeded(None) }] =
+    let [Event::NotAcquired { request, error: AcquireError::DeadlineExceeded(Some(_)) }] =
         world.events[..]
     else {
         panic!("{:?}", world.events)

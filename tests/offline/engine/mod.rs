@@ -21,6 +21,7 @@ mod release;
 mod repair;
 mod replies;
 mod survival;
+mod timeouts;
 mod waiting;
 #[allow(dead_code, unreachable_pub)]
 use quorlock::testing::{model, random};

@@ -39,10 +39,10 @@ fn close_reports_unconfirmed_releases() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").try_acquire().unwrap();
-    servers[0].pause().unwrap();
+    servers[..2].iter().for_each(|server| server.pause().unwrap());
     drop(guard);
     assert_eq!(locker.close(ms(500)), Err(CloseError::Unconfirmed { releases: 1 }));
-    servers[0].resume().unwrap();
+    servers[..2].iter().for_each(|server| server.resume().unwrap());
     eventually("it was sent all the same", || values(&servers, "r") == [None, None, None]);
 }
 
@@ -115,11 +115,11 @@ fn concurrent_closes_each_return_their_own_result() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").ttl(secs(60)).try_acquire().unwrap();
-    servers[0].pause().unwrap();
+    servers[..2].iter().for_each(|server| server.pause().unwrap());
     let closing = closing(&locker, &guard);
     assert_eq!(locker.clone().close(ms(50)), Err(CloseError::Unconfirmed { releases: 1 }));
     assert!(!closing.is_finished());
-    servers[0].resume().unwrap();
+    servers[..2].iter().for_each(|server| server.resume().unwrap());
     assert_eq!(closing.join().unwrap(), Ok(()));
     assert_eq!(locker.close(ms(50)), Err(CloseError::Closed));
 }

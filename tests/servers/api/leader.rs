@@ -49,6 +49,22 @@ fn resigned_leader_is_replaced() {
 }
 
 #[test]
+fn election_timeout_tells_another_leader_from_an_outage() {
+    let mut servers = Servers::start(1).unwrap();
+    let (first, second) = (patient_shared(servers.tcp_urls()), patient_shared(servers.tcp_urls()));
+    let leader = campaign(&first);
+    leader.elected(secs(60)).unwrap();
+    let next = campaign(&second);
+    eventually("it is refused", || second.stats().unwrap().contended > 0);
+    let error = next.elected(ms(1)).unwrap_err();
+    assert!(error.is_contended() && !error.is_unavailable(), "{error}");
+    servers[0].kill().unwrap();
+    eventually("it is down", || !second.stats().unwrap().nodes[0].ready);
+    let error = next.elected(ms(1)).unwrap_err();
+    assert!(error.is_unavailable() && error.attempt().unwrap().failed() == 1, "{error}");
+}
+
+#[test]
 fn leader_campaigns_again_after_losing_its_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());

@@ -17,11 +17,13 @@ mod lock_kinds;
 mod locker;
 mod min_hold;
 mod mock_cluster;
+mod other_data;
 mod outages;
 mod queue_status;
 #[cfg(feature = "tokio")]
 mod runtime;
 mod sharded;
+mod shutdown;
 mod startup;
 mod testing;
 mod upgrades;

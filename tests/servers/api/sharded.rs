@@ -239,13 +239,13 @@ fn close_sums_unconfirmed_releases() {
     let guards: Vec<_> =
         names.iter().map(|name| locker.lock(name).try_acquire().unwrap()).collect();
     for servers in &groups {
-        servers[0].pause().unwrap();
+        servers[..2].iter().for_each(|server| server.pause().unwrap());
     }
     drop(guards);
     assert_eq!(locker.flush(ms(500)), 5);
     assert_eq!(locker.close(ms(500)), Err(CloseError::Unconfirmed { releases: 5 }));
     for servers in &groups {
-        servers[0].resume().unwrap();
+        servers[..2].iter().for_each(|server| server.resume().unwrap());
     }
     for servers in &groups {
         eventually("it was sent all the same", || keys(servers) == [0; 3]);

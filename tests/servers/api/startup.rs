@@ -71,12 +71,12 @@ fn connect_flush_and_close_have_async_variants() {
     assert_eq!(values(&servers, "r"), [None, None, None]);
     let guard = lock();
     eventually("all have it", || values(&servers, "r").iter().all(Option::is_some));
-    servers[0].pause().unwrap();
+    servers[..2].iter().for_each(|server| server.pause().unwrap());
     drop(guard);
     assert_eq!(block_on(locker.flush_async(ms(50))), 1);
     let unconfirmed = block_on(locker.clone().close_async(ms(50)));
     assert_eq!(unconfirmed, Err(CloseError::Unconfirmed { releases: 1 }));
-    servers[0].resume().unwrap();
+    servers[..2].iter().for_each(|server| server.resume().unwrap());
     assert_eq!(block_on(locker.clone().close_async(secs(60))), Err(CloseError::Closed));
     assert!(matches!(block_on(locker.ready_async(secs(60))), Err(ConnectError::Closed)));
 }

@@ -163,15 +163,10 @@ fn try_then_wait(
         result => return Ok(result),
     };
     let result = wait_for_lock(locker, request, wait, on_check)?;
-    // If the deadline cut the only further attempt short, the first one shows the real cause.
-    Ok(result.map_err(|last| {
-        let has_retried = last.attempt().is_some_and(|attempt| attempt.number() > 1);
-        let timed_out = matches!(last, AcquireError::DeadlineExceeded(_));
-        let is_silent = |attempt: &Attempt| {
-            attempt.votes().any(|(_, vote)| matches!(vote.error(), Some(NodeError::Timeout)))
-        };
-        let was_cut_short = timed_out && !has_retried && last.attempt().is_none_or(is_silent);
-        if was_cut_short && !last.is_contended() { first } else { last }
+    // If the wait was too short to learn anything, the first attempt shows the cause.
+    Ok(result.map_err(|last| match last.attempt().is_some_and(Attempt::is_cut_short) {
+        true => first,
+        false => last,
     }))
 }
 

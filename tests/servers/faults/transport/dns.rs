@@ -110,7 +110,8 @@ fn t16_slow_lookup_is_shared_and_blocks_no_acquire() {
             for locker in &lockers {
                 let attempt = pair(locker);
                 assert_eq!(said(&attempt)[1..], ["granted", "granted"]);
-                assert!(["not waited for", "not sent: timed out"].contains(&&*said(&attempt)[0]));
+                let slow = "not sent: timed out waiting for the DNS lookup of slow.test";
+                assert!(["not waited for", slow].contains(&&*said(&attempt)[0]), "{attempt}");
                 most = most.max(lookups());
             }
         }
@@ -161,6 +162,29 @@ fn t16_late_dns_reply_is_still_used() {
         let builder = unhurried().node(node).connect_timeout(ms(300));
         eventually("one is connected", || builder.clone().connect_local().is_ok());
         assert_eq!(*asked.lock().unwrap(), ["\\x02db"], "once");
+    });
+}
+
+#[test]
+fn t16_slow_lookup_is_named_for_every_node_type() {
+    in_namespace(|| {
+        name_server(secs(600));
+        overlay("/etc/resolv.conf", "nameserver 127.0.0.1\noptions timeout:30 attempts:1\n");
+        for url in ["redis://db.", "redis+cluster://db.:7000", "redis+sentinel://db.:26379/locks"] {
+            let builder = unhurried().node(url).connect_timeout(ms(100));
+            let lazy = builder.clone().connect_timeout(secs(20)).node_timeout(ms(100));
+            let status = builder.clone().status("r").unwrap();
+            let KeyState::Unknown(unknown) = status[0].state() else { panic!("{status:?}") };
+            for error in [
+                unknown.to_string(),
+                builder.clone().connect().unwrap_err().to_string(),
+                builder.connect_local().unwrap_err().to_string(),
+                lazy.connect_lazily().unwrap().lock("r").try_acquire().unwrap_err().to_string(),
+            ] {
+                assert!(error.contains("the DNS lookup of db."), "{url}: {error}");
+                assert!(!error.contains("slow or distant"), "{url}: {error}");
+            }
+        }
     });
 }
 

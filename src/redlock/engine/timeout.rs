@@ -1,0 +1,160 @@
+//! Finds out why a request has reached its deadline: the lock was busy, or the nodes were
+//! unavailable.
+//!
+//! Contention needs evidence, because callers take it to mean that another client does the work.
+//! The evidence is a refusal, a reply to a check, or a holder on this locker. A request in the local
+//! queue shares the evidence of the one at the front. A node that the deadline left too little time
+//! to reply is no evidence against that.
+
+use std::time::Duration;
+
+use super::Engine;
+use crate::{
+    error::{AcquireError, Attempt, Ending, NodeError, Vote},
+    redlock::{
+        kind::LockKind,
+        quorum::Verdict,
+        request::{Obstacle, Request},
+        util::{NodeId, RequestId},
+    },
+    types::Time,
+};
+
+impl Engine {
+    /// Returns the error with which the first waiter for `resource` would time out now, or `None`
+    /// if no request waits for it. The waiter keeps waiting.
+    pub fn explain_wait(
+        &mut self,
+        now: Time,
+        kind: LockKind,
+        resource: &[u8],
+    ) -> Option<AcquireError> {
+        let id = self.first_waiter(kind, resource)?;
+        self.timeout_error(now, id)
+    }
+
+    /// Fails a request whose deadline has passed between attempts.
+    ///
+    /// If nothing is known about the lock yet, the request first gets the time that an attempt of
+    /// its own would have had, in which the nodes can reply to the request ahead of it.
+    pub(super) fn time_out(&mut self, now: Time, id: RequestId) {
+        let Some(error) = self.timeout_error(now, id) else {
+            return;
+        };
+        let is_unexplained = error.attempt().is_some_and(Attempt::is_cut_short);
+        match self.requests.get(id).and_then(Request::final_deadline) {
+            Some(deadline) if is_unexplained && now < deadline => {
+                self.request_timers.set(id.slot(), deadline);
+            }
+            _ => self.fail(now, id, error),
+        }
+    }
+
+    /// Adds to the failed `attempt` of request `id` what its votes do not show, and returns the
+    /// verdict to act on.
+    pub(super) fn review_failure(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        verdict: Verdict,
+        attempt: &mut Attempt,
+    ) -> Verdict {
+        if verdict == Verdict::Contended && attempt.granted() >= attempt.quorum() {
+            attempt.ending = Ending::NoPermit;
+            return verdict;
+        }
+        self.name_lookups(attempt);
+        let Some(request) = self.requests.get(id).filter(|request| request.is_over(now)) else {
+            return verdict;
+        };
+        let node_timeout = request.spec().node_timeout;
+        let excuse = |(node, vote): (NodeId, &Vote)| match vote {
+            Vote::Unknown(NodeError::Timeout) if !self.is_overdue(now, node, node_timeout) => {
+                Vote::Pending
+            }
+            vote => vote.clone(),
+        };
+        let votes = self.nodes().zip(attempt.votes.iter()).map(excuse).collect();
+        let excused = Attempt { votes, ..attempt.clone() };
+        if excused.lacks_quorum() {
+            return verdict;
+        }
+        if excused.is_contended() {
+            *attempt = excused;
+            return Verdict::Contended;
+        }
+        attempt.ending = Ending::CutShort;
+        self.share_obstacle(id);
+        if !matches!(self.requests.get(id).map(Request::obstacle), Some(Obstacle::Holder(_))) {
+            return verdict;
+        }
+        attempt.votes = excused.votes;
+        if verdict == Verdict::Won { verdict } else { Verdict::Contended }
+    }
+
+    /// Returns the error for a timeout of request `id`, without the votes of an attempt in progress.
+    fn timeout_error(&mut self, now: Time, id: RequestId) -> Option<AcquireError> {
+        let mut states = self.node_states(now, self.requests.get(id)?);
+        if !states.lacks_quorum() {
+            self.share_obstacle(id);
+            let request = self.requests.get(id)?;
+            if let Some(error) = request.timeout_error() {
+                return Some(error);
+            }
+            let head = self.waiters.head(request.key()).and_then(|head| self.requests.get(head));
+            if request.is_deferred() || head.is_some_and(Request::is_deferred) {
+                let backlog = |vote: &Vote| vote.error().cloned().unwrap_or(NodeError::Backlog);
+                states.votes = states.votes.iter().map(backlog).map(Vote::NotSent).collect();
+            } else {
+                states.ending = Ending::CutShort;
+            }
+        }
+        Some(AcquireError::DeadlineExceeded(Some(Box::new(states))))
+    }
+
+    /// Updates the obstacle of request `id` from this locker's other requests and locks.
+    fn share_obstacle(&mut self, id: RequestId) {
+        let head = self.requests.get(id).and_then(|request| self.waiters.head(request.key()));
+        let news = match head.filter(|head| *head != id) {
+            _ if self.waiting().is_held_here(id) => Some(Obstacle::Holder(None)),
+            head => head.and_then(|head| Some(self.requests.get(head)?.obstacle().for_successor())),
+        };
+        if let Some((request, news)) = self.requests.get_mut(id).zip(news) {
+            request.obstacle_mut().update(news);
+        }
+    }
+
+    /// Returns a record with an error for each node that could not vote on `request` now. The other
+    /// nodes are pending.
+    fn node_states(&self, now: Time, request: &Request) -> Attempt {
+        let state = |(node, connection): (NodeId, Vote)| {
+            let error = match connection {
+                Vote::Granted if self.is_overdue(now, node, request.spec().node_timeout) => {
+                    Some(NodeError::Timeout)
+                }
+                Vote::Granted => self.quarantines.error(now, node),
+                vote => Some(vote.error().cloned().unwrap_or(NodeError::Connecting)),
+            };
+            error.map_or(Vote::Pending, Vote::NotSent)
+        };
+        let mut states = Attempt {
+            elapsed: now.since(request.requested_at()),
+            ending: Ending::Voted,
+            names: self.names(),
+            number: request.attempts(),
+            permit_mismatch: None,
+            taken: None,
+            votes: self.nodes().zip(self.connections().1).map(state).collect(),
+        };
+        self.name_lookups(&mut states);
+        states
+    }
+
+    /// Returns `true` if `node` has had its time to reply, and has not.
+    ///
+    /// A request's last full attempt is due one node timeout before the deadline. Its timer fires a
+    /// little late, so three quarters of that time must suffice.
+    fn is_overdue(&self, now: Time, node: NodeId, node_timeout: Duration) -> bool {
+        self.sessions[node.index()].is_unresponsive(now, node_timeout - node_timeout / 4)
+    }
+}
