@@ -232,8 +232,8 @@ impl Locker {
     ///
     /// A release is confirmed once a quorum of nodes is known not to have the lock, or the lock's
     /// TTL has passed since the release. The other nodes are waited for while they work. One that
-    /// refuses connections is skipped, and so is one that stays silent for `timeout / 8`. That time
-    /// is at most two connect timeouts, but at least 100 ms and the node timeout.
+    /// refuses connections is skipped, and so is one that stays silent for another `timeout / 8`.
+    /// That time is at most two connect timeouts, but at least 100 ms and the node timeout.
     ///
     /// A connection may have died unnoticed while it was idle. If such a connection does not reply
     /// in time, its releases are normally resent on a new connection. The time allowed is the

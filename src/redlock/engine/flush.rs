@@ -103,12 +103,15 @@ impl ReleaseWait {
             Phase::Detached => Duration::MAX,
             _ => self.patience.max(lease.node_timeout()),
         };
+        let confirmed_at = self.confirmed_at.unwrap_or(now);
         let waits_since = |node: NodeId| match &engine.sessions[node.index()] {
             session if session.is_disconnected() && !session.is_due(now) => None,
-            session => Some(session.silent_since().or(self.confirmed_at).unwrap_or(now)),
+            session => Some(session.silent_since().unwrap_or(confirmed_at)),
         };
         let latest = lease.pending_nodes().filter_map(waits_since).max()?;
-        Some(latest.after(patience)).filter(|until| now < *until)
+        // A node that was silent for as long as the quorum may be only a little slower than it.
+        let until = latest.after(patience).max(confirmed_at.after(self.patience));
+        (now < until).then_some(until)
     }
 }
 

@@ -127,15 +127,12 @@ impl Engine {
     /// Returns a record with an error for each node that could not vote on `request` now. The other
     /// nodes are pending.
     fn node_states(&self, now: Time, request: &Request) -> Attempt {
-        let state = |(node, connection): (NodeId, Vote)| {
-            let error = match connection {
-                Vote::Granted if self.is_overdue(now, node, request.spec().node_timeout) => {
-                    Some(NodeError::Timeout)
-                }
-                Vote::Granted => self.quarantines.error(now, node),
-                vote => Some(vote.error().cloned().unwrap_or(NodeError::Connecting)),
-            };
-            error.map_or(Vote::Pending, Vote::NotSent)
+        let state = |(node, connection): (NodeId, Vote)| match connection {
+            Vote::Granted if self.is_overdue(now, node, request.spec().node_timeout) => {
+                Vote::Unknown(NodeError::Timeout)
+            }
+            Vote::Granted => self.quarantines.error(now, node).map_or(Vote::Pending, Vote::NotSent),
+            vote => Vote::NotSent(vote.error().cloned().unwrap_or(NodeError::Connecting)),
         };
         let mut states = Attempt {
             elapsed: now.since(request.requested_at()),

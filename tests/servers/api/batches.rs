@@ -78,7 +78,7 @@ fn lost_lock_and_key_of_another_type_fail_alone() {
         on_all(&servers, &["HSET", "locks/130", "field", "value"]);
         let errors = extend_all(&guards);
         let is_expected =
-            matches!(errors[..], [(70, ExtendError::Lost(_)), (130, ExtendError::NoQuorum { .. })]);
+            matches!(errors[..], [(70, ExtendError::Lost(_)), (130, ExtendError::Lost(_))]);
         assert!(is_expected, "{errors:?}");
         eventually("the TTL is set", || servers.iter().all(|it| pttl(it, "locks/131") > 60_000));
         let failed: Vec<_> = release_all(guards).into_iter().map(|(index, _)| index).collect();

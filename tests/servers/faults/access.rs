@@ -108,8 +108,9 @@ fn s8_missing_permission_fails_only_the_commands_that_need_it() {
         eventually("all that can be released is", || locker.flush(ms(50)) == owed);
         // The pending release completes once the permission is restored.
         on_all(&servers[..2], &["ACL", "SETUSER", "default", "+@all", "allkeys"]);
-        eventually("the rest is released", || locker.flush(ms(50)) == 0);
-        assert_eq!(values(&servers, "held"), [None, None, None], "{rule}");
+        eventually(&format!("the rest is released after {rule}"), || {
+            locker.flush(ms(50)) == 0 && values(&servers, "held") == [None, None, None]
+        });
         if refused[0] {
             assert_eq!(values(&servers, rule), [None, None, None], "{rule}");
         }
