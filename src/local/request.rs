@@ -48,7 +48,8 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::DeadlineExceeded`], with the last attempt, if the timeout expires.
+    /// - [`AcquireError::DeadlineExceeded`] if the timeout expires. It is either
+    ///   [contended](AcquireError::is_contended) or [unavailable](AcquireError::is_unavailable).
     /// - [`AcquireError::Expired`] if the lock was granted in time, but the caller was delayed past
     ///   the timeout and too little validity is left.
     /// - [`AcquireError::NoQuorum`], without waiting, if [permanent
