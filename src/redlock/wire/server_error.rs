@@ -166,7 +166,7 @@ const CODES: [(&str, ServerError); 20] = [
 
 /// The opening phrases that identify errors without a specific error code. A leading `ERR` is
 /// skipped before the comparison.
-const PHRASES: [(&str, ServerError); 8] = [
+const PHRASES: [(&str, ServerError); 9] = [
     // The ACL denies a command inside a script: first Redis 8 and Valkey, then Redis 6 and 7.
     ("ACL failure in script", ServerError::Denied),
     ("The user executing the script can", ServerError::Denied),
@@ -179,6 +179,8 @@ const PHRASES: [(&str, ServerError); 8] = [
     // scripts.
     ("Can not execute the command on a stale replica", ServerError::Replica),
     ("max number of clients", ServerError::TooManyClients),
+    // Kvrocks puts the status of its storage engine before the code.
+    ("Invalid argument: WRONGTYPE", ServerError::NotALock),
 ];
 
 /// Returns `true` if the error `text` seems to reject `command` itself, as it does if the command
@@ -216,15 +218,16 @@ fn rfind(text: &[u8], phrase: &[u8]) -> Option<usize> {
 ///
 /// Up to version 6, Redis adds a prefix: `ERR Error running script (call to f_…): @user_script:4:
 /// WRONGTYPE …` or `… @user_script:6: @user_script: 6: -MISCONF …`. Later versions append the
-/// location: `WRONGTYPE … script: 71c8…, on @user_script:5.`
+/// location: `WRONGTYPE … script: 71c8…, on @user_script:5.` Kvrocks has the prefix without `Error`.
 pub fn strip_script_wrapper(text: &[u8]) -> &[u8] {
-    const START: &[u8] = b"ERR Error running script ";
+    const STARTS: [&[u8]; 2] = [b"ERR Error running script ", b"ERR running script "];
     const LOCATION: &[u8] = b"@user_script:";
     let location = rfind(text, LOCATION);
     if let Some(end) = rfind(text, b" script: ").filter(|end| Some(*end) <= location) {
         return &text[..end];
     }
-    let Some(location) = location.filter(|_| text.starts_with(START)) else {
+    let Some(location) = location.filter(|_| STARTS.iter().any(|start| text.starts_with(start)))
+    else {
         return text;
     };
     let line = &text[location + LOCATION.len()..];
@@ -371,7 +374,15 @@ mod tests {
             [false, false, false],
             &["NOSCRIPT No matching script. Please use EVAL."],
         ),
-        (ServerError::NotALock, [false, false, false], &["WRONGTYPE Operation against a key"]),
+        (
+            ServerError::NotALock,
+            [false, false, false],
+            &[
+                "WRONGTYPE Operation against a key",
+                "ERR Invalid argument: WRONGTYPE Operation against a key",
+                "ERR running script (call to f_620c): @user_script:1: Invalid argument: WRONGTYPE Operation",
+            ],
+        ),
         (
             ServerError::TooManyClients,
             [false, false, false],
