@@ -88,6 +88,10 @@ pub fn ballot(
             Some(parse_error(script, by, text))
         }
         (Verb::Acquire, ReplyKind::Simple(b"OK")) if script.is_none() => Some(Ballot::Granted),
+        // Kvrocks turns the status reply of `lua/set_absent.lua` into a bulk string.
+        (Verb::Acquire, ReplyKind::Bulk(b"OK")) if script.is_none() && by == Invocation::Source => {
+            Some(Ballot::Granted)
+        }
         (Verb::Acquire, ReplyKind::Null) if script.is_none() => Some(Ballot::Refused),
         (_, ReplyKind::Integer(_)) if script == Some(Script::ExtendPermit) => None,
         (Verb::Adopt | Verb::Extend, ReplyKind::Integer(2)) => Some(Ballot::Granted),
