@@ -13,7 +13,7 @@ for i = 1, locks do
   end
 end
 for i = locks + 1, #KEYS do
-  local count = redis.call('HGET', KEYS[i], 'count') or '0'
+  local count = redis.call('HGET', KEYS[i], 'count') or (redis.call('EXISTS', KEYS[i]) == 0 or redis.call('HGET', KEYS[i], 'run')) and '0'
   if not tonumber(count) then
     return redis.error_reply('FENCING the counter of this lock is no number that can go up')
   end

@@ -17,7 +17,8 @@ local function count(first, stays, told, by)
   local highest = 0
   for i = first, #KEYS do
     local counter = redis.call('HMGET', KEYS[i], 'count', 'run')
-    local number = tonumber(counter[1] or 0)
+    -- A hash with neither field belongs to another application.
+    local number = tonumber(counter[1] or (counter[2] or redis.call('EXISTS', KEYS[i]) == 0) and 0)
     if number and counter[2] ~= run then
       local time = redis.call('TIME')
       number = math.max(number, time[1] * 1000000 + time[2])
