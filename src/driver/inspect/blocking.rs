@@ -124,9 +124,10 @@ impl BlockingConnection {
         loop {
             match self.connect_once(node, deadline) {
                 Err(error @ (NodeError::Closed | NodeError::Protocol(_))) => {
+                    let is_test = self.connection.is_testing_fallbacks();
                     let error = self.connection.handshake_mut().interrupted(error);
                     let first = first.get_or_insert(error);
-                    if retries.next().is_none() {
+                    if !is_test && retries.next().is_none() {
                         return Err(first.clone());
                     }
                 }
@@ -389,9 +390,9 @@ const SHARE_MIN: Duration = Duration::from_millis(1);
 /// The maximum number of Redis handshakes to try if the peer keeps disconnecting. A proxy may do
 /// that when it rejects a command.
 ///
-/// The attempts cover the full handshake, a fallback to RESP2, and one retry for each of three
-/// kinds of optional commands to skip. One more is needed because `INFO` is tried twice before it
-/// is skipped.
+/// The attempts cover the full handshake, a fallback to RESP2, and one retry for each of four kinds
+/// of optional commands to omit. A handshake that ends while it tests those fallbacks is not
+/// counted, because their number is bounded already.
 const HANDSHAKE_ATTEMPTS_MAX: usize = 6;
 
 /// The size of the read buffer, which usually holds all replies to a handshake.

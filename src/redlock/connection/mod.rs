@@ -139,6 +139,12 @@ impl<E: Pending> Connection<E> {
         }
     }
 
+    /// Returns `true` if the handshake is testing commands at which the peer may disconnect. Such a
+    /// disconnect calls for a new connection at once.
+    pub(crate) fn is_testing_fallbacks(&self) -> bool {
+        matches!(self.state, State::Handshaking { .. }) && self.handshake.is_testing_fallbacks()
+    }
+
     /// Discards all buffered bytes and returns the entries of the unanswered commands.
     pub(crate) fn close(&mut self, retry_at: Time) -> VecDeque<E> {
         self.state = State::Disconnected { retry_at };

@@ -123,8 +123,13 @@ impl Engine {
     pub fn handle_disconnected(&mut self, now: Time, node: NodeId, error: NodeError) {
         self.output.connects.remove(node);
         self.output.changes.insert(node);
+        let is_test = self.session(node).is_testing_fallbacks();
         let error = self.session(node).diagnose(error);
-        let (min, max) = self.session(node).backoff_range(now, &error);
+        // The server answered a whole handshake just before the test, so it needs no backoff.
+        let (min, max) = match is_test {
+            true => (Duration::ZERO, Duration::ZERO),
+            false => self.session(node).backoff_range(now, &error),
+        };
         let retry_at = now.after(self.random.delay(min, max));
         let was_ready = self.session(node).is_ready();
         let (unanswered, written) = self.session(node).fail(error.clone(), retry_at);
@@ -141,8 +146,10 @@ impl Engine {
                 self.command_lost(now, node, command, vote(error.clone()));
             }
         }
-        for command in self.session(node).take_parked() {
-            self.command_lost(now, node, command, Vote::NotSent(error.clone()));
+        if !is_test {
+            for command in self.session(node).take_parked() {
+                self.command_lost(now, node, command, Vote::NotSent(error.clone()));
+            }
         }
         if was_ready {
             self.withdraw_offers_on(now, node);

@@ -230,11 +230,17 @@ fn disconnect_at_hello_falls_back_to_resp2() {
     world.pass(Duration::ZERO);
     world.nodes[0].inbox.clear();
     world.cut(0);
-    world.nodes[0].instead = Some(Box::new(|command| {
-        assert_ne!(command[0], b"HELLO");
-        None
-    }));
-    world.live(ms(1));
+    let has_hello = |world: &World| world.nodes[0].inbox.windows(5).any(|it| it == b"HELLO");
+    world.pass(Duration::ZERO);
+    assert!(!has_hello(&world));
+    // The server may have crashed instead, so `HELLO` is tried again once it has replied.
+    world.answer(0);
+    assert!(has_hello(&world));
+    world.nodes[0].inbox.clear();
+    world.cut(0);
+    world.pass(Duration::ZERO);
+    assert!(!has_hello(&world));
+    world.answer(0);
     assert_eq!(world.ready(), 1);
 }
 

@@ -10,6 +10,7 @@ mod credentials;
 mod distance;
 mod extend;
 mod failover;
+mod fallbacks;
 mod fencing;
 mod handoff;
 mod handshake;

@@ -340,6 +340,15 @@ impl Session {
         }
     }
 
+    /// Records that the handshake continues with another pipeline. A test of the fallbacks gets a
+    /// whole connect timeout, because timing out would confirm a wrong guess.
+    fn record_next_pass(&mut self, now: Time) {
+        match self.is_testing_fallbacks() {
+            true => self.connect_deadline = now.after(self.connect_timeout),
+            false => self.record_connect_progress(now),
+        }
+    }
+
     /// Forgets which handshake commands the server supports, because the next connection goes to a
     /// different server.
     pub fn forget_server(&mut self) {
@@ -395,6 +404,11 @@ impl Session {
             NodeError::Auth(_) if is_handshaking && self.needs_login => NodeError::Connecting,
             error => error,
         }
+    }
+
+    /// Returns `true` if the handshake is testing commands at which the peer may disconnect.
+    pub fn is_testing_fallbacks(&self) -> bool {
+        self.connection.is_testing_fallbacks()
     }
 
     /// Replaces the last error with the more specific `reason` if it was a plain timeout.
@@ -491,7 +505,7 @@ impl Session {
                 },
                 Input::Handshake(Progress::Waiting) => None,
                 Input::Handshake(Progress::Again) => {
-                    self.record_connect_progress(now);
+                    self.record_next_pass(now);
                     None
                 }
                 Input::Handshake(Progress::Done) => {

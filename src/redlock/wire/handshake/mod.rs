@@ -7,11 +7,12 @@
 //! (go-redis CVE-2025-29923).
 //!
 //! The peer may be a proxy that disconnects at commands it does not know, or never replies to them.
-//! An optional command is then skipped on the next attempt, and a required one is named in the
-//! error.
+//! An optional command is then omitted, as `fallbacks.rs` describes, and a required one is named in
+//! the error.
 //!
 //! Errors from this module never include the server's text, because Redis 5 echoes the password.
 
+mod fallbacks;
 mod identity;
 mod refusal;
 mod steps;
@@ -20,14 +21,15 @@ use std::{collections::VecDeque, io, time::Duration};
 
 use bytes::BytesMut;
 
+use self::{
+    fallbacks::Fallbacks,
+    refusal::{Refusal, config, refusal, server},
+    steps::Step,
+};
 pub use self::{
     identity::Identity,
     refusal::parse_auth_reply,
     steps::{HandshakeConfig, login},
-};
-use self::{
-    refusal::{Refusal, config, refusal, server},
-    steps::Step,
 };
 use super::{
     acl::{self, Denied, FAILOVER, LACKS, LOCKS, Permission, rules},
@@ -47,7 +49,7 @@ use crate::{
 };
 
 /// The progress and results of the handshake with one server. It persists across reconnects to
-/// remember which commands the server does not support.
+/// remember which commands the peer seems to lack.
 #[derive(Debug, Default)]
 pub struct Handshake {
     config: HandshakeConfig,
@@ -57,26 +59,21 @@ pub struct Handshake {
     /// that follow it in the pipeline, to detect a reply that arrives before its command is
     /// written.
     steps: VecDeque<(Step, usize)>,
-    /// Whether to use RESP2 without `HELLO`. Remembered for later connections.
-    use_resp2: bool,
+    /// Whether the server has replied to `HELLO` with an error during this handshake.
+    is_hello_refused: bool,
     /// Whether a handshake has completed since the last time one was cut short, for example by a
     /// disconnect. If so, the same commands have worked before. The next handshake that is cut
-    /// short then adds no command to `skipped`.
+    /// short then yields no guess about the command at which it ended.
     has_completed: bool,
     /// Whether a RESP3 handshake with this server has ever completed. A timeout then means that the
     /// server is slow, and not that it lacks a command.
     has_used_resp3: bool,
-    /// The optional commands to omit from later handshakes. A command is added if the peer
-    /// disconnected at it or did not reply to it. Related commands are added with it.
-    skipped: Vec<Step>,
+    fallbacks: Fallbacks,
     /// Whether the server has ever reported its run ID or uptime.
     has_identified: bool,
-    /// Whether a handshake was already interrupted at `INFO`, on a server that has never reported
-    /// its run ID or uptime. After a second such interruption, later handshakes omit `INFO`.
-    was_cut_at_info: bool,
-    /// Whether the next `start` sends the cluster pass. That is an extra pipeline of handshake
-    /// commands for a server that turns out to be in cluster mode.
-    starts_cluster_pass: bool,
+    /// The pipeline with which the next `start` continues the handshake, or `None` if it begins a
+    /// new one.
+    next_pass: Option<Pass>,
     /// Whether the pipeline in progress is the cluster pass. That is an extra pipeline of handshake
     /// commands for a server that turns out to be in cluster mode.
     is_cluster_pass: bool,
@@ -97,6 +94,15 @@ pub struct Handshake {
     is_write_allowed: bool,
 }
 
+/// A further pipeline of a handshake.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Pass {
+    /// The extra commands for a server in cluster mode.
+    Cluster,
+    /// The main pipeline again, with a different set of commands.
+    Main,
+}
+
 /// The identity and features of a node, as found by the handshake.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct NodeCapabilities {
@@ -113,7 +119,7 @@ pub struct NodeCapabilities {
 #[derive(Debug, Eq, PartialEq)]
 pub enum Progress {
     /// Another pipeline of handshake commands must be sent, because the server lacks `HELLO` or is
-    /// in cluster mode.
+    /// in cluster mode, or to test whether it still lacks the omitted commands.
     Again,
     /// Every reply has been consumed and the server has accepted the handshake.
     Done,
@@ -129,10 +135,8 @@ impl Handshake {
     /// Forgets which commands the server supports, because the next handshake is with a different
     /// server.
     pub fn forget_server(&mut self) {
-        (self.use_resp2, self.has_completed, self.has_identified, self.was_cut_at_info) =
-            (false, false, false, false);
-        self.has_used_resp3 = false;
-        self.skipped.clear();
+        (self.has_completed, self.has_identified, self.has_used_resp3) = (false, false, false);
+        self.fallbacks = Fallbacks::default();
     }
 
     /// Sets how long sentinels have been reporting this server as the master. The next handshake
@@ -147,9 +151,10 @@ impl Handshake {
         self.config.credentials = credentials;
     }
 
-    /// Returns `true` if the server has rejected `HELLO`, so that connections use RESP2.
-    pub fn uses_resp2(&self) -> bool {
-        self.use_resp2
+    /// Returns `true` if the handshake in progress tests commands that the peer seemed to lack. A
+    /// disconnect is then expected, and does not show that the server is down.
+    pub fn is_testing_fallbacks(&self) -> bool {
+        self.fallbacks.is_testing() && !matches!(self.refusal, Some(Refusal::Node(_)))
     }
 
     /// Returns what the handshake has learned about the server.
@@ -182,6 +187,14 @@ impl Handshake {
         self.is_direct
     }
 
+    /// Returns `true` if a waiter may subscribe to its locker's channel on this connection.
+    ///
+    /// A proxy may not support that, and a cluster would broadcast each message to all its servers.
+    pub fn can_subscribe(&self) -> bool {
+        let NodeCapabilities { identity, supports_tracking, .. } = &self.capabilities;
+        *supports_tracking && self.is_direct && !identity.is_cluster_mode
+    }
+
     /// Returns an ID that changes when the server restarts or fails over, for use by the fencing
     /// scripts. Returns an empty string if the ID is unknown or could change while the connection
     /// is open, as it can behind a proxy.
@@ -198,12 +211,17 @@ impl Handshake {
     /// Appends the next pipeline of handshake commands to `out`, and prepares to read their
     /// replies.
     pub fn start(&mut self, out: &mut BytesMut) {
-        let starts_cluster_pass = std::mem::take(&mut self.starts_cluster_pass);
+        let pass = self.next_pass.take();
+        if pass.is_none() {
+            self.is_hello_refused = false;
+            self.fallbacks.start_handshake();
+        }
+        let (starts_cluster_pass, use_resp2) = (pass == Some(Pass::Cluster), self.uses_resp2());
         self.is_cluster_pass = starts_cluster_pass;
-        let Self { config, steps, skipped, use_resp2, .. } = self;
+        let Self { config, steps, fallbacks, .. } = self;
         steps.clear();
         let mut emit = |step, args: &[&[u8]]| {
-            if !skipped.contains(&step) {
+            if !fallbacks.omits(step) {
                 command(out, args);
                 steps.push_back((step, out.len()));
             }
@@ -211,7 +229,7 @@ impl Handshake {
         if starts_cluster_pass {
             config.emit_cluster_steps(&mut emit);
         } else {
-            config.emit_steps(*use_resp2, self.tenure, &mut emit);
+            config.emit_steps(use_resp2, self.tenure, &mut emit);
         }
         let end = out.len();
         steps.iter_mut().for_each(|(_, following)| *following = end - *following);
@@ -255,26 +273,44 @@ impl Handshake {
         if !self.steps.is_empty() {
             return Ok(Progress::Waiting);
         }
+        self.next_pass = self.end_pass()?;
+        Ok(if self.next_pass.is_some() { Progress::Again } else { Progress::Done })
+    }
+
+    /// Acts on the last reply to a pipeline. Returns the next pipeline, or `None` if the handshake
+    /// is complete.
+    fn end_pass(&mut self) -> Result<Option<Pass>, NodeError> {
         match self.refusal.take() {
+            Some(Refusal::NoHello) => {
+                self.is_hello_refused = true;
+                Ok(Some(Pass::Main))
+            }
+            // This precedes an error, which a wrong guess can cause: a server without a password
+            // rejects `AUTH`, but accepts the same credentials in `HELLO`.
+            _ if self.fallbacks.start_test() => Ok(Some(Pass::Main)),
+            Some(Refusal::Node(error)) => {
+                self.fallbacks.pass_test();
+                Err(error)
+            }
             None if self.capabilities.identity.is_cluster_mode
                 && !self.is_cluster_pass
                 && self.config.needs_cluster_pass() =>
             {
-                self.starts_cluster_pass = true;
-                Ok(Progress::Again)
+                Ok(Some(Pass::Cluster))
             }
             None => {
                 self.has_completed = true;
-                self.has_used_resp3 |= !self.use_resp2;
+                self.has_used_resp3 |= !self.uses_resp2();
                 self.has_identified |= self.capabilities.identity.can_detect_restart();
-                Ok(Progress::Done)
-            }
-            Some(Refusal::Node(error)) => Err(error),
-            Some(Refusal::NoHello) => {
-                self.use_resp2 = true;
-                Ok(Progress::Again)
+                self.fallbacks.complete();
+                Ok(None)
             }
         }
+    }
+
+    /// Returns `true` if the handshake in progress does without `HELLO`.
+    fn uses_resp2(&self) -> bool {
+        self.is_hello_refused || self.fallbacks.omits(Step::Hello)
     }
 
     /// Fails immediately if `text` is the error with which a server rejects a new client. That
@@ -380,7 +416,8 @@ impl Handshake {
     /// Returns `None` if no test key is configured. Also returns `None` if this test is skipped
     /// because the server or proxy does not support the command that it sends.
     pub fn probe_key(&self, permission: Permission) -> Option<&[u8]> {
-        let is_skipped = self.skipped.iter().any(|step| step.permission() == Some(permission));
+        let is_skipped =
+            self.fallbacks.in_use().iter().any(|step| step.permission() == Some(permission));
         self.config.probe_key.as_deref().filter(|_| !is_skipped)
     }
 
@@ -392,7 +429,8 @@ impl Handshake {
     pub fn unusable_reason(&self) -> Option<NodeError> {
         let denied = &self.capabilities.denied;
         let lacks = |permission| denied.contains(permission);
-        let is_loaded = !lacks(Permission::ScriptLoad) && !self.skipped.contains(&Step::Load);
+        let is_loaded =
+            !lacks(Permission::ScriptLoad) && !self.fallbacks.in_use().contains(&Step::Load);
         if lacks(Permission::Eval) && (lacks(Permission::Evalsha) || !is_loaded) {
             let text =
                 "the server rejects scripts (EVAL, EVALSHA), which are needed to release a lock";
@@ -442,13 +480,16 @@ impl Handshake {
     pub fn interrupted(&mut self, observed: NodeError) -> NodeError {
         match self.refusal.take() {
             Some(Refusal::Node(error)) => return error,
-            Some(Refusal::NoHello) => self.use_resp2 = true,
+            refusal if self.fallbacks.is_testing() => {
+                return self.fail_test(refusal.is_some(), observed);
+            }
+            Some(Refusal::NoHello) => self.fallbacks.guess(&[Step::Hello]),
             None if self.has_used_resp3 && matches!(observed, NodeError::Timeout) => {
                 return observed;
             }
             // The peer may be a proxy without `HELLO` (twemproxy), so try the other protocol next.
             None if self.replies == 0 && !observed.is_permanent() => {
-                self.use_resp2 = !self.use_resp2
+                self.fallbacks.toggle(Step::Hello);
             }
             None => {}
         }
@@ -476,49 +517,57 @@ impl Handshake {
             NodeError::Timeout => None, // The server may only be paused.
             _ => return observed,
         };
-        self.skip(step);
-        symptom.map_or(observed, |symptom| {
-            let command = step.command();
-            aborted(format!(
-                "{symptom} {command} in the handshake; it may be a proxy that lacks this command"
-            ))
-        })
+        self.fallbacks.guess(&self.omitted_with(step));
+        symptom.map_or(observed, |symptom| lacks_command(symptom, step))
     }
 
-    /// Handles a peer that disconnected at the command `step` or did not reply to it. Later
-    /// handshakes omit that command and related ones, if they are optional.
-    ///
-    /// `INFO` is omitted only when this happens for the second time, and only if the server has
-    /// never reported its run ID or uptime.
-    fn skip(&mut self, step: Step) {
+    /// Handles a disconnect during the test of the guessed fallbacks, and returns its cause.
+    fn fail_test(&mut self, is_hello_refused: bool, observed: NodeError) -> NodeError {
+        // A peer that rejects `HELLO` may close the connection right after its error.
+        let unanswered = self.steps.front().filter(|_| !is_hello_refused);
+        let step = unanswered.map_or(Step::Hello, |(step, _)| *step);
+        self.fallbacks.fail_test(&self.omitted_with(step));
+        match observed {
+            NodeError::Closed | NodeError::Io(_) => lacks_command("closed the connection at", step),
+            observed => observed,
+        }
+    }
+
+    /// Returns the steps to omit if the peer lacks the command of `step`, or none if that command
+    /// is required.
+    fn omitted_with(&self, step: Step) -> Vec<Step> {
         match step {
-            Step::Hello => self.use_resp2 = true,
             Step::ClientInfo | Step::GetRedir | Step::Track => {
-                self.skipped.extend([Step::ClientInfo, Step::GetRedir, Step::Track]);
+                vec![Step::ClientInfo, Step::GetRedir, Step::Track]
             }
             // Their replies look alike, so the unanswered probe may be an earlier one.
-            Step::Probe(_) => self.skipped.extend(Permission::ALL.iter().copied().map(Step::Probe)),
-            // Without `INFO` restarts go unnoticed, so skip it only after a second interruption and
-            // only if the server has never answered it.
-            Step::Info
-                if self.has_identified || !std::mem::replace(&mut self.was_cut_at_info, true) => {}
+            Step::Probe(_) => Permission::ALL.iter().copied().map(Step::Probe).collect(),
+            // Without `INFO` restarts go unnoticed, so a server that has answered it must do so.
+            Step::Info if self.has_identified => Vec::new(),
             Step::DelEx
             | Step::DelIfEq
             | Step::Delete
             | Step::Expire
+            | Step::Hello
             | Step::Info
             | Step::Load
-            | Step::Read => {
-                self.skipped.push(step);
-            }
+            | Step::Read => vec![step],
             Step::Auth
             | Step::Mark
             | Step::RunDigest
             | Step::RunSource
             | Step::Select
-            | Step::Shards => {}
+            | Step::Shards => Vec::new(),
         }
     }
+}
+
+/// Returns the error for a peer that disconnected at the command of `step` or did not reply to it.
+fn lacks_command(symptom: &str, step: Step) -> NodeError {
+    let command = step.command();
+    aborted(format!(
+        "{symptom} {command} in the handshake; it may be a proxy that lacks this command"
+    ))
 }
 
 /// Returns the error for a peer that closed the connection without sending a reply.
