@@ -353,7 +353,8 @@ impl Builder {
     ///
     /// Each guard that requests a [fencing token](crate::LockRequest::fencing) gets a distinct one.
     /// Acquiring from the nodes reserves up to 8 fencing tokens, one per holder, so the ninth
-    /// consecutive guard has to acquire the lock from the nodes again.
+    /// consecutive guard has to acquire the lock from the nodes again. If the nodes lose the lock
+    /// early, a reserved token can be lower than one that another client has got since.
     ///
     /// The default is 7. With 0, every guard acquires its lock from the nodes.
     #[doc(alias("handoff", "fairness"))]
