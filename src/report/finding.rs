@@ -110,8 +110,11 @@ pub enum FindingKind {
     /// The addresses in a Sentinel URL do not correspond one to one with the actual sentinels, for
     /// example because of a load balancer. Also reported if this cannot be verified.
     SentinelAddresses,
-    /// A node cannot wake waiters by pub/sub because of its version, a proxy or cluster mode. A
-    /// lock then takes longer to reach the next waiter. Missing permissions are reported as
-    /// [`Rights`](Self::Rights) instead.
+    /// Waiters are not woken by pub/sub on a node, because of its server, a proxy, cluster mode or
+    /// the `tracking` setting. A lock then takes longer to reach the next waiter. Missing
+    /// permissions are reported as [`Rights`](Self::Rights) instead.
     SlowHandoff,
+    /// A node runs other commands in the middle of a script, or does so unless it was started with
+    /// an option that clients cannot read.
+    ScriptAtomicity,
 }

@@ -57,10 +57,10 @@ impl Builder {
     /// If a node refuses to reveal a detail, that detail is reported as unknown and not as an
     /// error.
     ///
-    /// To test ACL permissions, the check writes a key with a random name under the [key
-    /// prefix](Self::key_prefix) and deletes it again. The key expires if the deletion fails. The
-    /// only other write is to the key `quorlock:run`, which clients use to detect a failover. Like
-    /// a locker, the check may create or update that key on a Sentinel or cluster node.
+    /// To test ACL permissions and scripts, the check writes a key with a random name under the
+    /// [key prefix](Self::key_prefix) and deletes it again. The key expires if the deletion fails.
+    /// The only other write is to the key `quorlock:run`, which clients use to detect a failover.
+    /// Like a locker, the check may create or update that key on a Sentinel or cluster node.
     ///
     /// # Errors
     ///

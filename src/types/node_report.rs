@@ -79,13 +79,19 @@ pub struct NodeReport {
     pub eviction_policy: Option<Box<str>>,
     /// Whether the server lets this client run Lua scripts.
     pub scripts: Option<bool>,
+    /// Whether a test saw another client change a key in the middle of a script, which allows two
+    /// holders. The test is a race, so `false` does not prove that scripts are atomic. `None` if
+    /// the test failed or was not needed, as for a direct connection to Redis 6 or later.
+    #[doc(alias = "atomic")]
+    pub interleaves_scripts: Option<bool>,
     /// Whether the server can notify waiters when a lock's key changes (`CLIENT TRACKING`). `None`
     /// if unknown, or if [`Builder::tracking`](crate::Builder::tracking) is disabled.
     #[doc(alias("sends_notifications", "tracking"))]
     pub tells: Option<bool>,
     /// Whether the server can hand a lock to the next waiter by pub/sub, which is the fastest way.
-    /// That needs RESP3 and ACL permissions, and is not used in cluster mode. `None` if unknown, or
-    /// if [`Builder::wait_queue`](crate::Builder::wait_queue) is disabled.
+    /// That needs a direct RESP3 connection, [`Builder::tracking`](crate::Builder::tracking) and
+    /// ACL permissions, and is not used in cluster mode. `None` if unknown, or if
+    /// [`Builder::wait_queue`](crate::Builder::wait_queue) is disabled.
     #[doc(alias = "pubsub")]
     pub fast_handoff: Option<bool>,
     /// The permissions that the ACL user lacks, out of those that lock operations can use. Each is

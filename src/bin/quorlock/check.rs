@@ -196,6 +196,7 @@ seconds. A value that a node does not report is null:
       "memory_bytes_max": 0,
       "eviction_policy": "noeviction",
       "scripts": true,
+      "interleaves_scripts": null,
       "tells": true,
       "fast_handoff": true,
       "missing_rights": ["+time"]
@@ -208,4 +209,5 @@ seconds. A value that a node does not report is null:
             address, port (TLS failed), channel (no reply) or server
   tls       null if the connection does not use TLS
   tells     whether the node sends invalidation notifications
+  interleaves_scripts  whether a script was seen not to be atomic, if tested
   stays_away_secs  the remaining quarantine after a restart or failover"#;

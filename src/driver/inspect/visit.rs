@@ -2,7 +2,8 @@
 //!
 //! Each server gets two connections. The first reads its configuration and clock. The second runs a
 //! locker's handshake and tries the commands that locks need. The test lock uses a random key,
-//! which is deleted afterwards and expires if the deletion fails.
+//! which is deleted afterwards and expires if the deletion fails. If the server is not plain Redis
+//! or Valkey, a third connection tests whether scripts are atomic.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -10,7 +11,7 @@ use bytes::BytesMut;
 
 use super::{
     GRACE,
-    blocking::{BlockingConnection, time_left_or_timeout},
+    blocking::{BlockingConnection, basic_handshake, time_left_or_timeout},
     masters::{Master, masters, on_each_master, seeds_as_masters},
     on_each_node,
 };
@@ -26,7 +27,8 @@ use crate::{
     redlock::{
         rules::{Restarts, STALE_MASTER_WINDOW},
         wire::{
-            acl::Permission,
+            acl::{Permission, WAIT_QUEUE},
+            atomicity_query,
             handshake::{Handshake, HandshakeConfig, Identity},
             node_query, pubsub_query,
             server_error::ServerError,
@@ -114,20 +116,44 @@ fn examine(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     report.tells =
         config.tracking.then_some(connection.handshake().capabilities().supports_tracking);
     // Without a probe key in the master's slots there is nothing to lock.
-    key.map_or(Ok(()), |key| {
-        lock(&mut connection, &key, &config.key_prefix, follows_redirects, report)
+    key.as_ref().map_or(Ok(()), |key| {
+        lock(&mut connection, key, &config.key_prefix, follows_redirects, report)
     })?;
     connection.handshake().unusable_reason().map_or(Ok(()), Err)?;
     if config.wait_queue {
         report.fast_handoff = test_fast_handoff(&mut connection, report);
     }
+    // Redis and Valkey, which run one script at a time, count as direct from version 6 on.
+    if let Some(key) = key.filter(|_| !connection.handshake().is_direct()) {
+        let rival = basic_handshake(node, config).and_then(|settings| {
+            BlockingConnection::open(node, master.adapt_handshake(settings), deadline)
+        });
+        report.interleaves_scripts =
+            rival.ok().and_then(|mut rival| test_atomicity([&mut connection, &mut rival], &key));
+    }
     Ok(())
+}
+
+/// Runs a script on `key` over both connections at once, up to [`SCRIPT_RACES`] times. Returns
+/// whether one call saw a write of the other, or `None` if the test failed.
+fn test_atomicity(mut connections: [&mut BlockingConnection; 2], key: &[u8]) -> Option<bool> {
+    for _ in 0..SCRIPT_RACES {
+        for (connection, value) in connections.iter_mut().zip([b"0", b"1"]) {
+            connection.send(|out| atomicity_query::encode(out, key, value)).ok()?;
+        }
+        let replies = connections.each_mut().map(|it| it.reply(atomicity_query::parse).ok()?);
+        if replies != [Some(false); 2] {
+            return replies.contains(&Some(true)).then_some(true);
+        }
+    }
+    Some(false)
 }
 
 /// Tests whether the server can wake a waiter by pub/sub, and records missing permissions in
 /// `report`. Returns `None` if the result is unknown. Leaves the connection subscribed.
 fn test_fast_handoff(connection: &mut BlockingConnection, report: &mut NodeReport) -> Option<bool> {
-    if connection.is_cluster_mode() || connection.handshake().uses_resp2() {
+    let handshake = connection.handshake();
+    if !handshake.can_subscribe() || !handshake.capabilities().denied.allows(&WAIT_QUEUE) {
         return Some(false);
     }
     connection.send(pubsub_query::encode_publish).ok()?;
@@ -247,3 +273,7 @@ fn measure(connection: &mut BlockingConnection, report: &mut NodeReport) {
 }
 
 const ROUND_TRIPS: usize = 10;
+
+/// The number of tries to make two script calls overlap. Each try occupies a server with atomic
+/// scripts for a few milliseconds.
+const SCRIPT_RACES: usize = 3;

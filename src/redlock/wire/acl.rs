@@ -85,7 +85,8 @@ const MULTI_RESOURCE: Feature = Feature {
     without: "Multi-resource locks are refused.",
 };
 
-const WAIT_QUEUE: Feature = Feature {
+/// The permissions without which a locker does not call the wait queue script.
+pub const WAIT_QUEUE: Feature = Feature {
     name: "wait queue and writer priority",
     scope: Scope::All,
     needs: &[P::Pttl, P::Time],
@@ -96,7 +97,7 @@ const WAIT_QUEUE: Feature = Feature {
 pub const FAST_HANDOFF: Feature = Feature {
     name: "fast handoff",
     scope: Scope::Standalone,
-    needs: &[P::Publish, P::Subscribe, P::WakeChannels],
+    needs: &[P::ClientGetredir, P::ClientTracking, P::Publish, P::Subscribe, P::WakeChannels],
     without: "A lock takes longer to reach the next waiter, and a dead waiter delays the queue.",
 };
 
@@ -441,6 +442,11 @@ impl Denied {
     /// Returns the denied permissions that `feature` needs.
     pub fn of(&self, feature: &Feature) -> impl Iterator<Item = Permission> {
         feature.needs.iter().copied().filter(|permission| self.contains(*permission))
+    }
+
+    /// Returns `true` if no permission that `feature` needs is known to be denied.
+    pub fn allows(&self, feature: &Feature) -> bool {
+        self.of(feature).next().is_none()
     }
 
     /// Returns an error if the ACL user lacks a permission that is specific to locks of this

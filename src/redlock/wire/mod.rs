@@ -17,4 +17,6 @@ pub mod queue;
 pub mod resp;
 pub mod server_error;
 
-pub(crate) use self::queries::{key_query, key_search, node_query, pubsub_query, queue_query};
+pub(crate) use self::queries::{
+    atomicity_query, key_query, key_search, node_query, pubsub_query, queue_query,
+};

@@ -16,7 +16,7 @@ use crate::{
     redlock::wire::{
         acl::{
             FAST_HANDOFF, FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION,
-            Scope,
+            Scope, WAIT_QUEUE,
         },
         server_error::ServerError,
     },
@@ -73,6 +73,7 @@ fn node_findings(node: &NodeReport, config: &Config) -> impl Iterator<Item = Fin
     let found = [
         no_vote(node, config),
         several_servers(node),
+        script_atomicity(node),
         slow(node, config),
         eviction(node),
         memory(node),
@@ -174,6 +175,27 @@ fn several_servers(node: &NodeReport) -> Option<Finding> {
             "Use each server's own address instead of a load balancer.",
         )
     })
+}
+
+/// Reports a server whose scripts are not atomic. Garnet is reported even if the test saw nothing,
+/// because the test can miss the fault and Garnet does not reveal the option that prevents it.
+fn script_atomicity(node: &NodeReport) -> Option<Finding> {
+    let is_garnet = node.server.as_deref().is_some_and(|server| server.starts_with("garnet "));
+    let (severity, what) = match node.interleaves_scripts {
+        Some(true) => (Severity::Fault, "scripts do not run atomically"),
+        _ if is_garnet && node.scripts == Some(true) => (
+            Severity::Warning,
+            "Garnet runs scripts atomically only with an option that cannot be verified",
+        ),
+        _ => return None,
+    };
+    Some(finding(
+        severity,
+        Kind::ScriptAtomicity,
+        what,
+        "If other commands run in the middle of a script, two clients can hold the same lock.",
+        "Use a server with atomic scripts. Start Garnet with --lua --lua-transaction-mode.",
+    ))
 }
 
 fn slow(node: &NodeReport, config: &Config) -> Option<Finding> {
@@ -449,18 +471,26 @@ fn lone_replica(node: &NodeReport) -> Option<Finding> {
 
 /// Reports a node that cannot wake waiters by pub/sub, unless a missing permission explains that.
 fn slow_handoff(node: &NodeReport) -> Option<Finding> {
-    let is_denied = FAST_HANDOFF.needs.iter().any(|permission| lacks(node, *permission));
+    let mut needs = FAST_HANDOFF.needs.iter().chain(WAIT_QUEUE.needs);
+    let is_denied = needs.any(|permission| lacks(node, *permission));
     if node.fast_handoff? || is_denied {
         return None;
     }
-    let (what, remedy) = match node.cluster {
-        Some(true) => (
+    let (what, remedy) = match (node.cluster, node.tells) {
+        (Some(true), _) => (
             "in cluster mode, waiters are woken by key tracking instead of pub/sub",
             "No action is needed. Standalone and Sentinel nodes hand over contended locks faster.",
         ),
-        _ => (
-            "RESP3 pub/sub is not available, as on Redis 5 and behind some proxies",
-            "If that matters: use Redis 6 or later, without a proxy that lacks HELLO 3 or SUBSCRIBE.",
+        (_, None) => {
+            ("waiters poll, because `tracking` is off", "If that matters: turn `tracking` on.")
+        }
+        (_, Some(false)) => (
+            "waiters poll, because RESP3 or CLIENT TRACKING is not available",
+            "If that matters: use Redis 6 or later, without a proxy that lacks HELLO 3 or CLIENT.",
+        ),
+        (_, Some(true)) => (
+            "waiters are woken by key tracking, because CLIENT GETREDIR or SUBSCRIBE is not available",
+            "If that matters: use Redis 6 or later, without a proxy that lacks these commands.",
         ),
     };
     let found = finding(Severity::Remark, Kind::SlowHandoff, what, FAST_HANDOFF.without, remedy);

@@ -1,0 +1,97 @@
+//! Findings about what a server can do, compared with what lockers do on it.
+
+use std::thread;
+
+use quorlock::{
+    Builder, Report, Severity,
+    testing::{Answer, Server},
+};
+use test_support::{
+    eventually,
+    fake::{Act, Command, Fake},
+    features::{ACL, lacks},
+    model::bulk,
+    secs, size, unhurried,
+};
+
+/// Returns `true` if a waiter that `builder` configures asks to be woken by pub/sub.
+fn waiter_subscribes(server: &Server, builder: Builder) -> bool {
+    server.command(&["SET", "r", "held"]).unwrap();
+    let locker = builder.connect().unwrap();
+    let queue = || server.get("r:wait-queue").unwrap().unwrap_or_default();
+    thread::scope(|scope| {
+        scope.spawn(|| locker.lock("r").timeout(secs(120)).acquire().unwrap().release().unwrap());
+        eventually("the waiter is queued", || queue().contains(" x1 "));
+        let is_subscribed = queue().contains(" x1 push ");
+        server.take_away("r").unwrap();
+        is_subscribed
+    })
+}
+
+#[test]
+fn fast_handoff_is_reported_only_if_waiters_use_it() {
+    let server = Server::start().unwrap();
+    if lacks(&server, ACL) {
+        return;
+    }
+    let without_redirection = Fake::start(server.tcp_url(), refuse_redirection).unwrap();
+    let user = |name: &str, rule| {
+        let user = ["ACL", "SETUSER", name, "on", ">pw", "~*", "&*", "+@all", rule];
+        // Redis 6 cannot deny a single subcommand.
+        let is_created = server.command(&user).unwrap() == Answer::Text("OK".into());
+        let url = server.tcp_url().replace("//", &format!("//{name}:pw@"));
+        is_created.then(|| unhurried().node(url))
+    };
+    let cases = [
+        (user("a", "+ping"), true),
+        (user("b", "-client|getredir"), false),
+        (user("c", "-client|tracking"), false),
+        (Some(unhurried().node(server.tcp_url()).tracking(false)), false),
+        (Some(unhurried().node(without_redirection.url())), false),
+    ];
+    for (index, (builder, is_fast)) in cases.into_iter().enumerate() {
+        let Some(builder) = builder else { continue };
+        let report = builder.clone().inspect().unwrap();
+        assert_eq!(waiter_subscribes(&server, builder), is_fast, "case {index}");
+        assert_eq!(report.nodes[0].fast_handoff, Some(is_fast), "case {index}");
+        let findings = report.findings.iter().filter(|it| it.means.contains("next waiter"));
+        assert_eq!(findings.count(), usize::from(!is_fast), "{report:?}");
+    }
+    // Without `TIME` there is no wait queue at all.
+    let report = user("d", "-time").unwrap().inspect().unwrap();
+    assert_eq!(report.nodes[0].fast_handoff, Some(false));
+}
+
+fn refuse_redirection(command: &Command) -> Act {
+    match command.get(1).is_some_and(|word| word == b"GETREDIR") {
+        true => Act::Reply(b"-ERR unknown subcommand\r\n".into()),
+        false => Act::Forward,
+    }
+}
+
+fn atomicity(report: &Report) -> Vec<Severity> {
+    let findings = report.findings.iter().filter(|it| it.what.contains("atomically"));
+    findings.map(|finding| finding.severity).collect()
+}
+
+#[test]
+fn scripts_that_may_not_be_atomic_are_reported() {
+    let server = Server::start().unwrap();
+    for (name, interleaves, expected) in [
+        ("dragonfly", false, None),
+        ("dragonfly", true, Some(Severity::Fault)),
+        ("garnet", false, Some(Severity::Warning)),
+        ("garnet", true, Some(Severity::Fault)),
+    ] {
+        let fake = Fake::start(server.tcp_url(), move |command| match &command[..] {
+            [info] if info == b"INFO" => Act::Reply(bulk(&format!("{name}_version:1.0\r\n"))),
+            // Only the test of atomicity passes one key and one argument.
+            [eval, _, _, _, _] if eval == b"EVAL" && interleaves => Act::Reply(bulk("changed")),
+            _ => refuse_redirection(command),
+        });
+        let fake = fake.unwrap();
+        let report = unhurried().node(fake.url()).inspect().unwrap();
+        assert_eq!(atomicity(&report), expected.as_slice(), "{name}: {report:?}");
+        assert_eq!(size(&server), 0);
+    }
+}
