@@ -16,7 +16,7 @@ if wish or is_there or left < 0 or #value < 10 or #value > 71 * (ARGV[3] - 1) or
   end
 end
 -- Also if others read, as nobody may have counted them.
-local number, failed = count(2, ARGV[4], ARGV[5], 1)
+local number, failed = count(2, ARGV[5] and ARGV[4], ARGV[5], 1)
 if failed then
   return failed
 end

@@ -222,6 +222,7 @@ impl Cluster {
         for server in ready() {
             let other = server.connection.capabilities();
             capabilities.identity.evicts |= other.identity.evicts;
+            capabilities.identity.replaces_other_types |= other.identity.replaces_other_types;
             capabilities.supports_tracking &= other.supports_tracking;
             capabilities.denied.merge(&other.denied);
             if capabilities.compare_delete_support != other.compare_delete_support {

@@ -61,15 +61,18 @@ impl Engine {
         let mut sent = targets;
         for node in targets {
             let session = &mut self.sessions[node.index()];
+            let checks_key = session.identity().replaces_other_types;
             let by = if knows_value {
                 session.compare_delete_support().method_for(command.kind, verb)
+            } else if checks_key && Script::of(command.kind, verb).is_none() {
+                Invocation::Source // A script takes the place of `SET`.
             } else {
                 Invocation::Digest
             };
             // The name of a fencing counter, and the way to increment it, depend on the server.
             let counter =
                 has_counter.then(|| (session.identity().is_cluster_mode, session.lacks_hincrby()));
-            let form = (by, counter);
+            let form = (by, counter, checks_key);
             if encoded.replace(form) != Some(form) {
                 lease.encode(&mut self.scratch, now, command, by, session, &self.settings);
             } else if has_run_id {

@@ -206,6 +206,10 @@ impl Script {
     }
 }
 
+/// The script that takes the place of `SET NX PX` on a server whose `SET NX` replaces a key of
+/// another type. It is short enough to be sent with each call.
+pub const SET_ABSENT: &str = lua!("set_absent");
+
 /// A script without effect, which checks that the server runs scripts at all.
 pub const PROBE: &str = "return 1";
 

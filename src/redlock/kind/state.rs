@@ -57,6 +57,9 @@ pub struct ScriptArgs {
     pub fencing_block_len: u32,
     /// `true` if a fenced acquire must not call `HINCRBY`, because the ACL denies it.
     pub lacks_hincrby: bool,
+    /// `true` if an acquire must check that the key is absent, because the server's `SET NX` would
+    /// replace a key of another type.
+    pub checks_key: bool,
 }
 
 impl KindState {
@@ -90,6 +93,7 @@ impl KindState {
             round,
             fencing_block_len,
             lacks_hincrby: false,
+            checks_key: false,
         }
     }
 

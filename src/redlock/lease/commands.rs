@@ -76,6 +76,7 @@ impl Lease {
             run_id: session.run(),
             script_args: ScriptArgs {
                 lacks_hincrby: session.lacks_hincrby(),
+                checks_key: session.identity().replaces_other_types,
                 ..self.kind.script_args(
                     now,
                     command.round,

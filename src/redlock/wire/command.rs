@@ -8,7 +8,11 @@ use smallvec::SmallVec;
 use super::resp::encode::{self, Decimal, command, command_from_parts};
 pub use crate::redlock::kind::{ScriptArgs, Verb};
 use crate::{
-    redlock::kind::{LockKind, script::Script, semaphore::LIMIT_PREFIX},
+    redlock::kind::{
+        LockKind,
+        script::{SET_ABSENT, Script},
+        semaphore::LIMIT_PREFIX,
+    },
     types::{Token, Ttl},
 };
 
@@ -70,14 +74,17 @@ impl Invocation {
 /// Appends the command that performs `verb` to `out`.
 pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandArgs<'_>) {
     let CommandArgs { kind, key, count, keep_for, script_args, .. } = args;
-    let ScriptArgs { max_holders, stores_limit, waited, round, fencing_block_len, lacks_hincrby } =
+    let ScriptArgs { max_holders, stores_limit, waited, round, fencing_block_len, .. } =
         script_args;
+    let ScriptArgs { lacks_hincrby, checks_key, .. } = script_args;
+    // The short path of a fenced acquire relies on both `HINCRBY` and `SET NX`.
+    let skips_short_path = lacks_hincrby || checks_key;
     let (token, run) = (args.token.as_bytes(), args.run_id.as_bytes());
     let annotated = (stores_limit || !args.label.is_empty()).then(|| annotated(args));
     let value = annotated.as_deref().unwrap_or(token);
     let ttl = || number(args.ttl.millis());
     let Some(script) = Script::of(kind, verb) else {
-        return encode_set(out, key, args.token, args.label, args.ttl);
+        return encode_set_absent(out, key, value, ttl().as_bytes(), checks_key);
     };
     let counter = if script.takes_counter_keys() { args.counter } else { &[] };
     let keys = kind.split(key).chain(kind.split(counter));
@@ -96,10 +103,10 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
         Script::Acquire | Script::Repair if counter.is_empty() => {
             run_with(&[value, ttl().as_bytes()])
         }
-        Script::Acquire if fencing_block_len > 1 || lacks_hincrby => {
+        Script::Acquire if fencing_block_len > 1 || skips_short_path => {
             let numbers = [ttl(), counter_ttl(), number(fencing_block_len.max(1))];
             let [ttl, counter_ttl, block_len] = numbers.each_ref().map(Decimal::as_bytes);
-            match lacks_hincrby {
+            match skips_short_path {
                 false => run_with(&[value, ttl, counter_ttl, block_len, run]),
                 true => run_with(&[value, ttl, counter_ttl, block_len, b"0", run]),
             }
@@ -107,14 +114,15 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
         Script::Acquire => run_with(&[value, ttl().as_bytes(), counter_ttl().as_bytes(), run]),
         Script::AcquireShared => {
             let max = number(max_holders);
-            let len = if counter.is_empty() { 3 } else { 5 };
+            // A fourth argument without a fifth only turns off the script's `SET NX`.
+            let len = if counter.is_empty() { 3 + usize::from(checks_key) } else { 5 };
             let (ttl, counter_ttl) = (ttl(), counter_ttl());
             run_with(&[value, ttl.as_bytes(), max.as_bytes(), counter_ttl.as_bytes(), run][..len]);
         }
         Script::Permit => {
             let numbers = [ttl(), number(max_holders), millis(waited), number(round)];
             let [ttl, max, waited, round] = numbers.each_ref().map(Decimal::as_bytes);
-            run_with(&[value, ttl, max, waited, round]);
+            run_with(&[value, ttl, max, waited, round, b"1"][..5 + usize::from(checks_key)]);
         }
         Script::Confirm | Script::ConfirmShared => {
             run_with(&[value, number(count).as_bytes(), run]);
@@ -151,6 +159,21 @@ pub fn encode_set(out: &mut impl BufMut, key: &[u8], token: &Token, label: &str,
     }
     out.put_slice(b"$2\r\nNX\r\n$2\r\nPX\r\n");
     encode::number(out, ttl.millis());
+}
+
+/// Appends a command that creates `key` for `millis` unless it exists: `SET NX PX` or, if
+/// `checks_key`, a script that first rules out a key of another type.
+pub fn encode_set_absent(
+    out: &mut impl BufMut,
+    key: &[u8],
+    value: &[u8],
+    millis: &[u8],
+    checks_key: bool,
+) {
+    match checks_key {
+        true => command(out, &[b"EVAL", SET_ABSENT.as_bytes(), b"1", key, value, millis]),
+        false => command(out, &[b"SET", key, value, b"NX", b"PX", millis]),
+    }
 }
 
 /// Appends the most common release: the same `EVALSHA` as `encode` gives for an exclusive lock
@@ -273,6 +296,10 @@ mod tests {
         for (label, value) in [("", digits.clone()), ("me@here:1", digits + " me@here:1")] {
             let set = [b"SET", &b"k"[..], value.as_bytes(), b"NX", b"PX", b"3000"];
             assert_encoded(Verb::Acquire, Invocation::Digest, args(label), &set);
+            let (mut short, mut general) = (Vec::new(), Vec::new());
+            encode_set(&mut short, b"k", &Token::NONE, label, args(label).ttl);
+            command(&mut general, &set);
+            assert_eq!(short, general);
         }
     }
 
@@ -356,6 +383,7 @@ mod tests {
                 round: 2,
                 fencing_block_len: 1,
                 lacks_hincrby: false,
+                checks_key: false,
             },
         }
     }

@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 
 use super::{
     ballot::digits,
-    command::Invocation,
+    command::{Invocation, encode_set_absent},
     resp::{
         decode::{Reply, ReplyKind},
         encode::{Decimal, command, command_from_parts},
@@ -220,23 +220,30 @@ pub fn encode_subscribe(out: &mut impl BufMut, locker: u64) {
     command(out, &[b"SUBSCRIBE", &text(format_args!("{CHANNEL_PREFIX}{locker:018}"))]);
 }
 
-/// Appends the command that sets or deletes the contention marker of the lock `key`, as the script
-/// would.
-pub fn encode_marker(out: &mut impl BufMut, key: &[u8], is_set: bool) {
-    let marker = suffixed(key, CONTENTION_SUFFIX);
-    match is_set {
-        true => command(out, &[b"SET", &marker, b"queue", b"NX", b"PX", b"10000"]),
-        false => command(out, &[b"DEL", &marker]),
-    }
+/// Appends the command that sets the contention marker of the lock `key`, as the queue script would.
+/// See [`encode_set_absent`] for `checks_key`.
+pub fn encode_set_marker(out: &mut impl BufMut, key: &[u8], checks_key: bool) {
+    encode_set_absent(out, &suffixed(key, CONTENTION_SUFFIX), MARKER_VALUE, b"10000", checks_key);
 }
 
-/// Returns `true` if `reply` can be the reply to [`encode_marker`].
+/// Appends the command that deletes the contention marker of the lock `key` if a wait queue has set
+/// it. The release script compares the value, so any other data under that name stays.
+pub fn encode_clear_marker(out: &mut impl BufMut, key: &[u8]) {
+    let (script, marker) = (Script::Release.source(), suffixed(key, CONTENTION_SUFFIX));
+    command(out, &[b"EVAL", script.as_bytes(), b"1", &marker, MARKER_VALUE]);
+}
+
+/// The value of a contention marker that a wait queue has set.
+const MARKER_VALUE: &[u8] = b"queue";
+
+/// Returns `true` if `reply` can be the reply to [`encode_set_marker`] or [`encode_clear_marker`].
 pub fn is_marker_reply(reply: Reply<'_>) -> bool {
     matches!(
         reply.kind(),
         ReplyKind::Simple(b"OK")
+            | ReplyKind::Bulk(b"OK")
             | ReplyKind::Null
-            | ReplyKind::Integer(0 | 1)
+            | ReplyKind::Integer(-1..=1)
             | ReplyKind::Error(_)
             | ReplyKind::BulkError(_)
     )

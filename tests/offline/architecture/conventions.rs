@@ -64,6 +64,7 @@ fn is_selected(path: &str, attributes: &str, name: &str) -> bool {
                 || is_in(&["src/", "tests/offline/"]) && !attributes.contains("feature");
             is_long && is_built
         }
+        Some("make matrix") => path == "tests/servers/nodes/kvrocks.rs",
         Some("make search") => path.contains("_model/"),
         Some("make replay") => name.starts_with("replay()"),
         Some("make soak") => {

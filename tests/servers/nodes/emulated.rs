@@ -23,7 +23,7 @@ struct Described {
     expected: Result<[bool; 3], &'static str>,
 }
 
-const DESCRIBED: [Described; 12] = [
+const DESCRIBED: [Described; 11] = [
     Described {
         name: "Dragonfly",
         answers: &[
@@ -60,7 +60,7 @@ const DESCRIBED: [Described; 12] = [
         expected: Err("an active replica"),
     },
     Described {
-        name: "Garnet, `--lua`",
+        name: "Garnet, `--lua --lua-transaction-mode`",
         answers: &[("CLIENT TRACKING", "-ERR unknown command")],
         expected: Ok([true, false, false]),
     },
@@ -72,16 +72,6 @@ const DESCRIBED: [Described; 12] = [
             ("SCRIPT", "-ERR scripts are off"),
         ],
         expected: Err("rejects scripts"),
-    },
-    Described {
-        name: "Kvrocks",
-        answers: &[
-            ("CLIENT SETINFO", "-ERR Syntax error"),
-            ("CLIENT TRACKING", "-ERR Syntax error"),
-            ("INFO server", "uptime_in_seconds:1000\r\n"),
-            ("INFO replication", "role:master\r\n"),
-        ],
-        expected: Ok([true, false, false]),
     },
     Described {
         name: "Google Memorystore for Valkey",

@@ -3,7 +3,10 @@
 mod access;
 mod emulated;
 mod fencing;
+mod findings;
 mod handshake;
+mod kvrocks;
+mod other_data;
 mod refusals;
 mod restart;
 mod rotation;

@@ -277,6 +277,7 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
         run_id: rng.pick(&["", run_id]),
         script_args: ScriptArgs {
             lacks_hincrby: false,
+            checks_key: false,
             fencing_block_len: rng.pick(&[1, 1, 8]),
             max_holders: rng.pick(&[1, 2, 3, 100]),
             stores_limit: kind == LockKind::Permit && rng.permille(800),

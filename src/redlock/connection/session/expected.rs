@@ -54,7 +54,7 @@ pub enum Purpose {
     Ttl(WaitQuery),
     /// A call of the wait queue script.
     Queue,
-    /// `SET` or `DEL` of a lock's contention marker.
+    /// A command that sets or deletes a lock's contention marker.
     Marker,
     /// `SUBSCRIBE` to the locker's channel.
     Subscribe,

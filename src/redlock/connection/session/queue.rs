@@ -11,7 +11,7 @@ use crate::{
         kind::script::Script,
         util::names,
         wire::{
-            acl::Permission,
+            acl::{Permission, WAIT_QUEUE},
             command::Invocation,
             queue::{self, Answer, Call, Notice, Operation, Peer, Place, State, Ticket},
         },
@@ -71,10 +71,8 @@ pub(super) enum Subscription {
 impl Session {
     /// Returns `true` if the wait queue script can be sent now, and may be allowed to run.
     pub fn can_queue(&self) -> bool {
-        let denied = &self.connection.capabilities().denied;
         self.accepts_optional_commands()
-            && !denied.contains(Permission::Time)
-            && !denied.contains(Permission::Pttl)
+            && self.connection.capabilities().denied.allows(&WAIT_QUEUE)
     }
 
     /// Returns the time `at` in Unix microseconds by the server's clock, if a call of the queue
@@ -164,12 +162,8 @@ impl Session {
     }
 
     /// Subscribes to the locker's channel, once per connection.
-    ///
-    /// A proxy may not support that, and a cluster would broadcast each message to all its servers.
     fn subscribe(&mut self, locker: u64, deadline: Time) {
-        let is_supported = self.connection.capabilities().supports_tracking
-            && self.connection.handshake().is_direct()
-            && !self.identity().is_cluster_mode;
+        let is_supported = self.connection.handshake().can_subscribe();
         if is_supported && self.current.queue.subscription == Subscription::None {
             self.current.queue.subscription = Subscription::Requested;
             self.expect(Purpose::Subscribe, Invocation::Digest, deadline, |out| {
@@ -242,8 +236,10 @@ impl Session {
         };
         if is_needed && self.accepts_optional_commands() {
             self.current.queue.marked = is_overtaken.then_some((key_hash, now));
-            self.expect(Purpose::Marker, Invocation::Digest, deadline, |out| {
-                queue::encode_marker(out, key, is_overtaken);
+            let checks_key = self.identity().replaces_other_types;
+            self.expect(Purpose::Marker, Invocation::Digest, deadline, |out| match is_overtaken {
+                true => queue::encode_set_marker(out, key, checks_key),
+                false => queue::encode_clear_marker(out, key),
             });
         }
     }

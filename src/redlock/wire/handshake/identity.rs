@@ -23,6 +23,8 @@ pub struct Identity {
     pub marker: Option<Marker>,
     /// Whether the server is in cluster mode, in which a command's keys must share a slot.
     pub is_cluster_mode: bool,
+    /// Whether `SET NX` treats a key of another type as absent and replaces it, as Kvrocks does.
+    pub replaces_other_types: bool,
 }
 
 impl Identity {
@@ -50,6 +52,7 @@ impl Identity {
                 // Every server version lists `maxmemory` before `maxmemory_policy`.
                 "maxmemory" => limited = value != "0",
                 "maxmemory_policy" => self.evicts = limited && value != "noeviction",
+                "kvrocks_version" => self.replaces_other_types = true,
                 "aof_enabled" => self.persisted = value == "1",
                 // Valkey calls the field `server_mode`.
                 "redis_mode" | "server_mode" if value == "sentinel" => {
