@@ -37,8 +37,7 @@ pub enum AcquireError {
     #[doc(alias("Timeout", "TimedOut"))]
     DeadlineExceeded(Option<Box<Attempt>>),
     /// A quorum granted the lock too late, or the caller [took it](crate::Acquire#late-polling) too
-    /// late: no validity was left, or less than the requested
-    /// [minimum](crate::LockRequest::min_validity).
+    /// late. It had no validity left, or less than the [minimum](crate::LockRequest::min_validity).
     Expired(Box<Attempt>),
     /// The request is invalid. Nothing was sent.
     InvalidRequest(InvalidRequest),
@@ -125,7 +124,8 @@ impl fmt::Display for AcquireError {
     }
 }
 
-const TOO_LATE: &str = "the quorum replied too late to leave enough validity; raise the ttl";
+const TOO_LATE: &str =
+    "the lock reached its caller too late to leave enough validity; raise the ttl";
 
 impl Error for AcquireError {}
 

@@ -103,7 +103,7 @@ impl Campaign {
     /// Returns the error for a caller that stops waiting for this candidate to be elected.
     pub(super) fn timeout_error(&self) -> AcquireError {
         let LockRequest { locker, resource, .. } = &self.request;
-        let error = locker.explain_wait(self.request.release_kind(), resource.as_ref());
+        let error = locker.explain_wait(self.request.kind(), resource.as_ref());
         // No request waits for an instant after an acquisition has ended, or the lock was lost.
         error.unwrap_or(AcquireError::DeadlineExceeded(None))
     }

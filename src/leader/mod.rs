@@ -10,6 +10,7 @@ use crate::{
     error::{AcquireError, InvalidRequest},
     lock_request::LockRequest,
     locker::{LockGuard, Locker, LostSignal},
+    redlock::kind::LockKind,
     types::FencingToken,
 };
 
@@ -104,7 +105,7 @@ impl LockRequest<'static, Locker> {
     /// [shared](Self::shared). Node failures are reported later, by [`Leader::elected`].
     #[doc(alias("leader_election", "elect"))]
     pub fn campaign(self) -> Result<Leader, InvalidRequest> {
-        if self.is_shared() {
+        if self.kind() == LockKind::Shared {
             return Err(InvalidRequest::NotShared);
         }
         let request = self.for_election();

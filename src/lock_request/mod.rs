@@ -320,13 +320,13 @@ impl<'a, L> LockRequest<'a, L> {
         self.check_resources(config)?;
         match self.is_shared {
             true if self.kind.has_many_keys() => Err(InvalidRequest::NotShared),
-            true => Ok(LockKind::Shared),
-            false => Ok(self.kind),
+            _ => Ok(self.kind()),
         }
     }
 
-    pub(crate) fn is_shared(&self) -> bool {
-        self.is_shared
+    /// Returns the kind of lock that this request describes, without validating it.
+    pub(crate) fn kind(&self) -> LockKind {
+        if self.is_shared { LockKind::Shared } else { self.kind }
     }
 
     /// Returns the name of the first resource, which identifies the request in telemetry.

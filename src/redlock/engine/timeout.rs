@@ -131,7 +131,10 @@ impl Engine {
             Vote::Granted if self.is_overdue(now, node, request.spec().node_timeout) => {
                 Vote::Unknown(NodeError::Timeout)
             }
-            Vote::Granted => self.quarantines.error(now, node).map_or(Vote::Pending, Vote::NotSent),
+            Vote::Granted => {
+                let keys = request.kind().split(request.key());
+                self.quarantines.error(now, node, keys).map_or(Vote::Pending, Vote::NotSent)
+            }
             vote => Vote::NotSent(vote.error().cloned().unwrap_or(NodeError::Connecting)),
         };
         let mut states = Attempt {

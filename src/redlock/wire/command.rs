@@ -74,13 +74,11 @@ impl Invocation {
 /// Appends the command that performs `verb` to `out`.
 pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandArgs<'_>) {
     let CommandArgs { kind, key, count, keep_for, script_args, .. } = args;
-    let ScriptArgs { max_holders, stores_limit, waited, round, fencing_block_len, .. } =
-        script_args;
-    let ScriptArgs { lacks_hincrby, checks_key, .. } = script_args;
+    let ScriptArgs { max_holders, waited, round, fencing_block_len, checks_key, .. } = script_args;
     // The short path of a fenced acquire relies on both `HINCRBY` and `SET NX`.
-    let skips_short_path = lacks_hincrby || checks_key;
+    let skips_short_path = script_args.lacks_hincrby || checks_key;
     let (token, run) = (args.token.as_bytes(), args.run_id.as_bytes());
-    let annotated = (stores_limit || !args.label.is_empty()).then(|| annotated(args));
+    let annotated = (script_args.stores_limit || !args.label.is_empty()).then(|| annotated(args));
     let value = annotated.as_deref().unwrap_or(token);
     let ttl = || number(args.ttl.millis());
     let Some(script) = Script::of(kind, verb) else {
