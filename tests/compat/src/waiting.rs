@@ -31,6 +31,9 @@ fn assert_both_get_turns(
     let changes = |turns: &[usize]| turns.windows(2).filter(|pair| pair[0] != pair[1]).count();
     let is_over = |turns: &[usize]| changes(turns) >= CHANGES || turns.len() >= TURNS_MAX;
     let run = |version: usize, mut probe: Probe| {
+        if version == 0 && release.format == 2 && deployment.urls[0].contains("+cluster") {
+            start_tracking(release, deployment, &mut probe);
+        }
         ready.wait();
         while !is_over(&turns.lock().unwrap()) {
             let token = probe.acquire(&lock);
@@ -61,6 +64,19 @@ fn assert_both_get_turns(
     println!("{summary}");
     assert!(changes >= CHANGES, "{summary}");
     assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: tokens do not rise: {tokens:?}");
+}
+
+/// Makes `probe` wait once, which turns on key tracking.
+///
+/// A format 2 client sends that command to every master of a cluster. It ignores an invalidation
+/// that arrives before the last master has replied, and then sleeps for five seconds. Later
+/// versions deliver replies and invalidations in order.
+fn start_tracking(release: &Build, deployment: &Deployment, probe: &mut Probe) {
+    let lock = format!("exclusive {}", unique());
+    let mut holder = Probe::start(release, &deployment.urls);
+    holder.acquire(&lock);
+    let reply = probe.request(&format!("brief {lock}"));
+    assert!(reply.contains("deadline"), "{release}: {reply}");
 }
 
 /// Covers the start and the end of an upgrade, when one version has a single client.
