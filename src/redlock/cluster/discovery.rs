@@ -354,9 +354,9 @@ fn is_due(server: &Server, now: Time) -> bool {
     matches!(server.connection.state(), State::Disconnected { retry_at } if retry_at <= now)
 }
 
-/// The most passes over the timers in one call of `handle_timeout`. A second is needed if opening
-/// the router makes a map refresh overdue, or if a local answer stalls an older command. The rest
-/// is a margin, and anything that is still due waits for the next call.
+/// The most passes over the timers in one call of `handle_timeout`. A pass can make another timer
+/// overdue, as opening the router does to the map refresh. The value only bounds the loop: a timer
+/// that is still due afterwards runs in the next call.
 const TIMEOUT_PASSES_MAX: usize = 4;
 
 /// The push message that invalidates all tracked keys, as a server sends after `FLUSHALL`.
