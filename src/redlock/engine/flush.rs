@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::Engine;
 use crate::{
     redlock::{
@@ -23,21 +25,24 @@ use crate::{
 pub struct ReleaseWait {
     deadline: Time,
     /// The releases that may not be confirmed yet.
-    unconfirmed: Vec<LeaseId>,
+    unconfirmed: Releases,
     /// The releases that need no confirmation any more, but that some node may still acknowledge.
-    lagging: Vec<LeaseId>,
+    lagging: Releases,
     /// When `unconfirmed` became empty.
     confirmed_at: Option<Time>,
     /// How long a node outside the quorum may be silent, unless the node timeout is longer.
     patience: Duration,
 }
 
+/// A list of releases. A flush after each lock has few, and must not allocate.
+type Releases = SmallVec<[LeaseId; 4]>;
+
 impl ReleaseWait {
     /// Starts to wait until the releases are confirmed, and acknowledged by every working node.
     ///
     /// A node in backoff may be back, so it is tried once more if there is time.
     pub fn new(now: Time, deadline: Time, engine: &mut Engine) -> Self {
-        let (timeout, unconfirmed) = (deadline.since(now), engine.releases().collect::<Vec<_>>());
+        let (timeout, unconfirmed) = (deadline.since(now), engine.releases().collect::<Releases>());
         if timeout > PATIENCE_MIN {
             let pending = unconfirmed.iter().map(|id| engine.pending_nodes(*id));
             for node in pending.fold(NodeSet::default(), |all, nodes| all | nodes) {
@@ -47,14 +52,14 @@ impl ReleaseWait {
         // Two connect timeouts are enough to detect a dead connection and to replace it.
         let longest = engine.settings.connect_timeout.saturating_mul(2);
         let patience = (timeout / PATIENCE_DIVISOR).min(longest).max(PATIENCE_MIN);
-        Self { deadline, unconfirmed, lagging: Vec::new(), confirmed_at: None, patience }
+        Self { deadline, unconfirmed, lagging: Releases::new(), confirmed_at: None, patience }
     }
 
     /// Starts to wait until every node that is connected or connecting has acknowledged the
     /// releases, whether or not that confirms them.
     pub fn lingering(deadline: Time, engine: &Engine) -> Self {
         let (lagging, patience) = (engine.releases().collect(), Duration::MAX);
-        Self { deadline, unconfirmed: Vec::new(), lagging, confirmed_at: None, patience }
+        Self { deadline, unconfirmed: Releases::new(), lagging, confirmed_at: None, patience }
     }
 
     /// Returns when to call this method again if no input arrives, or `None` if the wait is over.
