@@ -66,7 +66,7 @@ fn custom_rustls_config_is_used() {
         let tls = Tls::from(Arc::new(config)).server_name("locks.example");
         let servers = Servers::start_each(3, authority.server(&issued)).unwrap();
         let builder = unhurried().nodes(servers.tcp_urls()).tls(tls);
-        let locker = builder.clone().connect_local().unwrap();
+        let locker = all_vote(builder.clone().connect_local().unwrap(), &servers);
         let guard = locker.lock("r").try_acquire().unwrap();
         eventually("all say who has it", || {
             let status = builder.clone().status("r").unwrap();
