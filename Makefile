@@ -19,7 +19,7 @@ test: setup-tests
 
 check: test
 
-# Adds the long tests and searches, and lints each feature alone, the benchmarks, the other packages and the scripts.
+# Adds the long tests and searches, and lints each feature alone, the tests, the benchmarks, the other packages and the scripts.
 test-all: test
 	scripts/setup.sh cargo-tools shellcheck luacheck
 	scripts/test-all.sh

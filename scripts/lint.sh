@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The checks of `make test-all` that run no tests: each feature alone, the benchmarks, the other
+# The checks of `make test-all` that run no tests: each feature alone, the tests and benchmarks, the other
 # packages, rustdoc, and the shell and Lua scripts.
 #
 # They build in their own directory, so that they can run beside the tests.
@@ -29,7 +29,7 @@ step dependency_budget
 for package in benches/peers examples/service fuzz; do
     step cargo fmt --manifest-path "$package/Cargo.toml" --check
 done
-step cargo clippy --workspace --all-features --benches -- -D warnings
+step cargo clippy --workspace --all-features --all-targets -- -D warnings
 step cargo hack clippy --each-feature --exclude-all-features --exclude-features default -- -D warnings
 RUSTDOCFLAGS='-D warnings' step cargo doc --all-features --no-deps --document-private-items
 for package in benches/peers examples/service; do

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# `make test`: runs every test that is not ignored once, with all features, and rustfmt and clippy.
+# `make test`: runs every test that is not ignored once, with all features, rustfmt, and clippy
+# on the library and the command.
 #
 # Uses cargo-nextest if it is installed, and the slower `cargo test` otherwise. Results are kept in
 # target/test.
@@ -50,7 +51,7 @@ report_failed_steps
 step cargo test "${packages[@]}" --no-run
 report_failed_steps
 start_in_background "$results/clippy.log" \
-    cargo clippy --target-dir "$lint_directory" "${packages[@]}" --lib --bins --tests --examples -- -D warnings
+    cargo clippy --target-dir "$lint_directory" "${packages[@]}" --lib --bins -- -D warnings
 step tests
 step cargo fmt --all --check
 step wait_for_background
