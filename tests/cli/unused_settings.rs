@@ -24,8 +24,10 @@ fn default_file_that_affects_exclusion_is_not_ignored_silently() {
     let prefixed = format!("{PLAIN}key_prefix = 'locks/'\n");
     let guarded = format!("{PLAIN}restart_guard = 'always'\nttl_max = '1h'\n");
     let second = format!("default = 'b'\n{prefixed}[group.b]\nnodes = ['redis://b']");
+    let twin = format!("default = 'a'\n{prefixed}[group.b]\nnodes = ['redis://a']");
     for (file, node, expected) in [
-        (&*prefixed, "redis://a", "key_prefix"),
+        (&*twin, "redis://a", "--key-prefix ''"),
+        (&prefixed, "redis://a", "key_prefix"),
         (&prefixed, "redis://alias-of-a", "key_prefix"),
         (&second, "redis://a", "key_prefix"),
         (&guarded, "redis://a", "restart_guard, ttl_max"),

@@ -141,11 +141,14 @@ fn warn_about_default_files(used: Option<&Path>, effective: &Settings) {
             unused::missed_keys(file.group.values(), default.filter(|_| is_first), effective);
         if !keys.is_empty() {
             let reason = if is_first { NODES_ARE_SET } else { "the user's file takes precedence" };
+            let hint = if keys.contains(&"key_prefix") { NO_PREFIX_HINT } else { "" };
             let (path, keys) = (path.display(), keys.join(", "));
-            log(format_args!("warning: {path} sets {keys}, but is ignored: {reason}"));
+            log(format_args!("warning: {path} sets {keys}, but is ignored: {reason}{hint}"));
         }
     }
 }
+
+const NO_PREFIX_HINT: &str = "; if the keys have no prefix, pass --key-prefix ''";
 
 const NODES_ARE_SET: &str = "the nodes are set by an argument or a variable; add --group NAME or set QUORLOCK_GROUP to use its other settings";
 

@@ -13,7 +13,8 @@ use super::{
 use crate::output::log;
 
 /// Returns the settings that matter for exclusion, which the unused `groups` of a file set and
-/// `given` lacks. Returns none if `given` is consistent with any group on the same nodes.
+/// `given` lacks. If `default` is on the same nodes, it alone decides. Otherwise nothing is missed
+/// if `given` is consistent with any group on those nodes.
 ///
 /// If no group has a node in common with `given`, the key prefix of `default` still counts, because
 /// a node can have several names.
@@ -31,6 +32,9 @@ pub(super) fn missed_keys<'a>(
         Vec::from_iter(keys.into_iter().filter_map(|(key, is_missed)| is_missed.then_some(key)))
     };
     let shares_node = |group: &&Settings| names(group).any(|a| names(given).any(|b| a == b));
+    if let Some(default) = default.filter(shares_node) {
+        return missed(default);
+    }
     groups.filter(shares_node).map(missed).min_by_key(Vec::len).unwrap_or_else(|| {
         Vec::from_iter(default.filter(|group| lacks_prefix(given, group)).map(|_| "key_prefix"))
     })
