@@ -47,11 +47,13 @@ fn record(build: &Build, expected: &Facts) -> Facts {
 
     rival.acquire("exclusive contended");
     probe.expect_taken("exclusive contended");
-    // If the node is slow, a short wait can end with another outcome.
+    // A release reports an outage if its deadline cuts the last attempt short.
     eventually(|| {
         probe.request("brief exclusive contended");
         let is_counted = probe.request("metrics").contains("outcome=timed_out");
-        is_counted.then_some(()).ok_or(format!("{build} does not record outcome=timed_out"))
+        let error = format!("{build} does not record outcome=timed_out");
+        assert!(is_counted || build.name != Build::current().name, "{error}");
+        is_counted.then_some(()).ok_or(error)
     });
 
     if build.format >= 3 {
