@@ -163,7 +163,8 @@ impl LockGuard {
     /// An early release then sets the keys to expire at the end of `hold` instead of deleting them.
     /// The release does not wait for the expiry, and the process may exit. This method does not
     /// extend the lock while it is held, and has no effect on a lock that was lost. Closing the
-    /// locker while the guard is alive frees the lock immediately.
+    /// locker while the guard is alive frees the lock immediately, and
+    /// [`into_token`](Self::into_token) discards the minimum.
     ///
     /// If a node restarts later, this locker [quarantines](crate::RestartGuard) it for `hold`, but
     /// only for this resource or group of slots. A locker keeps track of 16,384 resources. If more

@@ -31,7 +31,7 @@ impl MinHold {
     }
 }
 
-/// A record of the minimum hold times of up to [`KEYS_MAX`] keys.
+/// A record of the minimum hold times of a bounded number of keys.
 ///
 /// A key stays after its hold has ended, because other clients probably hold it for as long.
 #[derive(Debug, Default)]
