@@ -85,7 +85,7 @@ impl Engine {
         }
         attempt.ending = Ending::CutShort;
         self.share_obstacle(id);
-        if !matches!(self.requests.get(id).map(Request::obstacle), Some(Obstacle::Holder(_))) {
+        if !self.requests.get(id).is_some_and(|request| request.obstacle().is_contention()) {
             return verdict;
         }
         attempt.votes = excused.votes;

@@ -304,8 +304,9 @@ impl Waiting<'_> {
             return;
         };
         // The new head may have too little time left to learn anything from the nodes.
-        let news =
-            lease.map_or_else(|| request.obstacle().for_successor(), |_| Obstacle::Holder(None));
+        let since = self.requests.get(head).map_or(now, Request::requested_at);
+        let news = lease
+            .map_or_else(|| request.obstacle().pass_on(now, since), |_| Obstacle::Reported(now));
         let excludes = lease.filter(|_| request.kind().is_exclusive());
         self.record_obstacle(head, news);
         let delay = match excludes {

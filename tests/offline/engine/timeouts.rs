@@ -231,3 +231,23 @@ fn request_in_the_backlog_is_unavailable() {
     world.pass(ms(60));
     assert_unavailable(&mut world, "the send buffer for this node is full");
 }
+
+/// The nodes are too slow for each request's time at the front, but not yet overdue.
+#[test]
+fn holder_that_left_before_a_request_began_does_not_explain_its_timeout() {
+    let [_, mut world] = busy_worlds();
+    let mut last = None;
+    for step in 0..100 {
+        if step == 20 {
+            world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        }
+        world.acquire(Spec { node_timeout: secs(1), ..waiter(&world, ms(100)) });
+        world.pass(ms(5));
+        if step < 20 {
+            world.settle();
+        }
+        last = world.events.drain(..).next_back().or(last);
+    }
+    let Some(Event::NotAcquired { error, .. }) = last else { panic!("{last:?}") };
+    assert!(error.is_unavailable(), "{error}");
+}
