@@ -272,7 +272,9 @@ fn subscriber_panic_does_not_affect_locks() {
     let servers = Servers::start(3).unwrap();
     let locker = impatient(&servers);
     let guard = locker.lock("bystander").ttl(secs(3600)).try_acquire().unwrap();
-    let short = locker.lock(UNBEARABLE).ttl(ms(200)).try_acquire().unwrap();
+    // A panic's backtrace can take longer than a short TTL, so the lock is shortened afterwards.
+    let short = locker.lock(UNBEARABLE).ttl(secs(3600)).try_acquire().unwrap();
+    drop(short.extend_async(ms(200)));
     let waiting = locker.lock(UNBEARABLE).timeout(secs(60)).acquire_async();
     let next = block_on(waiting).unwrap();
     assert!(!short.is_valid());
