@@ -255,9 +255,14 @@ fn figure(info: &str, command: &str, name: &str) -> u64 {
     number.map_or(0, |number| number.trim_end().parse().unwrap())
 }
 
+/// Returns how often each handshake sends its probes to the server: twice if it rejects `HELLO`.
+pub fn handshake_passes(server: &Server) -> u64 {
+    1 + u64::from(matches!(server.command(&["HELLO", "2"]).unwrap(), Answer::Error(_)))
+}
+
 /// Returns the number of release commands that the server ran.
 ///
-/// The count includes one probe per handshake. If releases use a script, it also includes
+/// The count includes one probe per handshake pass. If releases use a script, it also includes
 /// extensions and all other `EVALSHA` calls.
 pub fn releases(server: &Server) -> u64 {
     calls(server, own_release(server).unwrap_or("evalsha"))

@@ -278,8 +278,8 @@ fn r10_set_is_never_resent_and_does_not_block_the_next_attempt() {
         guard.release().unwrap();
     }
     assert_eq!(calls(&servers[0], "set"), 4);
-    let greetings = 2;
-    let expected = 4 + greetings;
+    let probes = 2 * test_support::handshake_passes(&servers[0]);
+    let expected = 4 + probes;
     assert_eq!(deletes(&servers[0]), expected, "two of attempts that failed, two of locks");
     assert_eq!(locker.reply_counts(), before);
 }

@@ -330,12 +330,13 @@ fn t13_set_delivered_after_a_reconnect_is_released() {
     let attempt = no_quorum(locker.lock("r").ttl(secs(3600)).try_acquire().unwrap_err());
     assert_eq!(said(&attempt), ["timed out after sending"]);
     eventually("the release is answered on another connection", || locker.flush(ms(50)) == 0);
-    // The release count includes the handshake probe.
-    assert_eq!((calls(&servers[0], "set"), releases(&servers[0])), (0, 1 + 1));
-    eventually("the first connection's commands arrive", || releases(&servers[0]) == 1 + 2);
+    // The release count includes the handshake's probes.
+    let probes = test_support::handshake_passes(&servers[0]);
+    assert_eq!((calls(&servers[0], "set"), releases(&servers[0])), (0, probes + 1));
+    eventually("the first connection's commands arrive", || releases(&servers[0]) == probes + 2);
     // The early release deleted nothing, but native compare-and-delete commands count it anyway.
     let in_vain = u64::from(own_release(&servers[0]).is_some());
-    assert_eq!((calls(&servers[0], "set"), deletes(&servers[0])), (1, 1 + 1 + in_vain));
+    assert_eq!((calls(&servers[0], "set"), deletes(&servers[0])), (1, probes + 1 + in_vain));
     assert_eq!(servers[0].get("r").unwrap(), None, "an hour before its ttl");
     let sent = asked(&proxies[0], "r");
     let token = sent[0][0].1.clone();
@@ -367,8 +368,9 @@ fn t13_set_delivered_after_every_release_expires_with_its_ttl() {
     eventually("the SET arrives", || calls(&servers[0], "set") == 1);
     let left = pttl(&servers[0], "r");
     assert!((1..=3000).contains(&left), "{left}");
-    // The count includes the handshake probe.
-    assert_eq!(releases(&servers[0]), 1 + 1, "nothing comes behind it");
+    // The count includes the handshake's probes.
+    let probes = test_support::handshake_passes(&servers[0]);
+    assert_eq!(releases(&servers[0]), probes + 1, "nothing comes behind it");
     locker.lock("r").try_acquire().unwrap_err();
     drop(locker.lock("r").timeout(secs(10)).acquire().unwrap());
     assert_eq!(locker.reply_counts().1, 0);
