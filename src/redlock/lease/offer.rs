@@ -133,9 +133,10 @@ impl Lease {
         let Queueing::Offered(offer) = &mut self.queueing else {
             return false;
         };
-        // A repair in flight could recreate the key after the node has begun to vote.
+        // A repair in flight could recreate the key after the node has begun to vote. A node that has
+        // refused an extension can join the lock only through a repair.
         let counts = (is_reply || offer.acknowledged.contains(node))
-            && !self.nodes.repairing().contains(node)
+            && !(self.nodes.repairing() | self.nodes.refused()).contains(node)
             && (count > 0) == is_fenced
             && offer.offering.grant(node, round);
         if counts {

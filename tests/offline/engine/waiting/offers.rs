@@ -102,6 +102,19 @@ fn late_grant_joins_the_lock() {
     world.extended_by(lease, &[1, 2]).unwrap();
 }
 
+/// The previous holder's release reaches node 0 after the new holder's first extension.
+#[test]
+fn grant_after_a_refused_extension_is_not_reported_as_a_vote() {
+    let (mut world, token) = offered();
+    grant_on(&mut world, &[1, 2]);
+    let lease = world.granted().lease;
+    world.extended_by_all(lease).unwrap();
+    grant_on(&mut world, &[0]);
+    assert_eq!(world.held_by(token), [0, 1, 2]);
+    let (claim, extension) = world.engine.votes(world.now, lease).unwrap();
+    assert_eq!((extension.unwrap().refused(), claim.granted()), (1, 2));
+}
+
 /// A command that was lost with the connection could store the old token after the node has
 /// granted it, and the node would grant it again.
 #[test]
