@@ -103,8 +103,12 @@ impl Engine {
             }
             let head = self.waiters.head(request.key()).and_then(|head| self.requests.get(head));
             if request.is_deferred() || head.is_some_and(Request::is_deferred) {
-                let backlog = |vote: &Vote| vote.error().cloned().unwrap_or(NodeError::Backlog);
-                states.votes = states.votes.iter().map(backlog).map(Vote::NotSent).collect();
+                // An overdue minority is not why the request was held back.
+                let backlog = |vote: &Vote| match vote {
+                    Vote::NotSent(_) => vote.clone(),
+                    _ => Vote::NotSent(NodeError::Backlog),
+                };
+                states.votes = states.votes.iter().map(backlog).collect();
             } else {
                 states.ending = Ending::CutShort;
             }

@@ -232,6 +232,23 @@ fn request_in_the_backlog_is_unavailable() {
     assert_unavailable(&mut world, "the send buffer for this node is full");
 }
 
+/// Node 0 is overdue, but the request would not have been sent to it any sooner otherwise.
+#[test]
+fn request_in_the_backlog_blames_no_single_node() {
+    let mut world = World::new(3);
+    world.acquire(Spec { node_timeout: secs(1), ..spec("first") });
+    world.live_on(&[1, 2], ms(100));
+    world.events.clear();
+    for resource in (0..5_000).map(|number| number.to_string()) {
+        world.engine.acquire(world.now, Spec { node_timeout: ms(200), ..spec(&resource) });
+    }
+    world.acquire(Spec { node_timeout: ms(200), ..waiter(&world, ms(60)) });
+    world.pass(ms(60));
+    let error = assert_unavailable(&mut world, "the send buffer");
+    let backlog = "not sent: the send buffer for this node is full";
+    assert_eq!(votes(error.attempt().unwrap()), [backlog; 3]);
+}
+
 /// The nodes are too slow for each request's time at the front, but not yet overdue.
 #[test]
 fn holder_that_left_before_a_request_began_does_not_explain_its_timeout() {

@@ -170,7 +170,11 @@ impl<'a> Caller<'a> {
             Ok(guard) => self.hold(request, guard),
             Err(AcquireError::DeadlineExceeded(None)) => self.seen.refused += 1,
             Err(AcquireError::DeadlineExceeded(Some(attempt))) => {
-                request.check_votes(&attempt);
+                // Flow control holds a request back from all nodes or from none.
+                let is_held_back = |vote: &Vote| matches!(vote, Vote::NotSent(NodeError::Backlog));
+                if !attempt.votes().all(|(_, vote)| is_held_back(vote)) {
+                    request.check_votes(&attempt);
+                }
                 self.seen.refused += 1;
             }
             Err(AcquireError::NoQuorum(attempt) | AcquireError::Contended(attempt)) => {
