@@ -10,6 +10,8 @@ use super::{bulk, number};
 pub struct PubSub {
     /// Whether the ACL denies access to all channels.
     pub is_denied: bool,
+    /// The number of clients that subscribe to a pattern which matches every channel.
+    pub patterns: usize,
     subscriptions: Vec<(usize, String)>,
     pushes: Vec<(usize, Vec<u8>)>,
 }
@@ -34,9 +36,9 @@ impl PubSub {
         self.subscriptions.retain(|(owner, _)| *owner != connection);
     }
 
-    /// Queues a `message` push for each subscriber of `channel`. Returns whether there is one, or
-    /// `None` if the ACL denies the command.
-    pub fn publish(&mut self, channel: &str, payload: &[u8]) -> Option<bool> {
+    /// Queues a `message` push for each subscriber of `channel`. Returns the number of receivers,
+    /// or `None` if the ACL denies the command.
+    pub fn publish(&mut self, channel: &str, payload: &[u8]) -> Option<usize> {
         if self.is_denied {
             return None;
         }
@@ -44,7 +46,7 @@ impl PubSub {
         for (connection, _) in self.subscriptions.iter().filter(|(_, name)| name == channel) {
             self.pushes.push((*connection, message(channel, payload)));
         }
-        Some(self.pushes.len() > before)
+        Some(self.pushes.len() - before + self.patterns)
     }
 
     /// Removes and returns the queued pushes in order, each with the connection that receives it.

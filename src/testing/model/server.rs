@@ -40,6 +40,9 @@ pub struct Server {
     pub clock: i64,
     /// Whether the server supports `DELEX` and `DELIFEQ`.
     pub has_compare_commands: bool,
+    /// Whether the memory is full, so that a script fails if its first write may need more. Only
+    /// the model of the wait queue takes this into account.
+    pub is_full: bool,
 }
 
 impl Server {
@@ -57,6 +60,7 @@ impl Server {
             pubsub: PubSub::default(),
             clock: 0,
             has_compare_commands: false,
+            is_full: false,
         }
     }
 

@@ -23,6 +23,18 @@ impl QueueCall {
     ///
     /// A value under the queue's key in `server.keys` counts as another application's.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let before = server.is_full.then(|| server.clone());
+        let reply = self.run_with_memory(now, server);
+        match before.filter(|_| server.queues.contains_key(&self.queue)) {
+            Some(before) => {
+                *server = Server { pubsub: server.pubsub.clone(), ..before };
+                b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".into()
+            }
+            None => reply,
+        }
+    }
+
+    fn run_with_memory(&self, now: Time, server: &mut Server) -> Vec<u8> {
         if server.live(now, &self.queue).is_some() {
             return b"-QUEUE the key of the wait queue holds another value\r\n".into();
         }
@@ -423,7 +435,8 @@ impl<'a> Run<'a> {
             "" => Vec::new(),
             _ => [format!("{ticket} {notice}\n").as_bytes(), &self.call.key].concat(),
         };
-        self.server.pubsub.publish(&format!("{CHANNEL_PREFIX}{:018}", ticket.locker), &message)
+        let channel = format!("{CHANNEL_PREFIX}{:018}", ticket.locker);
+        self.server.pubsub.publish(&channel, &message).map(|receivers| receivers > 0)
     }
 }
 
