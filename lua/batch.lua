@@ -1,6 +1,6 @@
 -- Extends or releases several exclusive locks, each as extend.lua or release.lua would.
--- KEYS: the locks, all different. ARGV: a token for each lock, then a TTL for each of the first locks.
--- A lock with a TTL gets that TTL, and any other is deleted.
+-- KEYS: the locks, all different. ARGV: a token for each lock, a TTL for each of the first locks, and the server's run ID.
+-- A lock with a TTL gets that TTL. Any other is deleted, and its wait queue is served.
 -- Replies 6 if every key held its token. Otherwise replies "batch " and one character per lock:
 -- 1: done; 0: the key is missing or holds another value; ?: the key could not be read.
 local keys, args = KEYS, ARGV
@@ -16,7 +16,7 @@ for i = 1, count do
     end
   end
 end
-local extended = #args - count
+local extended = #args - count - 1
 if not marks then
   for i = 1, extended do
     redis.call('PEXPIRE', keys[i], args[count + i])
@@ -24,6 +24,7 @@ if not marks then
   if extended < count then
     redis.call('DEL', unpack(keys, extended + 1))
   end
+  serve_batch(extended)
   return 6
 end
 for i = 1, count do
@@ -36,4 +37,5 @@ for i = 1, count do
     end
   end
 end
+serve_batch(extended, marks)
 return 'batch ' .. table.concat(marks)

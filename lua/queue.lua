@@ -5,6 +5,7 @@
 --   join   Adds or refreshes the entry. With an offer, the lock may be granted to the token, now or by a later call.
 --   claim  Also lifts the reservation if it is the caller's turn, so that the acquire that follows can succeed.
 --   leave  Removes the entry, if there is one.
+-- `stored` is the value of the queue's key.
 -- Replies "MICROSECONDS NOTICE". src/redlock/wire/queue.rs lists the notices.
 --
 -- This script never deletes or shortens a holder's lock, and it writes a token only where nobody holds the lock.
@@ -18,6 +19,8 @@ local BLOCK = 750
 local GAP = 50
 -- The token of the queue's reservation in a holder list.
 local RESERVATION = string.rep('0', 40)
+-- The notice that makes a waiter refresh its entry at once.
+local REJOIN = 'reserved 0 0 0'
 -- Entries further back than this many bytes store no offer, because it would be stale before their turn.
 local OFFER_BYTES_MAX = 12288
 
@@ -26,13 +29,16 @@ local function reply(notice)
   return string.format('%.0f %s', time[1] * 1000000 + time[2], notice)
 end
 
-local queue = load_queue()
+local queue = parse_queue(stored)
 if not queue then
   return redis.error_reply('QUEUE the key of the wait queue holds another value')
 end
 local marker = KEYS[3] and redis.pcall('GET', KEYS[3])
 
+local queue_ttl = math.max(redis.call('PTTL', KEYS[2]), tonumber(ARGV[6] or BLOCK))
 if operation == 'leave' then
+  -- An entry must be removable when the memory is full. A server then refuses only a script's first write, and never PEXPIRE.
+  redis.call('PEXPIRE', KEYS[2], queue_ttl)
   update_entry(queue, ticket, function() return '' end)
 elseif #queue.entries > QUEUE_BYTES_MAX and not string.find(queue.entries, ticket, 1, true) then
   operation = 'full'
@@ -56,7 +62,7 @@ if (operation == 'join' or operation == 'claim') and not (is_held and string.sub
     if ARGV[9] and (ARGV[10] == '1' or old and string.sub(old.offer, 1, 40) == ARGV[8]) then
       own_offer = ARGV[8] .. ',' .. ARGV[9]
     end
-    is_subscribed = ARGV[5] == 'push' and (old and old.is_subscribed or notify(ticket)) or false
+    is_subscribed = ARGV[5] == 'push' and (old and old.is_subscribed or is_connected(ticket)) or false
     is_offer_stored = own_offer ~= '-' and is_subscribed and at <= OFFER_BYTES_MAX
     return format_entry({
       ticket = ticket, kind = string.sub(ARGV[4], 1, 1), limit = tonumber(string.sub(ARGV[4], 2)), is_subscribed = is_subscribed,
@@ -126,10 +132,12 @@ local function grant(entry, offer)
   end
 end
 
-local own_notice, has_granted, has_called = nil, false, false
+local own_notice, has_granted = nil, false
 local is_changed = operation == 'leave'
 -- A waiter without a subscription reacts to a reservation. If it was last seen before one that has now lapsed, it is gone.
 local silent_before = 0
+-- The number of waiters that were dropped because they did not respond in time.
+local lapsed = 0
 
 -- Serves a waiter whose turn it is. Returns true if it stays in the queue.
 local function serve(entry, is_own)
@@ -138,7 +146,7 @@ local function serve(entry, is_own)
   end
   local is_reachable = is_own or nil
   if not is_own and entry.is_subscribed then
-    is_reachable = notify(entry.ticket)
+    is_reachable = is_connected(entry.ticket)
   end
   if is_reachable == false then
     return false
@@ -153,7 +161,7 @@ local function serve(entry, is_own)
     has_granted = true
     return false
   end
-  entry.is_called, entry.due, queue.gap, has_called = true, now + CALL, 0, has_called or not is_own
+  entry.is_called, entry.due, queue.gap = true, now + CALL, 0
   return true
 end
 
@@ -165,7 +173,14 @@ local function inform(entry, is_own)
   if is_listed and not called[1] and entry.due == 0 then
     entry.due = now + BLOCK
   end
-  return is_own or not entry.is_subscribed or is_managed and not is_changed or notify(entry.ticket, place(0)) ~= false
+  if is_own or not entry.is_subscribed or is_managed and not is_changed then
+    return true
+  end
+  local is_reachable = is_connected(entry.ticket)
+  if is_reachable then
+    notify(entry.ticket, place(0))
+  end
+  return is_reachable ~= false
 end
 
 local entries, at, first = queue.entries, 1, nil
@@ -176,9 +191,10 @@ while at <= #entries and not first do
   if not entry or not entry.is_subscribed and entry.seen < silent_before then
     is_changed = true
   elseif entry.due > 0 and entry.due < now and not is_held then
-    is_changed, silent_before = true, entry.due - (entry.is_called and CALL or BLOCK)
+    is_changed, lapsed = true, lapsed + 1
+    silent_before = math.max(silent_before, entry.due - (entry.is_called and CALL or BLOCK))
     if entry.is_subscribed then
-      notify(entry.ticket, 'reserved 0 0 0')
+      notify(entry.ticket, REJOIN)
     end
   elseif not has_room_for(entry) then
     first = inform(entry, is_own) and entry
@@ -193,35 +209,35 @@ while at <= #entries and not first do
   end
 end
 
--- The called waiters may be paused, and so may the ones behind them. The last waiter and those at doubling distances
--- therefore check later.
-local own_at, position = operation ~= 'leave' and not own_notice and locate(entries, ticket) or 0, 0
-local line, distance, own_position = at, 1, 0
-while line <= #entries and position < 128 and (line <= own_at or has_called) do
-  position = position + 1
-  own_position = line <= own_at and position or own_position
-  local following = next_line(entries, line)
-  if has_called and (position == distance or following > #entries) then
-    local entry = parse_entry(entries, line)
-    distance = distance * 2
-    if entry and entry.is_subscribed and entry.ticket ~= ticket then
-      notify(entry.ticket, place(position))
-    end
-  end
-  line = following
+-- A caller that had to drop a paused waiter is the first that responds, so it watches the queue as if it were next.
+local is_stalled = lapsed > 0 and not is_held
+local own_at = operation ~= 'leave' and not own_notice and not is_stalled and locate(entries, ticket) or 0
+local line, own_position = at, 0
+while line <= math.min(own_at, #entries) and own_position < 128 do
+  line, own_position = next_line(entries, line), own_position + 1
 end
--- A caller that had to drop a paused waiter is the first that responds, so it also watches the next call.
-if silent_before > 0 and called[1] then
-  own_position = 0
+
+-- Waiters are often paused together. Twice as many as have lapsed must now respond at the same time, instead of one by one.
+local asked = {}
+while is_stalled and #asked < 2 * lapsed and at <= #entries do
+  local entry = parse_entry(entries, at)
+  at = next_line(entries, at)
+  if entry and entry.is_subscribed and entry.due == 0 and entry.ticket ~= ticket and is_connected(entry.ticket) then
+    entry.due = now + CALL
+    notify(entry.ticket, REJOIN)
+  end
+  asked[#asked + 1] = entry and format_entry(entry) or ''
 end
 
 -- A reservation in the lock's key keeps newcomers out while waiters are called or blocked by a holder list.
 local front = called[1] or first
 local may_pass = operation == 'claim' and own_notice
+-- Newcomers that fit beside the holders and all waiters take nothing away. If they had to queue, the queue would never empty.
+local has_spare_room = not first and called[1] and list.holders > 0 and list.holders + #called < called[1].limit
 if not is_held and not is_gap then
   local what = is_listed and heading or front and front.kind == 'p' and 'permits:1' or 'shared:1'
   local ends = list.own and list.own.ends or 0
-  if may_pass or not front then
+  if may_pass or has_spare_room or not front then
     if list.own then
       write(what, list)
     end
@@ -247,21 +263,16 @@ for i = 1, #called do
   called[i] = format_entry(called[i])
 end
 if front then
-  local lines = table.concat(called) .. (first and format_entry(first) or '')
-  store_queue(queue, lines, at, math.max(redis.call('PTTL', KEYS[2]), tonumber(ARGV[6] or BLOCK)))
+  store_queue(queue, table.concat(called) .. (first and format_entry(first) or '') .. table.concat(asked), at, queue_ttl)
 elseif has_granted then
   -- The heading lets an older waiter that arrives late ask this one to yield.
   store_queue(queue, '', at, CALL)
 else
   redis.call('DEL', KEYS[2])
 end
+send_notices()
 
 if operation == 'full' then
   return redis.error_reply('QUEUE the wait queue is full')
-elseif operation == 'leave' then
-  return reply((front or has_granted or marker == '1') and 'busy' or 'idle')
 end
-own_notice = own_notice or place(own_position, false, true)
--- The last read subscribes a tracking connection to the next change.
-redis.call('PTTL', KEYS[1])
-return reply(own_notice)
+return reply(operation == 'leave' and 'left' or own_notice or place(own_position, false, true))

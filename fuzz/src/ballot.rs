@@ -130,7 +130,7 @@ fn summarize(ballot: &Ballot) -> Parsed {
             Parsed::Error
         }
         Ballot::NoScript => Parsed::Error,
-        Ballot::Granted => Parsed::Granted,
+        Ballot::Granted | Ballot::Wanted => Parsed::Granted,
         Ballot::Refused => Parsed::Refused,
         Ballot::Counted { count, id } => Parsed::Counted { count, id: id.into() },
         Ballot::Listed { id, ref entry, detail } => {

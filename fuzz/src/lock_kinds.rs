@@ -26,7 +26,12 @@ pub fn exclusive_equivalent(asked: &Command) -> Option<Command> {
         return None;
     };
     let claim = KeyAndToken { key: keys[0].clone(), token: token.clone().into() };
-    Some(Command::Release { claim, stay_ms: rest.first().copied(), by_source: *by_source })
+    Some(Command::Release {
+        claim,
+        stay_ms: rest.first().copied(),
+        serves: false,
+        by_source: *by_source,
+    })
 }
 
 pub fn releases(call: &Call) -> bool {

@@ -44,8 +44,8 @@ pub fn ticket(digits: &[u8]) -> Option<Ticket> {
 
 fn notice(words: &[&[u8]]) -> Option<Notice> {
     Some(match *words {
-        [b"busy"] => Notice::Left { is_busy: true },
-        [b"idle"] => Notice::Left { is_busy: false },
+        [b"wanted"] => Notice::Left { is_wanted: true },
+        [b"left"] => Notice::Left { is_wanted: false },
         [b"yield", digits] => Notice::Yield { token: token(digits)? },
         [b"grant", digits, round, count] => Notice::Grant {
             token: token(digits)?,
@@ -100,7 +100,7 @@ pub fn draw(bytes: &mut Bytes<'_>, token: &str, round: &str) -> String {
     match bytes.below(8) {
         0..=2 => format!("grant {token} {round} {}", draw_number(bytes)),
         3 => format!("yield {token}"),
-        4 => bytes.pick(&["busy", "idle", "turn", "busy "]).into(),
+        4 => bytes.pick(&["wanted", "left", "turn", "left "]).into(),
         _ => {
             let state = bytes.pick(&["turn", "reserved", "listed", "held"]);
             let (position, ttl) = (draw_number(bytes), draw_number(bytes));

@@ -212,8 +212,8 @@ impl Model {
         let request = Slab::<(), RequestTag>::new().claim().0;
         let overdue = self.now.after(Duration::from_secs(1));
         let Some(verb) = VERBS[usize::from(choice % 8)] else {
-            let (check, is_tracked) = (self.asked.try_into().expect("few"), choice & 32 != 0);
-            let query = WaitQuery { request, check, key_index: 0, is_last: true, is_tracked };
+            let check = self.asked.try_into().expect("few");
+            let query = WaitQuery { request, check, key_index: 0, is_last: true };
             let (sharing, queue_ttl) = (Sharing::None, Duration::from_secs(5));
             let entry = Entry { sharing, max_holders: 1, queue_ttl, label: "" };
             self.asked += 1;

@@ -2,9 +2,9 @@
 -- needs no ACL permission beyond GET and SET. Only the entries at the front are parsed.
 local QUEUE_BYTES_MAX = 262144
 
--- Returns the queue, or nothing if the key holds another value.
-local function load_queue()
-  local stored = redis.pcall('GET', KEYS[2]) or 'queue:1 0 - -'
+-- Parses the reply to a GET of the queue's key. Returns nothing if the key holds another value.
+local function parse_queue(stored)
+  stored = stored or 'queue:1 0 - -'
   if type(stored) ~= 'string' then
     return
   end
@@ -65,13 +65,4 @@ end
 local function store_queue(queue, front, at, ttl)
   local heading = string.format('queue:1 %.0f %s %s', queue.gap, queue.ticket, queue.token)
   redis.call('SET', KEYS[2], heading .. front .. string.sub(queue.entries, at), 'PX', ttl)
-end
-
--- Publishes NOTICE to the locker that owns TICKET. Returns false if that locker is gone, and nothing if PUBLISH is not allowed.
-local function notify(ticket, notice)
-  local message = notice and ticket .. ' ' .. notice .. '\n' .. KEYS[1] or ''
-  local receivers = redis.pcall('PUBLISH', 'quorlock:wake:' .. string.sub(ticket, 17, 34), message)
-  if type(receivers) == 'number' then
-    return receivers > 0
-  end
 end

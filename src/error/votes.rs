@@ -58,6 +58,11 @@ impl Votes {
         self.granted
     }
 
+    /// Returns a bit for each node that has refused.
+    pub(crate) fn refused(&self) -> u16 {
+        self.refused
+    }
+
     /// Returns a bit for each node whose vote is an error.
     pub(crate) fn failed(&self) -> u16 {
         self.failed

@@ -12,6 +12,7 @@
 pub mod cluster;
 pub(crate) mod connection;
 pub mod engine;
+mod keys;
 pub mod kind;
 pub mod lease;
 mod quarantines;

@@ -183,6 +183,11 @@ impl Request {
         &self.key
     }
 
+    /// Iterates over the request's keys.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        self.kind().split(&self.key)
+    }
+
     /// Returns `true` if the request needs any one of its keys, as a `slots` request does.
     pub fn needs_any_key(&self) -> bool {
         self.slots.current().is_some()
@@ -190,7 +195,7 @@ impl Request {
 
     /// Returns `true` if the request needs more than one key at the same time.
     pub fn needs_several_keys(&self) -> bool {
-        !self.needs_any_key() && self.kind().split(&self.key).nth(1).is_some()
+        !self.needs_any_key() && self.keys().nth(1).is_some()
     }
 
     pub fn slots(&self) -> &SlotCursor {

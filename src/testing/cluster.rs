@@ -230,17 +230,10 @@ fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> Input
                     replies.add(&state.subscribe(&channel, &replies));
                 }
                 Some(command) => {
-                    // The queue script reads the key again after it has written it.
-                    let reads_last =
-                        matches!(&command, Command::Queue(it) if it.waiter().is_some());
-                    let tracked = command.key().filter(|_| is_tracked);
-                    if let Some(key) = tracked.filter(|_| !reads_last) {
+                    if let Some(key) = command.key().filter(|_| is_tracked) {
                         state.track(key, &replies);
                     }
-                    replies.add(&state.execute(clock::now(), &command, &replies));
-                    if let Some(key) = tracked.filter(|_| reads_last) {
-                        state.track(key, &replies);
-                    }
+                    replies.add(&state.execute(clock::now(), &command));
                 }
             }
         }
@@ -274,7 +267,7 @@ impl State {
 
     fn delete(&mut self, key: &[u8]) {
         self.server.keys.remove(key);
-        self.notify(key, None);
+        self.notify(key);
     }
 
     fn track(&mut self, key: &[u8], connection: &Arc<ReplyBuffer>) {
@@ -313,12 +306,10 @@ impl State {
         }
     }
 
-    /// Executes a command from the connection `sender` and returns the reply.
-    fn execute(&mut self, now: Time, command: &Command, sender: &Arc<ReplyBuffer>) -> Vec<u8> {
+    /// Executes a command and returns the reply.
+    fn execute(&mut self, now: Time, command: &Command) -> Vec<u8> {
         if let Command::Batch(members) = command {
-            return super::model::batch::reply(
-                members.iter().map(|it| self.execute(now, it, sender)),
-            );
+            return super::model::batch::reply(members.iter().map(|it| self.execute(now, it)));
         }
         let Some(key) = command.key() else {
             return self.server.execute(now, command);
@@ -337,7 +328,7 @@ impl State {
             self.cap_expiry(key, end);
         }
         if self.server.live(now, key) != before.as_ref() {
-            self.notify(key, Some(sender));
+            self.notify(key);
         }
         self.deliver_messages();
         reply
@@ -374,13 +365,10 @@ impl State {
         }
     }
 
-    /// Sends an invalidation to each connection that tracks `key`, except `sender`, and stops
-    /// tracking the key.
-    fn notify(&mut self, key: &[u8], sender: Option<&Arc<ReplyBuffer>>) {
+    /// Sends an invalidation to each connection that tracks `key`, and stops tracking the key.
+    fn notify(&mut self, key: &[u8]) {
         self.trackers.retain(|(tracked, connection)| {
-            let is_other =
-                sender.is_none_or(|sender| !std::ptr::eq(Arc::as_ptr(sender), connection.as_ptr()));
-            let listener = connection.upgrade().filter(|_| tracked == key && is_other);
+            let listener = connection.upgrade().filter(|_| tracked == key);
             listener.iter().for_each(|listener| listener.add_push(&invalidation(key)));
             tracked != key
         });
@@ -389,7 +377,7 @@ impl State {
 
 /// Returns `true` for the commands that fail under `Outcome::NoQuorum`.
 fn needs_memory(command: &Command) -> bool {
-    matches!(command, Command::Queue(_))
+    matches!(command, Command::Queue(call) if call.waiter().is_some())
         || command.claim().is_some() && !matches!(command, Command::Release { .. })
 }
 

@@ -51,11 +51,8 @@ impl Engine {
 
     /// Returns the first request in the local queue for `resource`.
     pub(super) fn first_waiter(&mut self, kind: LockKind, resource: &[u8]) -> Option<RequestId> {
-        if self.waiters.is_empty() {
-            return None;
-        }
         kind.write_keys(&mut self.scratch, &self.settings.key_prefix, resource, b"");
-        self.waiters.head(&self.scratch)
+        self.waiters.head(kind, &self.scratch)
     }
 
     /// Handles the timer of a request that is waiting for a lock, which may start its next attempt
@@ -91,32 +88,27 @@ impl Engine {
             return self.time_out(now, id);
         }
         self.withdraw_offer(now, id);
-        let (slot, retaken_since) =
-            (self.waiting().attempt_started(id), self.waiting().retaken_since(id));
-        let nodes = self.nodes();
+        let (slot, nodes) = (self.waiting().attempt_started(now, id), self.nodes());
         let Some(request) = self.requests.get_mut(id) else {
             return;
         };
         let (lease_id, lease) = self.leases.claim();
         request.begin_attempt(lease_id, slot, || self.random.number());
-        lease.begin(now, (id, request), self.random.token(), retaken_since, &self.settings);
+        lease.begin(now, (id, request), self.random.token(), &self.settings);
         self.stats.attempts += 1;
         let (command, mut targets) =
             (lease.command(lease_id, lease.claim_verb()), NodeSet::default());
         for node in nodes {
             // All slots of a request count, so that it does not keep choosing a quarantined one.
-            match self.quarantines.error(now, node, request.kind().split(request.key())) {
+            match self.quarantines.error(now, node, request.keys()) {
                 None => targets.insert(node),
                 Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
             }
         }
-        let token = *lease.token();
-        let is_claimed = self.waiting().claim(now, id, token, targets);
-        if let Some(lease) = self.leases.get_mut(lease_id).filter(|_| is_claimed) {
-            lease.begin_claim();
-        }
-        if is_claimed {
-            self.report_joining(id);
+        if request.spec().deadline.is_some() {
+            let (token, was_queued) = (*lease.token(), self.waiters.has_joined(id));
+            self.waiting().claim(now, id, token, targets);
+            self.report_joining(id, was_queued);
         }
         self.broadcast(now, lease_id, command.verb, targets);
         self.settle(now, lease_id);
@@ -176,7 +168,7 @@ impl Engine {
         if let Some(request) = self.requests.get_mut(by) {
             request.end_attempt(attempt.elapsed);
         }
-        self.begin_release(now, id, false);
+        self.begin_release(now, id, false, NodeSet::default());
         self.retry_or_fail(now, by, verdict, attempt);
     }
 

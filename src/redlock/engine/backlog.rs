@@ -10,7 +10,7 @@ use super::{Engine, SendWindow};
 use crate::{
     redlock::{
         lease::{DeferredSend, Phase},
-        util::{LeaseId, RequestId, Timers},
+        util::{LeaseId, NodeSet, RequestId, Timers},
     },
     types::Time,
 };
@@ -74,16 +74,19 @@ impl Engine {
     /// Starts the next acquire attempt of a request, or postpones it if the nodes are congested or
     /// other postponed work is ahead of it.
     pub(super) fn attempt_or_defer(&mut self, now: Time, id: RequestId) {
-        let Some(request) = self.requests.get(id) else {
-            return;
-        };
-        let node_timeout = request.spec().node_timeout;
-        let has_room = self.backlog.is_empty() && !self.is_congested(now, node_timeout, true);
-        if has_room || request.is_over(now) {
-            self.begin_attempt(now, id);
-        } else {
+        if self.must_defer(now, id) {
             self.defer_request(now, id);
+        } else {
+            self.begin_attempt(now, id);
         }
+    }
+
+    /// Returns `true` if an attempt of request `id` would have to be postponed.
+    pub(super) fn must_defer(&self, now: Time, id: RequestId) -> bool {
+        self.requests.get(id).is_some_and(|request| {
+            let is_congested = || self.is_congested(now, request.spec().node_timeout, true);
+            (!self.backlog.is_empty() || is_congested()) && !request.is_over(now)
+        })
     }
 
     fn defer_request(&mut self, now: Time, id: RequestId) {
@@ -178,7 +181,7 @@ impl Engine {
         let slot = self.backlog.leases.pop();
         if let Some(id) = slot.and_then(|slot| self.leases.id_at(slot)) {
             if let Some(Phase::Releasing { .. }) = self.leases.get(id).map(|lease| lease.phase()) {
-                self.send_release(now, id);
+                self.send_release(now, id, NodeSet::default());
                 self.settle(now, id);
             } else {
                 self.lease_timeout(now, id);

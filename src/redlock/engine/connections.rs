@@ -11,10 +11,7 @@ use crate::{
         quorum::{Tally, Verdict},
         rules::QuarantinePolicy,
         util::{NodeId, NodeSet},
-        wire::{
-            handshake::{Identity, NodeCapabilities},
-            queue::{Answer, Notice},
-        },
+        wire::handshake::{Identity, NodeCapabilities},
     },
     types::Time,
 };
@@ -317,16 +314,13 @@ impl Engine {
                     self.waiting().invalidated(now, node, key.as_deref())
                 }
                 Some(Output::Message(message)) => self.handle_message(now, node, &message),
-                Some(Output::Queue { caller, key_hash, answer }) => {
-                    if let Answer::Notice { notice: Notice::Left { is_busy: true }, .. } = answer {
-                        self.waiters.contended(key_hash);
-                    }
-                    match caller {
-                        Caller::Waiter(query) => self.handle_answer(now, node, query, answer),
-                        Caller::Lease(id) => self.offer_withdrawn(now, node, id),
-                        Caller::None => {}
-                    }
+                Some(Output::Queue { caller: Caller::Waiter(query), answer }) => {
+                    self.handle_answer(now, node, query, answer);
                 }
+                Some(Output::Queue { caller: Caller::Lease(id), .. }) => {
+                    self.offer_withdrawn(now, node, id);
+                }
+                Some(Output::Wanted(key)) => self.waiters.key_is_wanted(now, &key),
                 Some(Output::Tracking { is_refused: true }) => {
                     self.waiting().tracking_refused(now, node)
                 }

@@ -4,13 +4,13 @@ use super::Engine;
 use crate::{
     error::{NodeError, ProtocolError, Vote},
     redlock::{
-        connection::session::{Command, Delivery},
+        connection::session::{Caller, Command, Delivery},
         kind::{Verb, exclusive, script::Script},
         lease::Lease,
         util::{LeaseId, NodeId, NodeSet},
         wire::{
-            acl::Permission, ballot::Ballot, command::Invocation, resp::encode::replace_last_word,
-            server_error::ServerError,
+            acl::Permission, ballot::Ballot, command::Invocation, queue::Ticket,
+            resp::encode::replace_last_word, server_error::ServerError,
         },
     },
     text::quoted,
@@ -22,33 +22,36 @@ impl Engine {
     /// Sends the command `verb` for the lock with lease `id` to the nodes in `targets`. The command
     /// is encoded only once, unless the servers need different forms of it.
     ///
+    /// A command that ends a hold also serves the wait queue, in the same write.
+    ///
     /// A node that cannot be sent the command may be recorded at once as a failed vote, so the
     /// caller must [`settle`](Self::settle) the lease afterwards to act on the outcome.
     pub(super) fn broadcast(&mut self, now: Time, id: LeaseId, verb: Verb, targets: NodeSet) {
         if let Some(lease) = self.leases.get(id) {
-            self.send(now, lease.command(id, verb), targets);
+            self.send(now, lease.command(id, verb), targets, true);
         }
     }
 
-    fn send(&mut self, now: Time, command: Command, targets: NodeSet) {
+    /// Sends `command` to `targets`. If `may_serve` is `false`, the caller serves the wait queue.
+    pub(super) fn send(&mut self, now: Time, command: Command, targets: NodeSet, may_serve: bool) {
         let (kind, verb) = (command.kind, command.verb);
         // The arms are equal on purpose. In the first two, `kind` and `verb` are constants, which
         // lets the compiler remove most branches from the loop over the nodes.
         match (kind, verb) {
             (exclusive::KIND, Verb::Acquire) => {
-                self.send_inline(now, Command { kind, verb, ..command }, targets);
+                self.send_inline(now, Command { kind, verb, ..command }, targets, may_serve);
             }
             (exclusive::KIND, Verb::Release) => {
-                self.send_inline(now, Command { kind, verb, ..command }, targets);
+                self.send_inline(now, Command { kind, verb, ..command }, targets, may_serve);
             }
-            _ => self.send_inline(now, command, targets),
+            _ => self.send_inline(now, command, targets, may_serve),
         }
     }
 
     /// Encodes `command` for the first of `targets` and reuses the bytes for the others. Only a
     /// fenced command's last word, the server's run ID, is rewritten for each node.
     #[inline(always)]
-    fn send_inline(&mut self, now: Time, command: Command, targets: NodeSet) {
+    fn send_inline(&mut self, now: Time, command: Command, targets: NodeSet, may_serve: bool) {
         let Some(lease) = self.leases.get_mut(command.lease) else {
             return;
         };
@@ -58,11 +61,17 @@ impl Engine {
         let (has_run_id, mut run_id_len) = (has_counter && verb.includes_run_id(), 0);
         let (knows_value, mut encoded) = (verb == Verb::Release && lease.knows_value(now), None);
         let batchable = lease.batchable_on(now, verb, targets, self.quorum);
+        let is_served = may_serve && self.settings.wait_queue;
+        let serving = if is_served { lease.frees(verb, targets) } else { NodeSet::default() };
+        let is_deletion = lease.is_plain_deletion(now, verb);
         let mut sent = targets;
         for node in targets {
             let session = &mut self.sessions[node.index()];
             let checks_key = session.identity().replaces_other_types;
-            let by = if knows_value {
+            let serves = serving.contains(node) && session.may_queue();
+            let by = if serves && is_deletion && session.supports_batches(now) {
+                Invocation::Serving
+            } else if knows_value {
                 session.compare_delete_support().method_for(command.kind, verb)
             } else if checks_key && Script::of(command.kind, verb).is_none() {
                 Invocation::Source // A script takes the place of `SET`.
@@ -72,7 +81,8 @@ impl Engine {
             // The name of a fencing counter, and the way to increment it, depend on the server.
             let counter =
                 has_counter.then(|| (session.identity().is_cluster_mode, session.lacks_hincrby()));
-            let form = (by, counter, checks_key);
+            let names_run = by == Invocation::Serving && !session.marked_run().is_empty();
+            let form = (by, counter, checks_key, names_run.then_some(node));
             if encoded.replace(form) != Some(form) {
                 lease.encode(&mut self.scratch, now, command, by, session, &self.settings);
             } else if has_run_id {
@@ -81,11 +91,14 @@ impl Engine {
             if has_run_id {
                 run_id_len = session.run().len();
             }
-            let may_batch = batchable.contains(node);
+            // A batch always serves the queues.
+            let may_batch = may_serve && batchable.contains(node);
             let delivery = session.deliver(now, &self.scratch, command, by, may_batch, overdue);
             if !matches!(delivery, Delivery::Sent) {
                 sent.remove(node);
                 record_delivery(lease, node, command, delivery);
+            } else if serves && by != Invocation::Serving {
+                session.leave_queues(now, lease.keys(), Ticket::NONE, Caller::None, overdue);
             }
         }
         lease.command_sent(sent, verb);
@@ -127,8 +140,7 @@ impl Engine {
         let lease = self.leases.get(command.lease);
         let is_wanted = lease.is_some_and(|lease| lease.wants(now, node, command));
         if is_wanted {
-            self.send(now, command, node.into());
-            self.command_resent(now, node, command);
+            self.send(now, command, node.into(), true);
             self.settle(now, command.lease);
         }
         is_wanted
@@ -152,15 +164,12 @@ impl Engine {
         match session.send(&self.scratch, command, by, false, overdue) {
             Ok(_) => {
                 lease.command_sent(node.into(), command.verb);
-                self.command_resent(now, node, command);
+                // Any earlier call of the queue script found the lock still held.
+                if self.settings.wait_queue && !lease.frees(command.verb, node.into()).is_empty() {
+                    session.leave_queues(now, lease.keys(), Ticket::NONE, Caller::None, overdue);
+                }
             }
             Err(error) => self.record_vote(now, node, command, Vote::NotSent(error)),
-        }
-    }
-
-    fn command_resent(&mut self, now: Time, node: NodeId, command: Command) {
-        if command.verb == Verb::Release {
-            self.serve_if_queued(now, command.lease, node.into());
         }
     }
 
@@ -199,9 +208,7 @@ impl Engine {
                 self.handle_any_grant(now, node, command);
             }
             verb @ Verb::Acquire => self.count_grant(now, node, Command { verb, ..command }),
-            verb @ Verb::Release if self.waiters.is_empty() => {
-                self.count_grant(now, node, Command { verb, ..command });
-            }
+            verb @ Verb::Release => self.count_grant(now, node, Command { verb, ..command }),
             _ => self.handle_any_grant(now, node, command),
         }
     }
@@ -260,6 +267,12 @@ impl Engine {
             }
             Ballot::Failed(error) => Vote::Failed(self.explain(node, command, error)),
             Ballot::Granted => Vote::Granted,
+            Ballot::Wanted => {
+                if let Some(lease) = self.leases.get(id) {
+                    self.waiters.key_is_wanted(now, lease.key());
+                }
+                Vote::Granted
+            }
             Ballot::Counted { count, .. } => {
                 let lease = self.leases.get_mut(id);
                 lease.map_or(Vote::Granted, |lease| {
@@ -352,8 +365,8 @@ impl Engine {
     /// Handles the vote that `node` gave in its reply to `command`. If the node could not run a
     /// release for now, the release is kept and sent again later.
     fn handle_vote(&mut self, now: Time, node: NodeId, command: Command, vote: Vote) {
-        if !self.waiters.is_empty() {
-            self.waiting().vote_received(now, node, command, &vote);
+        if matches!((command.verb, &vote), (Verb::Acquire | Verb::AcquireFenced, Vote::Failed(_))) {
+            self.waiting().acquire_rejected(now, node, command.lease);
         }
         let (error, is_transient) = match &vote {
             Vote::Failed(error) => {

@@ -66,9 +66,7 @@ impl Engine {
         }
         if let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.kind().is_plain()) {
             lease.downgrade();
-            if let Some(head) = self.waiters.head(lease.key()) {
-                self.waiting().retry_now(now, head);
-            }
+            self.waiting().hold_ended(now, id, None);
             self.leave_queue(now, id);
         }
         Ok(())
@@ -211,7 +209,7 @@ impl Engine {
         if is_supervised {
             self.stats.record_loss(reason);
             self.emit(Event::Lost { lease: id, reason });
-            self.wake_successor(now, id);
+            self.waiting().hold_ended(now, id, None);
         }
         // These follow `Event::Lost`, because they do not carry the reason.
         for _ in 0..failed_extensions {

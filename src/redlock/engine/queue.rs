@@ -1,5 +1,4 @@
-//! Connects leases to the nodes' wait queues: offers their tokens, counts the grants, and serves the
-//! queue after a release.
+//! Connects leases to the nodes' wait queues: offers their tokens and counts the grants.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -66,10 +65,8 @@ impl Engine {
         }
         let offer = self.requests.get(id).and_then(|request| self.leases.get(request.offer()?));
         let granted = offer.and_then(|lease| lease.offering()).map(|offering| offering.granted());
-        let Some(plan) = self.waiting().begin_check(now, id, step, granted.unwrap_or_default())
-        else {
-            return;
-        };
+        let was_queued = self.waiters.has_joined(id);
+        let plan = self.waiting().begin_check(now, id, step, granted.unwrap_or_default());
         let offer = plan.offers_as.and_then(|ticket| self.renew_offer(now, id, ticket));
         if offer.is_none() {
             self.withdraw_offer(now, id);
@@ -78,15 +75,15 @@ impl Engine {
         for node in plan.nodes {
             let lease = offer.and_then(|lease| self.leases.get_mut(lease));
             let offer = lease.and_then(|it| it.send_offer(node, fresh_for?, &self.settings));
-            self.waiting().send_check(now, id, (plan, node), offer);
+            self.waiting().send_check(now, id, node, offer);
         }
-        self.waiting().check_sent(now, id);
-        self.report_joining(id);
+        self.waiting().plan(now, id);
+        self.report_joining(id, was_queued);
     }
 
-    /// Emits [`Event::Queued`] if request `id` has just joined the queues for the first time.
-    pub(super) fn report_joining(&mut self, id: RequestId) {
-        if self.output.includes_attempts && self.waiters.take_first_join(id) {
+    /// Emits [`Event::Queued`] if request `id` has joined the queues, unless it `was_queued` before.
+    pub(super) fn report_joining(&mut self, id: RequestId, was_queued: bool) {
+        if self.output.includes_attempts && !was_queued && self.waiters.has_joined(id) {
             self.emit(Event::Queued { request: id });
         }
     }
@@ -99,7 +96,7 @@ impl Engine {
             return Some(lease);
         }
         let (lease_id, lease) = self.leases.claim();
-        lease.begin(now, (id, request), self.random.token(), None, &self.settings);
+        lease.begin(now, (id, request), self.random.token(), &self.settings);
         lease.begin_offer(now, id, ticket);
         request.replace_offer(Some(lease_id));
         self.offers.leases.insert(lease.token().as_str().into(), lease_id);
@@ -111,8 +108,7 @@ impl Engine {
     /// The caller must then replace or remove the request's entries on the nodes.
     pub(super) fn withdraw_offer(&mut self, now: Time, id: RequestId) {
         if let Some(lease) = self.requests.get_mut(id).and_then(|it| it.replace_offer(None)) {
-            self.begin_release(now, lease, false);
-            self.settle(now, lease);
+            self.abandon_attempt(now, lease);
         }
     }
 
@@ -139,43 +135,15 @@ impl Engine {
     /// Removes the entry of the held lock `id` from the queues that have not granted its token,
     /// whether or not they store the offer.
     pub(super) fn leave_queue(&mut self, now: Time, id: LeaseId) {
-        let offer = |it: &Lease| Some((it.ticket()?, it.offering()?.granted()));
-        if let Some((ticket, granted)) = self.leases.get(id).and_then(offer) {
-            let nodes = self.nodes().collect::<NodeSet>().without(granted);
-            self.send_leave(now, id, (ticket, Caller::Lease(id)), nodes);
-        }
-    }
-
-    /// Makes `nodes` serve the waiters for the keys of lease `id`, after its release.
-    pub(super) fn serve_queue(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
-        let ticket = self.waiting().idle_ticket();
-        self.send_leave(now, id, (ticket, Caller::None), nodes);
-    }
-
-    /// Makes `nodes` serve the waiters if lease `id` came through the queue, because those waiters
-    /// do not watch the key.
-    ///
-    /// This must also follow each release that is sent late or again. Any earlier call found the
-    /// lock still held.
-    pub(super) fn serve_if_queued(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
-        if self.leases.get(id).is_some_and(Lease::is_queued) {
-            self.serve_queue(now, id, nodes);
-        }
-    }
-
-    fn send_leave(
-        &mut self,
-        now: Time,
-        id: LeaseId,
-        (ticket, caller): (Ticket, Caller),
-        nodes: NodeSet,
-    ) {
         let Some(lease) = self.leases.get(id) else {
             return;
         };
-        let overdue = lease.overdue(now, self.settings.connect_timeout);
-        for node in nodes {
-            self.sessions[node.index()].leave_queues(now, lease.keys(), ticket, caller, overdue);
+        if let Some((ticket, offering)) = lease.ticket().zip(lease.offering()) {
+            let overdue = lease.overdue(now, self.settings.connect_timeout);
+            for node in self.nodes().collect::<NodeSet>().without(offering.granted()) {
+                let session = &mut self.sessions[node.index()];
+                session.leave_queues(now, lease.keys(), ticket, Caller::Lease(id), overdue);
+            }
         }
     }
 }
@@ -320,8 +288,7 @@ impl Engine {
             lease.give_up(false);
         }
         self.releasing += 1;
-        self.send_release(now, id);
-        self.serve_queue(now, id, NodeSet::from_iter([node]));
+        self.send_release(now, id, NodeSet::default());
         self.settle(now, id);
     }
 

@@ -8,8 +8,9 @@ use crate::{
         kind::Verb,
         lease::{Lease, Ownership, Phase},
         quorum::Verdict,
+        request::Request,
         util::{LeaseId, NodeSet, RequestId},
-        wait::Succession,
+        wait::{Step, Succession},
     },
     types::{Time, Ttl, node_timeout::widen},
 };
@@ -22,10 +23,27 @@ impl Engine {
     /// If `reported` is `true`, the outcome is emitted as an [`Event::Released`]. Reported or not,
     /// the engine keeps the lock's lease while the release is pending on any node.
     pub fn release(&mut self, now: Time, id: LeaseId, reported: bool) {
-        if let Some(successor) = self.handoff_target(now, id) {
-            return self.hand_off(now, id, successor, reported);
+        let is_hold = |lease: &Lease| lease.phase().is_held() || lease.phase() == Phase::Lost;
+        if !self.leases.get(id).is_some_and(is_hold) {
+            return;
         }
-        self.begin_release(now, id, reported);
+        let (successor, joined) = match self.waiting().on_release(now, id) {
+            Succession::HandOff(request) => return self.hand_off(now, id, request, reported),
+            Succession::Follow { request, step, joins } => {
+                let is_deferred = step == Step::Attempt && self.must_defer(now, request);
+                (Some((request, step)), if is_deferred { NodeSet::default() } else { joins })
+            }
+            Succession::None => (None, NodeSet::default()),
+        };
+        self.begin_release(now, id, reported, joined);
+        self.waiting().hold_ended(now, id, successor.map(|(request, _)| request));
+        if let Some((request, step)) = successor {
+            // An attempt that was sent before the release can only be refused.
+            if let Some(too_early) = self.requests.get_mut(request).and_then(Request::take_lease) {
+                self.abandon_attempt(now, too_early);
+            }
+            self.take_step(now, request, step);
+        }
         self.settle(now, id);
     }
 
@@ -84,9 +102,9 @@ impl Engine {
         // A lease of its own keeps the release pending on nodes that do not reply.
         let part = self.recover(now, owner);
         let key = self.leases.get(part).map(|part| part.key().to_vec()).unwrap_or_default();
-        let mut waiter = None;
+        // The reduced lock's release will not wake the waiters for the original set of resources.
+        self.waiting().hold_ended(now, id, None);
         if let Some(lease) = self.leases.get_mut(id) {
-            waiter = self.waiters.head(lease.key());
             lease.remove_key(&key);
             let tenure = (lease.held_since(), lease.valid_until());
             if let Some(part) = self.leases.get_mut(part) {
@@ -94,10 +112,6 @@ impl Engine {
             }
         }
         self.release(now, part, false);
-        // The reduced lock's release will not wake the queue for the original set of resources.
-        if let Some(waiter) = waiter {
-            self.waiting().retry_now(now, waiter);
-        }
     }
 
     /// Stops extending a lock without releasing it, so that another process can take it over.
@@ -114,7 +128,7 @@ impl Engine {
         self.backlog.remove_lease(id);
         self.stats.holds.add(now.since(held_since));
         self.releasing += 1;
-        self.wake_successor(now, id);
+        self.waiting().hold_ended(now, id, None);
         self.settle(now, id);
     }
 
@@ -130,7 +144,10 @@ impl Engine {
 
     /// Returns `true` if releasing the lock now would hand it to a local waiter.
     pub fn can_hand_off(&self, now: Time, id: LeaseId) -> bool {
-        self.handoff_target(now, id).is_some()
+        let lease = self.leases.get(id);
+        let next = lease.and_then(|lease| self.waiters.head(lease.kind(), lease.key()));
+        let next = lease.zip(next.and_then(|next| self.requests.get(next)));
+        next.is_some_and(|(lease, next)| lease.can_hand_off(now, next, &self.settings))
     }
 
     /// Iterates over the leases that this client has given up, but that still await replies from
@@ -161,10 +178,17 @@ impl Engine {
     }
 
     /// Starts to release a lock, or the keys of a failed attempt, on every node that may have them.
-    /// `reported` is `true` if a caller waits for the outcome.
+    /// `reported` is `true` if a caller waits for the outcome. See
+    /// [`send_release`](Self::send_release) for `joined`.
     ///
     /// A failed takeover (adoption) of another process's lock releases nothing.
-    pub(super) fn begin_release(&mut self, now: Time, id: LeaseId, reported: bool) {
+    pub(super) fn begin_release(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        reported: bool,
+        joined: NodeSet,
+    ) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
         };
@@ -173,7 +197,7 @@ impl Engine {
             Phase::Claiming { .. } | Phase::Confirming { .. } if lease.is_adopted() => {
                 // A failed adoption leaves the lock to its holder, though its TTL may have changed.
                 lease.lose(now);
-                return self.wake_successor(now, id);
+                return;
             }
             Phase::Offered { .. } | Phase::Claiming { .. } | Phase::Confirming { .. } => false,
             Phase::Held | Phase::Extending { .. } => {
@@ -189,19 +213,14 @@ impl Engine {
                 self.leave_queue(now, id);
             }
         }
-        self.send_or_defer_release(now, id, reported);
+        self.send_or_defer_release(now, id, reported, joined);
         self.releasing += 1;
-        if was_held {
-            self.stats.released += 1;
-            self.wake_successor(now, id);
-        }
+        self.stats.released += u64::from(was_held);
     }
 
-    /// Releases the keys of an acquire attempt whose request will not retry.
+    /// Releases the keys of an attempt or offer whose outcome is no longer wanted.
     pub(super) fn abandon_attempt(&mut self, now: Time, id: LeaseId) {
-        self.begin_release(now, id, false);
-        // Nodes may have granted the lock in the waiter's turn.
-        self.serve_if_queued(now, id, self.nodes().collect());
+        self.begin_release(now, id, false, NodeSet::default());
         self.settle(now, id);
     }
 
@@ -211,24 +230,33 @@ impl Engine {
     /// A reported release has a timeout, which starts when the release is sent. Queueing behind
     /// many other commands would use up that timeout. An unreported release has no timeout, so it
     /// can wait in the write buffers.
-    pub(super) fn send_or_defer_release(&mut self, now: Time, id: LeaseId, reported: bool) {
+    pub(super) fn send_or_defer_release(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        reported: bool,
+        joined: NodeSet,
+    ) {
         let node_timeout = self.leases.get(id).map(Lease::node_timeout).unwrap_or_default();
         self.backlog.remove_lease(id);
         if reported && self.is_congested(now, node_timeout, true) {
             self.defer_lease(now, id, node_timeout, true);
         } else {
-            self.send_release(now, id);
+            self.send_release(now, id, joined);
         }
     }
 
-    pub(super) fn send_release(&mut self, now: Time, id: LeaseId) {
+    /// Sends a release. It does not serve the queues of the nodes in `joined`, because a local
+    /// waiter joins them next, and must compete there with its own ticket.
+    pub(super) fn send_release(&mut self, now: Time, id: LeaseId, joined: NodeSet) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
         };
-        let (was_deferred, targets) = (lease.deferred().is_some(), lease.begin_release(now));
-        self.broadcast(now, id, Verb::Release, targets);
-        if was_deferred {
-            self.serve_if_queued(now, id, targets);
+        let targets = lease.begin_release(now);
+        let command = lease.command(id, Verb::Release);
+        self.send(now, command, targets.without(joined), true);
+        if !joined.is_empty() {
+            self.send(now, command, targets.within(joined), false);
         }
     }
 
@@ -236,7 +264,6 @@ impl Engine {
     pub(super) fn retry_release(&mut self, now: Time, id: LeaseId) {
         if let Some(targets) = self.leases.get_mut(id).map(Lease::take_release_retries) {
             self.broadcast(now, id, Verb::Release, targets);
-            self.serve_if_queued(now, id, targets);
         }
     }
 
@@ -245,32 +272,6 @@ impl Engine {
             let result = lease.end_release(now, verdict, &self.settings);
             self.emit(Event::Released { lease: id, result });
         }
-    }
-
-    /// Passes a lock that is no longer held here on to its waiters, on the nodes and in this
-    /// process.
-    pub(super) fn wake_successor(&mut self, now: Time, id: LeaseId) {
-        let Succession { serves_queue, successor } = self.waiting().lock_ended(now, id);
-        let request = successor.and_then(|(request, _)| self.requests.get_mut(request));
-        if let Some(too_early) = request.and_then(|request| request.take_lease()) {
-            self.begin_release(now, too_early, false);
-            self.settle(now, too_early);
-        }
-        if serves_queue {
-            self.serve_queue(now, id, self.nodes().collect());
-        }
-        if let Some((request, step)) = successor {
-            self.take_step(now, request, step);
-        }
-    }
-
-    /// Returns the waiter in this process that the lock can be handed to without contacting any
-    /// node, if there is one.
-    fn handoff_target(&self, now: Time, id: LeaseId) -> Option<RequestId> {
-        let lease = self.leases.get(id)?;
-        let successor = self.waiters.next_holder(lease)?;
-        let request = self.requests.get(successor).filter(|request| !request.is_over(now))?;
-        lease.can_hand_off(now, request.spec(), &self.settings).then_some(successor)
     }
 
     /// Hands a lock to `successor`, a waiter in this process, without contacting any node.

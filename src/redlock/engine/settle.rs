@@ -6,7 +6,7 @@ use crate::{
     redlock::{
         lease::{Lease, Phase},
         quorum::Verdict,
-        util::{LeaseId, NodeId, RequestId},
+        util::{LeaseId, NodeId, NodeSet, RequestId},
     },
     types::Time,
 };
@@ -85,7 +85,7 @@ impl Engine {
             Phase::Held => self.next_extension(now, id),
             Phase::Releasing { reported: false } => self.retry_release(now, id),
             Phase::Releasing { reported: true } if lease.deferred().is_some() => {
-                self.send_or_defer_release(now, id, true);
+                self.send_or_defer_release(now, id, true, NodeSet::default());
             }
             _ => lease.expire(now),
         }

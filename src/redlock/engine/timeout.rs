@@ -101,7 +101,8 @@ impl Engine {
             if let Some(error) = request.timeout_error() {
                 return Some(error);
             }
-            let head = self.waiters.head(request.key()).and_then(|head| self.requests.get(head));
+            let head = self.waiters.head(request.kind(), request.key());
+            let head = head.and_then(|head| self.requests.get(head));
             if request.is_deferred() || head.is_some_and(Request::is_deferred) {
                 // An overdue minority is not why the request was held back.
                 let backlog = |vote: &Vote| match vote {
@@ -118,7 +119,7 @@ impl Engine {
 
     /// Updates the obstacle of request `id` from this locker's other requests and locks.
     fn share_obstacle(&mut self, id: RequestId) {
-        let head = self.requests.get(id).and_then(|request| self.waiters.head(request.key()));
+        let head = self.requests.get(id).and_then(|it| self.waiters.head(it.kind(), it.key()));
         let news = match head.filter(|head| *head != id) {
             _ if self.waiting().is_held_here(id) => Some(Obstacle::Holder(None)),
             head => head.and_then(|head| Some(self.requests.get(head)?.obstacle().for_successor())),
@@ -135,10 +136,10 @@ impl Engine {
             Vote::Granted if self.is_overdue(now, node, request.spec().node_timeout) => {
                 Vote::Unknown(NodeError::Timeout)
             }
-            Vote::Granted => {
-                let keys = request.kind().split(request.key());
-                self.quarantines.error(now, node, keys).map_or(Vote::Pending, Vote::NotSent)
-            }
+            Vote::Granted => self
+                .quarantines
+                .error(now, node, request.keys())
+                .map_or(Vote::Pending, Vote::NotSent),
             vote => Vote::NotSent(vote.error().cloned().unwrap_or(NodeError::Connecting)),
         };
         let mut states = Attempt {

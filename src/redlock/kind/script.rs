@@ -7,7 +7,8 @@ use crate::redlock::util::sha1;
 pub enum Script {
     Acquire,
     AcquireShared,
-    /// Extends and releases several exclusive locks, each with its own token.
+    /// Releases one exclusive lock, or extends and releases several, and serves the wait queues of
+    /// those that it has released.
     Batch,
     Confirm,
     ConfirmShared,
@@ -33,16 +34,34 @@ macro_rules! lua {
     };
 }
 
-/// The queue script without comment lines and indentation. Each connection sends it when it first
-/// waits, and it must fit into the smallest send window.
-const QUEUE: &str = {
-    const SOURCE: &str = lua!("parts/run" "parts/count" "parts/list" "parts/waiters" "queue");
-    const COMPACT: ([u8; SOURCE.len()], usize) = compact(SOURCE.as_bytes());
-    match std::str::from_utf8(COMPACT.0.split_at(COMPACT.1).0) {
-        Ok(source) => source,
-        Err(_) => panic!("only whole lines and ASCII spaces are removed"),
-    }
-};
+/// Removes the comment lines and the indentation from the source of a long script. A connection
+/// sends such a script when it first needs it, and it must fit into the smallest send window.
+macro_rules! compacted {
+    ($source:expr) => {{
+        const SOURCE: &str = $source;
+        const COMPACT: ([u8; SOURCE.len()], usize) = compact(SOURCE.as_bytes());
+        match std::str::from_utf8(COMPACT.0.split_at(COMPACT.1).0) {
+            Ok(source) => source,
+            Err(_) => panic!("only whole lines and ASCII spaces are removed"),
+        }
+    }};
+}
+
+/// The one implementation of the wait queue's rules, which two scripts contain.
+macro_rules! queue_rules {
+    () => {
+        lua!("parts/run" "parts/count" "parts/list" "parts/waiters" "parts/notices" "queue")
+    };
+}
+
+const QUEUE: &str = compacted!(concat!(lua!("queue_start"), queue_rules!()));
+
+const BATCH: &str = compacted!(concat!(
+    "local function run_queue(KEYS, ARGV, stored)\n",
+    queue_rules!(),
+    "end\n",
+    lua!("serve" "batch")
+));
 
 /// Removes the indentation and the comment lines of a script, and keeps its line numbers. Returns
 /// a buffer and the length of the result in it.
@@ -122,7 +141,7 @@ impl Script {
             Self::AcquireShared => {
                 lua!("acquire_shared" "parts/run" "parts/count" "parts/list" "acquire_shared_among")
             }
-            Self::Batch => lua!("batch"),
+            Self::Batch => BATCH,
             Self::Confirm => lua!("confirm_one" "parts/run" "parts/raise" "confirm"),
             Self::ConfirmShared => lua!("parts/run" "parts/raise" "parts/list" "confirm_shared"),
             Self::Extend => lua!("extend"),
@@ -226,6 +245,8 @@ mod tests {
     fn compaction_keeps_code_and_line_numbers() {
         let (out, len) = compact::<64>(b"-- a\nif x then\n  -- b\n  y = '-- c'\n  -1\nend\n");
         assert_eq!(&out[..len], b"\nif x then\n\ny = '-- c'\n-1\nend\n");
-        assert!(QUEUE.len() < 15_000, "{} bytes", QUEUE.len());
+        for script in [QUEUE, BATCH] {
+            assert!(script.len() < 15_000, "{} bytes", script.len());
+        }
     }
 }

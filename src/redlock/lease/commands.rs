@@ -13,7 +13,9 @@ use crate::{
         quorum::{Quorum, Verdict},
         settings::Settings,
         util::{LeaseId, NodeId, NodeSet, hash_slot::sibling_key, names},
-        wire::command::{CommandArgs, Invocation, encode, encode_release, encode_set},
+        wire::command::{
+            CommandArgs, Invocation, encode, encode_release, encode_serving_release, encode_set,
+        },
     },
     types::{Drift, Time, valid_until},
 };
@@ -30,14 +32,18 @@ impl Lease {
     /// A server rejects a whole batch if its ACL denies one key. A lock therefore joins a batch
     /// only if a quorum has granted it and the node has reported no error for it.
     pub fn batchable_on(&self, now: Time, verb: Verb, targets: NodeSet, quorum: Quorum) -> NodeSet {
-        let is_deletion = verb == Verb::Release && self.keep_for(now).is_zero();
-        let is_batchable = (is_deletion || verb == Verb::Extend)
-            && self.kind().is_plain()
+        let is_plain_extension = verb == Verb::Extend && self.kind().is_plain();
+        let is_batchable = (is_plain_extension || self.is_plain_deletion(now, verb))
             && self.claim.verdict(quorum) == Verdict::Won;
         match is_batchable {
             true => targets.without(self.claim.failed()).without(self.change.failed()),
             false => NodeSet::default(),
         }
+    }
+
+    /// Returns `true` if `verb` deletes the one key of an exclusive lock.
+    pub fn is_plain_deletion(&self, now: Time, verb: Verb) -> bool {
+        verb == Verb::Release && self.kind().is_plain() && self.keep_for(now).is_zero()
     }
 
     /// Replaces the contents of `out` with `command`, encoded for the server of `session`.
@@ -57,8 +63,11 @@ impl Lease {
             Verb::Acquire if is_simple => {
                 return encode_set(out, key, token, &settings.label, self.ttl);
             }
-            Verb::Release if is_simple && self.keep_for(now).is_zero() => {
+            verb if is_simple && self.is_plain_deletion(now, verb) => {
                 return encode_release(out, key, token);
+            }
+            Verb::Release if by == Invocation::Serving => {
+                return encode_serving_release(out, key, token, session.marked_run());
             }
             _ => {}
         }

@@ -234,6 +234,7 @@ impl Lease {
         };
         if result.is_ok() {
             self.valid_until = until;
+            self.hold.extended();
             self.admit_joining();
         }
         let Extensions { schedule, is_requested, has_failed, .. } = self.extensions.force();

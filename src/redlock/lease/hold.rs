@@ -6,9 +6,9 @@ use super::{Lease, Origin, Owner, Phase, nodes::NodeStates};
 use crate::{
     error::{Attempt, NodeError, ReleaseError, Vote},
     redlock::{
-        kind::LockKind,
+        kind::{LockKind, Verb},
         quorum::Verdict,
-        request::Spec,
+        request::{Request, Spec},
         rules::{HandoffStreak, Offering, Supervision},
         settings::Settings,
         util::{NodeId, NodeSet},
@@ -30,8 +30,7 @@ pub struct Ownership<'a> {
 }
 
 /// The timestamps and settings of a lock's current holder, such as when it got the lock. If the
-/// lock is handed to a waiter in this process, `streak`, `retaken_since` and `round_trip` carry
-/// over.
+/// lock is handed to a waiter in this process, `streak` and `round_trip` carry over.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
     /// When the holder got the lock: the start of the acquire attempt, or the time at which another
@@ -43,17 +42,20 @@ pub(super) struct Hold {
     /// `true` if the engine notifies the holder when the lock is lost.
     is_supervised: bool,
     streak: HandoffStreak,
-    /// When this locker first acquired the lock, if it has been releasing and retaking it without a
-    /// break.
-    retaken_since: Option<Time>,
+    /// `true` from a downgrade until an extension has converted the keys.
+    is_downgrading: bool,
     /// How long the nodes took to grant the lock.
     round_trip: Duration,
 }
 
 impl Hold {
     /// Starts the record of a lock that is requested from the nodes at `now`.
-    pub(super) fn begin(&mut self, now: Time, retaken_since: Option<Time>) {
-        (self.streak, self.retaken_since) = (HandoffStreak::new(now), retaken_since);
+    pub(super) fn begin(&mut self, now: Time) {
+        (self.streak, self.is_downgrading) = (HandoffStreak::new(now), false);
+    }
+
+    pub(super) fn extended(&mut self) {
+        self.is_downgrading = false;
     }
 
     pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
@@ -85,7 +87,7 @@ impl Lease {
         self.set_key(&key);
         self.owner = Owner { token: owner.token, origin: Origin::Recovered };
         self.node_timeout = owner.node_timeout;
-        self.hold.begin(now, None);
+        self.hold.begin(now);
         self.nodes = NodeStates::new(settings.names.len());
         self.nodes.set_reached(self.nodes.all());
         self.claim.begin(self.nodes.all(), now, now);
@@ -104,11 +106,6 @@ impl Lease {
     /// Returns when the lock was requested from the nodes, before any local handoffs.
     pub fn acquired_at(&self) -> Time {
         self.claim.started()
-    }
-
-    /// Returns when this locker first acquired the lock, if it has been retaking it since.
-    pub fn retaken_since(&self) -> Option<Time> {
-        self.hold.retaken_since
     }
 
     /// Returns when the current holder got the lock.
@@ -156,6 +153,16 @@ impl Lease {
     /// the lock is next extended.
     pub fn downgrade(&mut self) {
         self.kind.downgrade();
+        self.hold.is_downgrading = true;
+    }
+
+    /// Returns those of `nodes` on which `verb` can make room for a waiter.
+    #[inline]
+    pub fn frees(&self, verb: Verb, nodes: NodeSet) -> NodeSet {
+        match verb == Verb::Release || verb == Verb::Extend && self.hold.is_downgrading {
+            true => nodes.without(self.claim.refused().without(self.nodes.repaired())),
+            false => NodeSet::default(),
+        }
     }
 
     /// Removes `key` and its fencing counter from a multi-resource lock.
@@ -169,11 +176,12 @@ impl Lease {
     }
 
     /// Returns `true` if the lock can be handed to a waiter in this process without contacting any
-    /// node. `spec` is the waiter's request.
+    /// node.
     ///
     /// The lock must have between 7/8 and all of the validity that a new acquire would give. The
     /// lower bound is 1/2 instead if the waiter uses automatic extension.
-    pub fn can_hand_off(&self, now: Time, spec: &Spec<'_>, settings: &Settings) -> bool {
+    pub fn can_hand_off(&self, now: Time, waiter: &Request, settings: &Settings) -> bool {
+        let spec = waiter.spec();
         // Another process that knows an adopted token could release the next holder's lock.
         let is_free = !self.is_adopted() && self.keep_for(now).is_zero();
         let is_settled = match (self.phase, spec.supervision) {
@@ -191,6 +199,7 @@ impl Lease {
         };
         is_free
             && is_settled
+            && !waiter.is_over(now)
             && self.kind().is_exclusive()
             && spec.kind.is_exclusive()
             && self

@@ -29,7 +29,7 @@ use std::{mem, time::Duration};
 use smallvec::SmallVec;
 
 use self::{
-    acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, offer::Queueing,
+    acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, offer::Offered,
     repair::Repairs, round::Round, stray::Strays,
 };
 pub use self::{extend::Extension, hold::Ownership, nodes::Membership};
@@ -83,7 +83,8 @@ pub struct Lease {
     extensions: Lazy<Extensions>,
     repairs: Lazy<Repairs>,
     hold: Hold,
-    queueing: Queueing,
+    /// Set if the token was offered to the wait queues. Boxed, because few leases need it.
+    offered: Option<Box<Offered>>,
 }
 
 /// The stage that a lock has reached between the start of its acquire and the end of its release.
@@ -187,14 +188,12 @@ impl Lease {
     ///
     /// `token` becomes the lock token, unless the request takes over an existing lock and supplies
     /// its own. Validity is counted from `now`, which must be earlier than the first write to a
-    /// node. If the request retakes a lock that this locker has just released, `retaken_since` is
-    /// when the locker first acquired it.
+    /// node.
     pub fn begin(
         &mut self,
         now: Time,
         (id, request): (RequestId, &Request),
         token: Token,
-        retaken_since: Option<Time>,
         settings: &Settings,
     ) {
         let (spec, (kind, key)) = (request.spec(), request.target());
@@ -218,8 +217,8 @@ impl Lease {
         self.delays.get_mut().map(mem::take);
         self.extensions.get_mut().into_iter().for_each(Extensions::begin);
         self.repairs.get_mut().into_iter().for_each(Repairs::reset_backoff);
-        self.queueing = Queueing::None;
-        self.hold.begin(now, retaken_since);
+        self.offered = None;
+        self.hold.begin(now);
         self.begin_hold(now, spec.supervision);
     }
 

@@ -134,6 +134,10 @@ impl NodeStates {
         self.setting
     }
 
+    pub(super) fn repaired(&self) -> NodeSet {
+        self.repaired
+    }
+
     pub(super) fn repairing(&self) -> NodeSet {
         self.setting.within(self.repaired)
     }

@@ -19,18 +19,6 @@ use crate::{
     types::{Time, valid_until},
 };
 
-/// How a lease's token went through the wait queue.
-#[derive(Debug, Default)]
-pub(super) enum Queueing {
-    /// The token was sent in an acquire that bypassed the queue.
-    #[default]
-    None,
-    /// The token was sent in an acquire that claimed the waiter's turn.
-    Claimed,
-    /// Boxed, because few leases need it.
-    Offered(Box<Offered>),
-}
-
 /// The state of a lease whose token was offered.
 #[derive(Debug)]
 pub(super) struct Offered {
@@ -46,18 +34,7 @@ impl Lease {
     pub fn begin_offer(&mut self, now: Time, request: RequestId, ticket: Ticket) {
         self.phase = Phase::Offered { request };
         let (offering, acknowledged) = (Offering::new(now), NodeSet::default());
-        self.queueing = Queueing::Offered(Box::new(Offered { ticket, offering, acknowledged }));
-    }
-
-    /// Records that the acquire claims a turn in the wait queue.
-    pub fn begin_claim(&mut self) {
-        self.queueing = Queueing::Claimed;
-    }
-
-    /// Returns `true` if the token went through the wait queue. Other waiters then expect its
-    /// release to serve that queue.
-    pub fn is_queued(&self) -> bool {
-        !matches!(self.queueing, Queueing::None)
+        self.offered = Some(Box::new(Offered { ticket, offering, acknowledged }));
     }
 
     /// Returns `true` if the token was offered to the wait queue, in whatever phase the lease is
@@ -68,24 +45,15 @@ impl Lease {
 
     /// Returns the ticket of the waiter that offered the token.
     pub fn ticket(&self) -> Option<Ticket> {
-        match &self.queueing {
-            Queueing::Offered(offer) => Some(offer.ticket),
-            _ => None,
-        }
+        self.offered.as_ref().map(|offer| offer.ticket)
     }
 
     pub fn offering(&self) -> Option<&Offering> {
-        match &self.queueing {
-            Queueing::Offered(offer) => Some(&offer.offering),
-            _ => None,
-        }
+        self.offered.as_ref().map(|offer| &offer.offering)
     }
 
     pub fn offering_mut(&mut self) -> Option<&mut Offering> {
-        match &mut self.queueing {
-            Queueing::Offered(offer) => Some(&mut offer.offering),
-            _ => None,
-        }
+        self.offered.as_mut().map(|offer| &mut offer.offering)
     }
 
     /// Returns the current round of the offer for `node`, and records that it is sent there. The
@@ -113,10 +81,10 @@ impl Lease {
 
     /// Records the reply of `node` to the latest command that sent or withdrew the offer.
     pub fn record_offer_reply(&mut self, node: NodeId, is_stored: bool) {
-        match &mut self.queueing {
-            Queueing::Offered(offer) if is_stored => offer.acknowledged.insert(node),
-            Queueing::Offered(offer) => offer.offering.not_stored(node),
-            _ => {}
+        match &mut self.offered {
+            Some(offer) if is_stored => offer.acknowledged.insert(node),
+            Some(offer) => offer.offering.not_stored(node),
+            None => {}
         }
     }
 
@@ -130,7 +98,7 @@ impl Lease {
         is_reply: bool,
     ) -> bool {
         let is_fenced = self.is_fenced();
-        let Queueing::Offered(offer) = &mut self.queueing else {
+        let Some(offer) = &mut self.offered else {
             return false;
         };
         // A repair in flight could recreate the key after the node has begun to vote. A node that has
@@ -165,7 +133,7 @@ impl Lease {
         self.phase = Phase::Claiming { request: id };
         self.valid_until = valid_until(started, self.ttl, settings.drift);
         self.claim.reschedule(started, request.attempt_deadline(now));
-        self.hold.begin(now, None);
+        self.hold.begin(now);
         self.begin_hold(now, request.spec().supervision);
         self.hold.set_round_trip(round_trip);
         if let Some(schedule) = self.schedule_mut() {

@@ -101,6 +101,11 @@ impl Round {
         NodeSet::from_bits(self.votes.granted())
     }
 
+    /// Returns the nodes that have voted `Refused`.
+    pub(super) fn refused(&self) -> NodeSet {
+        NodeSet::from_bits(self.votes.refused())
+    }
+
     /// Returns the nodes whose vote is an error.
     pub(super) fn failed(&self) -> NodeSet {
         NodeSet::from_bits(self.votes.failed())

@@ -26,11 +26,17 @@ pub fn each(mut names: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
 /// Every lock pays for this, so the hash is fast and does not resist attacks. Use it only where a
 /// collision cannot affect safety.
 pub fn hash(name: &[u8]) -> u64 {
+    seeded_hash(0, name)
+}
+
+/// Hashes a name in a way that depends on `seed`.
+#[inline]
+pub fn seeded_hash(seed: u64, name: &[u8]) -> u64 {
     let mix = |hash: u64, word: u64| {
         let product = u128::from(hash ^ word) * 0x9e37_79b9_7f4a_7c15;
         u64::try_from((product ^ product >> 64) & u128::from(u64::MAX)).unwrap_or(0)
     };
-    let (mut hash, mut rest) = (!u64::try_from(name.len()).unwrap_or(0), name);
+    let (mut hash, mut rest) = (seed ^ !u64::try_from(name.len()).unwrap_or(0), name);
     while let Some((word, after)) = rest.split_first_chunk() {
         (hash, rest) = (mix(hash, u64::from_le_bytes(*word)), after);
     }

@@ -1,178 +1,297 @@
-//! The queues of this locker's waiting requests, one per key.
-//!
-//! Only the head of a queue talks to the nodes, so a thousand local waiters cost them no more than
-//! one.
+//! Moves requests through the local queue of their key, as they start and as requests and holds end.
 
-use std::collections::BTreeMap;
+use std::time::Duration;
 
-use crate::redlock::{
-    kind::LockKind,
-    util::{BySlot, RequestId},
+use super::{
+    Step, Waiting,
+    membership::Access,
+    timer::Timer,
+    waiter::{State, Waiter},
+    waiting,
+};
+use crate::{
+    redlock::{
+        keys::{Company, Position, Release},
+        lease::Lease,
+        request::Obstacle,
+        util::{LeaseId, NodeSet, RequestId},
+    },
+    types::Time,
 };
 
-/// The queues of this process's waiting lock requests, by key. Each is a doubly linked list, so
-/// that a request can be removed without a search.
-#[derive(Debug, Default)]
-pub(super) struct LocalQueues {
-    by_key: BTreeMap<Vec<u8>, Queue>,
-    /// Key buffers of removed queues, kept so that creating a queue usually needs no new buffer.
-    buffers: Vec<Vec<u8>>,
-    /// The number of queues whose requests involve several keys. Such a request needs either all of
-    /// the keys (`MultiResource`) or any one of them (`AnySlot`). Its queue is stored under an
-    /// encoded list of the keys.
-    multi_key_count: usize,
-    /// The previous and next request of each queued request, indexed by the request's slab slot.
-    links: BySlot<Links>,
+/// What the engine must do for the first local waiter when it releases a lock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Succession {
+    None,
+    /// Pass the lease to this request instead of releasing it.
+    HandOff(RequestId),
+    /// Take `step` for `request` right after the release. It joins the queues of the nodes in
+    /// `joins`, which serves them.
+    Follow {
+        request: RequestId,
+        step: Step,
+        joins: NodeSet,
+    },
 }
 
-/// The two ends of one wait queue.
-#[derive(Debug)]
-pub(super) struct Queue {
-    kind: LockKind,
-    head: RequestId,
-    last: RequestId,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Links {
-    previous: Option<RequestId>,
-    next: Option<RequestId>,
-}
-
-impl LocalQueues {
-    /// Appends a request to the queue for `key`, and returns whether it is the head.
-    ///
-    /// The bytes of `key` can be one key or an encoded list of keys, depending on `kind`. If they
-    /// mean something else to the requests already queued, returns `None` without queueing the
-    /// request. See [`is_for`](Queue::is_for).
-    pub(super) fn join(&mut self, kind: LockKind, key: &[u8], id: RequestId) -> Option<bool> {
-        let Some(queue) = self.by_key.get_mut(key) else {
-            self.multi_key_count += usize::from(kind.has_many_keys());
-            let mut buffer = self.buffers.pop().unwrap_or_default();
-            buffer.extend_from_slice(key);
-            self.by_key.insert(buffer, Queue { kind, head: id, last: id });
-            return Some(true);
+// Requests.
+impl Waiting<'_> {
+    /// Adds a new request to the local queue for its key, and returns its first step.
+    pub(crate) fn request_started(&mut self, now: Time, id: RequestId) -> Step {
+        let request = waiting(self.requests, id);
+        let Some(deadline) = request.spec().deadline else {
+            return Step::Attempt;
         };
-        if !queue.is_for(kind) {
-            return None;
+        let entry = self.waiters.keys.open(request.kind(), request.key());
+        self.waiters.serial += 1;
+        let position = Position { rank: entry.take_rank(now), serial: self.waiters.serial };
+        let is_active = entry.join(id, position, Company::of(request));
+        // On a contended lock, a plain acquire would only be refused or split the votes.
+        let may_offer = entry.is_contended(now) && entry.holder.is_none();
+        let (delay, is_plain) = (request.spec().initial_delay, request.kind().is_plain());
+        let state = if is_active { State::Resting } else { State::Behind };
+        *self.waiter(id) = Waiter { state, position, ..Waiter::default() };
+        if !is_active {
+            self.timers.set(id.slot(), deadline);
+        } else if !delay.is_zero() {
+            self.rest(id, Timer::Start, now.after(delay));
+        } else if may_offer && is_plain {
+            return self.enter_queue(now, id).0;
+        } else {
+            return Step::Attempt;
         }
-        let previous = std::mem::replace(&mut queue.last, id);
-        self.links_of(previous).next = Some(id);
-        self.links_of(id).previous = Some(previous);
-        Some(false)
+        Step::Wait
     }
 
-    /// Removes a request from its queue. If it was the head, returns the new head.
-    pub(super) fn leave(&mut self, key: &[u8], id: RequestId) -> Option<RequestId> {
-        let Links { previous, next } = std::mem::take(self.links_of(id));
-        if let Some(previous) = previous {
-            self.links_of(previous).next = next;
+    /// Returns the step with which a resting request starts.
+    pub(super) fn start(&mut self, now: Time, id: RequestId) -> Step {
+        let has_ticket = self.waiter(id).membership.ticket.is_some();
+        let request = waiting(self.requests, id);
+        let entry = self.waiters.keys.get(request.kind(), request.key());
+        match has_ticket || entry.is_some_and(|entry| entry.is_contended(now)) {
+            true => self.enter_queue(now, id).0,
+            false => Step::Attempt,
         }
-        if let Some(next) = next {
-            self.links_of(next).previous = previous;
-        }
-        match (previous, next) {
-            (None, None) => self.remove(key),
-            (None, Some(head)) => self.by_key.get_mut(key)?.head = head,
-            (Some(last), None) => self.by_key.get_mut(key)?.last = last,
-            (Some(_), Some(_)) => {}
-        }
-        next.filter(|_| previous.is_none())
     }
 
-    fn remove(&mut self, key: &[u8]) {
-        if let Some((mut buffer, queue)) = self.by_key.remove_entry(key) {
-            self.multi_key_count -= usize::from(queue.kind.has_many_keys());
-            if self.buffers.len() < BUFFERS_MAX {
-                buffer.clear();
-                self.buffers.push(buffer);
+    /// Removes a finished request from all queues, and starts the requests that become active.
+    /// `granted` identifies the lock that the request acquired, if any.
+    pub(crate) fn request_ended(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
+        let lease = granted.and_then(|lease| self.leases.get(lease));
+        let held = lease.filter(|lease| lease.is_supervised() && lease.kind().is_exclusive());
+        if let Some(lease) = held {
+            self.waiters.keys.open(lease.kind(), lease.key()).holder = granted;
+        }
+        if self.requests.get(id).is_none_or(|request| request.spec().deadline.is_none()) {
+            return;
+        }
+        let Waiter { membership, position, pace, .. } = self.waiters.by_request.at(id.slot());
+        let (position, has_listened) = (*position, pace.checks > 0);
+        if let Some(joined_at) = membership.joined_at.filter(|_| lease.is_some()) {
+            self.stats.queue_waits.add(now.since(joined_at));
+        }
+        // A grant has removed the entry. The other nodes should still grant the token.
+        if lease.and_then(Lease::ticket).is_none_or(|ticket| Some(ticket) != membership.ticket) {
+            self.occupy(now, id, 0..0);
+        }
+        let request = waiting(self.requests, id);
+        if has_listened {
+            self.waiters.set_listening(id, request, false);
+        }
+        let entry = self.waiters.keys.open(request.kind(), request.key());
+        let was_active = entry.active().contains(&id);
+        entry.leave(id, position);
+        if matches!(request.obstacle(), Obstacle::Holder(_)) {
+            entry.record_contention(now);
+        }
+        let admitted = match lease {
+            Some(_) => {
+                entry.set_blocked(false);
+                entry.admit()
             }
+            None => {
+                let admitted = entry.admit();
+                if request.obstacle().is_contention() || entry.head().is_some() || !was_active {
+                    entry.vacate(now, position.rank);
+                }
+                admitted
+            }
+        };
+        match admitted {
+            Some(first) => self.admit(now, first, (id, lease.is_some())),
+            None => self.waiters.keys.close(now, request.kind(), request.key()),
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.by_key.is_empty()
+    /// Starts the request `first`, which has become active, and all that can become active with it.
+    /// They learn what request `ahead` knew, which may have been granted.
+    fn admit(&mut self, now: Time, first: RequestId, (ahead, is_granted): (RequestId, bool)) {
+        let mut next = Some(first);
+        while let Some(id) = next {
+            let (request, obstacle) =
+                (waiting(self.requests, id), waiting(self.requests, ahead).obstacle());
+            // The request may have too little time left to learn anything from the nodes.
+            let news = match is_granted {
+                true => Obstacle::Reported(now),
+                false => obstacle.pass_on(now, request.requested_at()),
+            };
+            let entry = self.waiters.keys.open(request.kind(), request.key());
+            next = entry.admit();
+            match is_granted && entry.holder.is_some() {
+                true => self.await_holder(now, id),
+                // The timer avoids recursion if the request fails at once.
+                false => self.rest(id, Timer::Start, now),
+            }
+            self.record_obstacle(id, news);
+        }
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<&Queue> {
-        self.by_key.get(key)
+    /// Moves request `id` to the back of all queues, because it could not use a lock that was
+    /// granted to it. It would otherwise keep the lock from every waiter behind it.
+    pub(super) fn forfeit_turn(&mut self, now: Time, id: RequestId) {
+        self.occupy(now, id, 0..0);
+        self.waiters.serial += 1;
+        let (position, retry_at) =
+            (Position { rank: now, serial: self.waiters.serial }, now.after(self.backoff(id)));
+        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let entry = self.waiters.keys.open(request.kind(), request.key());
+        entry.leave(id, std::mem::replace(&mut waiter.position, position));
+        waiter.membership.ticket = None;
+        let admitted = entry.admit();
+        if entry.join(id, position, Company::of(request)) {
+            let at = request.latest_retry(now).map_or(retry_at, |latest| latest.min(retry_at));
+            self.rest(id, Timer::Start, at);
+        } else {
+            waiter.enter(State::Behind);
+            self.timers.set(id.slot(), request.spec().deadline.unwrap_or(now));
+        }
+        if let Some(first) = admitted {
+            self.admit(now, first, (id, false));
+        }
     }
 
-    /// Iterates over the first request of each queue that waits on several keys. Such a request
-    /// needs either all of the keys (`MultiResource`) or any one of them (`AnySlot`).
-    pub(super) fn multi_key_heads(&self) -> impl Iterator<Item = RequestId> {
-        let queues = Some(&self.by_key).filter(|_| self.multi_key_count > 0).into_iter().flatten();
-        queues.filter(|(_, queue)| queue.kind.has_many_keys()).map(|(_, queue)| queue.head())
+    /// Lets request `id` rest until [`hold_ended`](Self::hold_ended) wakes it. It may then get the
+    /// lock without any command.
+    pub(super) fn await_holder(&mut self, now: Time, id: RequestId) {
+        let last_attempt = waiting(self.requests, id).latest_retry(now);
+        self.rest(id, Timer::Deadline, last_attempt.unwrap_or(Time::NEVER));
     }
 
-    pub(super) fn heads(&self) -> impl Iterator<Item = RequestId> {
-        self.by_key.values().map(Queue::head)
+    /// Lets request `id` rest until `timer` fires at `at`, or at its deadline if that is earlier.
+    fn rest(&mut self, id: RequestId, timer: Timer, at: Time) {
+        let (request, waiter) = self.parts(id);
+        let at = request.spec().deadline.map_or(at, |deadline| deadline.min(at));
+        waiter.enter(State::Resting);
+        waiter.timers.set(timer, at);
+        self.timers.set(id.slot(), at);
     }
 
-    fn links_of(&mut self, id: RequestId) -> &mut Links {
-        self.links.at(id.slot())
+    /// Returns `true` if this locker holds the exclusive lock that request `id` wants.
+    pub(crate) fn is_held_here(&self, id: RequestId) -> bool {
+        let entry = self.requests.get(id).and_then(|it| self.waiters.keys.get(it.kind(), it.key()));
+        entry.is_some_and(|entry| entry.holder.is_some())
     }
 }
 
-impl Queue {
-    pub(super) fn head(&self) -> RequestId {
-        self.head
-    }
-
-    /// Returns `true` if a request of `kind` can join this queue.
-    ///
-    /// A queue is stored under a byte string, whose meaning depends on the lock kind. It can be one
-    /// key, a list of keys that are all needed, or a list of keys of which any one is enough. The
-    /// string must mean the same for `kind` as for the queued requests.
-    pub(super) fn is_for(&self, kind: LockKind) -> bool {
-        let encoding = |kind| match kind {
-            LockKind::MultiResource => 1,
-            LockKind::AnySlot => 2,
-            _ => 0,
+// Holds.
+impl Waiting<'_> {
+    /// Decides what the release of lock `id` does for the first local waiter.
+    pub(crate) fn on_release(&mut self, now: Time, id: LeaseId) -> Succession {
+        let leases = self.leases;
+        let next =
+            leases.get(id).and_then(|it| Some((it, self.waiters.head(it.kind(), it.key())?)));
+        let Some((lease, request)) = next else {
+            return Succession::None;
         };
-        encoding(self.kind) == encoding(kind)
+        let can_queue = self.usable_nodes(now, request).is_some();
+        let next = waiting(self.requests, request);
+        let entry = self.waiters.keys.open(lease.kind(), lease.key());
+        let (step, joins) = match entry.on_release(now, lease, (next, can_queue), self.settings) {
+            Release::Free => return Succession::None,
+            Release::HandOff => return Succession::HandOff(request),
+            Release::Join => self.enter_queue(now, request),
+            Release::Retake => {
+                entry.retaken_since.get_or_insert(lease.acquired_at());
+                (Step::Attempt, NodeSet::default())
+            }
+            Release::Pause => {
+                entry.retaken_since = Some(now);
+                let (round_trip, latest) = (lease.round_trip(), next.latest_retry(now));
+                let (min, max) = (PAUSE_MIN.max(round_trip * 4), PAUSE_MAX.max(round_trip * 16));
+                let at = now.after(self.random.delay(min, max));
+                self.rest(request, Timer::Start, latest.map_or(at, |latest| latest.min(at)));
+                (Step::Wait, NodeSet::default())
+            }
+        };
+        if step != Step::Wait {
+            self.timers.clear(request.slot());
+        }
+        Succession::Follow { request, step, joins }
+    }
+
+    /// Wakes the local waiters that no node would tell that the hold `id` has ended, except for a
+    /// `successor` that the engine starts itself.
+    ///
+    /// A hold ends with a release, a loss, a downgrade or a transfer to another process.
+    pub(crate) fn hold_ended(&mut self, now: Time, id: LeaseId, successor: Option<RequestId>) {
+        let leases = self.leases;
+        let Some(lease) = leases.get(id) else {
+            return;
+        };
+        if let Some(entry) = self.waiters.keys.get_mut(lease.kind(), lease.key()) {
+            entry.holder.take_if(|holder| *holder == id);
+            let active = smallvec::SmallVec::<[_; 2]>::from_slice(entry.active());
+            for id in active.into_iter().filter(|id| Some(*id) != successor) {
+                if matches!(self.waiter(id).state, State::Resting) {
+                    self.wake(now, id);
+                }
+            }
+            self.waiters.keys.close(now, lease.kind(), lease.key());
+        }
+        if self.waiters.listeners.is_empty() {
+            return;
+        }
+        for key in lease.keys() {
+            let mut listeners = self.listeners(Some(key));
+            listeners.retain(|(id, index)| Some(*id) != successor && self.is_uncalled(*id, *index));
+            let first = listeners.into_iter().min_by_key(|(id, _)| self.waiter(*id).position);
+            first.into_iter().for_each(|(id, _)| self.wake(now, id));
+        }
+    }
+
+    /// Returns `true` if request `id` waits for its key `index`, but no node can publish to it.
+    fn is_uncalled(&mut self, id: RequestId, index: usize) -> bool {
+        self.waiter(id).survey().is_some_and(|survey| {
+            let mut places = survey.views().filter_map(|view| view.last_place());
+            survey.keys.contains(&index) && !places.any(|place| place.is_subscribed)
+        })
+    }
+
+    fn wake(&mut self, now: Time, id: RequestId) {
+        if waiting(self.requests, id).is_idle() {
+            self.rest(id, Timer::Start, now);
+        }
+    }
+
+    /// Returns the step by which request `id` competes in the nodes' queues without asking first,
+    /// and the nodes whose queues it joins. Without a ticket, it makes a plain attempt.
+    fn enter_queue(&mut self, now: Time, id: RequestId) -> (Step, NodeSet) {
+        let can_offer =
+            self.can_offer(id) && waiting(self.requests, id).latest_retry(now).is_some();
+        match self.access(now, id) {
+            Access::Ranked(nodes, _) => {
+                (if can_offer { Step::Offer } else { Step::Attempt }, nodes)
+            }
+            Access::Unranked(nodes) => {
+                self.read_clocks(now, id, nodes);
+                (Step::Attempt, NodeSet::default())
+            }
+            Access::None => (Step::Attempt, NodeSet::default()),
+        }
     }
 }
 
-/// The limit on spare key buffers, which bounds the memory kept after a burst of waiters.
-const BUFFERS_MAX: usize = 256;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::redlock::util::{RequestTag, Slab, ids::COMPARISONS};
-
-    /// Many requests can time out together, wherever they are in the queue, so removing one must
-    /// not take a search.
-    #[test]
-    fn leaving_does_not_search_the_queue() {
-        let mut slab = Slab::<(), RequestTag>::new();
-        let ids: Vec<_> = (0..1000).map(|_| slab.claim().0).collect();
-        let mut queues = LocalQueues::default();
-        let heads = ids
-            .iter()
-            .filter(|id| queues.join(LockKind::Exclusive, b"k", **id) == Some(true))
-            .count();
-        assert_eq!(heads, 1);
-        COMPARISONS.set(0);
-        let (first, rest) = ids.split_first().unwrap();
-        assert!(rest.iter().rev().all(|id| queues.leave(b"k", *id).is_none()));
-        assert!(COMPARISONS.get() <= rest.len(), "{} comparisons", COMPARISONS.get());
-        assert_eq!(queues.get(b"k").unwrap().head(), *first);
-    }
-
-    #[test]
-    fn queue_has_a_head_until_it_is_empty() {
-        let mut slab = Slab::<(), RequestTag>::new();
-        let ids: Vec<_> = (0..3).map(|_| slab.claim().0).collect();
-        let mut queues = LocalQueues::default();
-        assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[0]), Some(true));
-        assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[1]), Some(false));
-        assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[2]), Some(false));
-        assert_eq!(queues.leave(b"k", ids[1]), None, "not the head");
-        assert_eq!(queues.leave(b"k", ids[0]), Some(ids[2]));
-        assert_eq!(queues.leave(b"k", ids[2]), None);
-        assert!(queues.get(b"k").is_none());
-        assert_eq!(queues.join(LockKind::Exclusive, b"k", ids[1]), Some(true));
-    }
-}
+/// The bounds of the random pause, on a fast network, in which other processes can take a lock that
+/// has no wait queue.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(5);

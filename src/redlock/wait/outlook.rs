@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use crate::{
     redlock::{
         quorum::Quorum,
-        wire::queue::{CALL, POSITION_MAX, Place, State},
+        wire::queue::{CALL, Place, State},
     },
     types::Time,
 };
@@ -16,8 +16,19 @@ use crate::{
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct View {
     pub(super) status: Status,
-    /// `true` if the node will send an invalidation when the key next changes.
-    pub(super) is_tracked: bool,
+    pub(super) tracking: Tracking,
+}
+
+/// Whether a node will send an invalidation when a key next changes.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum Tracking {
+    #[default]
+    Unavailable,
+    /// The node could track the key, but has not been asked since its last change.
+    Off,
+    /// The `PTTL` that starts the tracking is unanswered.
+    Requested,
+    On,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -48,21 +59,53 @@ impl View {
         }
     }
 
+    /// Returns the latest place that the node has reported, even if the key has changed since.
+    pub(super) fn last_place(&self) -> Option<Place> {
+        match self.status {
+            Status::Taken { place, .. } | Status::Changed { place, .. } => Some(place),
+            _ => None,
+        }
+    }
+
+    /// Records that the key has changed, which also ends its tracking.
+    pub(super) fn invalidate(&mut self, now: Time) {
+        if self.tracking == Tracking::On {
+            self.tracking = Tracking::Off;
+        }
+        if let Some(place) = self.place() {
+            self.status = Status::Changed { place, at: now };
+        }
+    }
+
+    /// Returns when the waiter must start to track the key, if it does not yet.
+    ///
+    /// Every waiter does in the end, because those ahead may be paused, and a holder may not serve
+    /// the queue or not be allowed to publish.
+    pub(super) fn watch_at(&self) -> Option<Time> {
+        match (self.status, self.tracking) {
+            (Status::Taken { place, at }, Tracking::Off) if place.is_subscribed => {
+                Some(at.after(backup_delay(place) + BACKUP_STEP * place.is_managed.into()))
+            }
+            (Status::Taken { at, .. }, Tracking::Off) => Some(at),
+            _ => None,
+        }
+    }
+
     /// Returns when the node is worth asking again, if that is known.
     ///
     /// Waiters further back ask later, because one waiter at the front is enough to move the queue.
     fn due(&self, round_trip: Duration) -> Option<Time> {
-        let stagger = |place: Place| (round_trip * place.position.into()).min(STAGGER_MAX);
+        // Only a check tells a waiter without a subscription that it has moved up.
+        let delay = |place: Place| match place.is_subscribed {
+            true => backup_delay(place),
+            false => (round_trip * place.position.into()).min(CALL / 3),
+        };
         match self.status {
             Status::Open => Some(Time::from_nanos(0)),
-            Status::Changed { place, at } => Some(at.after(stagger(place))),
-            Status::Taken { place, .. } if is_far(place) => None,
+            Status::Changed { place, at } => Some(at.after(delay(place))),
             Status::Taken { place, at } => place.ttl.map(|ttl| {
-                // Each waiter ahead that is paused costs one call.
-                let delay = match place.state {
-                    State::Held => stagger(place),
-                    _ => CALL * place.position.into(),
-                };
+                let delay =
+                    if place.state == State::Held { delay(place) } else { backup_delay(place) };
                 at.after(ttl.saturating_add(EXPIRY_SLACK + delay))
             }),
             Status::Quarantined { until } => Some(until),
@@ -73,7 +116,9 @@ impl View {
     /// Returns `true` if the waiter will learn, without polling, when the lock is free on the node.
     fn is_notified(&self) -> bool {
         match self.status {
-            Status::Taken { place, .. } => self.is_tracked || will_be_called(place),
+            Status::Taken { place, .. } => {
+                self.tracking != Tracking::Unavailable || will_be_called(place)
+            }
             Status::Asked
             | Status::Changed { .. }
             | Status::Quarantined { .. }
@@ -83,20 +128,14 @@ impl View {
     }
 }
 
-/// Returns `true` if the holder is expected to serve the queue, and the node can notify the waiter.
-pub(super) fn will_be_called(place: Place) -> bool {
+/// Returns `true` if the holder is known to serve the queue, and the node can notify the waiter.
+fn will_be_called(place: Place) -> bool {
     place.is_subscribed && place.is_managed
 }
 
-/// Returns `true` if so many waiters are ahead that this one can leave it to them to move the queue.
-pub(super) fn is_far(place: Place) -> bool {
-    place.position >= POSITION_MAX && will_be_called(place)
-}
-
-/// Returns `true` if the waiter should track the key. The first waiter always does, because a lock
-/// can also end without a release.
-pub(super) fn needs_tracking(place: Place) -> bool {
-    place.position == 0 || !will_be_called(place)
+/// Returns how long a waiter leaves it to those ahead of it to move the queue.
+fn backup_delay(place: Place) -> Duration {
+    BACKUP_STEP * place.position.into()
 }
 
 /// The prospects of one key across all nodes.
@@ -154,23 +193,22 @@ impl Outlook {
 
     /// Combines the outlooks of two keys of which either is enough.
     pub(super) fn or(self, other: Self) -> Self {
-        let first = if other.precedes(&self) { other } else { self };
+        let first = if other.rank() < self.rank() { other } else { self };
         Self { is_notified: self.is_notified && other.is_notified, ..first }
     }
 
-    /// Returns `true` if this key is open or due before `other`.
-    pub(super) fn precedes(&self, other: &Self) -> bool {
-        let rank = |it: &Self| (!it.is_open, it.due.is_none(), it.due);
-        rank(self) < rank(other)
+    /// Returns a value that is lower for a key that is open or due sooner.
+    pub(super) fn rank(&self) -> (bool, Time) {
+        (!self.is_open, self.due.unwrap_or(Time::NEVER))
     }
 }
 
 /// Added to a reported TTL, because a key still exists during the millisecond in which it expires.
 const EXPIRY_SLACK: Duration = Duration::from_millis(1);
 
-/// The longest delay with which a waiter reacts to a change. It is well within a call, so that the
-/// queue does not take the waiter for dead.
-const STAGGER_MAX: Duration = Duration::from_millis(100);
+/// The delay for each waiter ahead before a waiter checks that the queue still moves. A queue of
+/// any length then causes only a few dozen such checks per second.
+const BACKUP_STEP: Duration = Duration::from_millis(150);
 
 #[cfg(test)]
 mod tests {
@@ -182,11 +220,12 @@ mod tests {
 
     fn held(millis: u64, position: u16, is_tracked: bool) -> View {
         let place = Place { position, ..Place::held(Some(Duration::from_millis(millis))) };
-        View { status: Status::Taken { place, at: at(0) }, is_tracked }
+        let tracking = if is_tracked { Tracking::On } else { Tracking::Unavailable };
+        View { status: Status::Taken { place, at: at(0) }, tracking }
     }
 
     fn view(status: Status) -> View {
-        View { status, is_tracked: false }
+        View { status, ..View::default() }
     }
 
     fn outlook(views: &[View]) -> Outlook {

@@ -1,133 +1,99 @@
-//! Chooses a waiter's next step, and the time for it, from what the waiter knows.
+//! Sets a waiter's timers from what it knows, and chooses its step when one fires.
 
 use std::time::Duration;
 
 use super::{
     Step, Waiting,
-    outlook::Outlook,
-    waiter::{CheckKind, Waiter},
+    outlook::{Outlook, View},
+    polling, queued,
+    timer::Timer,
+    waiter::{State, Waiter},
+    waiting,
 };
 use crate::{
-    redlock::{request::Request, util::RequestId, wire::queue::CALL},
+    redlock::{quorum::Quorum, request::Request, util::RequestId, wire::queue::CALL},
     types::Time,
 };
 
 impl Waiting<'_> {
-    /// Sets the timer of a request that is between attempts to the earliest of its pending steps.
-    pub(super) fn plan(&mut self, now: Time, id: RequestId) {
-        let can_offer = self.can_offer(id);
-        let Some(request) = self.requests.get(id).filter(|request| request.is_idle()) else {
+    /// Updates the timers of a listening request that follow from the nodes' reports.
+    pub(crate) fn plan(&mut self, now: Time, id: RequestId) {
+        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let Some(outlook) = waiter.outlook(request, self.quorum).filter(|_| request.is_idle())
+        else {
             return;
         };
-        let waiter = self.waiters.by_request.at(id.slot());
-        let outlooks = waiter.views.outlooks(self.quorum, waiter.pace.round_trip);
-        let combine = if request.needs_any_key() { Outlook::or } else { Outlook::and };
-        let Some(outlook) = outlooks.clone().reduce(combine).filter(|_| waiter.is_listening) else {
+        let (is_polling, ttl) = (waiter.is_polling(), request.spec().ttl.duration());
+        let Waiter { state, timers, pace, .. } = waiter;
+        let Some(survey) = state.survey() else {
             return;
         };
-        // Frequent extensions of a short lock look like lost races.
-        let longest = request.spec().ttl.duration() / 8;
-        let is_racing = waiter.check.kind == CheckKind::Ttl;
-        let prompted = outlook.due.map(|due| {
-            let step = match waiter.check.kind {
-                CheckKind::Ttl => Step::Attempt,
-                _ if can_offer => Step::Offer,
-                _ if outlook.is_open || outlook.is_next => Step::Attempt,
-                _ => Step::Check,
-            };
-            // All racing waiters know the lock's expiry to the millisecond, and would collide.
-            let least = if is_racing && due > now { EXPIRY_JITTER } else { Duration::ZERO };
+        let jitter = match outlook.due {
+            Some(due) if is_polling => polling::max_jitter(pace, ttl, due > now),
             // A queued waiter that has not been called must catch the lock before an outsider does.
-            let jitter = match is_racing || outlook.is_open {
-                true => waiter.max_jitter().min(longest).max(least),
-                false => least,
-            };
-            (due.max(now).after(self.random.delay(Duration::ZERO, jitter)), step)
-        });
-        let idle = match outlook.is_notified {
-            true => (waiter.pace.recheck_at, Step::Check),
-            false => (waiter.pace.poll_at, if is_racing { Step::Attempt } else { Step::Check }),
+            _ if outlook.is_open => queued::max_jitter(pace, ttl),
+            _ => Duration::ZERO,
         };
-        // Keys that are reserved for this waiter stay so only while it responds.
-        let holds_some = !is_racing && !outlook.is_open && outlooks.clone().any(|it| it.is_open);
-        let renewal = holds_some.then(|| waiter.check.at.after(CALL / 3));
-        let steps = [
-            // Keep an attempt that is about to start, so that repeated news cannot postpone it.
-            waiter.scheduled(self.timers.get(id.slot()), outlook, now),
-            prompted,
-            waiter.offer.granted_at.map(|at| (at.after(waiter.patience()), Step::Yield)),
-            waiter.check.again_at.map(|at| (at, Step::Check)),
-            renewal.map(|at| (at, Step::Check)),
-            Some(idle),
-            last_attempt(now, request).map(|at| (at, Step::Attempt)),
-        ];
-        let (index, (at, step)) = (0..)
-            .zip(steps)
-            .filter_map(|(index, step)| Some((index, step?)))
-            .min_by_key(|(_, (at, _))| now.max(*at))
-            .unwrap_or((steps.len(), idle));
-        (waiter.next, waiter.pace.is_prompted) = (step, index <= 1);
-        self.timers.set(id.slot(), at.max(now));
+        match outlook.due.map(|due| (due, self.random.delay(Duration::ZERO, jitter))) {
+            // Repeated news must not postpone an attempt that is about to start.
+            Some((due, delay)) if due <= now => timers.advance(Timer::Chance, now.after(delay)),
+            later => timers.set(Timer::Chance, later.map(|(due, delay)| due.after(delay))),
+        }
+        let has_some = !is_polling
+            && !outlook.is_open
+            && survey.outlooks(self.quorum, pace.round_trip).any(|(_, key)| key.is_open);
+        timers.set(Timer::Renew, has_some.then(|| survey.sent_at.after(CALL / 3)));
+        timers.set(Timer::Watch, survey.views().filter_map(View::watch_at).min());
+        timers.set(Timer::Poll, (!outlook.is_notified).then_some(survey.poll_at));
+        timers.set(Timer::Deadline, request.latest_retry(now).or(request.spec().deadline));
+        self.timers.set(id.slot(), timers.next().max(now));
     }
 
-    /// Schedules `step` for `at`, or for the request's deadline if that is earlier. News about the
-    /// key does not move it.
-    pub(super) fn schedule(&mut self, id: RequestId, at: Time, step: Step) {
-        if let Some(request) = self.requests.get(id) {
-            self.timers.set(id.slot(), request.spec().deadline.map_or(at, |last| last.min(at)));
-            let waiter = self.waiter(id);
-            (waiter.next, waiter.is_listening, waiter.pace.is_prompted) = (step, false, false);
+    /// Returns the step to take for a request whose timer has fired.
+    ///
+    /// The engine does not call this for a request that it has postponed because of congestion.
+    pub(crate) fn timer_fired(&mut self, now: Time, id: RequestId) -> Step {
+        let (can_offer, quorum) = (self.can_offer(id), self.quorum);
+        let (request, waiter) = self.parts(id);
+        let timer = match waiter.state {
+            State::Behind => return Step::TimeOut,
+            // The last attempt is made in time, however long the nodes take to answer a check.
+            _ if request.latest_retry(now).is_none() => return Step::Attempt,
+            State::Resting if waiter.timers.is_due(Timer::Start, now) => Timer::Start,
+            State::Resting | State::Attempting(_) => Timer::Deadline,
+            _ => waiter.timers.first_due(now).unwrap_or(Timer::Refresh),
+        };
+        match timer {
+            Timer::Start => self.start(now, id),
+            Timer::Deadline => Step::Attempt,
+            Timer::Chance | Timer::Poll if waiter.is_polling() => Step::Attempt,
+            Timer::Chance if can_offer => Step::Offer,
+            Timer::Chance => match waiter.outlook(request, quorum) {
+                // A claim for several keys would briefly reserve the free ones.
+                Some(it) if it.is_open || it.is_next && !request.needs_several_keys() => {
+                    Step::Attempt
+                }
+                _ => Step::Check,
+            },
+            Timer::Yield => Step::Yield,
+            Timer::Reserve => {
+                let outlooks = waiter.state.survey().map(|it| it.outlooks(quorum, Duration::ZERO));
+                let last = outlooks.and_then(|outlooks| outlooks.max_by_key(|(_, key)| key.rank()));
+                waiter.membership.awaited_key = last.map_or(0, |(index, _)| index);
+                Step::Check
+            }
+            Timer::Refresh | Timer::Renew | Timer::Watch | Timer::Poll | Timer::Recheck => {
+                Step::Check
+            }
         }
     }
-
-    /// Returns the index of the key that a request for any one of several keys should try next.
-    /// Returns `None` if the request should try all of them.
-    pub(super) fn best_key(&mut self, id: RequestId) -> Option<usize> {
-        let quorum = self.quorum;
-        let waiter = self.waiter(id);
-        let outlooks = waiter.views.outlooks(quorum, waiter.pace.round_trip).enumerate();
-        let best = outlooks.reduce(|best, key| if key.1.precedes(&best.1) { key } else { best });
-        best.filter(|_| waiter.pace.is_prompted).map(|(index, _)| index)
-    }
-}
-
-/// Returns when to make the last attempt, whose votes explain a timeout to the caller.
-fn last_attempt(now: Time, request: &Request) -> Option<Time> {
-    request.latest_retry(now).or_else(|| request.spec().deadline)
 }
 
 impl Waiter {
-    /// Returns the prompted step that is scheduled for `timer`, if the lock still seems free.
-    fn scheduled(&self, timer: Option<Time>, outlook: Outlook, now: Time) -> Option<(Time, Step)> {
-        let is_due = outlook.due.is_some_and(|due| due <= now);
-        let is_attempt = self.pace.is_prompted && self.next == Step::Attempt;
-        timer.filter(|_| is_due && is_attempt).map(|at| (at, Step::Attempt))
-    }
-
-    /// Returns the longest random delay before an attempt on a lock that seems free.
-    ///
-    /// The delay is zero at first, and grows each time that such an attempt fails. Without it,
-    /// racing waiters would split the votes repeatedly. It returns to zero periodically, so that
-    /// newcomers do not always win.
-    fn max_jitter(&self) -> Duration {
-        let round_trip = self.pace.round_trip.clamp(JITTER_MIN, JITTER_MAX);
-        match (self.check.kind, self.pace.misses) {
-            (CheckKind::Ttl, misses) if misses % JITTER_CYCLE == 0 => Duration::ZERO,
-            (CheckKind::Ttl, misses) => round_trip * (1 << (2 * (misses % JITTER_CYCLE).min(3))),
-            (_, 0 | 1) => Duration::ZERO,
-            // A queued waiter must respond before its call lapses.
-            (_, misses) => (round_trip * (1 << misses.min(10))).min(CALL / 3),
-        }
+    /// Returns the combined outlook of the checked keys, if the waiter is listening.
+    fn outlook(&mut self, request: &Request, quorum: Quorum) -> Option<Outlook> {
+        let combine = if request.needs_any_key() { Outlook::or } else { Outlook::and };
+        let outlooks = self.state.survey()?.outlooks(quorum, self.pace.round_trip);
+        outlooks.map(|(_, outlook)| outlook).reduce(combine)
     }
 }
-
-/// The minimum range of the random delay before an attempt that is timed for a key's expiry.
-const EXPIRY_JITTER: Duration = Duration::from_millis(5);
-
-/// The bounds of the round-trip time that sets the scale of the random delay before an attempt.
-const JITTER_MIN: Duration = Duration::from_micros(100);
-const JITTER_MAX: Duration = Duration::from_millis(10);
-
-/// The number of lost races after which a racing waiter's delay returns to zero. About twelve of a
-/// hundred waiters then retry without delay, which is few enough for one of them to win a quorum.
-const JITTER_CYCLE: u32 = 8;

@@ -27,6 +27,8 @@ pub enum Ballot {
     /// crate's routing code, in place of a reply that was late or could not be trusted.
     Failed(NodeError),
     Granted,
+    /// The lock was released, and a client that does not know the wait queue waits for it.
+    Wanted,
     /// A script granted the lock, or confirmed in an acquire's second round trip that the lock is
     /// still held.
     ///
@@ -98,6 +100,7 @@ pub fn ballot(
         (Verb::Adopt | Verb::Extend, ReplyKind::Integer(2)) => Some(Ballot::Granted),
         (Verb::Adopt | Verb::Extend, ReplyKind::Integer(-2 | -3)) => Some(Ballot::Refused),
         (Verb::Release, ReplyKind::Integer(1)) => Some(Ballot::Granted),
+        (Verb::Release, ReplyKind::Integer(5)) if by == Invocation::Serving => Some(Ballot::Wanted),
         (Verb::Release, ReplyKind::Integer(0 | -1)) => Some(Ballot::Refused),
         (Verb::Repair, ReplyKind::Integer(4)) => Some(Ballot::Granted),
         (Verb::Repair, ReplyKind::Integer(-4)) => Some(Ballot::Refused),

@@ -4,7 +4,7 @@
 use bytes::BufMut;
 
 use super::{
-    command::KEY_OFFSET,
+    command::{KEY_OFFSET, Verb},
     resp::{
         decode::{Reply, ReplyKind},
         encode,
@@ -31,8 +31,8 @@ pub struct Member<'a> {
 }
 
 impl<'a> Member<'a> {
-    /// Splits an encoded `EVALSHA` of `extend.lua` or `release.lua` into its arguments.
-    pub fn of(command: &'a [u8]) -> Self {
+    /// Splits the encoded `EVALSHA` of an extension or release into its arguments.
+    pub fn of(verb: Verb, command: &'a [u8]) -> Self {
         const TOKEN: usize = "$40\r\n".len() + Token::LEN + "\r\n".len();
         let args = &command[KEY_OFFSET..];
         let digits = args[1..].iter().take_while(|byte| byte.is_ascii_digit());
@@ -40,7 +40,7 @@ impl<'a> Member<'a> {
             .fold((0, 0), |(len, width), digit| (len * 10 + usize::from(digit - b'0'), width + 1));
         let (key, rest) = args.split_at("$\r\n\r\n".len() + width + len);
         let (token, ttl) = rest.split_at(TOKEN);
-        Self { key, token, ttl }
+        Self { key, token, ttl: if verb == Verb::Extend { ttl } else { &[] } }
     }
 
     /// Returns `true` if the key gets a new TTL instead of being deleted.
@@ -50,16 +50,17 @@ impl<'a> Member<'a> {
 }
 
 /// Appends a batch to `out`. The members that have a TTL must come first.
-pub fn encode(out: &mut impl BufMut, members: &[Member<'_>]) {
+pub fn encode(out: &mut impl BufMut, members: &[Member<'_>], run_id: &[u8]) {
     let ttls = members.iter().take_while(|member| member.has_ttl());
     debug_assert!(!members[ttls.clone().count()..].iter().any(Member::has_ttl));
-    encode::array(out, 3 + 2 * members.len() + ttls.clone().count());
+    encode::array(out, 4 + 2 * members.len() + ttls.clone().count());
     encode::bulk(out, b"EVALSHA");
     encode::bulk(out, Script::Batch.digest());
     encode::number(out, members.len().try_into().unwrap_or(u64::MAX));
     members.iter().for_each(|member| out.put_slice(member.key));
     members.iter().for_each(|member| out.put_slice(member.token));
     ttls.for_each(|member| out.put_slice(member.ttl));
+    encode::bulk(out, run_id);
 }
 
 /// The outcome of a batch for one of its locks.
@@ -138,11 +139,12 @@ mod tests {
     fn batch_has_the_arguments_of_its_members() {
         let (long, a, b) = (&[b'7'; 4096][..], &[b'a'; 40][..], &[b'b'; 40][..]);
         let extend = encoded(&[b"EVALSHA", Script::Extend.digest(), b"1", long, a, b"3000"]);
-        let release = encoded(&[b"EVALSHA", Script::Release.digest(), b"1", b"\r\n$40\r\n", b]);
+        let (digest, odd) = (Script::Batch.digest(), b"\r\n$40\r\n");
+        let release = encoded(&[b"EVALSHA", digest, b"1", odd, b, b"run"]);
+        let members = [Member::of(Verb::Extend, &extend), Member::of(Verb::Release, &release)];
         let mut out = Vec::new();
-        encode(&mut out, &[Member::of(&extend), Member::of(&release)]);
-        let digest = Script::Batch.digest();
-        assert_eq!(out, encoded(&[b"EVALSHA", digest, b"2", long, b"\r\n$40\r\n", a, b, b"3000"]));
+        encode(&mut out, &members, b"run");
+        assert_eq!(out, encoded(&[b"EVALSHA", digest, b"2", long, odd, a, b, b"3000", b"run"]));
     }
 
     #[test]

@@ -62,12 +62,15 @@ pub enum Invocation {
     DelEx,
     /// Valkey's `DELIFEQ key value`, in place of the release script.
     DelIfEq,
+    /// `EVALSHA` of the batch script in place of the release script, so that the release also
+    /// serves the wait queue.
+    Serving,
 }
 
 impl Invocation {
     /// Returns `true` for a native compare-and-delete command, which only some servers have.
     pub fn is_native(self) -> bool {
-        !matches!(self, Self::Digest | Self::Source)
+        matches!(self, Self::DelEx | Self::DelIfEq)
     }
 }
 
@@ -90,6 +93,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     let mut words: SmallVec<[&[u8]; WORDS]> = match by {
         Invocation::DelEx => return command(out, &[b"DELEX", key, b"IFEQ", value]),
         Invocation::DelIfEq => return command(out, &[b"DELIFEQ", key, value]),
+        Invocation::Serving => return encode_serving_release(out, key, args.token, args.run_id),
         Invocation::Digest => SmallVec::from_slice(&[&b"EVALSHA"[..], &script.digest()[..]]),
         Invocation::Source => SmallVec::from_slice(&[&b"EVAL"[..], script.source().as_bytes()]),
     };
@@ -177,8 +181,22 @@ pub fn encode_set_absent(
 /// Appends the most common release: the same `EVALSHA` as `encode` gives for an exclusive lock
 /// without a minimum hold time.
 pub fn encode_release(out: &mut impl BufMut, key: &[u8], token: &Token) {
+    encode_with_token(out, Script::Release.digest(), key, token);
+}
+
+/// Appends the release of an exclusive lock that also serves its wait queue. `run_id` may be empty
+/// if the script can look it up.
+pub fn encode_serving_release(out: &mut impl BufMut, key: &[u8], token: &Token, run_id: &str) {
+    let digest = Script::Batch.digest();
+    if !run_id.is_empty() {
+        return command(out, &[b"EVALSHA", digest, b"1", key, token.as_bytes(), run_id.as_bytes()]);
+    }
+    encode_with_token(out, digest, key, token);
+}
+
+fn encode_with_token(out: &mut impl BufMut, digest: &[u8; 40], key: &[u8], token: &Token) {
     out.put_slice(BEFORE_DIGEST);
-    out.put_slice(Script::Release.digest());
+    out.put_slice(digest);
     out.put_slice(BEFORE_KEY);
     encode::bulk(out, key);
     encode::bulk(out, token.as_bytes());

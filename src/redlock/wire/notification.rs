@@ -35,6 +35,15 @@ pub enum RemainingTtl {
 /// afterwards. `NOLOOP` omits the connection's own changes, which the client already knows about.
 pub const TRACK_READS: &[&[u8]] = &[b"CLIENT", b"TRACKING", b"ON", b"NOLOOP"];
 
+/// The command that enables invalidation notifications only for the reads that follow
+/// [`TRACK_NEXT`].
+///
+/// A server keeps a tracked name until that key is next written, so a waiter must not track keys
+/// that may never exist. It needs to hear of its own connection's changes, because they too end the
+/// tracking of a key.
+pub const TRACK_CHOSEN: &[&[u8]] = &[b"CLIENT", b"TRACKING", b"ON", b"OPTIN"];
+pub const TRACK_NEXT: &[&[u8]] = &[b"CLIENT", b"CACHING", b"YES"];
+
 /// Appends a `PTTL` command for `key`.
 pub fn encode_pttl(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"PTTL", key]);

@@ -5,7 +5,7 @@
 //! | `STATE POSITION TTL FLAGS` | The waiter's [`Place`]. |
 //! | `grant TOKEN ROUND COUNT` | The node has written the offered token to the lock's key. |
 //! | `yield TOKEN` | An older waiter wants the node that was granted to the token. |
-//! | `busy`, `idle` | The reply to `leave`: whether other clients wait. |
+//! | `left`, `wanted` | The reply to `leave`: whether only a client that does not know the queue waits. |
 //!
 //! A reply is `MICROSECONDS NOTICE`, with the server's time. A published message is
 //! `TICKET NOTICE`, a line feed and the lock's key. An empty message only tests that the locker is
@@ -47,9 +47,6 @@ pub const CHANNEL_PREFIX: &str = "quorlock:wake:";
 /// How long a node reserves the lock for a waiter that it has called. `CALL` in the script.
 pub const CALL: Duration = Duration::from_millis(300);
 
-/// The highest position that a node reports. It does not count further.
-pub const POSITION_MAX: u16 = 128;
-
 /// Returns the key of the wait queue for the lock `key`.
 ///
 /// In cluster mode the key gets a hash tag that puts it into the lock's slot. It still starts with
@@ -78,19 +75,21 @@ pub struct Ticket {
     /// The locker's random ID, which also names its channel.
     pub locker: u64,
     /// A number that distinguishes requests of one locker that arrive in the same microsecond.
-    pub serial: u32,
+    pub serial: u64,
 }
 
 impl Ticket {
+    /// A ticket that has no entry, for a call that only serves the queue or reads the clock.
+    pub const NONE: Self = Self { micros: 0, locker: 0, serial: 0 };
     /// The number of digits in a ticket.
     pub const LEN: usize = 40;
     /// The number of distinct locker IDs.
     pub const LOCKERS: u64 = 10_u64.pow(18);
     const MICROS: u64 = 10_u64.pow(16);
-    const SERIALS: u32 = 10_u32.pow(6);
+    const SERIALS: u64 = 10_u64.pow(6);
 
     /// Creates a ticket, reducing each part to the digits that it has room for.
-    pub fn new(micros: u64, locker: u64, serial: u32) -> Self {
+    pub fn new(micros: u64, locker: u64, serial: u64) -> Self {
         let (locker, serial) = (locker % Self::LOCKERS, serial % Self::SERIALS);
         Self { micros: micros.min(Self::MICROS - 1), locker, serial }
     }
@@ -273,9 +272,10 @@ pub enum Notice {
     Yield {
         token: Token,
     },
-    /// The caller has no entry. `is_busy` is `true` if other clients wait for the lock.
+    /// The caller has no entry. `is_wanted` is `true` if there is no queue, but a client that does
+    /// not know it has set the contention marker.
     Left {
-        is_busy: bool,
+        is_wanted: bool,
     },
 }
 
@@ -283,11 +283,11 @@ pub enum Notice {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Place {
     pub state: State,
-    /// The number of waiters ahead that have not been called yet, up to [`POSITION_MAX`].
+    /// The number of waiters ahead that have not been called yet, up to 128.
     pub position: u16,
     /// How long the state lasts unless a client changes it, or `None` if it has no end.
     pub ttl: Option<Duration>,
-    /// `true` if the holder came through the queue, so that it will serve the queue on release.
+    /// `true` if the holder came through the queue, so that it is known to serve the queue.
     pub is_managed: bool,
     /// `true` if the node can publish notices to the waiter. Set only in a reply.
     pub is_subscribed: bool,
@@ -304,6 +304,11 @@ impl Place {
 
     pub fn is_turn(self) -> bool {
         self.state == State::Turn
+    }
+
+    /// Returns `true` if the node has dropped the waiter's entry, or will unless it is refreshed.
+    pub fn asks_to_rejoin(self) -> bool {
+        self.state == State::Reserved && self.ttl == Some(Duration::ZERO)
     }
 }
 
@@ -381,8 +386,9 @@ fn parse_notice(text: &str) -> Option<Notice> {
     let mut words = text.split(' ');
     let mut next = || words.next();
     let state = match next()? {
-        "busy" => return (text == "busy").then_some(Notice::Left { is_busy: true }),
-        "idle" => return (text == "idle").then_some(Notice::Left { is_busy: false }),
+        word @ ("left" | "wanted") => {
+            return (text == word).then_some(Notice::Left { is_wanted: word == "wanted" });
+        }
         "yield" => {
             let token = next()?.parse().ok()?;
             return next().is_none().then_some(Notice::Yield { token });
@@ -463,7 +469,7 @@ mod tests {
         let tickets = [(0, 0, 0), (0, 0, 999_999), (0, 1, 0), (9, 10, 0), (10, 9, 0)]
             .map(|(micros, locker, serial)| Ticket::new(micros, locker, serial));
         assert!(tickets.is_sorted() && tickets.map(|ticket| ticket.to_string()).is_sorted());
-        for ticket in tickets.into_iter().chain([Ticket::new(u64::MAX, u64::MAX, u32::MAX)]) {
+        for ticket in tickets.into_iter().chain([Ticket::new(u64::MAX, u64::MAX, u64::MAX)]) {
             assert_eq!(Ticket::parse(&ticket.to_string()), Some(ticket));
         }
     }
@@ -493,8 +499,8 @@ mod tests {
         ];
         let count = FencingToken::COUNT_MAX;
         let others = [
-            ("busy", Notice::Left { is_busy: true }),
-            ("idle", Notice::Left { is_busy: false }),
+            ("left", Notice::Left { is_wanted: false }),
+            ("wanted", Notice::Left { is_wanted: true }),
             ("yield TOKEN", Notice::Yield { token }),
             ("grant TOKEN 0 0", Notice::Grant { token, round: 0, count: 0 }),
             ("grant TOKEN 3 9007199254740991", Notice::Grant { token, round: 3, count }),
@@ -510,11 +516,11 @@ mod tests {
     fn malformed_reply_is_a_protocol_error() {
         for text in [
             "",
-            "idle",
-            "+1 idle",
-            "18446744073709551616 idle",
-            "1 idle ",
-            "1 busy 1",
+            "left",
+            "+1 left",
+            "18446744073709551616 left",
+            "1 left ",
+            "1 left 1",
             "1 yield 0a",
             "1 yield TOKEN 1",
             "1 grant TOKEN 1",
@@ -531,7 +537,7 @@ mod tests {
             let parsed = answer(&text.replace("TOKEN", TOKEN));
             assert_eq!(parsed, Err(ProtocolError::UnexpectedReply), "{text}");
         }
-        for reply in ["+1 idle\r\n", ":1\r\n", "_\r\n"] {
+        for reply in ["+1 left\r\n", ":1\r\n", "_\r\n"] {
             let parsed = decoded(reply.as_bytes(), parse_answer);
             assert_eq!(parsed, Err(ProtocolError::UnexpectedReply), "{reply}");
         }
@@ -561,7 +567,7 @@ mod tests {
 
     #[test]
     fn empty_or_malformed_message_is_ignored() {
-        for payload in ["", "TICKET idle", "TICKET\nkey", "TICKET free\nkey", "1 idle\nkey"] {
+        for payload in ["", "TICKET left", "TICKET\nkey", "TICKET free\nkey", "1 left\nkey"] {
             let push = push(&[b"message", b"c", payload.replace("TICKET", TICKET).as_bytes()]);
             assert_eq!(decoded(&push, parse_message), None, "{payload}");
         }

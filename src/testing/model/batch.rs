@@ -1,4 +1,4 @@
-//! A model of `lua/batch.lua`, which has the effect of one extension or release per lock.
+//! A model of `lua/batch.lua`, which has the effect of one extension or serving release per lock.
 
 use super::{
     bulk,
@@ -7,6 +7,7 @@ use super::{
 
 /// Parses the keys and arguments of a batch into the commands that it replaces.
 pub fn members(keys: &[&[u8]], args: &[&[u8]]) -> Vec<Command> {
+    let [args @ .., _run] = args else { panic!("a batch should end in a run ID") };
     let (tokens, ttls) = args.split_at(keys.len());
     assert!(ttls.len() <= keys.len(), "a lock has at most one TTL");
     let member = |(index, key): (usize, &&[u8])| {
@@ -14,7 +15,7 @@ pub fn members(keys: &[&[u8]], args: &[&[u8]]) -> Vec<Command> {
         let (claim, by_source) = (KeyAndToken::new(key, tokens[index]), false);
         match ttls.get(index) {
             Some(ttl) => Command::Extend { claim, ttl_ms: number(ttl), by_source },
-            None => Command::Release { claim, stay_ms: None, by_source },
+            None => Command::Release { claim, stay_ms: None, serves: true, by_source },
         }
     };
     keys.iter().enumerate().map(member).collect()
@@ -23,7 +24,7 @@ pub fn members(keys: &[&[u8]], args: &[&[u8]]) -> Vec<Command> {
 /// Merges the encoded replies that the members would get by themselves into the batch's reply.
 pub fn reply<R: AsRef<[u8]>>(replies: impl IntoIterator<Item = R>) -> Vec<u8> {
     let mark = |reply: R| match reply.as_ref() {
-        b":1\r\n" | b":2\r\n" => '1',
+        b":1\r\n" | b":2\r\n" | b":5\r\n" => '1',
         [b':', ..] => '0',
         _ => '?',
     };

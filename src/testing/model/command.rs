@@ -46,6 +46,8 @@ pub enum Command {
     Release {
         claim: KeyAndToken,
         stay_ms: Option<u64>,
+        /// Whether the script is `serve.lua` instead, which also serves the wait queue.
+        serves: bool,
         by_source: bool,
     },
     /// `PTTL`.
@@ -154,6 +156,10 @@ impl Command {
         if script == Script::Queue {
             return Self::Queue(Box::new(QueueCall::parse(keys, rest, by_source)));
         }
+        if let (Script::Batch, [key]) = (script, keys) {
+            let claim = KeyAndToken::new(key, rest[0]);
+            return Self::Release { claim, stay_ms: None, serves: true, by_source };
+        }
         if script == Script::Batch {
             return Self::Batch(batch::members(keys, rest));
         }
@@ -199,7 +205,7 @@ impl Command {
             }
             (Script::Extend, None, &[ttl_ms]) => Self::Extend { claim, ttl_ms, by_source },
             (Script::Release, None, stay_ms @ ([] | [_])) => {
-                Self::Release { claim, stay_ms: stay_ms.first().copied(), by_source }
+                Self::Release { claim, stay_ms: stay_ms.first().copied(), serves: false, by_source }
             }
             (Script::Repair, None, &[ttl_ms]) => {
                 Self::Repair { claim, ttl_ms, fence: None, by_source }

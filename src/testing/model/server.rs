@@ -11,7 +11,7 @@ use super::{
     list::List,
     number,
     pubsub::PubSub,
-    queue::waiters::Queue,
+    queue::{QueueCall, waiters::Queue},
     scripts::{Answer, Count, Counter, Slot},
     signed,
 };
@@ -179,7 +179,19 @@ impl Server {
             _ if !is_held => drop(self.keys.remove(&claim.key)),
             _ => {}
         }
-        answer
+        match (command, answer) {
+            (Command::Release { serves: true, .. }, Answer::Number(1)) => {
+                Answer::Number(self.serve(now, &claim.key))
+            }
+            _ => answer,
+        }
+    }
+
+    /// Serves the wait queue of the lock `key`, which `lua/serve.lua` has released. Returns that
+    /// script's reply.
+    pub fn serve(&mut self, now: Time, key: &[u8]) -> i64 {
+        let is_wanted = QueueCall::serving(key).run(now, self).ends_with(b" wanted\r\n");
+        if is_wanted { 5 } else { 1 }
     }
 
     /// Returns the value and expiry time of `key`, unless it is absent or has expired.

@@ -21,7 +21,7 @@ impl Track {
             [b"CLIENT", b"CACHING", b"YES"] => Self::Next,
             [b"CLIENT", b"TRACKING", b"OFF"] => Self::Off,
             [b"CLIENT", b"TRACKING", b"ON", b"NOLOOP"] => Self::All,
-            [b"CLIENT", b"TRACKING", b"ON", b"OPTIN", b"NOLOOP"] => Self::OptIn,
+            [b"CLIENT", b"TRACKING", b"ON", b"OPTIN"] => Self::OptIn,
             _ => return None,
         })
     }

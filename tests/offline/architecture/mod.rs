@@ -37,6 +37,7 @@ const LAYERS: &[&str] = &[
     "redlock/mod.rs",
     "redlock/engine/",
     "redlock/wait/",
+    "redlock/keys/",
     "redlock/lease/",
     "redlock/quarantines.rs",
     "redlock/request.rs",

@@ -165,14 +165,23 @@ impl Node {
             model::command::Command::Track(told) => self.tracking.apply(told).into(),
             // The subscription would end with the connection.
             model::command::Command::Subscribe { .. } if !self.connected => Vec::new(),
-            model::command::Command::Queue(call) => {
-                if is_remembered {
-                    self.watched.insert(call.key.clone());
-                }
-                call.run(now, &mut self.server)
-            }
-            command => self.server.execute(now, &command),
+            command => self.execute_tracked(now, &command),
         }
+    }
+
+    /// Executes `command`, and reports the changes to tracked keys ahead of its reply.
+    fn execute_tracked(&mut self, now: Time, command: &model::command::Command) -> Vec<u8> {
+        let value = |server: &Server, key: &[u8]| server.live(now, key).cloned();
+        let mut before: Vec<_> =
+            self.watched.iter().map(|key| (key.clone(), value(&self.server, key))).collect();
+        let reply = self.server.execute(now, command);
+        before.retain(|(key, old)| value(&self.server, key) != *old);
+        before.sort();
+        for (key, _) in before {
+            self.watched.remove(&key);
+            self.outbox.extend(invalidation(&key).into_iter().filter(|_| self.connected));
+        }
+        reply
     }
 }
 

@@ -65,11 +65,12 @@ impl Session {
         }
     }
 
-    /// Returns `true` if the server can be sent a batch now.
+    /// Returns `true` if the server can be sent the batch script now.
     ///
     /// In cluster mode, the keys of a script must share a slot. A proxy may send a script to the
     /// server of its first key, where the other locks would appear to be lost.
-    fn supports_batches(&self, now: Time) -> bool {
+    #[inline]
+    pub fn supports_batches(&self, now: Time) -> bool {
         let denied = &self.connection.capabilities().denied;
         self.connection.handshake().is_direct()
             && !self.identity().is_cluster_mode
@@ -116,8 +117,12 @@ impl Session {
     fn queue_batch(&mut self, segment: &mut [Expected], members: &[usize], stream: Stream<'_>) {
         self.load_script(Script::Batch, segment[members[0]].deadline);
         let mut order = Members::from_slice(members);
+        let member = |entry: &Expected| match entry.purpose {
+            Purpose::Command(command) => Member::of(command.verb, stream.of(entry)),
+            _ => unreachable!("only lock commands are candidates"),
+        };
         let mut args: SmallVec<[Member<'_>; batch::LEN_MAX]> =
-            members.iter().map(|at| Member::of(stream.of(&segment[*at]))).collect();
+            members.iter().map(|at| member(&segment[*at])).collect();
         // The members have different keys, so their order is free.
         let mut with_ttl = 0;
         for at in 0..args.len() {
@@ -127,7 +132,8 @@ impl Session {
                 with_ttl += 1;
             }
         }
-        let Range { start, end } = self.connection.append(|out| batch::encode(out, &args));
+        let run_id = SmallVec::<[u8; 64]>::from_slice(self.run().as_bytes());
+        let Range { start, end } = self.connection.append(|out| batch::encode(out, &args, &run_id));
         let len = u8::try_from(order.len()).expect("a batch is bounded");
         for (index, at) in (0..).zip(order) {
             segment[at].role = Role::Member { index, len };
@@ -149,15 +155,20 @@ impl Session {
     }
 
     /// Stores the reply to the oldest batch.
-    ///
-    /// A rejection, for example because the ACL denies one of the keys, delays all members by a
-    /// round trip. Batching pauses, so that this stays rare if the cause persists.
     pub(super) fn batch_answered(&mut self, now: Time, results: Results) {
         self.current.batching.results = Some(results);
         if let Results::Rejected { .. } = results {
-            self.current.batching.resumes_at = now.after(PAUSE);
-            self.current.loaded_scripts &= !Script::Batch.bit();
+            self.pause_batches(now);
         }
+    }
+
+    /// Avoids the batch script for a while, because the server has rejected a call of it.
+    ///
+    /// A rejection, for example because the ACL denies one of the keys, costs a round trip. The
+    /// pause keeps that rare if the cause persists.
+    pub(super) fn pause_batches(&mut self, now: Time) {
+        self.current.batching.resumes_at = now.after(PAUSE);
+        self.current.loaded_scripts &= !Script::Batch.bit();
     }
 
     /// Returns the result for the next member of a batch that has been answered, if there is one.
@@ -180,7 +191,7 @@ impl Session {
             (_, Results::Rejected { lacks_script: true }) => {
                 Output::Resend { command, by: Invocation::Source }
             }
-            (Outcome::Failed, _) => Output::Resend { command, by },
+            (Outcome::Failed, _) => Output::Resend { command, by: Invocation::Digest },
         })
     }
 }

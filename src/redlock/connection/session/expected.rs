@@ -74,8 +74,6 @@ pub struct WaitQuery {
     /// The index of the key among the request's keys, and whether it is the last one.
     pub key_index: u8,
     pub is_last: bool,
-    /// Whether the query should subscribe to the key's next change.
-    pub is_tracked: bool,
 }
 
 /// The part of the engine that wants the reply to a call of the wait queue script.
@@ -135,11 +133,9 @@ impl Expected {
             Purpose::Ttl(query) => {
                 Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
-            Purpose::Queue => Output::Queue {
-                caller: Caller::None,
-                key_hash: 0,
-                answer: queue::parse_answer(reply)?,
-            },
+            Purpose::Queue => {
+                Output::Queue { caller: Caller::None, answer: queue::parse_answer(reply)? }
+            }
             Purpose::Marker if queue::is_marker_reply(reply) => Output::Nothing,
             // A failed load is harmless, because the command falls back to `EVAL`.
             Purpose::ScriptLoad if is_error || matches!(reply.kind(), ReplyKind::Bulk(_)) => {
@@ -175,8 +171,8 @@ pub enum Output {
     Message(Message),
     /// A reply that requires no action.
     Nothing,
-    /// The reply to a call of the wait queue script, for the key with the hash `key_hash`.
-    Queue { caller: Caller, key_hash: u64, answer: Answer },
+    /// The reply to a call of the wait queue script.
+    Queue { caller: Caller, answer: Answer },
     /// The handshake has completed.
     Ready,
     /// The reply to a `PTTL` query for a lock that a caller is waiting for.
@@ -185,6 +181,8 @@ pub enum Output {
     SubscriptionRefused,
     /// The reply to a command that configures key tracking.
     Tracking { is_refused: bool },
+    /// A client that does not know the wait queue waits for the lock with this key.
+    Wanted(Box<[u8]>),
 }
 
 /// Returns the error in `reply` if it calls for a reconnect, as when the server has become a

@@ -32,6 +32,7 @@ use crate::{
         wire::{
             ballot::{Ballot, strip_grant},
             batch::Results,
+            command::Invocation,
             compare_commands::CompareDeleteSupport,
             handshake::{Handshake, HandshakeConfig, Identity, NodeCapabilities, Progress},
             notification,
@@ -206,10 +207,9 @@ impl Session {
     /// Returns `true` if the node is expected to send key invalidation notifications: it is
     /// connected, supports tracking and has not missed several notifications in a row.
     pub fn sends_notifications(&self) -> bool {
-        let is_enabled =
-            self.connection.capabilities().supports_tracking && !self.current.tracking.is_refused;
         self.is_ready()
-            && is_enabled
+            && self.supports_tracking()
+            && self.current.tracking != Tracking::Refused
             && self.current.missed_notifications < MISSED_NOTIFICATIONS_MAX
     }
 
@@ -236,6 +236,12 @@ impl Session {
     /// connection can change, as with a proxy or a cluster.
     pub fn run(&self) -> &str {
         self.connection.handshake().run()
+    }
+
+    /// Returns the [`run`](Self::run) if a script cannot look it up with `INFO`, as on a node that
+    /// can fail over. Otherwise returns an empty string.
+    pub fn marked_run(&self) -> &str {
+        if self.identity().marker.is_some() { self.run() } else { "" }
     }
 
     pub fn is_cluster(&self) -> bool {
@@ -561,12 +567,16 @@ impl Session {
     /// Updates the session from the reply to a command.
     fn record_output(&mut self, now: Time, output: &Output) {
         match output {
+            Output::Reply { by: Invocation::Serving, ballot: Ballot::NoScript, .. } => {
+                self.pause_batches(now);
+            }
             Output::Reply { command, ballot, .. } => self.update_health(now, command.verb, ballot),
             Output::Permission { permission, is_denied } => {
                 self.record_probe(*permission, *is_denied);
             }
             Output::Login(result) => self.login_error = result.clone().err(),
-            Output::Tracking { is_refused } => self.current.tracking.is_refused = *is_refused,
+            Output::Tracking { is_refused: true } => self.current.tracking = Tracking::Refused,
+            Output::Tracking { is_refused: false } => self.current.tracking = Tracking::On,
             Output::SubscriptionRefused => {
                 self.current.queue.subscription = Subscription::Refused;
             }
@@ -612,7 +622,7 @@ impl Session {
                 Some(ServerError::Denied) => self.refresh_permissions(now),
                 _ => {}
             },
-            Ballot::Granted | Ballot::Counted { .. } | Ballot::Listed { .. } => {
+            Ballot::Granted | Ballot::Wanted | Ballot::Counted { .. } | Ballot::Listed { .. } => {
                 backoff.record_success()
             }
             // Only a refused `SET` proves a master: a replica also refuses other commands for a

@@ -34,7 +34,6 @@ pub(super) struct QueueCalls {
 #[derive(Debug)]
 struct PendingCall {
     caller: Caller,
-    key_hash: u64,
     sent_at: Time,
     deadline: Time,
     /// `true` if the script's source was sent with the call or just before it.
@@ -71,8 +70,19 @@ pub(super) enum Subscription {
 impl Session {
     /// Returns `true` if the wait queue script can be sent now, and may be allowed to run.
     pub fn can_queue(&self) -> bool {
-        self.accepts_optional_commands()
-            && self.connection.capabilities().denied.allows(&WAIT_QUEUE)
+        self.accepts_optional_commands() && self.may_queue()
+    }
+
+    /// Returns `false` if the user is known to lack a permission that the wait queue needs.
+    #[inline]
+    pub fn may_queue(&self) -> bool {
+        let denied = &self.connection.capabilities().denied;
+        denied.is_empty() || denied.allows(&WAIT_QUEUE)
+    }
+
+    /// Returns `true` if the connection has subscribed to the locker's channel.
+    pub fn is_subscribed(&self) -> bool {
+        self.current.queue.subscription == Subscription::Requested
     }
 
     /// Returns the time `at` in Unix microseconds by the server's clock, if a call of the queue
@@ -87,8 +97,6 @@ impl Session {
     }
 
     /// Sends `call`, unless the node cannot have a queue for its key. Returns `true` if it was sent.
-    ///
-    /// A waiter's tracked query also subscribes to the next change of the lock's key.
     pub fn call_queue(
         &mut self,
         now: Time,
@@ -108,17 +116,12 @@ impl Session {
             self.subscribe(call.ticket.locker, deadline);
         }
         let (by, has_source) = self.queue_invocation(now, deadline);
-        match matches!(caller, Caller::Waiter(query) if query.is_tracked) {
-            true => self.track_next_read(deadline),
-            false => self.before_script(deadline),
-        }
-        let is_subscribed = self.current.queue.subscription == Subscription::Requested;
+        let is_subscribed = self.is_subscribed();
         let run_id = SmallVec::<[u8; 64]>::from_slice(self.run().as_bytes());
         let run_id = std::str::from_utf8(&run_id).unwrap_or_default();
         let peer = Peer { by, is_cluster_mode, is_subscribed, run_id };
         self.expect(Purpose::Queue, by, deadline, |out| queue::encode(out, call, &key, peer));
-        let (key_hash, has_offer) =
-            (names::hash(call.key), matches!(call.operation, Operation::Join(_, Some(_))));
+        let has_offer = matches!(call.operation, Operation::Join(_, Some(_)));
         let follow_up = match (call.operation, caller) {
             (Operation::Leave, Caller::None | Caller::Lease(_)) => {
                 Some(FollowUp::Leave(call.ticket))
@@ -129,15 +132,7 @@ impl Session {
             _ => None,
         };
         let follow_up = follow_up.map(|follow_up| (call.key.into(), follow_up));
-        let call = PendingCall {
-            caller,
-            key_hash,
-            sent_at: now,
-            deadline,
-            has_source,
-            has_offer,
-            follow_up,
-        };
+        let call = PendingCall { caller, sent_at: now, deadline, has_source, has_offer, follow_up };
         self.current.queue.pending.push_back(call);
         true
     }
@@ -191,7 +186,7 @@ impl Session {
 
     /// Handles the reply to the oldest unanswered call of the queue script.
     pub(super) fn queue_answered(&mut self, now: Time, answer: Answer) -> Option<Output> {
-        let PendingCall { caller, key_hash, sent_at, deadline, has_source, follow_up, .. } =
+        let PendingCall { caller, sent_at, deadline, has_source, follow_up, .. } =
             self.current.queue.pending.pop_front()?;
         let answer = if answer == Answer::NoScript && has_source { Answer::Failed } else { answer };
         let deadline = now.after(deadline.since(sent_at));
@@ -202,8 +197,14 @@ impl Session {
                 let offset = |at| signed(server) - signed(micros(at));
                 let (low, high) = (offset(now), offset(sent_at));
                 self.clock_offset = Some(self.clock_offset.unwrap_or(high).max(low).min(high));
-                if let (Some((key, FollowUp::Marker)), Notice::Place(place)) = (follow_up, notice) {
-                    self.update_marker(now, (&key, key_hash), place, deadline);
+                match (follow_up, notice, caller) {
+                    (Some((key, FollowUp::Marker)), Notice::Place(place), _) => {
+                        self.update_marker(now, &key, place, deadline);
+                    }
+                    (Some((key, _)), Notice::Left { is_wanted: true }, Caller::None) => {
+                        return Some(Output::Wanted(key.as_slice().into()));
+                    }
+                    _ => {}
                 }
             }
             Answer::NoScript => {
@@ -215,19 +216,14 @@ impl Session {
             }
             Answer::Failed => {}
         }
-        Some(Output::Queue { caller, key_hash, answer })
+        Some(Output::Queue { caller, answer })
     }
 
     /// Sets the contention marker if a claim finds that a client outside the queue has taken the
     /// lock, and deletes it when the waiter's turn comes. An older client that keeps retaking the
     /// lock pauses if it finds the marker.
-    fn update_marker(
-        &mut self,
-        now: Time,
-        (key, key_hash): (&[u8], u64),
-        place: Place,
-        deadline: Time,
-    ) {
+    fn update_marker(&mut self, now: Time, key: &[u8], place: Place, deadline: Time) {
+        let key_hash = names::hash(key);
         let is_overtaken = place.state == State::Held && place.position == 0 && !place.is_managed;
         let marked = self.current.queue.marked.filter(|(hash, _)| *hash == key_hash);
         let is_needed = match is_overtaken {

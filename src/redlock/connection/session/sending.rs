@@ -7,16 +7,15 @@ use bytes::BytesMut;
 use super::{
     Session, State,
     batching::Role,
-    expected::{Command, Expected, Purpose, WaitQuery},
+    expected::{Command, Expected, Purpose},
     parked::Delivery,
-    tracking::Args,
 };
 use crate::{
     config::Credentials,
     error::NodeError,
     redlock::{
         kind::{LockKind, Verb, script::Script},
-        wire::{acl::Permission, cluster::CLAIM, command::Invocation, notification, resp::encode},
+        wire::{acl::Permission, cluster::CLAIM, command::Invocation, resp::encode},
     },
     types::Time,
 };
@@ -83,7 +82,7 @@ impl Session {
     /// release.
     ///
     /// If `may_batch`, a script call may be merged with others of the same write. It must then be
-    /// an `EVALSHA` of `extend.lua` or `release.lua`.
+    /// the `EVALSHA` that extends or deletes one exclusive lock.
     #[inline(always)] // Lets the loop over the nodes look up the script only once.
     pub fn send(
         &mut self,
@@ -99,11 +98,10 @@ impl Session {
         if limited && self.outgoing().len() + bytes.len() > UNWRITTEN_BYTES_MAX {
             return Err(NodeError::Backlog);
         }
-        if let Some(script) = Script::of(command.kind, command.verb).filter(|_| !by.is_native()) {
-            if by == Invocation::Digest {
-                self.load_script(script, deadline);
-            }
-            self.before_script(deadline);
+        match (by, Script::of(command.kind, command.verb)) {
+            (Invocation::Serving, _) => self.load_script(Script::Batch, deadline),
+            (Invocation::Digest, Some(script)) => self.load_script(script, deadline),
+            _ => {}
         }
         let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
         let Range { start, end } = self.connection.append(|out| {
@@ -119,22 +117,6 @@ impl Session {
         let purpose = Purpose::Command(command);
         self.connection.expect(Expected { purpose, by, role, start, end, deadline });
         Ok(end)
-    }
-
-    /// Sends `PTTL` for `key` and, if the server supports tracking, subscribes to changes of the
-    /// key. Returns `false` if the query could not be sent.
-    pub fn query_ttl(&mut self, now: Time, key: &[u8], query: WaitQuery, deadline: Time) -> bool {
-        if !self.accepts_optional_commands() {
-            return false;
-        }
-        if !self.has_pending_replies() {
-            self.silent_since = now;
-        }
-        self.track_next_read(deadline);
-        self.expect(Purpose::Ttl(query), Invocation::Digest, deadline, |out| {
-            notification::encode_pttl(out, key);
-        });
-        true
     }
 
     /// Replaces the credentials. A ready connection stays open and, if there is a password, sends
@@ -167,31 +149,6 @@ impl Session {
         }
     }
 
-    /// Queues commands that configure key tracking.
-    #[cold]
-    fn track(&mut self, commands: &[Args], deadline: Time) {
-        for args in commands {
-            self.send_args(Purpose::Tracking, deadline, args);
-        }
-    }
-
-    /// Makes the server track the keys that the next command reads, if it can.
-    pub(super) fn track_next_read(&mut self, deadline: Time) {
-        if self.connection.capabilities().supports_tracking {
-            let commands = self.current.tracking.before_query();
-            self.track(commands, deadline);
-        }
-    }
-
-    /// Adjusts the tracking mode before a script whose reads need not be tracked.
-    #[inline]
-    pub(super) fn before_script(&mut self, deadline: Time) {
-        let commands = self.current.tracking.before_script();
-        if !commands.is_empty() {
-            self.track(commands, deadline);
-        }
-    }
-
     /// Returns `true` if commands that no lock depends on may be sent: the connection is ready, is
     /// not about to close and has no large backlog.
     pub(super) fn accepts_optional_commands(&self) -> bool {
@@ -217,7 +174,7 @@ impl Session {
     }
 
     /// Encodes and queues a command that does not act on a lock.
-    fn send_args(&mut self, purpose: Purpose, deadline: Time, args: &[&[u8]]) {
+    pub(super) fn send_args(&mut self, purpose: Purpose, deadline: Time, args: &[&[u8]]) {
         self.expect(purpose, Invocation::Digest, deadline, |out| encode::command(out, args));
     }
 

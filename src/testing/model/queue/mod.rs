@@ -6,7 +6,13 @@ mod script;
 pub mod waiters;
 
 use super::command::number;
-use crate::{redlock::wire::queue::Ticket, types::Token};
+use crate::{
+    redlock::{
+        kind::COUNTER_SUFFIX,
+        wire::queue::{QUEUE_SUFFIX, Ticket},
+    },
+    types::Token,
+};
 use waiters::{Mode, Offer};
 
 /// One call of the queue script.
@@ -50,6 +56,19 @@ pub struct Waiter {
 }
 
 impl QueueCall {
+    /// Creates the call that `lua/serve.lua` makes after it has released the lock `key`.
+    pub fn serving(key: &[u8]) -> Self {
+        Self {
+            key: key.into(),
+            queue: [key, QUEUE_SUFFIX].concat(),
+            has_marker: true,
+            counter: Some([key, COUNTER_SUFFIX].concat()),
+            ticket: Ticket::NONE,
+            operation: Operation::Leave,
+            by_source: false,
+        }
+    }
+
     /// Parses the keys and arguments of a call. Panics if they are malformed.
     pub(super) fn parse(keys: &[&[u8]], args: &[&[u8]], by_source: bool) -> Self {
         let [operation, ticket, _run, ref rest @ ..] = *args else {

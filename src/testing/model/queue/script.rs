@@ -23,22 +23,18 @@ impl QueueCall {
     ///
     /// A value under the queue's key in `server.keys` counts as another application's.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let before = server.is_full.then(|| server.clone());
-        let reply = self.run_with_memory(now, server);
-        match before.filter(|_| server.queues.contains_key(&self.queue)) {
-            Some(before) => {
-                *server = Server { pubsub: server.pubsub.clone(), ..before };
-                b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".into()
-            }
-            None => reply,
-        }
-    }
-
-    fn run_with_memory(&self, now: Time, server: &mut Server) -> Vec<u8> {
         if server.live(now, &self.queue).is_some() {
             return b"-QUEUE the key of the wait queue holds another value\r\n".into();
         }
+        if server.is_full && self.waiter().is_some() {
+            return b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".into();
+        }
+        let reply = |notice: &str| bulk(&format!("{} {notice}", now.as_nanos() / 1000));
         let stored = server.queues.remove(&self.queue).filter(|(_, until)| now <= *until);
+        if stored.is_none() && self.waiter().is_none() {
+            let is_wanted = self.has_marker && server.contention_markers.contains(&self.key);
+            return reply(if is_wanted { "wanted" } else { "left" });
+        }
         let (queue, until) = stored.unwrap_or_else(|| (Queue::default(), now));
         let is_full = self.waiter().is_some()
             && queue.locate(self.ticket).is_err()
@@ -52,23 +48,22 @@ impl QueueCall {
         }
         run.open_gap();
         run.serve_front();
-        let position = run.own_position();
-        if run.has_called {
-            run.notify_backups(POSITION_MAX);
+        let is_stalled = run.lapsed > 0 && !run.is_held;
+        let position = if is_stalled { 0 } else { run.own_position() };
+        if is_stalled {
+            run.ask_to_respond();
         }
-        let position = if run.has_lapsed && !run.called.is_empty() { 0 } else { position };
         run.reserve();
         run.mark();
-        let is_busy = run.front().is_some() || run.has_granted || run.marker == Marker::Waiter;
         let notice = match self.waiter() {
-            None => if is_busy { "busy" } else { "idle" }.into(),
+            None => "left".into(),
             Some(_) => run.own_notice.take().unwrap_or_else(|| run.place(position, false, true)),
         };
         run.store(until);
         if is_full {
             return b"-QUEUE the wait queue is full\r\n".into();
         }
-        bulk(&format!("{} {notice}", now.as_nanos() / 1000))
+        reply(&notice)
     }
 }
 
@@ -102,9 +97,8 @@ struct Run<'a> {
     /// The first waiter that must go on waiting.
     first: Option<Entry>,
     has_granted: bool,
-    has_called: bool,
-    /// `true` if a waiter was dropped because it did not respond in time.
-    has_lapsed: bool,
+    /// The number of waiters that were dropped because they did not respond in time.
+    lapsed: usize,
     is_changed: bool,
 }
 
@@ -156,8 +150,7 @@ impl<'a> Run<'a> {
             called: Vec::new(),
             first: None,
             has_granted: false,
-            has_called: false,
-            has_lapsed: false,
+            lapsed: 0,
             is_changed: call.operation == Operation::Leave,
         };
         run.is_managed =
@@ -183,7 +176,8 @@ impl<'a> Run<'a> {
         let stored_token = old.as_ref().and_then(|old| old.offer).map(|offer| offer.token);
         self.own_offer = waiter.offer.filter(|_| waiter.is_new || stored_token == waiter.token);
         self.is_subscribed = waiter.wants_pushes
-            && (old.is_some_and(|old| old.is_subscribed) || self.notify(ticket, "") == Some(true));
+            && (old.is_some_and(|old| old.is_subscribed)
+                || self.is_connected(ticket) == Some(true));
         self.is_offer_stored = self.own_offer.is_some()
             && self.is_subscribed
             && !self.queue.is_longer(index, OFFER_BYTES_MAX - 1);
@@ -228,10 +222,11 @@ impl<'a> Run<'a> {
             if !entry.is_subscribed && entry.seen < silent_before {
                 self.is_changed = true;
             } else if entry.due > 0 && entry.due < self.now && !self.is_held {
-                (self.is_changed, self.has_lapsed) = (true, true);
-                silent_before = entry.due - if entry.is_called { CALL } else { BLOCK };
+                (self.is_changed, self.lapsed) = (true, self.lapsed + 1);
+                let period = if entry.is_called { CALL } else { BLOCK };
+                silent_before = silent_before.max(entry.due.saturating_sub(period));
                 if entry.is_subscribed {
-                    self.notify(entry.ticket, "reserved 0 0 0");
+                    self.notify(entry.ticket, REJOIN);
                 }
             } else if !self.has_room_for(&entry) {
                 if self.inform(&mut entry, is_own) {
@@ -273,7 +268,7 @@ impl<'a> Run<'a> {
         }
         let is_reachable = match is_own {
             true => Some(true),
-            false if entry.is_subscribed => self.notify(entry.ticket, ""),
+            false if entry.is_subscribed => self.is_connected(entry.ticket),
             false => None,
         };
         if is_reachable == Some(false) {
@@ -291,7 +286,6 @@ impl<'a> Run<'a> {
         }
         if grant.is_none() {
             (entry.is_called, entry.due, self.queue.gap) = (true, self.now + CALL, 0);
-            self.has_called |= !is_own;
         }
         grant.is_none()
     }
@@ -324,10 +318,14 @@ impl<'a> Run<'a> {
         if is_blocked_by_list && entry.due == 0 {
             entry.due = self.now + BLOCK;
         }
-        is_own
-            || !entry.is_subscribed
-            || self.is_managed && !self.is_changed
-            || self.notify(entry.ticket, &self.place(0, false, false)) != Some(false)
+        if is_own || !entry.is_subscribed || self.is_managed && !self.is_changed {
+            return true;
+        }
+        let is_reachable = self.is_connected(entry.ticket);
+        if is_reachable == Some(true) {
+            self.notify(entry.ticket, &self.place(0, false, false));
+        }
+        is_reachable != Some(false)
     }
 
     /// Returns the number of waiters between the caller and the front, or 0 if it has left.
@@ -340,15 +338,25 @@ impl<'a> Run<'a> {
         (index + 1).min(self.queue.entries.len()).min(POSITION_MAX)
     }
 
-    /// Notifies the last waiter and those at doubling distances, up to the position `last`.
-    fn notify_backups(&mut self, last: usize) {
-        let len = self.queue.entries.len();
-        for distance in (1..=last).filter(|it| it.is_power_of_two() || *it == len) {
-            let entry = self.queue.entries.get(distance - 1).filter(|entry| entry.is_subscribed);
-            if let Some(ticket) = entry.map(|it| it.ticket).filter(|it| *it != self.call.ticket) {
-                self.notify(ticket, &self.place(distance, false, false));
+    /// Gives twice as many waiters as have lapsed one call's time to respond.
+    fn ask_to_respond(&mut self) {
+        let mut entries = std::mem::take(&mut self.queue.entries);
+        for entry in entries.iter_mut().take(2 * self.lapsed) {
+            let is_asked =
+                entry.is_subscribed && entry.due == 0 && entry.ticket != self.call.ticket;
+            if is_asked && self.is_connected(entry.ticket) == Some(true) {
+                entry.due = self.now + CALL;
+                self.notify(entry.ticket, REJOIN);
             }
         }
+        self.queue.entries = entries;
+    }
+
+    /// Returns `true` if more readers or permits fit beside the holders and all waiters.
+    fn has_spare_room(&self) -> bool {
+        let taken = u64::try_from(self.list.holders() + self.called.len()).unwrap_or(u64::MAX);
+        let fits = self.called.first().is_some_and(|entry| taken < entry.mode.limit);
+        fits && self.first.is_none() && self.list.holders() > 0
     }
 
     /// Writes, renews or lifts the reservation that keeps newcomers out.
@@ -368,7 +376,7 @@ impl<'a> Run<'a> {
         let last_due = self.called.iter().map(|entry| entry.due).max().unwrap_or(0);
         let needed = if self.is_listed { self.now + BLOCK / 2 } else { last_due };
         let ends = self.list.own.as_ref().map(|reservation| reservation.ends);
-        match self.front().filter(|_| claimed.is_none()) {
+        match self.front().filter(|_| claimed.is_none() && !self.has_spare_room()) {
             Some(front) if ends.unwrap_or(0) < needed => {
                 let rest = format!("{:013} {RESERVATION}", front.ticket.micros / 1000);
                 let left = if self.is_listed { BLOCK } else { last_due - self.now };
@@ -428,15 +436,19 @@ impl<'a> Run<'a> {
         format!("{state} {position} {ttl} {flags}")
     }
 
-    /// Publishes `notice` to the locker that owns `ticket`. An empty notice only tests that the
-    /// locker listens. Returns whether it does, or `None` if `PUBLISH` is not allowed.
-    fn notify(&mut self, ticket: Ticket, notice: &str) -> Option<bool> {
-        let message = match notice {
-            "" => Vec::new(),
-            _ => [format!("{ticket} {notice}\n").as_bytes(), &self.call.key].concat(),
-        };
-        let channel = format!("{CHANNEL_PREFIX}{:018}", ticket.locker);
-        self.server.pubsub.publish(&channel, &message).map(|receivers| receivers > 0)
+    /// Returns whether the locker that owns `ticket` listens, or `None` if `PUBLISH` is not allowed.
+    fn is_connected(&mut self, ticket: Ticket) -> Option<bool> {
+        Some(self.publish(ticket, b"")? > self.publish(Ticket::NONE, b"")?)
+    }
+
+    /// Publishes `notice` to the locker that owns `ticket`. No later step of the model can fail, so
+    /// the notice need not be held back.
+    fn notify(&mut self, ticket: Ticket, notice: &str) {
+        self.publish(ticket, &[format!("{ticket} {notice}\n").as_bytes(), &self.call.key].concat());
+    }
+
+    fn publish(&mut self, ticket: Ticket, message: &[u8]) -> Option<usize> {
+        self.server.pubsub.publish(&format!("{CHANNEL_PREFIX}{:018}", ticket.locker), message)
     }
 }
 
@@ -448,6 +460,7 @@ fn heading_of(entry: &Entry) -> &'static str {
 const SHARED: &str = "shared:1";
 const PERMITS: &str = "permits:1";
 const RESERVATION: &str = "0000000000000000000000000000000000000000";
+const REJOIN: &str = "reserved 0 0 0";
 const CALL: u64 = 300;
 const BLOCK: u64 = 750;
 const GAP: u64 = 50;

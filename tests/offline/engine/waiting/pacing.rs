@@ -230,7 +230,7 @@ fn queued_waiter_that_keeps_losing_to_an_outsider_claims_without_delay() {
 }
 
 /// Returns a world whose only waiter has to poll, and is queued behind `ahead` others.
-fn polling_behind(ahead: u32) -> World {
+fn polling_behind(ahead: u64) -> World {
     let mut greetings = World::greetings(3);
     greetings.iter_mut().for_each(|greeting| greeting.tracking = false);
     let mut world = World::with_greetings(greetings).connected();

@@ -1,0 +1,228 @@
+//! The local holder and the local queue of one key.
+//!
+//! Only the *active* requests at the front of the queue talk to the nodes. While the lock is taken
+//! there is one, so a thousand local waiters cost the nodes no more than that. Once it is granted,
+//! the consecutive requests that can share the lock become active together.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use smallvec::SmallVec;
+
+use crate::{
+    redlock::{
+        kind::LockKind,
+        request::Request,
+        util::{LeaseId, RequestId},
+    },
+    types::Time,
+};
+
+/// This locker's use of one key, or of one list of keys.
+#[derive(Debug, Default)]
+pub(crate) struct Entry {
+    /// The exclusive lock on the key, if the engine learns when it ends.
+    pub(crate) holder: Option<LeaseId>,
+    /// When the locker first acquired the lock, if it has retaken it since without a wait queue.
+    pub(crate) retaken_since: Option<Time>,
+    active: SmallVec<[RequestId; 2]>,
+    company: Company,
+    /// `true` if an active request has been refused since the last grant.
+    is_blocked: bool,
+    /// The requests that are not active yet. There are none unless one is active.
+    behind: BTreeMap<Position, (RequestId, Company)>,
+    contended_until: Time,
+    /// The rank of a request that gave up waiting, and the time until which another may inherit it.
+    vacated: Option<(Time, Time)>,
+    /// `true` while the table has scheduled the entry's removal.
+    pub(super) is_lingering: bool,
+}
+
+/// A request's place in a local queue.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Position {
+    /// The time from which the request counts as waiting, here and on the nodes.
+    pub(crate) rank: Time,
+    /// A number that orders requests of equal rank.
+    pub(crate) serial: u64,
+}
+
+/// The requests with which one request can hold a lock at the same time.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Company {
+    kind: LockKind,
+    size: usize,
+}
+
+impl Company {
+    pub(crate) fn of(request: &Request) -> Self {
+        let size = match request.kind() {
+            kind if kind.is_exclusive() => 1,
+            _ if request.needs_any_key() => request.keys().count(),
+            _ => request.spec().max_holders.try_into().unwrap_or(usize::MAX),
+        };
+        Self { kind: request.kind(), size }
+    }
+}
+
+// The local queue.
+impl Entry {
+    /// Returns the request that has been active for longest.
+    pub(crate) fn head(&self) -> Option<RequestId> {
+        self.active.first().copied()
+    }
+
+    pub(crate) fn active(&self) -> &[RequestId] {
+        &self.active
+    }
+
+    /// Adds a request, and returns `true` if it is active.
+    pub(crate) fn join(&mut self, id: RequestId, position: Position, company: Company) -> bool {
+        let is_active = self.behind.is_empty() && self.has_room_for(company);
+        if is_active {
+            self.activate(id, company);
+        } else {
+            self.behind.insert(position, (id, company));
+        }
+        is_active
+    }
+
+    /// Removes a request. The caller must then call [`admit`](Self::admit) until it returns `None`.
+    pub(crate) fn leave(&mut self, id: RequestId, position: Position) {
+        if self.behind.remove(&position).is_none() {
+            self.active.retain(|other| *other != id);
+        }
+        self.is_blocked &= !(self.active.is_empty() && self.behind.is_empty());
+    }
+
+    /// Activates the first request that is not active, if it can be.
+    pub(crate) fn admit(&mut self) -> Option<RequestId> {
+        let (id, company) = *self.behind.first_key_value()?.1;
+        self.has_room_for(company).then(|| {
+            self.behind.pop_first();
+            self.activate(id, company);
+            id
+        })
+    }
+
+    /// Records whether the latest attempt of an active request was refused or granted.
+    pub(crate) fn set_blocked(&mut self, is_blocked: bool) {
+        self.is_blocked = is_blocked;
+    }
+
+    fn has_room_for(&self, company: Company) -> bool {
+        self.active.is_empty()
+            || !self.is_blocked && company == self.company && self.active.len() < company.size
+    }
+
+    fn activate(&mut self, id: RequestId, company: Company) {
+        self.active.push(id);
+        self.company = company;
+    }
+
+    pub(super) fn is_unused(&self) -> bool {
+        self.holder.is_none() && self.active.is_empty()
+    }
+}
+
+// What the entry remembers of requests that have ended.
+impl Entry {
+    /// Records that another client holds or wants the lock.
+    pub(crate) fn record_contention(&mut self, now: Time) {
+        self.contended_until = now.after(MEMORY);
+    }
+
+    /// Returns `true` if a plain acquire would probably be refused. This only chooses a request's
+    /// first command, so a wrong answer costs at most a round trip.
+    pub(crate) fn is_contended(&self, now: Time) -> bool {
+        now < self.contended_until
+    }
+
+    /// Keeps the `rank` of a request that has stopped waiting, for a caller that asks again. A loop
+    /// of short timeouts would otherwise never reach the front.
+    pub(crate) fn vacate(&mut self, now: Time, rank: Time) {
+        self.vacated = Some((self.take_rank(now).min(rank), now.after(MEMORY)));
+    }
+
+    /// Returns the rank of a request that starts at `now`.
+    pub(crate) fn take_rank(&mut self, now: Time) -> Time {
+        self.vacated.take().filter(|(_, until)| now < *until).map_or(now, |(rank, _)| rank)
+    }
+
+    pub(super) fn remembered_until(&self) -> Time {
+        self.vacated.map_or(self.contended_until, |(_, until)| until.max(self.contended_until))
+    }
+}
+
+/// How long an entry remembers contention and the rank of a request that gave up.
+pub(super) const MEMORY: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redlock::util::{RequestTag, Slab, ids::COMPARISONS};
+
+    const WRITER: Company = Company { kind: LockKind::Exclusive, size: 1 };
+    const READERS: Company = Company { kind: LockKind::Shared, size: 3 };
+
+    fn position(serial: usize) -> Position {
+        Position { rank: Time::default(), serial: serial.try_into().unwrap() }
+    }
+
+    /// Returns an entry whose first request was refused before the others arrived.
+    fn queue(companies: &[Company]) -> (Entry, Vec<RequestId>) {
+        let (mut slab, mut entry) = (Slab::<(), RequestTag>::new(), Entry::default());
+        let ids: Vec<_> = companies.iter().map(|_| slab.claim().0).collect();
+        for (index, (id, company)) in ids.iter().zip(companies).enumerate() {
+            assert_eq!(entry.join(*id, position(index), *company), index == 0);
+            entry.set_blocked(true);
+        }
+        (entry, ids)
+    }
+
+    fn admitted(entry: &mut Entry) -> Vec<RequestId> {
+        std::iter::from_fn(|| entry.admit()).collect()
+    }
+
+    /// Many requests can time out together, wherever they are in the queue.
+    #[test]
+    fn leaving_does_not_search_the_queue() {
+        let (mut entry, ids) = queue(&[WRITER; 1000]);
+        COMPARISONS.set(0);
+        (1..1000).rev().for_each(|index| entry.leave(ids[index], position(index)));
+        assert_eq!(COMPARISONS.get(), 0);
+        assert_eq!((entry.admit(), entry.head()), (None, Some(ids[0])));
+    }
+
+    #[test]
+    fn grant_activates_compatible_requests_up_to_the_limit_or_the_next_writer() {
+        let (mut entry, ids) =
+            queue(&[READERS, READERS, READERS, READERS, READERS, WRITER, READERS]);
+        let mut grant = |index: usize| {
+            entry.leave(ids[index], position(index));
+            entry.set_blocked(false);
+            admitted(&mut entry)
+        };
+        assert_eq!(grant(0), ids[1..4]);
+        assert_eq!(grant(2), ids[4..5]);
+        assert_eq!((grant(1), grant(3)), (vec![], vec![]));
+        assert_eq!(grant(4), ids[5..6]);
+    }
+
+    #[test]
+    fn timeout_on_a_taken_lock_activates_one_request() {
+        let (mut entry, ids) = queue(&[READERS; 4]);
+        entry.leave(ids[0], position(0));
+        assert_eq!(admitted(&mut entry), ids[1..2]);
+    }
+
+    #[test]
+    fn oldest_vacated_rank_is_inherited_once_and_only_for_a_while() {
+        let (mut entry, at) = (Entry::default(), Time::from_nanos);
+        entry.vacate(at(10), at(2));
+        entry.vacate(at(11), at(5));
+        assert_eq!([entry.take_rank(at(12)), entry.take_rank(at(13))], [at(2), at(13)]);
+        entry.vacate(at(20), at(2));
+        let late = at(20).after(MEMORY);
+        assert_eq!(entry.take_rank(late), late);
+    }
+}

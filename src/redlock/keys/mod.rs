@@ -1,0 +1,155 @@
+//! The table of what this locker holds and wants, with one exact [`Entry`] per key.
+//!
+//! An entry exists while it has a holder or a request, and for a second after contention.
+
+mod entry;
+mod release;
+
+use std::{
+    collections::{HashMap, VecDeque},
+    hash::{BuildHasher, Hasher},
+};
+
+pub(super) use self::{
+    entry::{Company, Entry, Position},
+    release::Release,
+};
+use crate::{
+    redlock::{kind::LockKind, util::names},
+    types::Time,
+};
+
+/// The entries of one locker.
+#[derive(Debug)]
+pub(super) struct Keys {
+    /// The same bytes can be one key, a list of keys that are all needed, or a list of which any one
+    /// is enough. Each meaning has its own table.
+    tables: [HashMap<Vec<u8>, Entry, KeyHasher>; 3],
+    /// The key buffers of removed entries, so that a new entry usually allocates nothing.
+    buffers: Vec<Vec<u8>>,
+    /// The entries that were kept only for what they remember, each with the time to remove it.
+    lingering: VecDeque<(Time, LockKind, Box<[u8]>)>,
+}
+
+impl Keys {
+    /// Creates an empty table. `seed` keeps others from choosing names that collide.
+    pub(super) fn new(seed: u64) -> Self {
+        let tables = [(); 3].map(|()| HashMap::with_hasher(KeyHasher(seed)));
+        Self { tables, buffers: Vec::new(), lingering: VecDeque::new() }
+    }
+
+    pub(super) fn get(&self, kind: LockKind, key: &[u8]) -> Option<&Entry> {
+        self.tables[table_of(kind)].get(key)
+    }
+
+    pub(super) fn get_mut(&mut self, kind: LockKind, key: &[u8]) -> Option<&mut Entry> {
+        self.tables[table_of(kind)].get_mut(key)
+    }
+
+    /// Returns the entry for `key`, and creates it if necessary.
+    pub(super) fn open(&mut self, kind: LockKind, key: &[u8]) -> &mut Entry {
+        let table = &mut self.tables[table_of(kind)];
+        if table.contains_key(key) {
+            return table.get_mut(key).expect("the table contains the key");
+        }
+        let mut buffer = self.buffers.pop().unwrap_or_default();
+        buffer.extend_from_slice(key);
+        table.entry(buffer).or_default()
+    }
+
+    /// Removes the entry for `key` if it is no longer needed, along with those that have lingered
+    /// for long enough. Call this after an entry has lost its holder or a request.
+    pub(super) fn close(&mut self, now: Time, kind: LockKind, key: &[u8]) {
+        self.remove_if_unused(now, kind, key);
+        while self.lingering.front().is_some_and(|(until, ..)| *until <= now) {
+            let (_, kind, key) = self.lingering.pop_front().expect("the queue has a front");
+            self.get_mut(kind, &key).into_iter().for_each(|entry| entry.is_lingering = false);
+            self.remove_if_unused(now, kind, &key);
+        }
+    }
+
+    fn remove_if_unused(&mut self, now: Time, kind: LockKind, key: &[u8]) {
+        let table = &mut self.tables[table_of(kind)];
+        let Some(entry) = table.get_mut(key).filter(|it| it.is_unused() && !it.is_lingering) else {
+            return;
+        };
+        if entry.remembered_until() > now {
+            entry.is_lingering = true;
+            return self.lingering.push_back((entry.remembered_until(), kind, key.into()));
+        }
+        let (mut buffer, _) = table.remove_entry(key).expect("the table contains the key");
+        if self.buffers.len() < SPARE_MAX {
+            buffer.clear();
+            self.buffers.push(buffer);
+        }
+        if table.capacity() / 8 > table.len().max(SPARE_MAX) {
+            table.shrink_to(2 * table.len().max(SPARE_MAX));
+        }
+    }
+}
+
+fn table_of(kind: LockKind) -> usize {
+    match kind {
+        LockKind::MultiResource => 1,
+        LockKind::AnySlot => 2,
+        _ => 0,
+    }
+}
+
+/// A fast, seeded hasher for keys. Every lock pays for several lookups.
+#[derive(Clone, Copy, Debug)]
+struct KeyHasher(u64);
+
+impl BuildHasher for KeyHasher {
+    type Hasher = Self;
+
+    fn build_hasher(&self) -> Self {
+        *self
+    }
+}
+
+impl Hasher for KeyHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = names::seeded_hash(self.0, bytes);
+    }
+
+    /// Ignores the length of a key, which the hash of its bytes includes.
+    fn write_usize(&mut self, _: usize) {}
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
+}
+
+/// The number of entries for which memory is kept after a burst.
+const SPARE_MAX: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redlock::rules::test_time::at;
+
+    #[test]
+    fn equal_bytes_with_different_meanings_get_different_entries() {
+        let mut keys = Keys::new(7);
+        keys.open(LockKind::Exclusive, b"k").record_contention(at(0));
+        assert!(keys.get(LockKind::Shared, b"k").is_some());
+        assert!(keys.get(LockKind::MultiResource, b"k").is_none());
+        assert!(keys.get(LockKind::AnySlot, b"k").is_none());
+    }
+
+    #[test]
+    fn burst_of_contended_keys_is_remembered_exactly_and_then_forgotten() {
+        let (mut keys, kind) = (Keys::new(7), LockKind::Exclusive);
+        let names = || (0..50_000_u32).map(u32::to_be_bytes);
+        let start = Time::from_nanos(0);
+        for name in names() {
+            keys.open(kind, &name).record_contention(start);
+            keys.close(start, kind, &name);
+        }
+        assert!(names().all(|name| keys.get(kind, &name).is_some_and(|it| it.is_contended(start))));
+        keys.close(start.after(entry::MEMORY), kind, b"other");
+        assert_eq!((keys.tables[0].len(), keys.lingering.len()), (0, 0));
+        assert!(keys.tables[0].capacity() <= 8 * SPARE_MAX + 8);
+    }
+}

@@ -1,0 +1,120 @@
+//! Updates a waiter when its attempt starts and when it fails.
+
+use std::{cmp::Reverse, time::Duration};
+
+use super::{
+    Step, Waiting,
+    membership::Offers,
+    timer::Timer,
+    waiter::{Cause, State},
+    waiting,
+};
+use crate::{
+    error::{Attempt, NodeError, Vote},
+    redlock::util::{NodeId, RequestId},
+    types::Time,
+};
+
+impl Waiting<'_> {
+    /// Records that a request starts an attempt. Returns the index of the key to try, if the
+    /// request needs any one of several and knows which is best.
+    pub(crate) fn attempt_started(&mut self, now: Time, id: RequestId) -> Option<usize> {
+        let request = self.requests.get(id).filter(|request| request.spec().deadline.is_some())?;
+        let waiter = self.waiters.by_request.at(id.slot());
+        let (is_chance, round_trip) =
+            (waiter.timers.is_due(Timer::Chance, now), waiter.pace.round_trip);
+        let survey = waiter.survey().filter(|_| is_chance && request.needs_any_key());
+        let best =
+            survey.and_then(|it| it.outlooks(self.quorum, round_trip).min_by_key(|it| it.1.rank()));
+        self.stats.told += u64::from(is_chance);
+        waiter.enter(State::Attempting(if is_chance { Cause::Chance } else { Cause::Schedule }));
+        best.map(|(index, _)| index)
+    }
+
+    /// Records that a quorum has granted the offer of request `id`, which now counts as an attempt.
+    pub(crate) fn offer_accepted(&mut self, id: RequestId) {
+        self.waiter(id).enter(State::Attempting(Cause::Offer));
+    }
+
+    /// Records the failed `attempt` of a request that goes on waiting, and returns its next step.
+    pub(crate) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
+        self.record_failing_nodes(id, attempt);
+        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let cause = match waiter.state {
+            State::Attempting(cause) => cause,
+            _ => unreachable!("an attempt has failed"),
+        };
+        let (pace, is_miss) = (&mut waiter.pace, cause != Cause::Schedule);
+        pace.misses = match now.since(pace.missed_at) < MISSES_FORGOTTEN {
+            true => pace.misses + u32::from(is_miss),
+            // An isolated refusal by all nodes may follow an extension instead of a lost race.
+            false => u32::from(is_miss && attempt.granted() > 0),
+        };
+        (pace.missed_at, pace.round_trip) = (now, attempt.elapsed);
+        let entry = self.waiters.keys.open(request.kind(), request.key());
+        entry.set_blocked(true);
+        entry.retaken_since = None;
+        let lacked_validity = attempt.granted() >= attempt.quorum() && !attempt.is_contended();
+        match cause {
+            // An offer ages while it waits, so an acquire may still leave enough validity.
+            Cause::Offer if lacked_validity => waiter.membership.offers = Offers::Failed,
+            _ if lacked_validity => {
+                self.forfeit_turn(now, id);
+                return Step::Wait;
+            }
+            _ if entry.holder.is_some() => {
+                self.await_holder(now, id);
+                return Step::Wait;
+            }
+            _ if request.needs_several_keys() => self.choose_keys(now, id, attempt, is_miss),
+            _ => {}
+        }
+        Step::Check
+    }
+
+    /// Records the nodes that the waiter must not rely on after `attempt`.
+    fn record_failing_nodes(&mut self, id: RequestId, attempt: &Attempt) {
+        let (nodes, waiter) = (self.nodes(), self.waiters.by_request.at(id.slot()));
+        // Overloaded nodes would never recover if each waiter that timed out began to poll. A waiter
+        // whose attempts keep timing out leaves the queue, because it would waste its turns.
+        let is_timeout = |vote: &Vote| matches!(vote, Vote::Unknown(NodeError::Timeout));
+        let has_timeout = attempt.votes.iter().any(is_timeout);
+        let had_timeout = std::mem::replace(&mut waiter.had_timeout, has_timeout);
+        let is_excused = self.settings.wait_queue && !had_timeout;
+        let is_failing = |(node, vote): &(NodeId, &Vote)| match vote {
+            Vote::NotSent(NodeError::Restarted { .. }) => false,
+            Vote::NotSent(_) | Vote::Unknown(_) if !self.sessions[node.index()].is_ready() => false,
+            Vote::NotSent(_) | Vote::Failed(_) => true,
+            vote => is_timeout(vote) && !is_excused,
+        };
+        waiter.failing =
+            nodes.zip(attempt.votes.iter()).filter(is_failing).map(|(node, _)| node).collect();
+    }
+
+    /// Chooses the queues of a request that needs several keys, after its `attempt` has failed.
+    ///
+    /// Such a request waits for the one key that refused it, and leaves the others to anybody. Only
+    /// if it then misses its turn, because another key is taken, does it reserve them all. The holder
+    /// of one key may be waiting for another, so that ends after a period, which doubles each time.
+    fn choose_keys(&mut self, now: Time, id: RequestId, attempt: &Attempt, is_miss: bool) {
+        let prefix = self.settings.key_prefix.len();
+        let (request, waiter) = self.parts(id);
+        let refusals = |key: &[u8]| attempt.taken().filter(|it| *it.1 == key[prefix..]).count();
+        let refused = request.keys().map(refusals).enumerate().filter(|(_, count)| *count > 0);
+        let membership = &mut waiter.membership;
+        if let Some((index, _)) = refused.min_by_key(|(_, count)| Reverse(*count)) {
+            membership.awaited_key = index;
+        }
+        if is_miss && membership.has_entries() && !waiter.timers.is_running(Timer::Reserve, now) {
+            let longest = request.spec().ttl.duration().max(RESERVE_MIN);
+            membership.reserve_for = (membership.reserve_for * 2).clamp(RESERVE_MIN, longest);
+            waiter.timers.set(Timer::Reserve, now.after(membership.reserve_for));
+        }
+    }
+}
+
+/// The time after which a failed attempt no longer delays the next one.
+const MISSES_FORGOTTEN: Duration = Duration::from_secs(1);
+
+/// The first period for which a request for several keys reserves them.
+const RESERVE_MIN: Duration = Duration::from_secs(1);

@@ -1,0 +1,258 @@
+//! Begins and sends a check, and records the replies in the ways that all listening states share.
+
+use std::{ops::Range, time::Duration};
+
+use super::{
+    Step, Waiting,
+    membership::{Access, Offers, overdue},
+    outlook::Status,
+    queued::Queued,
+    survey::Survey,
+    timer::Timer,
+    waiter::State,
+    waiting,
+};
+use crate::{
+    redlock::{
+        connection::session::WaitQuery,
+        request::Obstacle,
+        util::{NodeId, NodeSet, RequestId},
+        wire::queue::{self, Offer, Ticket},
+    },
+    types::Time,
+};
+
+/// A check that has begun. The engine sends it to each of `nodes` with [`Waiting::send_check`], and
+/// then calls [`Waiting::plan`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CheckPlan {
+    pub(crate) nodes: NodeSet,
+    /// The waiter's ticket, if the check should offer a token.
+    pub(crate) offers_as: Option<Ticket>,
+}
+
+// Sending.
+impl Waiting<'_> {
+    /// Begins a check for `step`, which is [`Step::Check`], [`Step::Offer`] or [`Step::Yield`].
+    ///
+    /// `granted` contains the nodes that have granted the request's offer, which are not asked.
+    pub(crate) fn begin_check(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        step: Step,
+        granted: NodeSet,
+    ) -> CheckPlan {
+        if step != Step::Check {
+            self.waiter(id).membership.withhold_offers(step == Step::Yield);
+        }
+        let access = self.access(now, id);
+        let offers = self.can_offer(id) && self.waiter(id).membership.offers == Offers::Allowed;
+        let offers_as = match access {
+            Access::Ranked(_, ticket) if offers => Some(ticket),
+            _ => None,
+        };
+        let granted = if offers_as.is_some() { granted } else { NodeSet::default() };
+        let keys = self.checked_keys(now, id, access);
+        if let Access::Ranked(..) = access {
+            self.occupy(now, id, keys.clone());
+        }
+        let mut survey = self.next_survey(now, id, keys, access);
+        let nodes = self.choose_nodes(now, id, &mut survey, (access, granted));
+        self.restart_timers(now, id, !granted.is_empty());
+        let waiter = self.waiter(id);
+        waiter.state = match access {
+            Access::None => State::Polling(survey),
+            Access::Unranked(_) => State::Ranking(survey),
+            Access::Ranked(..) => State::Queued(Queued::new(survey, offers, &waiter.state)),
+        };
+        if waiter.is_polling() && !waiter.membership.rejected_by.is_empty() {
+            // No notification reports that the queue is usable again.
+            waiter.timers.set(Timer::Refresh, waiter.membership.retry_at);
+        }
+        CheckPlan { nodes, offers_as }
+    }
+
+    /// Returns the indices of the keys that the next check of request `id` asks about.
+    fn checked_keys(&mut self, now: Time, id: RequestId, access: Access) -> Range<usize> {
+        let (request, waiter) = self.parts(id);
+        let awaits_one =
+            request.needs_several_keys() && !waiter.timers.is_running(Timer::Reserve, now);
+        let awaited = waiter.membership.awaited_key;
+        match access {
+            Access::Unranked(_) => 0..1,
+            Access::Ranked(..) if awaits_one => awaited..awaited + 1,
+            _ => 0..request.keys().count(),
+        }
+    }
+
+    /// Counts a check of `keys`, and returns its survey.
+    fn next_survey(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        keys: Range<usize>,
+        access: Access,
+    ) -> Survey {
+        let (delay, nodes) = (self.backoff(id), self.nodes());
+        let request = waiting(self.requests, id);
+        if self.waiters.by_request.at(id.slot()).pace.checks == 0 {
+            self.waiters.set_listening(id, request, true);
+        }
+        let (waiter, timeout) =
+            (self.waiters.by_request.at(id.slot()), request.spec().node_timeout);
+        // The replies bring this forward if a queued waiter has to poll.
+        let poll = if matches!(access, Access::None) { delay } else { delay.max(timeout) };
+        let mut survey = Survey::new(now, keys, self.sessions.len(), now.after(poll));
+        if let Some(previous) = waiter.state.survey() {
+            self.stats.looks += 1;
+            if previous.keys == survey.keys {
+                let is_unchanged = |node: &NodeId| previous.is_watched(*node, now.after(timeout));
+                survey.unchanged = nodes.filter(is_unchanged).collect();
+            }
+            // Spurious notifications come in quick succession.
+            if now.since(previous.sent_at) >= self.settings.recheck / 2 {
+                waiter.pace.futile_checks = 0;
+            }
+        }
+        waiter.pace.checks += 1;
+        survey
+    }
+
+    /// Returns the nodes that a check asks, and records in `survey` why it omits the others.
+    fn choose_nodes(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        survey: &mut Survey,
+        (access, granted): (Access, NodeSet),
+    ) -> NodeSet {
+        let (nodes, mut asked) = (self.nodes(), NodeSet::default());
+        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let skipped = match access {
+            Access::None => waiter.failing,
+            _ => waiter.membership.rejected_by,
+        };
+        for node in nodes {
+            let is_ready = self.sessions[node.index()].is_ready();
+            match self.quarantines.remaining(now, node, request.keys()) {
+                _ if granted.contains(node) => survey.set_all(node, Status::Open),
+                // Reconnecting does not cure a permanent error, so the waiter must not rely on it.
+                _ if !is_ready && waiter.failing.contains(node) => {}
+                _ if !is_ready => survey.set_all(node, Status::Disconnected),
+                Some(left) => survey.set_all(node, Status::Quarantined { until: now.after(left) }),
+                None if skipped.contains(node) => {}
+                None => asked.insert(node),
+            }
+        }
+        asked
+    }
+
+    /// Stops the timers that a new check makes obsolete, and restarts [`Timer::Recheck`].
+    fn restart_timers(&mut self, now: Time, id: RequestId, has_grants: bool) {
+        let (waiter, shortest) = (self.waiters.by_request.at(id.slot()), self.settings.recheck);
+        let (yield_at, recheck) = (now.after(waiter.patience()), &mut waiter.pace.recheck);
+        if recheck.is_zero() || waiter.timers.is_due(Timer::Recheck, now) {
+            *recheck = (*recheck * 2).clamp(shortest, shortest * RECHECK_GROWTH);
+        }
+        let timers = &mut waiter.timers;
+        timers.keep_only(&[Timer::Yield, Timer::Reserve]);
+        timers.set(Timer::Recheck, now.after(self.random.delay(*recheck * 7 / 8, *recheck)));
+        match has_grants {
+            true => timers.advance(Timer::Yield, yield_at),
+            false => timers.set(Timer::Yield, None),
+        }
+        if timers.is_due(Timer::Reserve, now) {
+            timers.set(Timer::Reserve, None);
+        }
+    }
+
+    /// Sends the current check of request `id` to `node`, with `offer` if the plan asks for one.
+    pub(crate) fn send_check(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        node: NodeId,
+        offer: Option<Offer>,
+    ) {
+        let waiter = self.waiter(id);
+        let (check, keys) =
+            (waiter.pace.checks, waiter.survey().map_or(0..0, |it| it.keys.clone()));
+        for index in keys.clone() {
+            let key_index = u8::try_from(index).unwrap_or(u8::MAX);
+            let query = WaitQuery { request: id, check, key_index, is_last: index + 1 == keys.end };
+            match self.waiter(id).is_polling() {
+                true => self.send_poll(now, node, query),
+                false => self.send_join(now, node, query, offer),
+            }
+        }
+    }
+
+    /// Sends `PTTL` for the key of `query` to `node`. Returns `false` if that is not possible.
+    pub(super) fn query_ttl(&mut self, now: Time, node: NodeId, query: WaitQuery) -> bool {
+        let request = waiting(self.requests, query.request);
+        let key = request.keys().nth(query.key_index.into()).unwrap_or_default();
+        self.sessions[node.index()].query_ttl(now, key, query, overdue(now, request, self.settings))
+    }
+}
+
+// Receiving.
+impl Waiting<'_> {
+    /// Returns `true` if `query` belongs to the latest check of a request that is still waiting.
+    pub(crate) fn is_current(&mut self, query: WaitQuery) -> bool {
+        self.requests.get(query.request).is_some()
+            && self.waiter(query.request).pace.checks == query.check
+    }
+
+    /// Records the `status` that `node` has replied to the current `query`. Returns `true` if a quorum
+    /// has replied with that.
+    pub(super) fn record_reply(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        query: WaitQuery,
+        status: Status,
+    ) -> bool {
+        let waiter = self.waiters.by_request.at(query.request.slot());
+        let Some(survey) = waiter.state.survey() else {
+            return false;
+        };
+        if status == Status::Open && survey.unchanged.contains(node) {
+            self.sessions[node.index()].record_missed_notification();
+        }
+        survey.view(query.key_index.into(), node).into_iter().for_each(|view| view.status = status);
+        survey.replies += u8::from(query.is_last);
+        if !query.is_last || survey.replies != self.quorum.needed() {
+            return false;
+        }
+        let pace = &mut waiter.pace;
+        pace.round_trip = now.since(survey.sent_at);
+        if let Some(place) = survey.best_place(self.quorum) {
+            let expiry = place.ttl.map(|ttl| now.after(ttl));
+            match place.state == queue::State::Held && is_near(pace.expiry, expiry, pace.round_trip)
+            {
+                true => pace.futile_checks += 1,
+                false => (pace.expiry, pace.futile_checks) = (expiry, 0),
+            }
+        }
+        if survey.views().any(|view| view.place().is_some()) {
+            self.record_obstacle(query.request, Obstacle::Holder(None));
+        }
+        true
+    }
+}
+
+/// Returns `true` if two reported expiry times can be the same, given that a report can be late by
+/// `delay`. `None` is a key without an expiry.
+pub(super) fn is_near(one: Option<Time>, other: Option<Time>, delay: Duration) -> bool {
+    one.zip(other).map_or(one == other, |(one, other)| {
+        one.since(other).max(other.since(one)) <= EXPIRY_PRECISION + delay
+    })
+}
+
+/// The tolerance for comparing expiry times, which servers report in whole milliseconds.
+const EXPIRY_PRECISION: Duration = Duration::from_millis(2);
+
+/// The longest interval between a waiter's checks, as a multiple of the initial interval. The
+/// interval doubles up to this limit while the lock stays taken.
+pub(super) const RECHECK_GROWTH: u32 = 6;

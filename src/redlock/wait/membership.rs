@@ -1,0 +1,249 @@
+//! A request's ticket and its entries in the nodes' wait queues.
+
+use std::{ops::Range, time::Duration};
+
+use smallvec::SmallVec;
+
+use super::{Waiting, check::RECHECK_GROWTH, waiter::State, waiting};
+use crate::{
+    redlock::{
+        connection::session::Caller,
+        request::Request,
+        settings::Settings,
+        util::{NodeId, NodeSet, RequestId},
+        wire::queue::{Call, Entry, Operation, Ticket},
+    },
+    types::{Time, Token},
+};
+
+/// A request's presence in the wait queues on the nodes.
+#[derive(Debug, Default)]
+pub(super) struct Membership {
+    pub(super) ticket: Option<Ticket>,
+    /// The indices of the keys in whose queues the request may have entries.
+    keys: Range<usize>,
+    /// When the request first joined.
+    pub(super) joined_at: Option<Time>,
+    pub(super) offers: Offers,
+    /// The nodes on which the queue script has failed. They are tried again at `retry_at`, after the
+    /// interval `retry_after`.
+    pub(super) rejected_by: NodeSet,
+    pub(super) retry_at: Time,
+    retry_after: Duration,
+    /// For a request that needs several keys: the one that it waits for, and the latest period for
+    /// which it has reserved them all.
+    pub(super) awaited_key: usize,
+    pub(super) reserve_for: Duration,
+}
+
+/// Whether a request for a plain exclusive lock offers a token.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum Offers {
+    #[default]
+    Allowed,
+    /// The request gave up a minority of grants. It offers again only if the lock may be free,
+    /// because a holder may need those nodes.
+    Withheld,
+    /// A node could not use an offer, or its grant did not count. The request claims its turn with
+    /// an ordinary acquire, whose votes report any lasting cause.
+    Failed,
+}
+
+/// The use that a request can make of the queues, with the nodes whose queues work.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Access {
+    None,
+    /// Too few of the nodes' clocks are known for a ticket.
+    Unranked(NodeSet),
+    Ranked(NodeSet, Ticket),
+}
+
+impl Membership {
+    pub(super) fn has_entries(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
+    /// Returns `true` if the request may have an entry with `ticket` for its key `index`.
+    pub(super) fn has_entry(&self, ticket: Ticket, index: usize) -> bool {
+        self.ticket == Some(ticket) && self.keys.contains(&index)
+    }
+
+    /// Avoids the queue of `node` for a while, because the queue script has failed there.
+    pub(super) fn reject(&mut self, now: Time, node: NodeId) {
+        if self.rejected_by.is_empty() {
+            self.retry_after = (self.retry_after * 2).clamp(QUEUE_RETRY_MIN, QUEUE_RETRY_MAX);
+        }
+        self.rejected_by.insert(node);
+        self.retry_at = now.after(self.retry_after);
+    }
+
+    /// Withholds or resumes offers, unless one has failed.
+    pub(super) fn withhold_offers(&mut self, is_withheld: bool) {
+        if self.offers != Offers::Failed {
+            self.offers = if is_withheld { Offers::Withheld } else { Offers::Allowed };
+        }
+    }
+}
+
+impl Waiting<'_> {
+    /// Returns the nodes whose queues request `id` can use, if they form a quorum.
+    ///
+    /// A waiter that reaches only a minority could never use its turn, and would block the others.
+    pub(super) fn usable_nodes(&mut self, now: Time, id: RequestId) -> Option<NodeSet> {
+        let (request, nodes) = (waiting(self.requests, id), self.nodes());
+        if !self.settings.wait_queue || request.spec().token.is_some() {
+            return None;
+        }
+        let waiter = self.waiters.by_request.at(id.slot());
+        if waiter.membership.retry_at <= now {
+            waiter.membership.rejected_by = NodeSet::default();
+        }
+        let is_usable = |node: &NodeId| {
+            self.sessions[node.index()].can_queue()
+                && self.quarantines.remaining(now, *node, request.keys()).is_none()
+        };
+        let usable =
+            nodes.filter(is_usable).collect::<NodeSet>().without(waiter.membership.rejected_by);
+        self.quorum.is_met_by(usable.without(waiter.failing)).then_some(usable)
+    }
+
+    /// Returns the use that request `id` can make of the queues. Gives it a ticket if it can have
+    /// one, and leaves the queues if it cannot use them.
+    pub(super) fn access(&mut self, now: Time, id: RequestId) -> Access {
+        let Some(usable) = self.usable_nodes(now, id) else {
+            self.occupy(now, id, 0..0);
+            return Access::None;
+        };
+        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        if waiter.membership.ticket.is_none() {
+            let clock =
+                |node: NodeId| self.sessions[node.index()].server_micros(waiter.position.rank);
+            let mut times: SmallVec<[u64; 7]> = usable.filter_map(clock).collect();
+            times.sort_unstable();
+            // The median of all clocks outvotes a wrong one, but a slow node is not waited for twice.
+            let overdue = now.before(request.spec().node_timeout);
+            let is_awaited = |node: NodeId| {
+                clock(node).is_none() && !self.sessions[node.index()].has_queue_call_before(overdue)
+            };
+            let has_asked = matches!(waiter.state, State::Ranking(_));
+            if (has_asked || !usable.into_iter().any(is_awaited))
+                && times.len() >= self.quorum.needed().into()
+            {
+                let (micros, serial) = (times[(times.len() - 1) / 2], waiter.position.serial);
+                waiter.membership.ticket = Some(Ticket::new(micros, self.waiters.locker, serial));
+            }
+        }
+        waiter.membership.ticket.map_or(Access::Unranked(usable), |it| Access::Ranked(usable, it))
+    }
+
+    /// Asks those of `nodes` for the time whose clocks are unknown, so that later requests can have a
+    /// ticket at once.
+    pub(super) fn read_clocks(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
+        let request = waiting(self.requests, id);
+        let overdue = overdue(now, request, self.settings);
+        for node in nodes {
+            let session = &mut self.sessions[node.index()];
+            if session.server_micros(now).is_none() && !session.has_queue_call_before(Time::NEVER) {
+                session.leave_queues(
+                    now,
+                    request.keys().take(1),
+                    Ticket::NONE,
+                    Caller::None,
+                    overdue,
+                );
+            }
+        }
+    }
+
+    /// Claims the turn of a request whose attempt for `token` is about to be sent to `nodes`, if it
+    /// has a ticket.
+    pub(crate) fn claim(&mut self, now: Time, id: RequestId, token: Token, nodes: NodeSet) {
+        if self.waiter(id).membership.ticket.is_none() {
+            return;
+        }
+        let Access::Ranked(usable, ticket) = self.access(now, id) else {
+            return;
+        };
+        // The slots that the attempt does not need go to the next waiter at once.
+        let request = waiting(self.requests, id);
+        let slot = request.slots().current();
+        self.occupy(now, id, slot.map_or(0..request.keys().count(), |slot| slot..slot + 1));
+        let request = waiting(self.requests, id);
+        let (overdue, (kind, keys)) = (overdue(now, request, self.settings), request.target());
+        let operation = Operation::Claim(entry(now, request, self.settings), token);
+        for node in nodes.within(usable) {
+            for key in kind.split(keys) {
+                let call = Call { key, ticket, operation };
+                self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
+            }
+        }
+    }
+
+    /// Records that request `id` is about to join the queues of the keys with the indices `keys`,
+    /// and removes its entries from all others.
+    pub(super) fn occupy(&mut self, now: Time, id: RequestId, keys: Range<usize>) {
+        let membership = &mut self.waiters.by_request.at(id.slot()).membership;
+        if !keys.is_empty() && membership.joined_at.is_none() {
+            membership.joined_at = Some(now);
+            self.stats.queued += 1;
+        }
+        let before = std::mem::replace(&mut membership.keys, keys.clone());
+        let Some(ticket) = membership.ticket.filter(|_| !before.is_empty()) else {
+            return;
+        };
+        let request = waiting(self.requests, id);
+        let is_left = |(index, _): &(usize, _)| before.contains(index) && !keys.contains(index);
+        for session in &mut *self.sessions {
+            let left = request.keys().enumerate().filter(is_left).map(|(_, key)| key);
+            session.leave_queues(
+                now,
+                left,
+                ticket,
+                Caller::None,
+                overdue(now, request, self.settings),
+            );
+        }
+    }
+
+    /// Returns `true` if the nodes can grant the lock of request `id` on its behalf, and no such
+    /// grant has failed.
+    ///
+    /// A grant from a cluster server needs evidence that the server still owns the slot, which the
+    /// router collects only for the replies to lock commands.
+    pub(super) fn can_offer(&mut self, id: RequestId) -> bool {
+        let (request, waiter) = self.parts(id);
+        request.kind().is_plain()
+            && request.spec().token.is_none()
+            && waiter.membership.offers != Offers::Failed
+            && !self.sessions.iter().any(|session| session.identity().is_cluster_mode)
+    }
+
+    /// Records that a grant of the offer of request `id` did not count.
+    pub(crate) fn offer_failed(&mut self, id: RequestId) {
+        self.waiter(id).membership.offers = Offers::Failed;
+    }
+}
+
+/// Returns the time at which a node that has not answered a query for `request` counts as dead.
+pub(super) fn overdue(now: Time, request: &Request, settings: &Settings) -> Time {
+    now.after(settings.connect_timeout.max(request.spec().node_timeout))
+}
+
+pub(super) fn entry<'a>(now: Time, request: &Request, settings: &'a Settings) -> Entry<'a> {
+    let longest = request.spec().deadline.unwrap_or(now).since(now);
+    Entry {
+        sharing: request.kind().sharing(),
+        max_holders: request.spec().max_holders,
+        // The queue outlives two missed rechecks of its last waiter, or that waiter's deadline.
+        queue_ttl: (settings.recheck * RECHECK_GROWTH * 5 / 2).min(longest).max(QUEUE_TTL_MIN),
+        label: &settings.label,
+    }
+}
+
+/// The shortest lifetime of a queue that no waiter refreshes.
+const QUEUE_TTL_MIN: Duration = Duration::from_secs(5);
+
+/// The bounds of the time for which a waiter avoids a queue whose script has failed. The time
+/// doubles with each failure, because the cause may be permanent.
+const QUEUE_RETRY_MIN: Duration = Duration::from_secs(1);
+const QUEUE_RETRY_MAX: Duration = Duration::from_secs(60);

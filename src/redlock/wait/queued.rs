@@ -1,0 +1,258 @@
+//! A waiter in the nodes' wait queues: its joins, and the replies and notices that it receives.
+
+use std::time::Duration;
+
+use super::{
+    Waiting,
+    check::is_near,
+    membership::{Offers, entry, overdue},
+    outlook::{Status, Tracking, View},
+    survey::Survey,
+    timer::Timer,
+    waiter::{Pace, State},
+    waiting,
+};
+use crate::{
+    redlock::{
+        connection::session::{Caller, WaitQuery},
+        request::Spec,
+        settings::Settings,
+        util::{NodeId, RequestId},
+        wire::{
+            notification::RemainingTtl,
+            queue::{self, Answer, CALL, Call, Notice, Offer, Operation, Place, Ticket},
+        },
+    },
+    types::Time,
+};
+
+/// The state of a waiter that is in the nodes' queues.
+#[derive(Debug)]
+pub(super) struct Queued {
+    pub(super) survey: Survey,
+    has_offer: bool,
+    /// The position at the previous check, and the polling interval that was chosen for it.
+    progress: Option<(u16, Duration)>,
+}
+
+impl Queued {
+    pub(super) fn new(survey: Survey, has_offer: bool, previous: &State) -> Self {
+        let progress =
+            if let State::Queued(previous) = previous { previous.progress } else { None };
+        Self { survey, has_offer, progress }
+    }
+
+    /// Chooses when to poll from `place`, if no node would notify the waiter.
+    ///
+    /// The lock is idle while the queue waits for a polling waiter, so that waiter polls faster
+    /// while the queue moves. `longest` is the delay of its retry policy.
+    fn adjust_polling(&mut self, now: Time, place: Place, round_trip: Duration, longest: Duration) {
+        let (previous, last) = self.progress.unwrap_or((0, longest));
+        let (position, moved) =
+            (u32::from(place.position), previous.saturating_sub(place.position));
+        let shortest = round_trip.max(POLL_MIN) * (position + 1);
+        let is_moving = previous != place.position || place.state == queue::State::Reserved;
+        let interval = match moved {
+            _ if is_moving && position < NEAR_FRONT => shortest,
+            0 => last * 2,
+            // At the observed speed, this is half of the remaining wait.
+            moved => shortest.max(last * position / u32::from(moved) / 2),
+        };
+        self.progress = Some((place.position, interval.min(longest)));
+        self.survey.poll_at = now.after(interval.min(longest));
+    }
+}
+
+impl Waiting<'_> {
+    /// Sends `query` to `node` as a join, or only asks for the time if the waiter has no ticket.
+    pub(super) fn send_join(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        query: WaitQuery,
+        offer: Option<Offer>,
+    ) {
+        let (id, index) = (query.request, usize::from(query.key_index));
+        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let (session, ticket) = (&mut self.sessions[node.index()], waiter.membership.ticket);
+        let call = Call {
+            key: request.keys().nth(index).unwrap_or_default(),
+            ticket: ticket.unwrap_or(Ticket::NONE),
+            operation: match ticket {
+                Some(_) => Operation::Join(entry(now, request, self.settings), offer),
+                None => Operation::Leave,
+            },
+        };
+        let overdue = overdue(now, request, self.settings);
+        if !session.call_queue(now, call, Caller::Waiter(query), overdue) {
+            waiter.membership.reject(now, node);
+            return self.refresh_by(id, now);
+        }
+        let can_track =
+            ticket.is_some() && session.supports_tracking() && !waiter.distrusts_tracking();
+        // A request that starts in a busy queue is usually called before tracking would help.
+        let is_postponed = request.attempts() == 0 && query.check == 1 && session.is_subscribed();
+        let tracking = match can_track {
+            true if is_postponed => Tracking::Off,
+            true if self.query_ttl(now, node, query) => Tracking::Requested,
+            _ => Tracking::Unavailable,
+        };
+        if let Some(view) = self.waiter(id).survey().and_then(|survey| survey.view(index, node)) {
+            *view = View { status: Status::Asked, tracking };
+        }
+    }
+
+    /// Handles the reply of `node` to a call of the queue script.
+    pub(crate) fn answer_received(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        query: WaitQuery,
+        answer: Answer,
+    ) {
+        if !self.is_current(query) {
+            return;
+        }
+        let id = query.request;
+        let waiter = self.waiter(id);
+        let status = match answer {
+            Answer::Notice { notice: Notice::Place(place), .. } if place.is_turn() => {
+                if matches!(waiter.state, State::Queued(Queued { has_offer: true, .. })) {
+                    waiter.membership.offers = Offers::Failed;
+                }
+                Status::Open
+            }
+            Answer::Notice { notice: Notice::Place(place), .. } => Status::Taken { place, at: now },
+            Answer::Notice { notice: Notice::Grant { .. }, .. } => Status::Open,
+            Answer::Notice { .. } => Status::Unknown,
+            Answer::NoScript => {
+                self.refresh_by(id, now);
+                Status::Unknown
+            }
+            Answer::Failed => {
+                waiter.membership.reject(now, node);
+                self.review_access(now, id);
+                Status::Unknown
+            }
+        };
+        let has_quorum = self.record_reply(now, node, query, status);
+        let longest = if has_quorum { self.backoff(id) } else { Duration::ZERO };
+        let waiter = self.waiters.by_request.at(id.slot());
+        let patience = waiter.patience();
+        match &mut waiter.state {
+            State::Ranking(survey) if survey.replies >= self.quorum.needed() => {
+                let is_complete = survey.views().all(|view| view.status != Status::Asked);
+                self.refresh_by(id, if is_complete { now } else { now.after(patience) });
+            }
+            State::Queued(queued) if has_quorum => {
+                if let Some(place) = queued.survey.best_place(self.quorum) {
+                    queued.adjust_polling(now, place, waiter.pace.round_trip, longest);
+                }
+            }
+            _ => {}
+        }
+        self.plan(now, id);
+    }
+
+    /// Handles a `place` that `node` has published for the waiter with `ticket`. Returns `false` if
+    /// no such waiter has an entry for `key`.
+    pub(crate) fn place_received(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        (key, ticket): (&[u8], Ticket),
+        place: Place,
+    ) -> bool {
+        let mut listeners = self.listeners(Some(key)).into_iter();
+        let found =
+            listeners.find(|(id, index)| self.waiter(*id).membership.has_entry(ticket, *index));
+        let Some((id, index)) = found else {
+            return false;
+        };
+        let fresh_for = fresh_for(waiting(self.requests, id).spec(), self.settings);
+        let (can_offer, waiter) = (self.can_offer(id), self.waiters.by_request.at(id.slot()));
+        let patience = waiter.patience();
+        let State::Queued(Queued { survey, has_offer, .. }) = &mut waiter.state else {
+            return true;
+        };
+        let is_old = now.since(survey.sent_at) > fresh_for / 2;
+        // The reply that is on its way is newer than the notice.
+        let Some(view) = survey.view(index, node).filter(|view| view.status != Status::Asked)
+        else {
+            return true;
+        };
+        if place.is_turn() {
+            view.status = Status::Open;
+            waiter.membership.withhold_offers(false);
+            // An offer needs no quorum of calls, because each node answers it separately.
+            self.refresh_by(id, if can_offer { now } else { now.after(patience) });
+        } else {
+            let is_stored = view.last_place().is_none_or(|place| place.has_offer);
+            let place = Place { is_subscribed: true, has_offer: is_stored, ..place };
+            view.status = Status::Taken { place, at: now };
+            let needs_new_offer = *has_offer && place.position == 0 && (is_old || !is_stored);
+            if place.asks_to_rejoin() || needs_new_offer {
+                self.refresh_by(id, now);
+            }
+        }
+        self.plan(now, id);
+        true
+    }
+
+    /// Records that `node` has granted the offer of request `id`, which still lacks a quorum.
+    pub(crate) fn offer_granted(&mut self, now: Time, id: RequestId, node: NodeId) {
+        let waiter = self.waiter(id);
+        if let Some(survey) = waiter.survey() {
+            survey.set_all(node, Status::Open);
+            waiter.timers.advance(Timer::Yield, now.after(waiter.patience()));
+            self.plan(now, id);
+        }
+    }
+}
+
+impl View {
+    /// Compares the `ttl` that followed a join with the join's reply. Tracking began only with the
+    /// former, so no notification reports a change between the two.
+    pub(super) fn compare_ttl(&mut self, now: Time, ttl: RemainingTtl) {
+        let Status::Taken { place, at } = self.status else {
+            return;
+        };
+        let expiry = place.ttl.map(|ttl| at.after(ttl));
+        let is_same = match (place.state, ttl) {
+            (queue::State::Held, RemainingTtl::ExpiresIn(ttl)) => {
+                is_near(expiry, Some(now.after(ttl)), now.since(at))
+            }
+            (queue::State::Held | queue::State::Listed, RemainingTtl::Gone) => false,
+            _ => true,
+        };
+        if !is_same {
+            self.status = Status::Changed { place, at: now };
+        }
+    }
+}
+
+/// Returns the longest random delay before a called waiter's attempt. It must respond before its
+/// call lapses.
+pub(super) fn max_jitter(pace: &Pace, ttl: Duration) -> Duration {
+    match pace.misses {
+        0 | 1 => Duration::ZERO,
+        misses => (pace.jitter_unit() * (1 << misses.min(10))).min(CALL / 3).min(ttl / 8),
+    }
+}
+
+/// Returns for how long after receiving it a node may grant an offer for a request with `spec`. The
+/// lock's validity is shorter by up to that time.
+pub(crate) fn fresh_for(spec: &Spec<'_>, settings: &Settings) -> Duration {
+    let slack = spec.ttl.validity(settings.drift).saturating_sub(spec.min_validity);
+    (spec.ttl.duration() / 8).min(slack / 2).min(FRESH_MAX)
+}
+
+/// The longest time for which an offer can be granted. A waiter that is paused within this time
+/// costs a whole TTL, like a holder that has crashed.
+const FRESH_MAX: Duration = Duration::from_millis(500);
+
+/// The number of waiters that poll as fast as a moving queue could reach them.
+const NEAR_FRONT: u32 = 8;
+
+/// The shortest interval at which the first waiter polls a queue that is moving.
+const POLL_MIN: Duration = Duration::from_millis(1);

@@ -1,0 +1,96 @@
+//! The nodes' reports on a waiter's keys since its latest check.
+
+use std::{ops::Range, time::Duration};
+
+use smallvec::SmallVec;
+
+use super::outlook::{Outlook, Status, Tracking, View};
+use crate::{
+    redlock::{
+        quorum::Quorum,
+        util::{NodeId, NodeSet},
+        wire::queue::{Place, State},
+    },
+    types::Time,
+};
+
+/// One check, and a waiter's view of each checked key on each node.
+#[derive(Debug)]
+pub(super) struct Survey {
+    pub(super) sent_at: Time,
+    /// The indices of the checked keys among the request's keys.
+    pub(super) keys: Range<usize>,
+    views: SmallVec<[View; 5]>,
+    /// The nodes on which the keys were tracked, unchanged and unexpired when the check began. If a
+    /// key turns out to be gone there, the node has failed to send a notification.
+    pub(super) unchanged: NodeSet,
+    /// The number of nodes that have replied.
+    pub(super) replies: u8,
+    /// When to ask again if the waiter cannot rely on notifications.
+    pub(super) poll_at: Time,
+}
+
+impl Survey {
+    pub(super) fn new(now: Time, keys: Range<usize>, nodes: usize, poll_at: Time) -> Self {
+        let views = SmallVec::from_elem(View::default(), keys.len() * nodes);
+        Self { sent_at: now, keys, views, unchanged: NodeSet::default(), replies: 0, poll_at }
+    }
+
+    fn nodes(&self) -> usize {
+        self.views.len() / self.keys.len()
+    }
+
+    /// Returns the view of the request's key with the index `key`, if that key was checked.
+    pub(super) fn view(&mut self, key: usize, node: NodeId) -> Option<&mut View> {
+        let index = key.checked_sub(self.keys.start)? * self.nodes() + node.index();
+        self.views.get_mut(index)
+    }
+
+    pub(super) fn views(&self) -> impl Iterator<Item = &View> {
+        self.views.iter()
+    }
+
+    /// Iterates over the views of all keys on `node`.
+    pub(super) fn on(&mut self, node: NodeId) -> impl Iterator<Item = &mut View> {
+        let nodes = self.nodes();
+        self.views.iter_mut().skip(node.index()).step_by(nodes)
+    }
+
+    pub(super) fn set_all(&mut self, node: NodeId, status: Status) {
+        self.on(node).for_each(|view| *view = View { status, ..View::default() });
+    }
+
+    /// Returns `true` if `node` must report it should any key be freed before `until`.
+    pub(super) fn is_watched(&mut self, node: NodeId, until: Time) -> bool {
+        self.on(node).all(|view| match (view.status, view.tracking) {
+            (Status::Taken { place, at }, Tracking::On) => {
+                place.state == State::Held && place.ttl.is_some_and(|ttl| until < at.after(ttl))
+            }
+            _ => false,
+        })
+    }
+
+    /// Returns the waiter's most promising place for any key. While a key may be held on so many nodes
+    /// that no quorum is left, movement on its other nodes is ignored.
+    pub(super) fn best_place(&self, quorum: Quorum) -> Option<Place> {
+        let is_held = |place: &Place| place.state == State::Held;
+        let places = self.views.chunks(self.nodes()).flat_map(|views| {
+            let places = views.iter().filter_map(View::place);
+            let held = places.clone().filter(is_held).count();
+            let asked = views.iter().filter(|view| view.status == Status::Asked).count();
+            let is_blocked = held > 0 && held + asked > quorum.spare();
+            places.filter(move |place| !is_blocked || is_held(place))
+        });
+        places.min_by_key(|place| (is_held(place), place.position))
+    }
+
+    /// Iterates over the index and the outlook of each checked key.
+    pub(super) fn outlooks(
+        &self,
+        quorum: Quorum,
+        round_trip: Duration,
+    ) -> impl Iterator<Item = (usize, Outlook)> {
+        let outlook = move |views| Outlook::of(views, quorum, round_trip);
+        self.keys.clone().zip(self.views.chunks(self.nodes()).map(outlook))
+    }
+}
