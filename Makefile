@@ -50,13 +50,14 @@ matrix: setup-tests
 fuzz:
 	SECONDS_EACH=$(or $(SECONDS),60) TARGET="$(TARGET)" RECORD="$(RECORD)" scripts/fuzz.sh
 
-# Measures everything, beside a bare loop and beside other libraries, and writes BENCHMARKS.md. A quarter of an hour, on a
+# Measures everything, beside a bare loop and beside other libraries, and writes BENCHMARKS.md. Twenty minutes, on a
 # machine that has nothing else to do; `make bench MODE=quick` shows only that everything runs.
 bench: setup
 	scripts/bench.sh $(MODE)
 
-# Measures the wait for a contended lock beside an ideal queue, PostgreSQL, etcd and rslock, in about six minutes. To run a part:
-# CELLS=half,8,32,crowd CONTENDERS=ideal,quorlock SECONDS=4. TOPOLOGY=uniform makes every round trip 2 ms.
+# Measures the wait for a contended lock beside an ideal queue, PostgreSQL, etcd and rslock, and the other design targets, in about
+# nine minutes. To run a part: CELLS=half,8,32,keys,crowd,recovery,frozen,release CONTENDERS=ideal,quorlock SECONDS=4.
+# TOPOLOGY=uniform makes every round trip 2 ms.
 bench-contention: setup
 	scripts/bench-contention.sh $(if $(CELLS),cells=$(CELLS)) $(if $(CONTENDERS),contenders=$(CONTENDERS)) \
 		$(if $(SECONDS),seconds=$(SECONDS)) $(if $(TOPOLOGY),topology=$(TOPOLOGY))

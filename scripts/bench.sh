@@ -4,20 +4,21 @@
 #   scripts/bench.sh [quick|build] [NAME]...
 #   scripts/bench.sh page
 #
-# Takes about a quarter of an hour on a machine that has nothing else to do; `quick` takes a few minutes, and shows only
-# that everything runs. With names, only those benchmarks run, and the page keeps the other sections of the last full run.
+# Takes about twenty minutes on a machine that has nothing else to do; `quick` takes a few minutes, and shows only
+# that everything runs. With names, only those benchmarks run, and the page keeps its other sections.
 # `build` only builds, and `page` only reassembles the page. A failed benchmark does not stop the others.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server 2>/dev/null || true)}
 export CRITERION_HOME=$PWD/target/criterion
 
-# Each benchmark, in the order of the page: its name, its build (`peers`, `plain` or a list of features), its program, and
-# the arguments of a quick and of a full run. The builds are separate so that telemetry costs nothing in other benchmarks.
+# Each benchmark, in the order of the page: its name, its build (`contention`, `peers`, `plain` or a list of features), its
+# program, and the arguments of a quick and of a full run. The builds are separate so that telemetry costs nothing in other
+# benchmarks.
 benchmarks='peers-latency|peers|peers|latency scale=8|latency scale=40
 peers-callers|peers|peers|callers scale=8|callers scale=40
 open-loop|peers|open_loop|2000|10000
-contention|peers|contention|seconds=1|seconds=12
+contention|contention|contention|seconds=1|seconds=12
 peers-hand-over|peers|peers|hand-over scale=8|hand-over scale=40
 latency|plain|latency|300|2000
 runtime|tokio,tls-ring|runtime|300|2000
@@ -62,9 +63,14 @@ declare -A programs
 mapfile -t builds < <(cut -d'|' -f2 <<<"$selected" | sort -u)
 for build in "${builds[@]}"; do
     started=$SECONDS
-    if [ "$build" = peers ]; then
+    if [ "$build" = contention ]; then
+        scripts/bench-contention.sh build
+        programs[contention]=scripts/bench-contention.sh
+        echo "== built $build in $((SECONDS - started)) s" >&2
+        continue
+    elif [ "$build" = peers ]; then
         scripts/peers.sh
-        targets=(--manifest-path benches/peers/Cargo.toml --target-dir target/packages --bins --bench resp)
+        targets=(--manifest-path benches/peers/Cargo.toml --target-dir target/packages --bin peers --bin open_loop --bench resp)
     else
         mapfile -t targets < <(awk -F'|' -v build="$build" '$2 == build { print "--bench=" $3 }' <<<"$selected")
         [ "$build" = plain ] || targets+=("--features=$build")
@@ -82,10 +88,10 @@ done
 run() { # name, program, arguments...
     local command=("${programs[$2]}")
     case $1 in
-    contention) command=(env "QUORLOCK_BENCH_CONTENTION=${command[0]}" scripts/bench-contention.sh) ;;
+    contention) command=(env QUORLOCK_BENCH_IS_BUILT=1 "${command[0]}") ;;
     throughput-valkey) command=(env "QUORLOCK_SERVER=$PWD/.tools/bin/valkey-server" "${command[0]}") ;;
     esac
-    timeout --kill-after=10 600 "${command[@]}" "${@:3}" </dev/null > >(tee "target/bench/$1.log") 2>&1 &
+    timeout --kill-after=10 900 "${command[@]}" "${@:3}" </dev/null > >(tee "target/bench/$1.log") 2>&1 &
     running=$!
     wait "$running"
 }

@@ -1,44 +1,31 @@
-//! The load levels that the benchmark measures.
+//! The parts of the benchmark that can be selected on the command line.
 
-use std::time::Duration;
-
-/// The time for which a client holds the lock.
-pub const HOLD: Duration = Duration::from_millis(2);
+use crate::load::Load;
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub enum Cell {
-    /// 16 clients that use about half of the ideal queue's capacity.
-    HalfLoad,
-    /// Clients that request the lock again as soon as they have released it.
-    Saturated(usize),
+    /// The comparison of the contenders in [`crate::workload`].
+    Load(Load),
     /// The comparison of few and many waiting lockers in [`crate::crowd`].
     Crowd,
+    /// The rates before and after a write in [`crate::recovery`].
+    Recovery,
+    /// The idle time behind frozen waiters in [`crate::frozen`].
+    Frozen,
+    /// The comparison with an earlier release in [`crate::release`].
+    Release,
 }
 
 impl Cell {
     /// All cells, with their names on the command line.
-    pub const ALL: [(&str, Self); 4] = [
-        ("half", Self::HalfLoad),
-        ("8", Self::Saturated(8)),
-        ("32", Self::Saturated(32)),
+    pub const ALL: [(&str, Self); 8] = [
+        ("half", Self::Load(Load::Half)),
+        ("8", Self::Load(Load::Saturated(8))),
+        ("32", Self::Load(Load::Saturated(32))),
+        ("keys", Self::Load(Load::MANY_KEYS)),
         ("crowd", Self::Crowd),
+        ("recovery", Self::Recovery),
+        ("frozen", Self::Frozen),
+        ("release", Self::Release),
     ];
-
-    pub fn clients(self) -> usize {
-        match self {
-            Self::HalfLoad => 16,
-            Self::Saturated(clients) => clients,
-            Self::Crowd => crate::crowd::MANY,
-        }
-    }
-
-    /// Returns the mean time between a client's release and its next acquire.
-    pub fn think_time(self) -> Duration {
-        if self == Self::HalfLoad { Duration::from_millis(130) } else { Duration::ZERO }
-    }
-
-    pub fn title(self) -> String {
-        let load = if self == Self::HalfLoad { "half load" } else { "saturated" };
-        format!("{} clients, {load}", self.clients())
-    }
 }

@@ -6,6 +6,7 @@ use quorlock::{Fencing, testing::Servers};
 
 use crate::{
     Result,
+    load::Load,
     locks::{Baton, Etcd, Lock, Postgres, Quorlock, Rslock},
     network::{NODES, Network, Topology},
 };
@@ -24,9 +25,9 @@ pub enum Contender {
     Quorlock { confirmed: bool, stopped: bool },
 }
 
-/// A contender's connected clients, with its network and its Redis nodes, if it has any.
+/// A contender's connected workers, with its network and its Redis nodes, if it has any.
 pub struct Deployment {
-    pub clients: Vec<Box<dyn Lock>>,
+    pub workers: Vec<Box<dyn Lock>>,
     pub network: Network,
     /// The number of Redis nodes that are not stopped. They precede the stopped ones.
     pub running_nodes: usize,
@@ -79,8 +80,8 @@ impl Contender {
         }
     }
 
-    /// Starts new Redis nodes and a relay, and connects `clients` clients.
-    pub fn deploy(self, clients: usize, topology: Topology) -> Result<Deployment> {
+    /// Starts new Redis nodes and a relay, and connects the clients of `load`.
+    pub fn deploy(self, load: Load, topology: Topology) -> Result<Deployment> {
         let servers = Servers::start(match self {
             Self::Postgres | Self::Etcd => 0,
             Self::Ideal => 1,
@@ -92,11 +93,13 @@ impl Contender {
             Self::Ideal => Network::to_nodes(&servers, Topology::Uniform)?,
             Self::Rslock | Self::Quorlock { .. } => Network::to_nodes(&servers, topology)?,
         };
-        let clients = (0..clients).map(|client| self.connect(client, &network));
-        let clients = clients.collect::<Result<_>>()?;
+        let mut workers = Vec::new();
+        for client in 0..load.clients() {
+            workers.extend(self.connect(client, load.workers(), &network)?);
+        }
         let mut running_nodes = servers.len();
         match self {
-            Self::Ideal => Baton::create(&servers[0])?,
+            Self::Ideal => Baton::create(&servers[0], load.keys())?,
             Self::Quorlock { stopped: true, .. } => {
                 // One node keeps running in each zone.
                 running_nodes -= 2;
@@ -104,19 +107,36 @@ impl Contender {
             }
             _ => {}
         }
-        Ok(Deployment { clients, network, running_nodes, _servers: servers })
+        Ok(Deployment { workers, network, running_nodes, _servers: servers })
     }
 
-    fn connect(self, client: usize, network: &Network) -> Result<Box<dyn Lock>> {
+    /// Connects the workers of one client. Those of quorlock share a `Locker`. The others have
+    /// their own connections, because a waiting request blocks a connection to a single server.
+    fn connect(
+        self,
+        client: usize,
+        workers: usize,
+        network: &Network,
+    ) -> Result<Vec<Box<dyn Lock>>> {
         let (address, urls) = (network.addresses(client)[0], network.redis_urls(client));
-        Ok(match self {
-            Self::Ideal => Box::new(Baton::connect(&urls[0])?),
-            Self::Postgres => Box::new(Postgres::connect(&std::env::var(POSTGRES)?, address)?),
-            Self::Etcd => Box::new(Etcd::connect(address)?),
-            Self::Rslock => Box::new(Rslock::connect(urls)?),
-            Self::Quorlock { confirmed, .. } => {
-                Box::new(Quorlock::connect(urls, confirmed.then_some(Fencing::Confirmed))?)
+        match self {
+            Self::Ideal => repeat(workers, || Baton::connect(&urls[0])),
+            Self::Postgres => {
+                repeat(workers, || Postgres::connect(&std::env::var(POSTGRES)?, address))
             }
-        })
+            Self::Etcd => repeat(workers, || Etcd::connect(address)),
+            Self::Rslock => repeat(workers, || Rslock::connect(urls.clone())),
+            Self::Quorlock { confirmed, .. } => {
+                let shared = Quorlock::connect(urls, confirmed.then_some(Fencing::Confirmed))?;
+                repeat(workers, || Ok(shared.clone()))
+            }
+        }
     }
+}
+
+fn repeat<L: Lock + 'static>(
+    count: usize,
+    connect: impl Fn() -> Result<L>,
+) -> Result<Vec<Box<dyn Lock>>> {
+    (0..count).map(|_| Ok(Box::new(connect()?) as _)).collect()
 }

@@ -17,7 +17,7 @@ use std::{
 use quorlock::{Locker, testing::Servers};
 
 use crate::{
-    Result, cell::HOLD, command_log::CommandLog, exclusion::Exclusion, locks::RESOURCE,
+    Result, command_log::CommandLog, exclusion::Exclusion, load::HOLD, locks::RESOURCE,
     network::NODES,
 };
 

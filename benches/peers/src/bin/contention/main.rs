@@ -1,19 +1,22 @@
-//! Measures how long clients wait for one contended lock over a network with delays, and compares
-//! quorlock with an ideal queue, PostgreSQL, etcd and rslock.
+//! Measures how long clients wait for contended locks over a network with delays, and compares
+//! quorlock with an ideal queue, PostgreSQL, etcd and rslock. It also measures how quorlock
+//! recovers from disturbances, and what an uncontended lock costs beside an earlier release.
 //!
 //! Run `make bench-contention`, or `scripts/bench-contention.sh` with these arguments:
 //!
 //! | Argument | Values | Default |
 //! | --- | --- | --- |
-//! | `cells=` | `half`, `8`, `32`, `crowd` | all |
+//! | `cells=` | `half`, `8`, `32`, `keys`, `crowd`, `recovery`, `frozen`, `release` | all |
 //! | `contenders=` | `ideal`, `postgres`, `etcd`, `rslock`, `quorlock`, `confirmed`, `stopped`, `confirmed-stopped` | all |
 //! | `seconds=` | the measured time per cell and contender | 12 |
 //! | `topology=` | `zones`, `uniform` | `zones` |
 //!
-//! Lists are separated by commas. The `crowd` cell always measures plain quorlock. Plots are drawn
-//! only with the default contenders and topology, so that a partial run does not replace them.
+//! Lists are separated by commas. The last four cells always measure plain quorlock. In `recovery`
+//! and `release`, `seconds=` sets the number of rounds, and `frozen` ignores it. Of the four,
+//! only `frozen` uses the topology. Plots are drawn only with the default contenders and topology,
+//! so that a partial run does not replace them.
 //!
-//! The run fails if two clients hold the lock at the same time, or if an acquire fails.
+//! The run fails if two clients hold a lock at the same time, or if an acquire fails.
 
 mod calibration;
 mod cell;
@@ -21,19 +24,27 @@ mod command_log;
 mod contender;
 mod crowd;
 mod exclusion;
+mod frozen;
+mod load;
 mod locks;
 mod network;
 mod options;
+mod recovery;
 mod relay;
+mod release;
 mod report;
 #[path = "../../../../support/mod.rs"]
 mod support;
 mod targets;
 mod workload;
+mod zipf;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::{cell::Cell, options::Options, report::Report};
+use crate::{
+    cell::Cell, contender::Contender, load::Load, options::Options, recovery::Holders,
+    report::Report, workload::Outcome,
+};
 
 /// An error that can be returned from a client's thread.
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -51,22 +62,42 @@ fn run() -> Result<()> {
 
     let mut report = Report::new(&options, &calibration::measure()?);
     let mut results = targets::Results::default();
+    let Options { time, topology, .. } = options;
     for &cell in &options.cells {
-        if cell == Cell::Crowd {
-            let measure = |lockers| crowd::measure(lockers, options.time);
-            let crowds = [measure(crowd::FEW)?, measure(crowd::MANY)?];
-            report.crowds(&crowds);
-            results.crowds = Some(crowds);
-            continue;
+        match cell {
+            Cell::Load(load) => {
+                let outcomes = compare(load, &options)?;
+                report.load(load, &outcomes)?;
+                results.loads.push((load, outcomes));
+            }
+            Cell::Crowd => {
+                let crowds =
+                    [crowd::measure(crowd::FEW, time)?, crowd::measure(crowd::MANY, time)?];
+                report.crowds(results.crowds.insert(crowds));
+            }
+            Cell::Recovery => {
+                let measure = |holders| recovery::measure(holders, time);
+                results.recoveries =
+                    Holders::ALL.into_iter().map(measure).collect::<Result<_>>()?;
+                report.recoveries(&results.recoveries, recovery::rounds(time));
+            }
+            Cell::Frozen => report.frozen(results.frozen.insert(frozen::measure(topology)?)),
+            Cell::Release => {
+                results.release = release::measure(time)?;
+                report.release(results.release.as_ref());
+            }
         }
-        let mut outcomes = Vec::new();
-        for &contender in options.contenders.iter().filter(|contender| contender.is_available()) {
-            let outcome = workload::measure(contender, cell, options.topology, options.time)
-                .map_err(|error| format!("{}, {}: {error}", contender.title(), cell.title()))?;
-            outcomes.push((contender, outcome));
-        }
-        report.cell(cell, &outcomes)?;
-        results.cells.push((cell, outcomes));
     }
     report.finish(&targets::rows(&results))
+}
+
+/// Measures each available contender under `load`.
+fn compare(load: Load, options: &Options) -> Result<Vec<(Contender, Outcome)>> {
+    let mut outcomes = Vec::new();
+    for &contender in options.contenders.iter().filter(|contender| contender.is_available()) {
+        let outcome = workload::measure(contender, load, options.topology, options.time)
+            .map_err(|error| format!("{}, {}: {error}", contender.title(), load.title()))?;
+        outcomes.push((contender, outcome));
+    }
+    Ok(outcomes)
 }

@@ -43,25 +43,31 @@ pub struct Network {
 impl Network {
     /// Starts a network to Redis nodes, which counts their commands.
     pub fn to_nodes(servers: &Servers, topology: Topology) -> Result<Self> {
-        let nodes = servers.iter().map(|server| (Ipv4Addr::LOCALHOST, server.port()).into());
-        Self::start(&nodes.collect::<Vec<_>>(), topology, true)
+        Self::start(&addresses(servers), true, |zone, node| {
+            if topology == Topology::Zones && node % ZONES == zone { NEAR } else { FAR }
+        })
+    }
+
+    /// Starts a network in which every client is `round_trip` from every Redis node.
+    pub fn to_distant_nodes(servers: &Servers, round_trip: Duration) -> Result<Self> {
+        Self::start(&addresses(servers), true, |_, _| round_trip)
     }
 
     /// Starts a network to a single server that does not use the Redis protocol.
     pub fn to_server(server: SocketAddr) -> Result<Self> {
-        Self::start(&[server], Topology::Uniform, false)
+        Self::start(&[server], false, |_, _| FAR)
     }
 
-    fn start(servers: &[SocketAddr], topology: Topology, is_redis: bool) -> Result<Self> {
+    /// Starts the relay. `round_trip` takes the indices of a zone and of a server.
+    fn start(
+        servers: &[SocketAddr],
+        is_redis: bool,
+        round_trip: impl Fn(usize, usize) -> Duration,
+    ) -> Result<Self> {
         let mut routes = Vec::new();
         for zone in 0..ZONES {
             for (index, &server) in servers.iter().enumerate() {
-                let is_near = topology == Topology::Zones && index % ZONES == zone;
-                routes.push(Route {
-                    server,
-                    round_trip: if is_near { NEAR } else { FAR },
-                    is_redis,
-                });
+                routes.push(Route { server, round_trip: round_trip(zone, index), is_redis });
             }
         }
         Ok(Self { relay: Relay::start(routes)?, servers: servers.len() })
@@ -83,8 +89,17 @@ impl Network {
         routes.map(|route| self.relay.commands(route)).sum::<u64>() as f64 / nodes.max(1) as f64
     }
 
+    /// Stops forwarding for good, but keeps the connections open until the network is dropped.
+    pub fn freeze(&self) -> Result<()> {
+        Ok(self.relay.freeze()?)
+    }
+
     /// Returns how late the relay forwarded each chunk since the previous call.
     pub fn take_lateness(&self) -> Samples {
         self.relay.take_lateness()
     }
+}
+
+fn addresses(servers: &Servers) -> Vec<SocketAddr> {
+    servers.iter().map(|server| (Ipv4Addr::LOCALHOST, server.port()).into()).collect()
 }

@@ -3,11 +3,14 @@
 use crate::{
     Result,
     calibration::RoundTrips,
-    cell::{Cell, HOLD},
     contender::Contender,
     crowd::Crowd,
+    frozen::{self, Frozen},
+    load::{HOLD, Load},
     network::{FAR, NEAR, Topology},
     options::Options,
+    recovery::{self, Recovery},
+    release::{self, Comparison, Spread},
     support::{
         plot::Plot,
         report::{NO_FIGURE, Section},
@@ -15,6 +18,7 @@ use crate::{
     },
     targets,
     workload::Outcome,
+    zipf,
 };
 
 pub struct Report {
@@ -44,7 +48,7 @@ impl Report {
              for {} ms. At half load it then pauses for an exponentially distributed time with a mean \
              of {} ms. Each row runs for {} s.",
             HOLD.as_millis(),
-            Cell::HalfLoad.think_time().as_millis(),
+            Load::Half.think_time().as_millis(),
             options.time.as_secs_f64()
         ));
         section.paragraph(format!(
@@ -53,7 +57,7 @@ impl Report {
              not represent a tuned deployment. `Confirmed` is the fencing mode."
         ));
         section.paragraph(
-            "Share is the lowest and highest lock count of a client, divided by the mean. Commands \
+            "Share is the lowest and highest lock count of a client or worker, divided by the mean. Commands \
              are per running node and acquired lock, without calls within scripts. Lag is the p99 \
              of the simulated network's excess delay.",
         );
@@ -67,8 +71,19 @@ impl Report {
         Self { section, draws_plots: has_all && options.topology == Topology::Zones }
     }
 
-    pub fn cell(&mut self, cell: Cell, outcomes: &[(Contender, Outcome)]) -> Result<()> {
-        let title = cell.title();
+    pub fn load(&mut self, load: Load, outcomes: &[(Contender, Outcome)]) -> Result<()> {
+        if let Load::Keys(keys) = load {
+            self.section.paragraph(format!(
+                "Each worker draws one of {keys} keys by Zipf's law with exponent {}, holds its lock for \
+                 {} ms, and pauses for a mean of {} ms. A client's workers share one `Locker`; with the \
+                 other contenders, each worker has its own connections. Five nodes and their network \
+                 can saturate two cores at this rate, which shows as lag.",
+zipf::EXPONENT,
+                load.hold().as_millis(),
+                load.think_time().as_millis()
+            ));
+        }
+        let title = load.title();
         let columns = [
             &title,
             "samples",
@@ -85,11 +100,11 @@ impl Report {
             let (name, count) = (contender.title(), outcome.failed_releases);
             self.section.paragraph(format!("{name}: {count} releases returned an error."));
         }
-        self.summarize(cell, outcomes);
-        if self.draws_plots { self.plot(cell, outcomes) } else { Ok(()) }
+        self.summarize(load, outcomes);
+        if self.draws_plots { self.plot(load, outcomes) } else { Ok(()) }
     }
 
-    fn summarize(&mut self, cell: Cell, outcomes: &[(Contender, Outcome)]) {
+    fn summarize(&mut self, load: Load, outcomes: &[(Contender, Outcome)]) {
         let Some((_, ours)) = outcomes.iter().find(|entry| entry.0 == Contender::PLAIN) else {
             return;
         };
@@ -97,10 +112,10 @@ impl Report {
         let ratios = others.map(|(contender, outcome)| {
             (contender.title(), Some(ratio(outcome.waits.p99(), ours.waits.p99())))
         });
-        self.section.summary_row(&format!("p99 wait, {}", cell.title()), ratios);
+        self.section.summary_row(&format!("p99 wait, {}", load.title()), ratios);
     }
 
-    fn plot(&mut self, cell: Cell, outcomes: &[(Contender, Outcome)]) -> Result<()> {
+    fn plot(&mut self, load: Load, outcomes: &[(Contender, Outcome)]) -> Result<()> {
         // This order gives quorlock and rslock the same colours as in the other plots.
         let mut outcomes: Vec<_> = outcomes.iter().collect();
         outcomes.sort_by_key(|(contender, _)| match contender {
@@ -112,11 +127,14 @@ impl Report {
             (contender.title().to_owned(), outcome.waits.curve())
         };
         let lines: Vec<_> = outcomes.into_iter().map(line).collect();
-        let title = format!("Wait for a contended lock, {}", cell.title());
+        let title = format!("Wait for a contended lock, {}", load.title());
         let plot = Plot::distribution(&title, "Wait (ms, log scale)", &lines);
-        let name = format!("contention-{}", cell.clients());
-        let drawn = match cell {
-            Cell::HalfLoad => self.section.summary_plot(&name, &plot),
+        let name = match load {
+            Load::Keys(keys) => format!("contention-keys-{keys}"),
+            _ => format!("contention-{}", load.clients()),
+        };
+        let drawn = match load {
+            Load::Half => self.section.summary_plot(&name, &plot),
             _ => self.section.plot(&name, &plot),
         };
         Ok(drawn.map_err(|error| error.to_string())?)
@@ -134,6 +152,56 @@ impl Report {
              begins after each has held the lock once. `SLOWLOG` counts the commands.",
         );
         self.section.table(&["lockers", "locks", "locks/s", "commands"], &rows);
+    }
+
+    pub fn recoveries(&mut self, recoveries: &[Recovery], rounds: usize) {
+        self.section.paragraph(format!(
+            "{} threads of one `Locker`, {} ms from every node, read a resource or share {} permits for \
+             {} ms at a time. Another client locks it exclusively once, for {} ms. The rates are measured \
+             for {} s, before the write and from {} s after it. Each row is the worst of {rounds} rounds.",
+            recovery::THREADS,
+recovery::ROUND_TRIP.as_millis(),
+            recovery::PERMITS,
+            recovery::HOLD.as_millis(),
+            recovery::WRITE.as_millis(),
+            recovery::WINDOW.as_secs(),
+            recovery::DELAY.as_secs()
+        ));
+        let row = |Recovery { holders, before, after }: &Recovery| {
+            vec![holders.title().into(), format!("{before:.0}"), format!("{after:.0}")]
+        };
+        let rows: Vec<_> = recoveries.iter().map(row).collect();
+        self.section.table(&["one write", "locks/s before", "locks/s after"], &rows);
+    }
+
+    pub fn frozen(&mut self, Frozen { queued, idle }: &Frozen) {
+        let pause = frozen::PAUSE.as_secs();
+        self.section.paragraph(format!(
+            "Waiting lockers freeze, and their connections stay open. A live waiter queues behind them \
+             {pause} s later, and the holder releases the lock after another {pause} s. The lock is idle \
+             until the live waiter has it."
+        ));
+        let idle = format!("{:.2}", idle.as_secs_f64());
+        let row = vec![frozen::WAITERS.to_string(), queued.to_string(), idle];
+        self.section.table(&["frozen waiters", "queue at release", "idle (s)"], &[row]);
+    }
+
+    pub fn release(&mut self, comparison: Option<&Comparison>) {
+        let Some(Comparison { commit, rounds, rows }) = comparison else {
+            let text = "Skipped because the git history is missing: the earlier release.";
+            return self.section.paragraph(text);
+        };
+        self.section.paragraph(format!(
+            "Without contention, the current code and release {commit} alternate on the same nodes over \
+             loopback. Each of {rounds} rounds starts new processes, which take {} turns each of {} pairs, \
+             or of {} ms with tasks. The ratio is the median of the rounds' ratios, with its 95 % \
+             confidence interval. The repeat compares the release with itself.",
+            release::ORDERS.len(),
+            release::PAIRS,
+            release::TURN.as_millis()
+        ));
+        let columns = ["uncontended", commit, "current", "ratio", "quartiles", "repeat"];
+        self.section.table(&columns, &rows.iter().map(release_row).collect::<Vec<_>>());
     }
 
     /// Appends the table of targets, if it has rows, and saves the section.
@@ -157,5 +225,19 @@ fn row((contender, outcome): &(Contender, Outcome)) -> Vec<String> {
         format!("{:.2}–{:.2}", outcome.shares.0, outcome.shares.1),
         outcome.commands.map_or_else(|| NO_FIGURE.into(), |commands| format!("{commands:.1}")),
         outcome.relay_lateness.as_micros().to_string(),
+    ]
+}
+
+fn release_row(row: &release::Row) -> Vec<String> {
+    let result = |result: f64| format!("{result:.*}", usize::from(result < 1000.0));
+    let range = |[low, high]: [f64; 2]| format!("{low:.3}–{high:.3}");
+    let ratio = |spread: &Spread| format!("{:.3} ({})", spread.median, range(spread.interval));
+    vec![
+        row.figure.title(),
+        result(row.earlier),
+        result(row.current),
+        ratio(&row.ratio),
+        range(row.ratio.quartiles),
+        ratio(&row.repeat),
     ]
 }

@@ -1,14 +1,25 @@
 //! The table that compares quorlock's results with its targets.
 
-use crate::{cell::Cell, contender::Contender, crowd::Crowd, workload::Outcome};
+use crate::{
+    contender::Contender,
+    crowd::Crowd,
+    frozen::{self, Frozen},
+    load::Load,
+    recovery::Recovery,
+    release::{self, Comparison},
+    workload::Outcome,
+};
 
-pub const COLUMNS: [&str; 4] = ["quorlock's design targets", "ratio", "target", "met"];
+pub const COLUMNS: [&str; 4] = ["quorlock's design targets", "result", "target", "met"];
 
 #[derive(Default)]
 pub struct Results {
-    pub cells: Vec<(Cell, Vec<(Contender, Outcome)>)>,
+    pub loads: Vec<(Load, Vec<(Contender, Outcome)>)>,
     /// The results with few and with many lockers.
     pub crowds: Option<[Crowd; 2]>,
+    pub recoveries: Vec<Recovery>,
+    pub frozen: Option<Frozen>,
+    pub release: Option<Comparison>,
 }
 
 #[derive(Clone, Copy)]
@@ -18,37 +29,47 @@ enum Figure {
 }
 
 /// The limits on the ratio of a figure to that of the ideal queue.
-const TARGETS: [(Figure, Cell, Contender, f64); 5] = [
-    (Figure::P99Wait, Cell::HalfLoad, Contender::PLAIN, 1.5),
-    (Figure::P99Wait, Cell::Saturated(8), Contender::PLAIN, 1.25),
-    (Figure::P99Wait, Cell::Saturated(32), Contender::PLAIN, 1.25),
-    (Figure::LocksPerSecond, Cell::Saturated(32), Contender::PLAIN, 0.95),
-    (Figure::P99Wait, Cell::Saturated(8), Contender::CONFIRMED, 2.0),
+const TARGETS: [(Figure, Load, Contender, f64); 5] = [
+    (Figure::P99Wait, Load::Half, Contender::PLAIN, 1.5),
+    (Figure::P99Wait, Load::Saturated(8), Contender::PLAIN, 1.25),
+    (Figure::P99Wait, Load::Saturated(32), Contender::PLAIN, 1.25),
+    (Figure::LocksPerSecond, Load::Saturated(32), Contender::PLAIN, 0.95),
+    (Figure::P99Wait, Load::Saturated(8), Contender::CONFIRMED, 2.0),
 ];
 /// The factor by which two stopped nodes may worsen a figure.
 const STOPPED_LIMIT: f64 = 1.3;
 /// The factor by which many lockers may increase the commands per node and handoff.
 const CROWD_LIMIT: f64 = 1.5;
+/// The limit on the ratio of the p99 wait to that of PostgreSQL, with many keys.
+const MANY_KEYS_LIMIT: f64 = 1.3;
+/// The part of their rate that readers and permit holders must regain after a write.
+const RECOVERY_LIMIT: f64 = 0.9;
+/// The seconds for which frozen waiters may keep a free lock idle.
+const IDLE_LIMIT: f64 = 6.0;
+/// The factor by which an uncontended pair may be slower than in the earlier release.
+const LATENCY_LIMIT: f64 = 1.03;
+/// The part of the earlier release's throughput that must remain.
+const THROUGHPUT_LIMIT: f64 = 0.93;
 
 /// Returns a row for each target whose inputs were measured.
 pub fn rows(results: &Results) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
-    for (figure, cell, contender, limit) in TARGETS {
-        if let Some(ratio) = results.ratio(figure, cell, contender, Contender::Ideal) {
-            let title = format!("{}: quorlock/ideal", title(figure, cell, contender));
+    for (figure, load, contender, limit) in TARGETS {
+        if let Some(ratio) = results.ratio(figure, load, contender, Contender::Ideal) {
+            let title = format!("{}: quorlock/ideal", title(figure, load, contender));
             rows.push(match figure {
                 Figure::P99Wait => at_most(title, ratio, limit),
-                Figure::LocksPerSecond => row(title, ratio, format!("≥{limit}"), ratio >= limit),
+                Figure::LocksPerSecond => at_least(title, ratio, limit),
             });
         }
     }
-    for (figure, cell, healthy, _) in TARGETS {
-        if let Some(ratio) = results.ratio(figure, cell, healthy.with_stopped_nodes(), healthy) {
+    for (figure, load, healthy, _) in TARGETS {
+        if let Some(ratio) = results.ratio(figure, load, healthy.with_stopped_nodes(), healthy) {
             let (order, ratio) = match figure {
                 Figure::P99Wait => ("stopped/healthy", ratio),
                 Figure::LocksPerSecond => ("healthy/stopped", ratio.recip()),
             };
-            let title = format!("{}: {order}", title(figure, cell, healthy));
+            let title = format!("{}: {order}", title(figure, load, healthy));
             rows.push(at_most(title, ratio, STOPPED_LIMIT));
         }
     }
@@ -56,12 +77,37 @@ pub fn rows(results: &Results) -> Vec<Vec<String>> {
         let title = format!("commands: {}/{} lockers", many.lockers, few.lockers);
         rows.push(at_most(title, many.commands / few.commands, CROWD_LIMIT));
     }
+    let (figure, load, ours) = (Figure::P99Wait, Load::MANY_KEYS, Contender::PLAIN);
+    if let Some(ratio) = results.ratio(figure, load, ours, Contender::Postgres) {
+        let title = format!("{}: quorlock/PostgreSQL", title(figure, load, ours));
+        rows.push(at_most(title, ratio, MANY_KEYS_LIMIT));
+    }
+    for recovery in &results.recoveries {
+        let title = format!("locks/s, {}: after/before a write", recovery.holders.title());
+        rows.push(at_least(title, recovery.ratio(), RECOVERY_LIMIT));
+    }
+    if let Some(Frozen { idle, .. }) = results.frozen {
+        let title = format!("idle time (s), {} frozen waiters", frozen::WAITERS);
+        rows.push(at_most(title, idle.as_secs_f64(), IDLE_LIMIT));
+    }
+    rows.extend(results.release.iter().flat_map(release_rows));
     rows
 }
 
+fn release_rows(comparison: &Comparison) -> impl Iterator<Item = Vec<String>> {
+    use release::Figure::{LocalLatency, LockerLatency, Throughput};
+    comparison.rows.iter().map(|row| {
+        let title = format!("uncontended {}: current/{}", row.figure.title(), comparison.commit);
+        match row.figure {
+            LockerLatency | LocalLatency => at_most(title, row.ratio.median, LATENCY_LIMIT),
+            Throughput => at_least(title, row.ratio.median, THROUGHPUT_LIMIT),
+        }
+    })
+}
+
 impl Results {
-    fn ratio(&self, figure: Figure, cell: Cell, of: Contender, to: Contender) -> Option<f64> {
-        let (_, outcomes) = self.cells.iter().find(|entry| entry.0 == cell)?;
+    fn ratio(&self, figure: Figure, load: Load, of: Contender, to: Contender) -> Option<f64> {
+        let (_, outcomes) = self.loads.iter().find(|entry| entry.0 == load)?;
         let value = |contender| {
             let (_, outcome) = outcomes.iter().find(|entry| entry.0 == contender)?;
             Some(match figure {
@@ -73,19 +119,23 @@ impl Results {
     }
 }
 
-fn title(figure: Figure, cell: Cell, contender: Contender) -> String {
+fn title(figure: Figure, load: Load, contender: Contender) -> String {
     let figure = match figure {
         Figure::P99Wait => "p99 wait",
         Figure::LocksPerSecond => "locks/s",
     };
     let fencing = if contender == Contender::CONFIRMED { " with `Confirmed`" } else { "" };
-    format!("{figure}{fencing}, {}", cell.title())
+    format!("{figure}{fencing}, {}", load.title())
 }
 
-fn at_most(title: String, ratio: f64, limit: f64) -> Vec<String> {
-    row(title, ratio, format!("≤{limit}"), ratio <= limit)
+fn at_most(title: String, result: f64, limit: f64) -> Vec<String> {
+    row(title, result, format!("≤{limit}"), result <= limit)
 }
 
-fn row(title: String, ratio: f64, target: String, is_met: bool) -> Vec<String> {
-    vec![title, format!("{ratio:.2}"), target, if is_met { "yes" } else { "no" }.into()]
+fn at_least(title: String, result: f64, limit: f64) -> Vec<String> {
+    row(title, result, format!("≥{limit}"), result >= limit)
+}
+
+fn row(title: String, result: f64, target: String, is_met: bool) -> Vec<String> {
+    vec![title, format!("{result:.2}"), target, if is_met { "yes" } else { "no" }.into()]
 }

@@ -1,4 +1,4 @@
-//! The measurement of one contender in one cell, with a thread for each client.
+//! The measurement of one contender under one load, with a thread for each worker.
 
 use std::{
     ops::Range,
@@ -10,12 +10,13 @@ use quorlock::testing::random::Random;
 
 use crate::{
     Result,
-    cell::{Cell, HOLD},
     contender::Contender,
     exclusion::Exclusion,
+    load::Load,
     locks::Lock,
     network::Topology,
     support::samples::{Samples, Sorted},
+    zipf::Zipf,
 };
 
 /// The time before the measurement, in which clients load scripts and detect stopped nodes.
@@ -23,10 +24,10 @@ const WARM_UP: Duration = Duration::from_millis(500);
 
 pub struct Outcome {
     /// The duration of each acquire. Acquires that were pending when the measurement ended are
-    /// included, so that a starved client is not overlooked.
+    /// included, so that a starved worker is not overlooked.
     pub waits: Sorted,
     pub locks_per_second: f64,
-    /// The lowest and the highest number of locks of a client, over the mean.
+    /// The lowest and the highest number of locks of a worker, over the mean.
     pub shares: (f64, f64),
     /// The commands per running Redis node and lock. `None` for other servers.
     pub commands: Option<f64>,
@@ -35,7 +36,7 @@ pub struct Outcome {
     pub relay_lateness: Duration,
 }
 
-/// The measurements of one client.
+/// The measurements of one worker.
 #[derive(Default)]
 struct Record {
     waits: Samples,
@@ -45,15 +46,15 @@ struct Record {
 
 pub fn measure(
     contender: Contender,
-    cell: Cell,
+    load: Load,
     topology: Topology,
     time: Duration,
 ) -> Result<Outcome> {
-    let mut deployment = contender.deploy(cell.clients(), topology)?;
+    let mut deployment = contender.deploy(load, topology)?;
     let (network, nodes) = (&deployment.network, deployment.running_nodes);
     let start = Instant::now() + WARM_UP;
     let window = start..start + time;
-    let (records, (commands, lateness)) = run(&mut deployment.clients, cell, &window, || {
+    let (records, (commands, lateness)) = run(&mut deployment.workers, load, &window, || {
         thread::sleep(window.start.saturating_duration_since(Instant::now()));
         let before = network.commands_per_node(nodes);
         network.take_lateness();
@@ -79,49 +80,51 @@ pub fn measure(
     })
 }
 
-/// Runs all clients until the end of `window`, and calls `observe` while they run.
+/// Runs all workers until the end of `window`, and calls `observe` while they run.
 fn run<T>(
-    clients: &mut [Box<dyn Lock>],
-    cell: Cell,
+    workers: &mut [Box<dyn Lock>],
+    load: Load,
     window: &Range<Instant>,
     observe: impl FnOnce() -> T,
 ) -> Result<(Vec<Record>, T)> {
-    let exclusion = &Exclusion::default();
+    let exclusions: &Vec<_> = &(0..load.keys()).map(|_| Exclusion::default()).collect();
     let (records, observed) = thread::scope(|scope| {
         let mut threads = Vec::new();
-        for (seed, lock) in (0..).zip(clients) {
-            // Fixed seeds give every contender the same think times.
+        for (seed, lock) in (0..).zip(workers) {
+            // Fixed seeds give every contender the same think times and keys.
             let random = Random(seed);
-            threads.push(scope.spawn(move || client(&mut **lock, cell, random, window, exclusion)));
+            threads.push(scope.spawn(move || work(&mut **lock, load, random, window, exclusions)));
         }
         let observed = observe();
-        let records = threads.into_iter().map(|thread| thread.join().expect("a client panicked"));
+        let records = threads.into_iter().map(|thread| thread.join().expect("a worker panicked"));
         (records.collect::<Result<Vec<_>>>(), observed)
     });
-    exclusion.check()?;
+    exclusions.iter().try_for_each(Exclusion::check)?;
     Ok((records?, observed))
 }
 
-fn client(
+fn work(
     lock: &mut dyn Lock,
-    cell: Cell,
+    load: Load,
     mut random: Random,
     window: &Range<Instant>,
-    exclusion: &Exclusion,
+    exclusions: &[Exclusion],
 ) -> Result<Record> {
+    let zipf = Zipf::new(load.keys());
     let mut record = Record::default();
     loop {
         let remaining = window.end.saturating_duration_since(Instant::now());
-        thread::sleep(exponential(cell.think_time(), &mut random).min(remaining));
+        thread::sleep(exponential(load.think_time(), &mut random).min(remaining));
+        let key = zipf.draw(&mut random);
         let requested = Instant::now();
         if requested >= window.end {
             return Ok(record);
         }
-        let release = lock.acquire()?;
+        let release = lock.acquire(key)?;
         let acquired = Instant::now();
-        exclusion.enter();
-        thread::sleep(HOLD);
-        exclusion.leave();
+        exclusions[key].enter();
+        thread::sleep(load.hold());
+        exclusions[key].leave();
         record.failed_releases += usize::from(release().is_err());
         record.locks += usize::from(window.contains(&acquired));
         if acquired >= window.start {
@@ -143,16 +146,16 @@ mod tests {
     struct NoExclusion;
 
     impl Lock for NoExclusion {
-        fn acquire(&mut self) -> Result<Release<'_>> {
+        fn acquire(&mut self, _key: usize) -> Result<Release<'_>> {
             Ok(Box::new(|| Ok(())))
         }
     }
 
     #[test]
     fn lock_that_does_not_exclude_fails_the_run() {
-        let mut clients: [Box<dyn Lock>; 2] = [Box::new(NoExclusion), Box::new(NoExclusion)];
+        let mut workers: [Box<dyn Lock>; 2] = [Box::new(NoExclusion), Box::new(NoExclusion)];
         let window = Instant::now()..Instant::now() + Duration::from_millis(200);
-        let error = run(&mut clients, Cell::Saturated(2), &window, || ()).err().unwrap();
+        let error = run(&mut workers, Load::Saturated(2), &window, || ()).err().unwrap();
         assert!(error.to_string().contains("mutual exclusion"), "{error}");
     }
 }

@@ -5,15 +5,17 @@
 
 use quorlock::testing::Server;
 
-use super::{Lock, RESOURCE, Release, TIMEOUT};
+use super::{Lock, Release, TIMEOUT, resource};
 use crate::Result;
 
 pub struct Baton(redis::Connection);
 
 impl Baton {
-    /// Puts the baton into the list.
-    pub fn create(server: &Server) -> Result<()> {
-        server.command(&["RPUSH", RESOURCE, "baton"])?;
+    /// Puts a baton into the list of each key.
+    pub fn create(server: &Server, keys: usize) -> Result<()> {
+        for key in 0..keys {
+            server.command(&["RPUSH", &resource(key), "baton"])?;
+        }
         Ok(())
     }
 
@@ -23,10 +25,10 @@ impl Baton {
 }
 
 impl Lock for Baton {
-    fn acquire(&mut self) -> Result<Release<'_>> {
+    fn acquire(&mut self, key: usize) -> Result<Release<'_>> {
         let popped: Option<(String, String)> =
-            redis::cmd("BLPOP").arg(RESOURCE).arg(TIMEOUT.as_secs()).query(&mut self.0)?;
-        let (_, baton) = popped.ok_or("BLPOP timed out")?;
-        Ok(Box::new(|| Ok(redis::cmd("RPUSH").arg(RESOURCE).arg(baton).exec(&mut self.0)?)))
+            redis::cmd("BLPOP").arg(resource(key)).arg(TIMEOUT.as_secs()).query(&mut self.0)?;
+        let (list, baton) = popped.ok_or("BLPOP timed out")?;
+        Ok(Box::new(|| Ok(redis::cmd("RPUSH").arg(list).arg(baton).exec(&mut self.0)?)))
     }
 }

@@ -1,4 +1,4 @@
-//! The lock service of etcd, with one lease per client.
+//! The lock service of etcd, with one lease per worker.
 //!
 //! The client uses etcd's JSON gateway over a kept-alive HTTP connection, because the gRPC client
 //! needs `protoc` to build. An acquire and a release take one round trip each, as with gRPC, but the
@@ -12,8 +12,6 @@ use ureq::Agent;
 use super::{Lock, Release, TIMEOUT};
 use crate::Result;
 
-/// [`super::RESOURCE`] in Base64, which the gateway requires.
-const NAME: &str = "Y29udGVuZGVk";
 /// A lease TTL that outlasts any run, so that the lease needs no renewal.
 const LEASE_SECONDS: u32 = 86_400;
 
@@ -38,8 +36,10 @@ impl Etcd {
 }
 
 impl Lock for Etcd {
-    fn acquire(&mut self) -> Result<Release<'_>> {
-        let reply = self.post("lock/lock", &json!({ "name": NAME, "lease": self.lease }))?;
+    fn acquire(&mut self, key: usize) -> Result<Release<'_>> {
+        // The gateway requires Base64, and any eight digits are valid Base64.
+        let name = format!("{key:08}");
+        let reply = self.post("lock/lock", &json!({ "name": name, "lease": self.lease }))?;
         Ok(Box::new(move || self.post("lock/unlock", &json!({ "key": reply["key"] })).map(drop)))
     }
 }

@@ -15,13 +15,18 @@ use crate::Result;
 pub const RESOURCE: &str = "contended";
 
 /// The wait after which an acquire fails, and with it the run.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A closure that releases the lock and waits for the reply.
 pub type Release<'a> = Box<dyn FnOnce() -> Result<()> + 'a>;
 
-/// One client of the lock, with its own connections.
+/// One worker's access to the locks.
 pub trait Lock: Send {
-    /// Blocks until the client holds the lock.
-    fn acquire(&mut self) -> Result<Release<'_>>;
+    /// Blocks until the worker holds the lock with the index `key`.
+    fn acquire(&mut self, key: usize) -> Result<Release<'_>>;
+}
+
+/// Returns the name in Redis of the lock with the index `key`.
+fn resource(key: usize) -> String {
+    format!("{RESOURCE}-{key}")
 }

@@ -35,8 +35,9 @@ impl Postgres {
 }
 
 impl Lock for Postgres {
-    fn acquire(&mut self) -> Result<Release<'_>> {
-        self.0.batch_execute("SELECT pg_advisory_lock(1)")?;
-        Ok(Box::new(|| Ok(self.0.batch_execute("SELECT pg_advisory_unlock(1)")?)))
+    fn acquire(&mut self, key: usize) -> Result<Release<'_>> {
+        self.0.batch_execute(&format!("SELECT pg_advisory_lock({key})"))?;
+        let unlock = format!("SELECT pg_advisory_unlock({key})");
+        Ok(Box::new(move || Ok(self.0.batch_execute(&unlock)?)))
     }
 }

@@ -2,9 +2,10 @@
 
 use quorlock::{Fencing, Locker};
 
-use super::{Lock, RESOURCE, Release, TIMEOUT};
+use super::{Lock, Release, TIMEOUT, resource};
 use crate::Result;
 
+#[derive(Clone)]
 pub struct Quorlock {
     locker: Locker,
     fencing: Option<Fencing>,
@@ -17,8 +18,9 @@ impl Quorlock {
 }
 
 impl Lock for Quorlock {
-    fn acquire(&mut self) -> Result<Release<'_>> {
-        let mut request = self.locker.lock(RESOURCE).timeout(TIMEOUT);
+    fn acquire(&mut self, key: usize) -> Result<Release<'_>> {
+        let resource = resource(key);
+        let mut request = self.locker.lock(&resource).timeout(TIMEOUT);
         if let Some(fencing) = self.fencing {
             request = request.fencing(fencing);
         }

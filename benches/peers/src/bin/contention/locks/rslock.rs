@@ -5,7 +5,7 @@ use std::time::Duration;
 use rslock::LockManager;
 use tokio::runtime::{Builder, Runtime};
 
-use super::{Lock, RESOURCE, Release, TIMEOUT};
+use super::{Lock, Release, TIMEOUT, resource};
 use crate::Result;
 
 const TTL: Duration = Duration::from_secs(30);
@@ -25,8 +25,9 @@ impl Rslock {
 }
 
 impl Lock for Rslock {
-    fn acquire(&mut self) -> Result<Release<'_>> {
-        let lock = self.manager.lock(RESOURCE.as_bytes(), TTL);
+    fn acquire(&mut self, key: usize) -> Result<Release<'_>> {
+        let resource = resource(key);
+        let lock = self.manager.lock(resource.as_bytes(), TTL);
         let lock = self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, lock).await })??;
         Ok(Box::new(move || {
             self.runtime.block_on(self.manager.unlock(&lock));

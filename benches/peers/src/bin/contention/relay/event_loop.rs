@@ -73,7 +73,7 @@ impl EventLoop {
         Ok((event_loop, stop))
     }
 
-    pub fn run(mut self) -> io::Result<()> {
+    pub fn run(&mut self) -> io::Result<()> {
         let mut events = Events::with_capacity(256);
         let mut buffer = vec![0; 64 * 1024];
         loop {

@@ -36,7 +36,8 @@ pub struct Relay {
     addresses: Vec<SocketAddr>,
     statistics: Arc<Statistics>,
     stop: Waker,
-    thread: Option<JoinHandle<()>>,
+    /// The thread returns its loop, so the sockets stay open until the thread is joined.
+    thread: Option<JoinHandle<EventLoop>>,
 }
 
 struct Statistics {
@@ -52,13 +53,14 @@ impl Relay {
         let addresses = listeners.iter().map(TcpListener::local_addr).collect::<io::Result<_>>()?;
         let commands = routes.iter().map(|_| AtomicU64::new(0)).collect();
         let statistics = Arc::new(Statistics { commands, lateness: Mutex::default() });
-        let (event_loop, stop) = EventLoop::new(routes, listeners, statistics.clone())?;
-        let thread = thread::spawn(|| {
+        let (mut event_loop, stop) = EventLoop::new(routes, listeners, statistics.clone())?;
+        let thread = thread::spawn(move || {
             // Without the relay, the clients would block until their timeouts.
             if let Err(error) = event_loop.run() {
                 eprintln!("the relay failed: {error}");
                 std::process::exit(1);
             }
+            event_loop
         });
         Ok(Self { addresses, statistics, stop, thread: Some(thread) })
     }
@@ -71,6 +73,11 @@ impl Relay {
     /// Returns the number of commands that clients have sent on `route`.
     pub fn commands(&self, route: usize) -> u64 {
         self.statistics.commands[route].load(Relaxed)
+    }
+
+    /// Stops forwarding for good, without closing a connection.
+    pub fn freeze(&self) -> io::Result<()> {
+        self.stop.wake()
     }
 
     /// Returns how late the relay forwarded each chunk since the previous call.
