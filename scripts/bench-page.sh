@@ -2,12 +2,48 @@
 # Assembles BENCHMARKS.md from the results of the named benchmarks. `scripts/bench.sh page` calls it with all names.
 #
 #   scripts/bench-page.sh NAME...
+#   scripts/bench-page.sh --replace NAME...
+#
+# `--replace` needs no full run. It replaces the named sections and their summary rows in the existing page.
 #
 # Each benchmark leaves these files in target/bench: NAME.md (its section), NAME.rows and NAME.plots (its part of the
 # summary), and NAME.commit (the commit and date of the run).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 results=target/bench
+
+# Prints the page with one benchmark's results in place of its earlier ones. Fails if the page has no such section.
+replaced() { # result
+    local heading
+    heading=$(head -n 1 "$1.md")
+    awk -v heading="$heading" -v result="$1" -v commit="$(cat "$1.commit")" '
+        BEGIN { link = tolower(substr(heading, 4)); gsub(/,/, "", link); gsub(/ /, "-", link); link = "](#" link ") |" }
+        /^## / { section = $0 }
+        section == "## Summary" && index($0, link) {
+            while ((getline line <(result ".rows")) > 0) print line
+            next
+        }
+        section == heading {
+            # The third line is the command of the section.
+            while ((getline line <(result ".md")) > 0) print line (++count == 3 ? " (commit " commit ")" : "")
+            next
+        }
+        { print }
+        END { exit !count }
+    ' BENCHMARKS.md
+}
+
+if [ "${1:-}" = --replace ]; then
+    for name in "${@:2}"; do
+        # A benchmark that failed or was skipped keeps its section.
+        [ -e "$results/$name.md" ] || continue
+        page=$(replaced "$results/$name") || { echo "BENCHMARKS.md has no section for $name; run make bench" >&2 && exit 1; }
+        printf '%s\n' "$page" >BENCHMARKS.md
+        echo "replaced the section of $name in BENCHMARKS.md" >&2
+    done
+    exit
+fi
+
 if [ ! -e $results/full-run ]; then
     echo "$results has no full run to assemble; run make bench" >&2
     exit 1

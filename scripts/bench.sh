@@ -119,7 +119,11 @@ while IFS='|' read -r name _ program quick full; do
 done <<<"$selected"
 printf '\n%s== total: %s s\n' "$times" "$SECONDS" >&2
 
-[ ! -e target/bench/full-run ] || scripts/bench-page.sh "${all[@]}"
+if [ -e target/bench/full-run ]; then
+    scripts/bench-page.sh "${all[@]}"
+elif [ "$mode" = full ]; then
+    scripts/bench-page.sh --replace "${names[@]}"
+fi
 if [ ${#failed[@]} != 0 ]; then
     echo "to repeat what failed: scripts/bench.sh ${failed[*]}" >&2
     exit 1
