@@ -78,7 +78,7 @@ impl Report {
                  {} ms, and pauses for a mean of {} ms. A client's workers share one `Locker`; with the \
                  other contenders, each worker has its own connections. Five nodes and their network \
                  can saturate two cores at this rate, which shows as lag.",
-zipf::EXPONENT,
+                zipf::EXPONENT,
                 load.hold().as_millis(),
                 load.think_time().as_millis()
             ));
@@ -160,7 +160,7 @@ zipf::EXPONENT,
              {} ms at a time. Another client locks it exclusively once, for {} ms. The rates are measured \
              for {} s, before the write and from {} s after it. Each row is the worst of {rounds} rounds.",
             recovery::THREADS,
-recovery::ROUND_TRIP.as_millis(),
+            recovery::ROUND_TRIP.as_millis(),
             recovery::PERMITS,
             recovery::HOLD.as_millis(),
             recovery::WRITE.as_millis(),
