@@ -221,7 +221,14 @@ impl Model {
                 1 => (Operation::Join(entry, None), Caller::Waiter(query)),
                 2 if choice & 64 == 0 => (Operation::Leave, Caller::Lease(lease)),
                 2 => (Operation::Claim(entry, Token::NONE), Caller::None),
-                _ => return assert!(self.session.query_ttl(self.now, b"key", query, overdue)),
+                _ => {
+                    return assert!(self.session.query_ttl(
+                        self.now,
+                        (b"key", choice & 32 != 0),
+                        query,
+                        overdue
+                    ));
+                }
             };
             let call = Call { key: b"key", ticket: Ticket::new(1, 2, 3), operation };
             assert!(self.session.call_queue(self.now, call, caller, overdue));

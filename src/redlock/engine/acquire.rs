@@ -87,7 +87,7 @@ impl Engine {
         if self.requests.get(id).is_some_and(|request| request.is_over(now)) {
             return self.time_out(now, id);
         }
-        self.withdraw_offer(now, id);
+        self.withdraw_offer(now, id, self.nodes().collect());
         let (slot, nodes) = (self.waiting().attempt_started(now, id), self.nodes());
         let Some(request) = self.requests.get_mut(id) else {
             return;

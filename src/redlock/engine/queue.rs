@@ -60,16 +60,13 @@ impl Offers {
 impl Engine {
     /// Sends a check for the waiting request `id`, and offers a token if it can.
     pub(super) fn check(&mut self, now: Time, id: RequestId, step: Step) {
-        if step == Step::Yield {
-            self.withdraw_offer(now, id);
-        }
         let offer = self.requests.get(id).and_then(|request| self.leases.get(request.offer()?));
         let granted = offer.and_then(|lease| lease.offering()).map(|offering| offering.granted());
         let was_queued = self.waiters.has_joined(id);
         let plan = self.waiting().begin_check(now, id, step, granted.unwrap_or_default());
         let offer = plan.offers_as.and_then(|ticket| self.renew_offer(now, id, ticket));
         if offer.is_none() {
-            self.withdraw_offer(now, id);
+            self.withdraw_offer(now, id, if plan.joins { plan.nodes } else { NodeSet::default() });
         }
         let fresh_for = self.requests.get(id).map(|it| fresh_for(it.spec(), &self.settings));
         for node in plan.nodes {
@@ -105,16 +102,18 @@ impl Engine {
 
     /// Releases the token that request `id` has offered, if any.
     ///
-    /// The caller must then replace or remove the request's entries on the nodes.
-    pub(super) fn withdraw_offer(&mut self, now: Time, id: RequestId) {
+    /// The request's entries on the nodes must be replaced or removed in the same write. Where that
+    /// follows, in `joined`, the release does not serve the queue, so the request keeps its turn.
+    pub(super) fn withdraw_offer(&mut self, now: Time, id: RequestId, joined: NodeSet) {
         if let Some(lease) = self.requests.get_mut(id).and_then(|it| it.replace_offer(None)) {
-            self.abandon_attempt(now, lease);
+            self.begin_release(now, lease, false, joined);
+            self.settle(now, lease);
         }
     }
 
     /// Withdraws the offer of request `id` and makes a new one at once, in the same write.
     fn replace_offer(&mut self, now: Time, id: RequestId) {
-        self.withdraw_offer(now, id);
+        self.withdraw_offer(now, id, self.nodes().collect());
         self.check(now, id, Step::Offer);
     }
 

@@ -53,7 +53,7 @@ impl Waiting<'_> {
         (pace.missed_at, pace.round_trip) = (now, attempt.elapsed);
         let entry = self.waiters.keys.open(request.kind(), request.key());
         entry.set_blocked(true);
-        entry.retaken_since = None;
+        entry.retaken_since.take_if(|_| entry.holder.is_none());
         let lacked_validity = attempt.granted() >= attempt.quorum() && !attempt.is_contended();
         match cause {
             // An offer ages while it waits, so an acquire may still leave enough validity.

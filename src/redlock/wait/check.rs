@@ -5,7 +5,7 @@ use std::{ops::Range, time::Duration};
 use super::{
     Step, Waiting,
     membership::{Access, Offers, overdue},
-    outlook::Status,
+    outlook::{Status, Tracking, View},
     queued::Queued,
     survey::Survey,
     timer::Timer,
@@ -29,6 +29,8 @@ pub(crate) struct CheckPlan {
     pub(crate) nodes: NodeSet,
     /// The waiter's ticket, if the check should offer a token.
     pub(crate) offers_as: Option<Ticket>,
+    /// `true` if the check joins the queues of `nodes`, which also serves them.
+    pub(crate) joins: bool,
 }
 
 // Sending.
@@ -70,7 +72,7 @@ impl Waiting<'_> {
             // No notification reports that the queue is usable again.
             waiter.timers.set(Timer::Refresh, waiter.membership.retry_at);
         }
-        CheckPlan { nodes, offers_as }
+        CheckPlan { nodes, offers_as, joins: matches!(access, Access::Ranked(..)) }
     }
 
     /// Returns the indices of the keys that the next check of request `id` asks about.
@@ -108,7 +110,7 @@ impl Waiting<'_> {
             self.stats.looks += 1;
             if previous.keys == survey.keys {
                 let is_unchanged = |node: &NodeId| previous.is_watched(*node, now.after(timeout));
-                survey.unchanged = nodes.filter(is_unchanged).collect();
+                survey.keep_tracking(nodes.filter(is_unchanged).collect());
             }
             // Spurious notifications come in quick succession.
             if now.since(previous.sent_at) >= self.settings.recheck / 2 {
@@ -175,12 +177,7 @@ impl Waiting<'_> {
         node: NodeId,
         offer: Option<Offer>,
     ) {
-        let waiter = self.waiter(id);
-        let (check, keys) =
-            (waiter.pace.checks, waiter.survey().map_or(0..0, |it| it.keys.clone()));
-        for index in keys.clone() {
-            let key_index = u8::try_from(index).unwrap_or(u8::MAX);
-            let query = WaitQuery { request: id, check, key_index, is_last: index + 1 == keys.end };
+        for query in self.queries(id) {
             match self.waiter(id).is_polling() {
                 true => self.send_poll(now, node, query),
                 false => self.send_join(now, node, query, offer),
@@ -188,11 +185,35 @@ impl Waiting<'_> {
         }
     }
 
-    /// Sends `PTTL` for the key of `query` to `node`. Returns `false` if that is not possible.
-    pub(super) fn query_ttl(&mut self, now: Time, node: NodeId, query: WaitQuery) -> bool {
-        let request = waiting(self.requests, query.request);
-        let key = request.keys().nth(query.key_index.into()).unwrap_or_default();
-        self.sessions[node.index()].query_ttl(now, key, query, overdue(now, request, self.settings))
+    /// Iterates over the queries of the current check of request `id`, one for each key.
+    pub(super) fn queries(&mut self, id: RequestId) -> impl Iterator<Item = WaitQuery> + use<> {
+        let waiter = self.waiter(id);
+        let (check, keys) =
+            (waiter.pace.checks, waiter.survey().map_or(0..0, |it| it.keys.clone()));
+        keys.clone().map(move |index| {
+            let key_index = u8::try_from(index).unwrap_or(u8::MAX);
+            WaitQuery { request: id, check, key_index, is_last: index + 1 == keys.end }
+        })
+    }
+
+    /// Sends `PTTL` for the key of `query` to `node`, and has the node track that key unless it
+    /// already does. Returns the waiter's view of it if the query was sent.
+    pub(super) fn query_ttl(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        query: WaitQuery,
+    ) -> Option<&mut View> {
+        let (request, index) = (waiting(self.requests, query.request), query.key_index.into());
+        let view = self.waiters.by_request.at(query.request.slot()).survey()?.view(index, node)?;
+        let (key, starts_tracking) = (request.keys().nth(index)?, view.tracking != Tracking::On);
+        let (session, overdue) =
+            (&mut self.sessions[node.index()], overdue(now, request, self.settings));
+        let is_sent = session.query_ttl(now, (key, starts_tracking), query, overdue);
+        if starts_tracking {
+            view.tracking = if is_sent { Tracking::Requested } else { Tracking::Unavailable };
+        }
+        is_sent.then_some(view)
     }
 }
 

@@ -190,7 +190,9 @@ impl Waiting<'_> {
     /// Returns a random delay from the request's retry policy, for use if the request must poll.
     fn backoff(&mut self, id: RequestId) -> Duration {
         let (request, waiter) = self.parts(id);
-        let (retry, tries) = (request.spec().retry, request.attempts().max(waiter.pace.checks));
+        // The first check may only have read the nodes' clocks.
+        let (retry, tries) =
+            (request.spec().retry, request.attempts().max(waiter.pace.checks.saturating_sub(1)));
         self.random.delay(retry.min, retry.max_delay(tries))
     }
 

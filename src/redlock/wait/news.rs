@@ -16,7 +16,7 @@ use crate::{
 
 // Key tracking.
 impl Waiting<'_> {
-    /// Handles the reply of `node` to a `PTTL` query, from which on the node tracks the key.
+    /// Handles the reply of `node` to a `PTTL` query.
     pub(crate) fn ttl_received(
         &mut self,
         now: Time,
@@ -32,12 +32,16 @@ impl Waiting<'_> {
             && ttl != RemainingTtl::Unknown
             && !self.waiter(id).distrusts_tracking();
         let waiter = self.waiter(id);
-        let is_polling = waiter.is_polling();
+        let (is_polling, round_trip) = (waiter.is_polling(), waiter.pace.round_trip);
         if let Some(view) = waiter.survey().and_then(|it| it.view(query.key_index.into(), node)) {
-            view.tracking = if is_tracked { Tracking::On } else { Tracking::Unavailable };
+            view.tracking = match view.tracking {
+                _ if !is_tracked => Tracking::Unavailable,
+                Tracking::Requested => Tracking::On,
+                tracking => tracking,
+            };
             match is_polling {
                 true => self.poll_answered(now, node, query, ttl),
-                false => view.compare_ttl(now, ttl),
+                false => view.compare_ttl(now, ttl, round_trip),
             }
             self.plan(now, id);
         }

@@ -173,10 +173,13 @@ impl Outlook {
         // The nodes that send no notifications may have seen the same change.
         let may_be_free_unseen =
             changed > 0 && (open + changed + 1..=open + changed + silent).contains(&needed);
+        let can_become_due = count(&|view| view.status != Status::Unknown) >= needed;
         Self {
             is_open: open >= needed,
             due: dues.get(needed - 1).copied(),
-            is_notified: count(&View::is_notified) > quorum.spare() && !may_be_free_unseen,
+            is_notified: count(&View::is_notified) > quorum.spare()
+                && can_become_due
+                && !may_be_free_unseen,
             is_next: count(&is_next) >= needed,
         }
     }
@@ -250,6 +253,7 @@ mod tests {
         assert!(!outlook(&[tracked, untracked, untracked]).is_notified);
         assert!(!outlook(&[tracked, untracked, view(Status::Unknown)]).is_notified);
         assert!(outlook(&[tracked, untracked, view(Status::Disconnected)]).is_notified);
+        assert!(!outlook(&[tracked, view(Status::Unknown)]).is_notified, "one node is no quorum");
     }
 
     #[test]

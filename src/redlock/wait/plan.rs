@@ -76,6 +76,10 @@ impl Waiting<'_> {
                 _ => Step::Check,
             },
             Timer::Yield => Step::Yield,
+            Timer::Watch if !waiter.is_polling() => {
+                self.watch(now, id);
+                Step::Wait
+            }
             Timer::Reserve => {
                 let outlooks = waiter.state.survey().map(|it| it.outlooks(quorum, Duration::ZERO));
                 let last = outlooks.and_then(|outlooks| outlooks.max_by_key(|(_, key)| key.rank()));

@@ -3,11 +3,7 @@
 
 use std::time::Duration;
 
-use super::{
-    Waiting,
-    outlook::{Status, Tracking},
-    waiter::Pace,
-};
+use super::{Waiting, outlook::Status, waiter::Pace};
 use crate::{
     redlock::{
         connection::session::WaitQuery,
@@ -19,10 +15,8 @@ use crate::{
 
 impl Waiting<'_> {
     pub(super) fn send_poll(&mut self, now: Time, node: NodeId, query: WaitQuery) {
-        let is_sent = self.query_ttl(now, node, query);
-        let survey = self.waiter(query.request).survey().filter(|_| is_sent);
-        if let Some(view) = survey.and_then(|survey| survey.view(query.key_index.into(), node)) {
-            (view.status, view.tracking) = (Status::Asked, Tracking::Requested);
+        if let Some(view) = self.query_ttl(now, node, query) {
+            view.status = Status::Asked;
         }
     }
 

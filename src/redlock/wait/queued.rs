@@ -90,16 +90,31 @@ impl Waiting<'_> {
         }
         let can_track =
             ticket.is_some() && session.supports_tracking() && !waiter.distrusts_tracking();
-        // A request that starts in a busy queue is usually called before tracking would help.
-        let is_postponed = request.attempts() == 0 && query.check == 1 && session.is_subscribed();
-        let tracking = match can_track {
-            true if is_postponed => Tracking::Off,
-            true if self.query_ttl(now, node, query) => Tracking::Requested,
-            _ => Tracking::Unavailable,
+        let Some(view) = waiter.survey().and_then(|survey| survey.view(index, node)) else {
+            return;
         };
-        if let Some(view) = self.waiter(id).survey().and_then(|survey| survey.view(index, node)) {
-            *view = View { status: Status::Asked, tracking };
+        view.status = Status::Asked;
+        if view.tracking != Tracking::On && can_track {
+            view.tracking = Tracking::Off;
+            // A waiter with a subscription is usually called before tracking would help.
+            if !session.is_subscribed() {
+                self.query_ttl(now, node, query);
+            }
         }
+    }
+
+    /// Makes the nodes track the keys of request `id` on which they do not yet.
+    pub(super) fn watch(&mut self, now: Time, id: RequestId) {
+        for node in self.nodes() {
+            for query in self.queries(id) {
+                let survey = self.waiter(id).survey();
+                let view = survey.and_then(|survey| survey.view(query.key_index.into(), node));
+                if view.is_some_and(|view| view.watch_at().is_some()) {
+                    self.query_ttl(now, node, query);
+                }
+            }
+        }
+        self.plan(now, id);
     }
 
     /// Handles the reply of `node` to a call of the queue script.
@@ -211,22 +226,22 @@ impl Waiting<'_> {
 }
 
 impl View {
-    /// Compares the `ttl` that followed a join with the join's reply. Tracking began only with the
-    /// former, so no notification reports a change between the two.
-    pub(super) fn compare_ttl(&mut self, now: Time, ttl: RemainingTtl) {
+    /// Compares the `ttl` from which on a key is tracked with the node's earlier report, because no
+    /// notification covers the time between the two.
+    pub(super) fn compare_ttl(&mut self, now: Time, ttl: RemainingTtl, round_trip: Duration) {
         let Status::Taken { place, at } = self.status else {
             return;
         };
         let expiry = place.ttl.map(|ttl| at.after(ttl));
         let is_same = match (place.state, ttl) {
             (queue::State::Held, RemainingTtl::ExpiresIn(ttl)) => {
-                is_near(expiry, Some(now.after(ttl)), now.since(at))
+                is_near(expiry, Some(now.after(ttl)), round_trip)
             }
             (queue::State::Held | queue::State::Listed, RemainingTtl::Gone) => false,
             _ => true,
         };
         if !is_same {
-            self.status = Status::Changed { place, at: now };
+            self.status = Status::Changed { place, at };
         }
     }
 }

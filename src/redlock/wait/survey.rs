@@ -60,6 +60,12 @@ impl Survey {
         self.on(node).for_each(|view| *view = View { status, ..View::default() });
     }
 
+    /// Records that the `unchanged` nodes still track the keys since the previous check.
+    pub(super) fn keep_tracking(&mut self, unchanged: NodeSet) {
+        self.unchanged = unchanged;
+        unchanged.for_each(|node| self.on(node).for_each(|view| view.tracking = Tracking::On));
+    }
+
     /// Returns `true` if `node` must report it should any key be freed before `until`.
     pub(super) fn is_watched(&mut self, node: NodeId, until: Time) -> bool {
         self.on(node).all(|view| match (view.status, view.tracking) {

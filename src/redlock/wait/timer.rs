@@ -17,7 +17,7 @@ pub(super) enum Timer {
     Refresh,
     /// The keys that are reserved for the waiter would lapse without a sign of life.
     Renew,
-    /// The waiter has not been called in time, and must start to track the key.
+    /// The waiter has not been called in time, and must track the key.
     Watch,
     /// Too few nodes would report that the lock is free.
     Poll,

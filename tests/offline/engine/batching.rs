@@ -64,17 +64,18 @@ fn parse(command: &Command) -> Parsed {
     Parsed::parse(&command.iter().map(Vec::as_slice).collect::<Vec<_>>())
 }
 
-/// Returns the number of locks in each command that node 0 has run since the last call.
+/// Returns the number of locks in each lock command that node 0 has run since the last call.
 fn sizes(world: &mut World) -> Vec<usize> {
     let size = |command| match parse(command) {
-        Parsed::Batch(members) => members.len(),
-        _ => 1,
+        Parsed::Batch(members) => Some(members.len()),
+        Parsed::Queue(_) => None,
+        _ => Some(1),
     };
-    world.take_logs()[0].iter().map(size).collect()
+    world.take_logs()[0].iter().filter_map(size).collect()
 }
 
 fn is_batch(command: &Command) -> bool {
-    command[0] == b"EVALSHA" && command[1] == Script::Batch.digest()
+    command[0] == b"EVALSHA" && command[1] == Script::Batch.digest() && command[2] != b"1"
 }
 
 #[test]
@@ -212,9 +213,13 @@ fn by_key(log: &[Command]) -> HashMap<Vec<u8>, Vec<Parsed>> {
     let mut by_key = HashMap::<_, Vec<_>>::new();
     for command in log.iter().map(parse) {
         let members = if let Parsed::Batch(members) = command { members } else { vec![command] };
-        members
-            .into_iter()
-            .for_each(|it| by_key.entry(it.key().unwrap().into()).or_default().push(it));
+        for mut member in members {
+            // The undo of an attempt serves the queue only where it is not known to be refused.
+            if let Parsed::Release { serves, .. } = &mut member {
+                *serves = true;
+            }
+            by_key.entry(member.key().unwrap().into()).or_default().push(member);
+        }
     }
     by_key
 }

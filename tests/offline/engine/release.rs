@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorlock::{
     AcquireError, ExtendError, Fencing, LostReason, NodeError, ReleaseError, Vote,
-    internal::{engine::Event, kind::LockKind, names, request::Spec},
+    internal::{engine::Event, kind::LockKind, names, request::Spec, script::Script},
 };
 use test_support::world::{
     CONNECT_TIMEOUT, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, votes, watched,
@@ -245,6 +245,7 @@ fn release_rejected_by_a_replica_is_sent_to_the_next_master() {
 fn deferred_release_is_retried_without_other_traffic() {
     let mut world = World::new(3);
     let grants = ["a", "b", "c"].map(|resource| world.acquired(resource));
+    world.nodes[0].scripts.insert(Script::Batch.digest().to_vec());
     world.nodes[0].instead = Some(Box::new(|_| Some(b"-BUSY Redis is busy\r\n".into())));
     world.take_logs();
     for grant in grants {
@@ -369,7 +370,7 @@ fn close_releases_locks_and_fails_waiters() {
 fn release_falls_back_to_the_script_if_compare_delete_disappears() {
     let mut greetings = World::greetings(3);
     greetings.iter_mut().for_each(|greeting| greeting.probe_key = Some((*b"nobody").into()));
-    let mut world = World::with_greetings(greetings);
+    let mut world = World::with_settings(greetings, |settings| settings.wait_queue = false);
     world.nodes.iter_mut().for_each(|node| node.has_compare_commands = true);
     let mut world = world.connected();
     for is_there in [true, false] {

@@ -10,7 +10,7 @@ use quorlock::{
         request::Spec,
     },
 };
-use test_support::world::{NODE_TIMEOUT, TTL, World, command, ms, spec, ttl};
+use test_support::world::{NODE_TIMEOUT, TTL, World, command, ms, queue_call, spec, ttl};
 
 use crate::engine::model::NO_SCRIPT;
 
@@ -183,13 +183,15 @@ fn a_lost_script_is_sent_in_full_once() {
     let grant = world.acquired("r");
     world.take_logs();
     for node in &mut world.nodes {
-        node.scripts.clear();
+        node.instead = Some(Box::new(|it| (it[0] == b"SCRIPT").then(|| b"-ERR no\r\n".into())));
     }
     world.release(grant.lease);
     world.settle();
     assert!(matches!(world.events[0], Event::Released { result: Ok(()), .. }));
     let by = |by| command(Verb::Release, by, "r", &grant.token, ttl(TTL));
-    assert_eq!(world.nodes[0].take_log(), [by(Invocation::Digest), by(Invocation::Source)]);
+    let [serving, source, leave] = &world.nodes[0].take_log()[..] else { panic!("not three") };
+    assert_eq!([serving, source], [&by(Invocation::Serving), &by(Invocation::Source)]);
+    assert!(queue_call(leave).is_some_and(|call| call.waiter().is_none()));
     assert_eq!(world.holders("r"), [None, None, None]);
 }
 

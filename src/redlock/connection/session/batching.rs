@@ -90,11 +90,16 @@ impl Session {
         let start = queued.get(first).map_or_else(|| self.connection.position(), |it| it.start);
         self.connection.take_back(first, start, &mut entries, &mut bytes);
         let stream = Stream { bytes: &bytes, start };
+        // A batch can overtake the `SCRIPT LOAD` that a later release has queued for it.
+        let mut may_overtake_load = entries.iter().any(|it| it.purpose == Purpose::ScriptLoad);
         let mut rest = &mut entries[..];
         while !rest.is_empty() {
             let (members, len) = select_members(rest);
             let (segment, after) = rest.split_at_mut(len);
             if members.len() > 1 {
+                if mem::take(&mut may_overtake_load) {
+                    self.current.loaded_scripts &= !Script::Batch.bit();
+                }
                 self.queue_batch(segment, &members, stream);
             }
             for entry in segment.iter().filter(|it| !matches!(it.role, Role::Member { .. })) {

@@ -27,16 +27,22 @@ impl Session {
         self.connection.capabilities().supports_tracking
     }
 
-    /// Sends `PTTL` for `key` and, if the server supports tracking, subscribes to the key's next
-    /// change. Returns `false` if the query could not be sent.
-    pub fn query_ttl(&mut self, now: Time, key: &[u8], query: WaitQuery, deadline: Time) -> bool {
+    /// Sends `PTTL` for `key`. If `tracks` and the server supports that, also subscribes to the key's
+    /// next change. Returns `false` if the query could not be sent.
+    pub fn query_ttl(
+        &mut self,
+        now: Time,
+        (key, tracks): (&[u8], bool),
+        query: WaitQuery,
+        deadline: Time,
+    ) -> bool {
         if !self.accepts_optional_commands() {
             return false;
         }
         if !self.has_pending_replies() {
             self.silent_since = now;
         }
-        if self.supports_tracking() {
+        if tracks && self.supports_tracking() {
             if self.current.tracking != Tracking::On {
                 self.send_args(Purpose::Tracking, deadline, TRACK_CHOSEN);
             }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::internal::request::Spec;
-use test_support::world::{KEY, Rival, World, ms, queue_call, spec, watched};
+use test_support::world::{KEY, Rival, World, ms, spec, watched};
 
 use super::{herd::Herd, offers::offered, patient, world_with};
 
@@ -52,23 +52,22 @@ fn retake(world: &mut World, hold: Duration) -> bool {
 }
 
 #[test]
-fn uncontended_holder_never_pauses_and_serves_the_queue_every_fifty_milliseconds() {
+fn uncontended_holder_never_pauses_and_sends_two_commands_per_lock() {
     let mut world = World::new(3);
     world.acquire(spec("r"));
     world.settle();
+    world.take_logs();
     assert!((0..120).all(|_| retake(&mut world, ms(1))));
-    for log in world.take_logs() {
-        assert_eq!(log.iter().filter_map(queue_call).count(), 2);
-    }
+    assert!(world.take_logs().iter().all(|log| log.len() == 2 * 120));
 }
 
 #[test]
-fn holder_that_keeps_retaking_lets_a_waiter_in_after_fifty_milliseconds() {
+fn holder_that_keeps_retaking_lets_a_waiter_in_at_once() {
     let mut world = World::new(3);
     world.acquire(spec("r"));
     world.settle();
     (0..3).for_each(|node| world.join_as(Rival::older(), node));
-    assert_eq!((1..100).find(|_| !retake(&mut world, ms(10))), Some(5));
+    assert!(!retake(&mut world, ms(10)));
     assert_eq!(world.held_by(Rival::older().token), [0, 1, 2]);
 }
 
@@ -92,7 +91,7 @@ fn short_breaks_do_not_hide_a_retaking_holder_if_waiters_poll() {
             false
         }
     };
-    assert_eq!((1..100).find(is_refused), Some(5));
+    assert_eq!((1..100).find(is_refused), Some(1));
 }
 
 /// The request must make an attempt even if its deadline falls within the pause.
@@ -126,4 +125,16 @@ fn contention_marker_leaves_the_lock_free_for_fifty_milliseconds() {
     assert_eq!(world.holders("r"), [None, None, None]);
     world.live(ms(3));
     world.granted();
+}
+
+/// Such a client has no entry, so the holder's next request must create the queue that lets it in.
+#[test]
+fn holder_that_keeps_retaking_honours_the_contention_marker() {
+    let mut world = World::new(3);
+    world.acquire(spec("r"));
+    world.settle();
+    world.nodes.iter_mut().for_each(|node| _ = node.contention_markers.insert(KEY.into()));
+    // One release finds the marker, and the next request reads the clocks for a ticket.
+    assert_eq!((1..100).find(|_| !retake(&mut world, ms(1))), Some(3));
+    assert_eq!(world.holders("r"), [None, None, None]);
 }

@@ -45,9 +45,8 @@ struct Node {
     server: Server,
     free_at: Time,
     commands: usize,
-    /// The clients to notify when the lock's key changes, and when the queue's key does.
+    /// The clients to notify when the lock's key changes.
     trackers: Vec<usize>,
-    queue_trackers: Vec<usize>,
     tracking: Vec<Tracking>,
 }
 
@@ -65,31 +64,17 @@ impl Node {
         let reply = match command {
             Command::Track(track) => self.tracking[client].apply(*track).into(),
             Command::Subscribe { channel } => self.server.pubsub.subscribe(client, channel),
-            Command::Queue(call) => call.run(now, &mut self.server),
             command => self.server.execute(now, command),
         };
         assert!(!reply.starts_with(b"-"), "{command:?}: {}", reply.escape_ascii());
-        let is_changed = self.server.keys.get(KEY) != before.as_ref();
         let mut pushes = Vec::new();
-        let mut access = |trackers: &mut Vec<usize>, key: &[u8], writes: bool, reads: bool| {
-            if writes {
-                let others = trackers.drain(..).filter(|tracker| *tracker != client);
-                pushes.extend(others.map(|tracker| (tracker, invalidation(key))));
-            }
-            if reads && is_tracked && !trackers.contains(&client) {
-                trackers.push(client);
-            }
-        };
-        // A write ends the tracking of earlier reads, so only a read after it counts.
-        let reads_last = match command {
-            Command::Queue(call) => {
-                access(&mut self.queue_trackers, &call.queue, true, true);
-                call.waiter().is_some() || !is_changed
-            }
-            Command::Remaining { .. } | Command::Release { .. } => !is_changed,
-            _ => false,
-        };
-        access(&mut self.trackers, KEY, is_changed, reads_last);
+        if self.server.keys.get(KEY) != before.as_ref() {
+            pushes.extend(self.trackers.drain(..).map(|tracker| (tracker, invalidation(KEY))));
+        }
+        if is_tracked && !self.trackers.contains(&client) {
+            assert!(matches!(command, Command::Remaining { .. }), "{command:?} is tracked");
+            self.trackers.push(client);
+        }
         pushes.extend(self.server.pubsub.take_pushes());
         (reply, pushes)
     }
@@ -117,7 +102,6 @@ impl Herd {
             free_at: now,
             commands: 0,
             trackers: Vec::new(),
-            queue_trackers: Vec::new(),
             tracking: vec![Tracking::default(); clients],
         };
         let engine = |client: usize| {
@@ -302,7 +286,7 @@ fn hundred_racing_waiters_do_not_block_each_other() {
 #[test]
 fn handoff_through_the_queue_takes_two_network_hops() {
     let mut herd = waiting(10, true);
-    // The first holder did not come through the queue, so its release does not serve it.
+    // The first waiter's offer is stale.
     hand_off(&mut herd, ms(20), 1);
     let Handoffs { took, .. } = hand_off(&mut herd, ms(20), 50);
     assert!(took[49] <= LATENCY * 5 / 2 + COMMAND * 3, "{took:?}");
@@ -319,8 +303,7 @@ fn queued_waiters_are_served_in_arrival_order() {
 fn commands_per_handoff_do_not_grow_with_the_queue() {
     let [few, many] = [10, 200].map(|waiters| {
         let mut herd = waiting(waiters, true);
-        // The first holder did not come through the queue, so all waiters track it. Each of them
-        // later switches its connection's tracking mode, once.
+        // Each client loads its scripts during its first turn.
         hand_off(&mut herd, ms(1), 2 * waiters);
         let holder = herd.held[0].0;
         (1..=waiters / 5).for_each(|nth| herd.kill((holder + 5 * nth) % (waiters + 1)));

@@ -2,6 +2,8 @@
 
 mod fairness;
 mod herd;
+mod local;
+mod multi_resource;
 mod notifications;
 mod offers;
 mod pacing;

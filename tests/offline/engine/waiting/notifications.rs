@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorlock::internal::engine::Event;
-use test_support::world::{RECHECK, World, kept, ms, secs, watched};
+use test_support::world::{KEY, RECHECK, World, kept, ms, secs, watched};
 
 use super::{in_both_modes, patient, world_with};
 
@@ -12,7 +12,12 @@ use super::{in_both_modes, patient, world_with};
 fn wait_for(world: &mut World, ttl: Duration) {
     world.taken_until(world.now.after(ttl));
     world.acquire(patient(world));
-    world.live(Duration::ZERO);
+    until_tracked(world);
+}
+
+/// Lets the waiter check and then track the key. Each step needs its own instant.
+fn until_tracked(world: &mut World) {
+    world.live(Duration::from_micros(1));
 }
 
 fn attempts(world: &World) -> u64 {
@@ -27,7 +32,7 @@ fn keep(world: &mut World, ttl: Duration, times: u32) -> usize {
         world.live(ttl / 3);
         world.extended_until(world.now.after(ttl));
     }
-    world.live(Duration::ZERO);
+    until_tracked(world);
     world.nodes[0].commands - before
 }
 
@@ -44,10 +49,10 @@ fn waiter_rarely_checks_a_long_held_lock() {
 }
 
 #[test]
-fn extension_costs_a_queued_waiter_one_command() {
+fn extension_costs_a_queued_waiter_one_check() {
     let mut world = world_with(3, true);
     wait_for(&mut world, secs(3));
-    assert_eq!(keep(&mut world, secs(3), 100), 100);
+    assert_eq!(keep(&mut world, secs(3), 100), 3 * 100, "a join, and two to track the key");
     assert_eq!((attempts(&world), world.engine.counts().looks), (1, 101));
 }
 
@@ -56,43 +61,38 @@ fn extension_costs_a_queued_waiter_one_command() {
 fn extension_costs_a_racing_waiter_one_attempt() {
     let mut world = world_with(3, false);
     wait_for(&mut world, secs(3));
-    assert_eq!(keep(&mut world, secs(3), 100), 3 * 100, "`SET`, its release and `PTTL`");
+    assert_eq!(keep(&mut world, secs(3), 100), 4 * 100, "`SET`, its release, and two to track");
     assert_eq!(attempts(&world), 101);
 }
 
-/// Counts all commands after the handshake during a ten-minute wait for a lock with a 60 s TTL.
+/// Counts the `SET`s and scripts of a ten-minute wait for a lock with a 60 s TTL.
 #[test]
-fn queued_process_costs_a_node_four_commands_a_minute() {
+fn queued_process_costs_a_node_four_calls_a_minute() {
     let mut world = World::new(3);
-    let greeting = world.nodes[0].commands;
     world.taken_until(world.now.after(secs(60)));
     world.acquire(patient(&world));
     world.settle();
     keep(&mut world, secs(60), 30);
     world.live(secs(5));
-    let commands = world.nodes[0].commands - greeting;
-    assert!(commands <= 40, "{commands}");
+    let calls = world.nodes[0].log.len();
+    assert!(calls <= 40, "{calls}");
 }
 
-/// Releases also read keys. A client that makes many switches to opt-in tracking, so that nodes
-/// track only the keys that it waits for.
+/// Releases also read keys, but the nodes must track only those that the client waits for.
 #[test]
 fn waiter_is_notified_while_its_client_uses_other_locks() {
     in_both_modes(3, |mut world| {
         wait_for(&mut world, secs(600));
-        let before = world.nodes[0].commands;
+        let (before, scripts) = (world.nodes[0].commands, world.nodes[0].scripts.len());
         for _ in 0..10 {
             let lease = world.acquired("other").lease;
             world.release(lease);
             world.settle();
             world.events.clear();
         }
-        assert_eq!(
-            world.nodes[0].commands - before,
-            2 * 10 + 2,
-            "the way to track keys is changed once"
-        );
-        // The key is still tracked from before. The check after this change uses opt-in tracking.
+        let loads = world.nodes[0].scripts.len() - scripts;
+        assert_eq!(world.nodes[0].commands - before, 2 * 10 + loads);
+        assert_eq!(world.nodes[0].watched, [KEY.to_vec()].into());
         world.extended_until(world.now.after(secs(600)));
         world.live(ms(20));
         assert!(world.events.is_empty(), "{:?}", world.events);
@@ -102,26 +102,22 @@ fn waiter_is_notified_while_its_client_uses_other_locks() {
     });
 }
 
-/// These nodes support tracking, but reject the opt-in mode that a client with many locks needs.
+/// These nodes pass the handshake's test for tracking, but reject a command that a waiter needs.
 #[test]
 fn waiter_polls_nodes_that_reject_opt_in_tracking() {
-    in_both_modes(3, |mut world| {
-        wait_for(&mut world, secs(600));
-        for node in &mut world.nodes {
-            node.instead = Some(Box::new(|command| {
-                command.contains(&b"OPTIN".to_vec()).then(|| b"-ERR syntax error\r\n".into())
-            }));
-        }
-        for _ in 0..5 {
-            let lease = world.acquired("other").lease;
-            world.release(lease);
-            world.settle();
-            world.events.clear();
-        }
-        world.nodes.iter_mut().for_each(|node| node.keys.clear());
-        world.live(RECHECK / 10);
-        world.granted();
-    });
+    for word in [&b"OPTIN"[..], b"CACHING"] {
+        in_both_modes(3, |mut world| {
+            for node in &mut world.nodes {
+                node.instead = Some(Box::new(move |command| {
+                    command.contains(&word.to_vec()).then(|| b"-ERR syntax error\r\n".into())
+                }));
+            }
+            wait_for(&mut world, secs(600));
+            world.nodes.iter_mut().for_each(|node| node.keys.clear());
+            world.live(RECHECK / 10);
+            world.granted();
+        });
+    }
 }
 
 #[test]
@@ -196,7 +192,10 @@ fn waiter_polls_nodes_that_miss_two_notifications() {
         let tells = |world: &World| world.engine.stats().nodes.iter().all(|node| node.tells);
         for waited in [RECHECK, RECHECK, ms(250)] {
             assert_eq!(tells(&world), waited == RECHECK);
-            world.nodes.iter_mut().for_each(|node| node.keys.clear());
+            for node in &mut world.nodes {
+                node.keys.clear();
+                node.watched.clear();
+            }
             world.live(waited);
             let grant = world.granted();
             world.engine.release(world.now, grant.lease, false);
@@ -240,10 +239,9 @@ fn spurious_notifications_do_not_cause_a_busy_loop() {
     });
 }
 
-/// A deferred release deletes the key after the next waiter has checked it. The server notifies
-/// every client except the one that made the change.
+/// A deferred release deletes the key after the next waiter has checked it.
 #[test]
-fn waiter_notices_a_deferred_local_release_without_a_notification() {
+fn waiter_notices_a_deferred_local_release() {
     for recovers_after in (0..300).step_by(10) {
         in_both_modes(3, |mut world| {
             let held = world.acquired("r");

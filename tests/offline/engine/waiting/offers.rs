@@ -45,7 +45,10 @@ pub(super) fn grant_on(world: &mut World, nodes: &[usize]) {
 
 /// Makes the waiter send another round of its offer, by notifying it of a change on `nodes`.
 fn refresh(world: &mut World, nodes: &[usize]) {
+    // The waiter starts to track the key after its join.
+    world.pass(ms(1));
     for node in nodes {
+        world.answer(*node);
         world.tell(*node, "r");
         world.deliver(*node);
     }

@@ -36,7 +36,7 @@ fn waiter_keeps_tracking_a_holder_that_only_some_queues_know() {
         world.nodes[node].keys.get_mut(KEY).unwrap().1 = world.now.after(secs(60));
         world.tell(node, "r");
     }
-    assert_eq!(commands_in(&mut world, secs(1)), 1, "one check for the extension");
+    assert_eq!(commands_in(&mut world, secs(1)), 3, "a join, and two to track the key");
     (0..3).for_each(|node| world.delete(node, "r"));
     world.live(Duration::ZERO);
     world.granted();
@@ -136,23 +136,6 @@ fn waiter_retries_a_failing_queue_at_doubling_intervals() {
     assert_eq!(world.entries(0).len(), 1);
 }
 
-/// The request keeps "s" reserved while it waits for "r", so it must let others have "s" at times.
-#[test]
-fn multi_resource_waiter_returns_to_the_queues_after_standing_aside() {
-    let mut world = World::new(3);
-    let mut resource = Vec::new();
-    [b"r", b"s"].iter().for_each(|name| names::push(&mut resource, &[*name]));
-    world.taken_until(world.now.after(secs(600)));
-    world.acquire(Spec { kind: LockKind::MultiResource, resource: &resource, ..patient(&world) });
-    world.live(ms(200));
-    let is_queued = [(); 7].map(|()| {
-        let is_queued = !world.entries(0).is_empty();
-        world.live(secs(1));
-        is_queued
-    });
-    assert_eq!(is_queued, [true, false, true, true, false, false, true]);
-}
-
 /// Waiters that began to poll would keep overloaded nodes overloaded.
 #[test]
 fn waiter_sends_nothing_more_while_slow_nodes_owe_replies() {
@@ -162,7 +145,7 @@ fn waiter_sends_nothing_more_while_slow_nodes_owe_replies() {
     world.pass(ms(900));
     let before = world.nodes[0].commands;
     world.serve(0);
-    assert_eq!(world.nodes[0].commands - before, 3, "SET, its release and the clock query");
+    assert_eq!(world.nodes[0].commands - before, 4, "SET, a script, the release, the clock query");
     world.live(ms(1));
     assert_eq!(world.engine.counts().queued, 1);
 }

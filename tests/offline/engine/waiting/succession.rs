@@ -1,10 +1,12 @@
-//! The release of a lock that came through the wait queue. Its waiters do not watch the key, so the
-//! queue must be served after the release has run, however late that is.
+//! Every end of a hold serves the wait queue, however late its command runs.
 
 use std::time::Duration;
 
-use quorlock::internal::{ids::LeaseId, script::Script};
-use test_support::world::{Rival, World, ms, queue_call, secs};
+use quorlock::internal::ids::LeaseId;
+use test_support::{
+    model::NO_SCRIPT,
+    world::{Rival, World, ms, queue_call, secs},
+};
 
 use super::offers::{grant_on, offered};
 
@@ -33,7 +35,7 @@ fn release_rejected_with(world: &mut World, lease: LeaseId, error: &'static str)
 fn queue_is_served_after_a_release_that_needs_its_script() {
     let (mut world, lease) = held_before_a_rival();
     for node in &mut world.nodes {
-        assert!(node.scripts.remove(&Script::Release.digest()[..]));
+        node.instead = Some(Box::new(|it| (it[0] == b"EVALSHA").then(|| NO_SCRIPT.into())));
     }
     world.release(lease);
     world.settle();
@@ -75,7 +77,7 @@ fn queue_is_served_after_a_release_that_the_acl_has_delayed() {
 fn connection_to_a_replica_closes_after_the_last_reply_to_a_release() {
     let (mut world, lease) = held_before_a_rival();
     world.nodes[0].instead = Some(Box::new(|command| match queue_call(command) {
-        Some(_) => Some(test_support::model::NO_SCRIPT.into()),
+        Some(_) => Some(NO_SCRIPT.into()),
         None => Some(b"-READONLY You can't write against a replica\r\n".into()),
     }));
     world.release(lease);

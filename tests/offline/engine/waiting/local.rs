@@ -1,0 +1,105 @@
+//! Several requests for one key on one locker: who goes to the nodes, and in which order.
+
+use std::time::Duration;
+
+use quorlock::{
+    Drift,
+    internal::{engine::Event, ids::RequestId, kind::LockKind, request::Spec},
+};
+use test_support::world::{Rival, TTL, World, ms, secs, ttl, watched};
+
+use super::{in_both_modes, patient};
+
+fn within(world: &World, timeout: Duration) -> Spec<'static> {
+    Spec { deadline: Some(world.now.after(timeout)), ..watched("r") }
+}
+
+/// Lets one round trip of a millisecond pass, and returns the requests that were granted in it.
+fn round_trip(world: &mut World) -> Vec<RequestId> {
+    (0..3).for_each(|node| world.serve(node));
+    world.pass(ms(1));
+    (0..3).for_each(|node| world.deliver(node));
+    world.pass(Duration::ZERO);
+    let granted = |event| match event {
+        Event::Acquired { request, .. } => Some(request),
+        _ => None,
+    };
+    world.events.drain(..).filter_map(granted).collect()
+}
+
+#[test]
+fn sharers_wait_as_one_and_are_then_granted_together() {
+    for kind in [LockKind::Shared, LockKind::Permit] {
+        in_both_modes(3, |mut world| {
+            world.taken_until(world.now.after(secs(600)));
+            for _ in 0..40 {
+                world.acquire(Spec { kind, max_holders: 100, ..patient(&world) });
+                world.live(ms(1));
+            }
+            assert!(world.entries(0).len() <= 1);
+            (0..3).for_each(|node| world.release_as_other(node));
+            let grants = [(); 6].map(|()| round_trip(&mut world).len());
+            let batches: Vec<_> = grants.into_iter().filter(|count| *count > 0).collect();
+            assert_eq!(batches, [1, 39], "{kind:?}");
+        });
+    }
+}
+
+#[test]
+fn request_right_after_a_timeout_or_cancellation_keeps_the_ticket_time() {
+    for (is_cancelled, rest, is_kept) in [(false, 50, true), (true, 50, true), (false, 1100, false)]
+    {
+        let mut world = World::new(3);
+        world.taken_until(world.now.after(secs(600)));
+        let id = world.acquire(within(&world, secs(1)));
+        world.live(ms(500));
+        let first = world.entries(0)[0].0;
+        match is_cancelled {
+            true => world.engine.cancel(world.now, id),
+            false => world.live(ms(500)),
+        }
+        world.carry();
+        world.live(ms(rest));
+        assert_eq!(world.entries(0), []);
+        world.acquire(within(&world, secs(1)));
+        world.live(ms(1));
+        assert_eq!(world.entries(0)[0].0.micros == first.micros, is_kept, "after {rest} ms");
+    }
+}
+
+/// In strict order, each request would reach the front with less than a round trip left.
+#[test]
+fn lock_is_still_granted_if_requests_arrive_faster_than_they_are_served() {
+    let mut world = World::new(3);
+    let mut granted = Vec::new();
+    for _ in 0..600 {
+        (0..4).for_each(|_| _ = world.acquire(within(&world, ms(100))));
+        (0..3).for_each(|node| world.serve(node));
+        world.pass(ms(1));
+        (0..3).for_each(|node| world.deliver(node));
+        for event in std::mem::take(&mut world.events) {
+            if let Event::Acquired { grant, .. } = event {
+                granted.push(world.now);
+                world.engine.release(world.now, grant.lease, false);
+                world.carry();
+            }
+        }
+    }
+    let late = granted.iter().filter(|at| world.now.since(**at) < ms(200)).count();
+    assert!(late >= 180, "{late} grants in the last 200 round trips");
+}
+
+#[test]
+fn waiter_that_cannot_meet_its_minimum_validity_lets_others_pass() {
+    let mut world = World::new(3);
+    let min_validity = ttl(TTL).validity(Drift::default()) - ms(1) / 2;
+    world.acquire(Spec { min_validity, ..patient(&world) });
+    for _ in 0..300 {
+        assert_eq!(round_trip(&mut world), []);
+    }
+    (0..3).for_each(|node| world.join_as(Rival::younger(), node));
+    assert_eq!(world.held_by(Rival::younger().token), [0, 1, 2]);
+    (0..3).for_each(|node| world.release_as_other(node));
+    let fit = world.acquire(patient(&world));
+    assert!((0..300).any(|_| round_trip(&mut world) == [fit]));
+}

@@ -1,0 +1,87 @@
+//! A request for several resources reserves the free ones only after it has missed a turn.
+
+use quorlock::internal::{
+    kind::LockKind,
+    names,
+    queue::{Call, Operation, Ticket},
+    request::Spec,
+};
+use test_support::world::{World, ms, secs};
+
+use super::patient;
+
+/// Gives `resource` to another client for ten minutes.
+fn take(world: &mut World, resource: &str) {
+    let (key, until) = (format!("lock:{resource}").into_bytes(), world.now.after(secs(600)));
+    for node in 0..3 {
+        world.nodes[node].keys.insert(key.clone(), (b"theirs".into(), until));
+        world.tell(node, resource);
+    }
+}
+
+/// Releases the other client's lock on `resource`, and serves its queue.
+fn free(world: &mut World, resource: &str) {
+    let key = format!("lock:{resource}").into_bytes();
+    for node in 0..3 {
+        world.delete(node, resource);
+        let call = Call { key: &key, ticket: Ticket::NONE, operation: Operation::Leave };
+        world.nodes[node].call_as_other(world.now, call);
+    }
+}
+
+/// Returns a world in which a request for "r" and "s" waits, because `taken` is held.
+fn waiting_for(taken: &str) -> World {
+    let (mut world, mut resource) = (World::new(3), Vec::new());
+    [b"r", b"s"].iter().for_each(|name| names::push(&mut resource, &[*name]));
+    take(&mut world, taken);
+    world.acquire(Spec { kind: LockKind::MultiResource, resource: &resource, ..patient(&world) });
+    world.live(ms(1));
+    world
+}
+
+/// Returns for how many tenths of a second `resource` is reserved during the next ten seconds.
+fn tenths_reserved(world: &mut World, resource: &str) -> usize {
+    let is_reserved = |_: &u32| {
+        world.live(ms(100));
+        world.holders(resource)[0].is_some()
+    };
+    (0..100).filter(is_reserved).count()
+}
+
+#[test]
+fn free_resource_is_left_alone_during_a_long_hold_of_another() {
+    for (taken, other) in [("r", "s"), ("s", "r")] {
+        let mut world = waiting_for(taken);
+        for _ in 0..3 {
+            assert_eq!(tenths_reserved(&mut world, other), 0);
+            take(&mut world, taken);
+        }
+        free(&mut world, taken);
+        world.live(ms(1));
+        world.granted();
+    }
+}
+
+#[test]
+fn missed_turn_reserves_the_free_resource_until_the_other_is_released() {
+    let mut world = waiting_for("r");
+    take(&mut world, "s");
+    free(&mut world, "r");
+    world.live(ms(900));
+    assert!(world.holders("r")[0].as_ref().is_some_and(|value| value.contains("\nw ")));
+    free(&mut world, "s");
+    world.live(ms(1));
+    world.granted();
+}
+
+/// The holder of one resource may be waiting for the other.
+#[test]
+fn reservation_ends_after_a_period_that_doubles_with_each_miss() {
+    let mut world = waiting_for("r");
+    let periods = [("r", "s"), ("s", "r"), ("r", "s")].map(|(freed, taken)| {
+        take(&mut world, taken);
+        free(&mut world, freed);
+        tenths_reserved(&mut world, freed) + 1
+    });
+    assert_eq!(periods, [10, 20, 40]);
+}
