@@ -232,8 +232,10 @@ end
 -- A reservation in the lock's key keeps newcomers out while waiters are called or blocked by a holder list.
 local front = called[1] or first
 local may_pass = operation == 'claim' and own_notice
--- Newcomers that fit beside the holders and all waiters take nothing away. If they had to queue, the queue would never empty.
+-- If newcomers had to queue although they fit beside the holders and all waiters, the queue would never empty. They can also
+-- take the room of a called waiter, so that is risked only while it has not waited long.
 local has_spare_room = not first and called[1] and list.holders > 0 and list.holders + #called < called[1].limit
+  and now - string.sub(called[1].ticket, 1, 13) < BLOCK
 if not is_held and not is_gap then
   local what = is_listed and heading or front and front.kind == 'p' and 'permits:1' or 'shared:1'
   local ends = list.own and list.own.ends or 0

@@ -168,7 +168,9 @@ impl Engine {
         if let Some(request) = self.requests.get_mut(by) {
             request.end_attempt(attempt.elapsed);
         }
-        self.begin_release(now, id, false, NodeSet::default());
+        // A grant has removed the request's entries. Its next join or its leave serves the queues.
+        let is_offer = self.leases.get(id).is_some_and(|lease| lease.is_offer());
+        self.begin_release(now, id, false, self.nodes().filter(|_| is_offer).collect());
         self.retry_or_fail(now, by, verdict, attempt);
     }
 

@@ -352,10 +352,12 @@ impl<'a> Run<'a> {
         self.queue.entries = entries;
     }
 
-    /// Returns `true` if more readers or permits fit beside the holders and all waiters.
+    /// Returns `true` if more readers or permits fit beside the holders and all waiters, none of
+    /// whom has waited long.
     fn has_spare_room(&self) -> bool {
         let taken = u64::try_from(self.list.holders() + self.called.len()).unwrap_or(u64::MAX);
-        let fits = self.called.first().is_some_and(|entry| taken < entry.mode.limit);
+        let is_young = |entry: &Entry| self.now < entry.ticket.micros / 1000 + BLOCK;
+        let fits = self.called.first().is_some_and(|it| taken < it.mode.limit && is_young(it));
         fits && self.first.is_none() && self.list.holders() > 0
     }
 
