@@ -249,13 +249,13 @@ pub const FEATURES: &[Feature] = &[
         name: "native release (Redis 8.4)",
         scope: Scope::Version,
         needs: &[P::Delex],
-        without: "Releases run a script.",
+        without: "Releases run a script even if the wait queue is off.",
     },
     Feature {
         name: "native release (Valkey 9)",
         scope: Scope::Version,
         needs: &[P::Delifeq],
-        without: "Releases run a script.",
+        without: "Releases run a script even if the wait queue is off.",
     },
 ];
 

@@ -1,5 +1,5 @@
 //! Native compare-and-delete commands, which release a lock in about half the server time that the
-//! release script takes.
+//! release script takes. They cannot serve the wait queue, so a locker prefers a script that can.
 //!
 //! Support is detected by trying the commands once per connection, because version numbers are
 //! unreliable for managed servers and proxies.

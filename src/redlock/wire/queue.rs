@@ -8,8 +8,8 @@
 //! | `left`, `wanted` | The reply to `leave`: whether only a client that does not know the queue waits. |
 //!
 //! A reply is `MICROSECONDS NOTICE`, with the server's time. A published message is
-//! `TICKET NOTICE`, a line feed and the lock's key. An empty message only tests that the locker is
-//! alive.
+//! `TICKET NOTICE`, a line feed and the lock's key. An empty message only tests whether the locker
+//! is connected.
 
 use std::{fmt, io::Write, str, time::Duration};
 
