@@ -132,7 +132,7 @@ local function grant(entry, offer)
   end
 end
 
-local own_notice, has_granted = nil, false
+local own_notice, has_granted, has_called = nil, false, false
 local is_changed = operation == 'leave'
 -- A waiter without a subscription reacts to a reservation. If it was last seen before one that has now lapsed, it is gone.
 local silent_before = 0
@@ -161,7 +161,7 @@ local function serve(entry, is_own)
     has_granted = true
     return false
   end
-  entry.is_called, entry.due, queue.gap = true, now + CALL, 0
+  entry.is_called, entry.due, queue.gap, has_called = true, now + CALL, 0, has_called or not is_own
   return true
 end
 
@@ -212,9 +212,21 @@ end
 -- A caller that had to drop a paused waiter is the first that responds, so it watches the queue as if it were next.
 local is_stalled = lapsed > 0 and not is_held
 local own_at = operation ~= 'leave' and not own_notice and not is_stalled and locate(entries, ticket) or 0
-local line, own_position = at, 0
-while line <= math.min(own_at, #entries) and own_position < 128 do
-  line, own_position = next_line(entries, line), own_position + 1
+-- The called waiters may be paused, and so may the ones behind them. The last waiter and those at doubling distances
+-- therefore learn their positions, from which they know when to check.
+local line, position, distance, own_position = at, 0, 1, 0
+while line <= #entries and position < 128 and (line <= own_at or has_called) do
+  position = position + 1
+  own_position = line <= own_at and position or own_position
+  local following = next_line(entries, line)
+  if has_called and (position == distance or following > #entries) then
+    local entry = parse_entry(entries, line)
+    distance = distance * 2
+    if entry and entry.is_subscribed and entry.ticket ~= ticket then
+      notify(entry.ticket, place(position))
+    end
+  end
+  line = following
 end
 
 -- Waiters are often paused together. Twice as many as have lapsed must now respond at the same time, instead of one by one.

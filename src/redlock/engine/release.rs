@@ -40,7 +40,8 @@ impl Engine {
         if let Some((request, step)) = successor {
             // An attempt that was sent before the release can only be refused.
             if let Some(too_early) = self.requests.get_mut(request).and_then(Request::take_lease) {
-                self.abandon_attempt(now, too_early);
+                self.begin_release(now, too_early, false, joined);
+                self.settle(now, too_early);
             }
             self.take_step(now, request, step);
         }

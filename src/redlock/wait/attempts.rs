@@ -40,10 +40,9 @@ impl Waiting<'_> {
     pub(crate) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
         self.record_failing_nodes(id, attempt);
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
-        let cause = match waiter.state {
-            State::Attempting(cause) => cause,
-            _ => unreachable!("an attempt has failed"),
-        };
+        debug_assert!(matches!(waiter.state, State::Attempting(_)), "{:?}", waiter.state);
+        let cause =
+            if let State::Attempting(cause) = waiter.state { cause } else { Cause::Schedule };
         let (pace, is_miss) = (&mut waiter.pace, cause != Cause::Schedule);
         pace.misses = match now.since(pace.missed_at) < MISSES_FORGOTTEN {
             true => pace.misses + u32::from(is_miss),

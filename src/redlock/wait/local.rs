@@ -208,7 +208,10 @@ impl Waiting<'_> {
         let entry = self.waiters.keys.open(lease.kind(), lease.key());
         let (step, joins) = match entry.on_release(now, lease, (next, can_queue), self.settings) {
             Release::Free => return Succession::None,
-            Release::HandOff => return Succession::HandOff(request),
+            Release::HandOff => {
+                entry.holder = None;
+                return Succession::HandOff(request);
+            }
             Release::Join => self.enter_queue(now, request),
             Release::Retake => {
                 entry.retaken_since.get_or_insert(lease.acquired_at());

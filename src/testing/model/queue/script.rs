@@ -50,6 +50,9 @@ impl QueueCall {
         run.serve_front();
         let is_stalled = run.lapsed > 0 && !run.is_held;
         let position = if is_stalled { 0 } else { run.own_position() };
+        if run.has_called {
+            run.notify_backups();
+        }
         if is_stalled {
             run.ask_to_respond();
         }
@@ -97,6 +100,7 @@ struct Run<'a> {
     /// The first waiter that must go on waiting.
     first: Option<Entry>,
     has_granted: bool,
+    has_called: bool,
     /// The number of waiters that were dropped because they did not respond in time.
     lapsed: usize,
     is_changed: bool,
@@ -150,6 +154,7 @@ impl<'a> Run<'a> {
             called: Vec::new(),
             first: None,
             has_granted: false,
+            has_called: false,
             lapsed: 0,
             is_changed: call.operation == Operation::Leave,
         };
@@ -286,6 +291,7 @@ impl<'a> Run<'a> {
         }
         if grant.is_none() {
             (entry.is_called, entry.due, self.queue.gap) = (true, self.now + CALL, 0);
+            self.has_called |= !is_own;
         }
         grant.is_none()
     }
@@ -336,6 +342,17 @@ impl<'a> Run<'a> {
         }
         let (Ok(index) | Err(index)) = self.queue.locate(self.call.ticket);
         (index + 1).min(self.queue.entries.len()).min(POSITION_MAX)
+    }
+
+    /// Tells the last waiter and those at doubling distances their positions.
+    fn notify_backups(&mut self) {
+        let len = self.queue.entries.len();
+        for distance in (1..=POSITION_MAX).filter(|it| it.is_power_of_two() || *it == len) {
+            let entry = self.queue.entries.get(distance - 1).filter(|entry| entry.is_subscribed);
+            if let Some(ticket) = entry.map(|it| it.ticket).filter(|it| *it != self.call.ticket) {
+                self.notify(ticket, &self.place(distance, false, false));
+            }
+        }
     }
 
     /// Gives twice as many waiters as have lapsed one call's time to respond.

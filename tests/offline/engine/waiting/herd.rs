@@ -315,3 +315,17 @@ fn commands_per_handoff_do_not_grow_with_the_queue() {
     println!("{many} with 200 waiters, {few} with 10");
     assert!(2 * many <= 3 * few, "{many} with 200 waiters, {few} with 10");
 }
+
+/// Each waiter last saw itself at the back, so only the nodes can tell it that it has moved up.
+#[test]
+fn paused_waiters_in_a_long_moving_queue_cost_time_by_their_own_number() {
+    for paused in [2, 20] {
+        let mut herd = waiting(60, true);
+        hand_off(&mut herd, ms(15), 61);
+        let holder = herd.held[0].0;
+        herd.dead.extend((2..2 + paused).map(|nth| (holder + nth) % 61));
+        let Handoffs { took, .. } = hand_off(&mut herd, ms(15), 2);
+        let limit = ms(450) * u32::try_from(paused).unwrap();
+        assert!(took[1] <= limit.min(secs(6)), "{took:?} behind {paused}");
+    }
+}
