@@ -23,8 +23,11 @@ if not KEYS[2] then
     return value and -1 or 0
   end
   redis.call('DEL', key)
-  if values[2] ~= false then
-    serve(key, values[2] or redis.pcall('GET', key .. ':wait-queue'), ARGV[2] or '')
+  if values.err then
+    values = {value, redis.pcall('GET', key .. ':wait-queue'), redis.pcall('GET', key .. ':somebody-waits')}
+  end
+  if values[2] then
+    serve(key, values[2], ARGV[2] or '')
   elseif values[3] == '1' then
     return 5
   end
