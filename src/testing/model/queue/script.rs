@@ -59,6 +59,7 @@ impl QueueCall {
             None => "left".into(),
             Some(_) => run.own_notice.take().unwrap_or_else(|| run.place(position, false, true)),
         };
+        run.send_notices();
         run.store(until);
         if is_full {
             return b"-QUEUE the wait queue is full\r\n".into();
@@ -92,6 +93,8 @@ struct Run<'a> {
     is_subscribed: bool,
     is_offer_stored: bool,
     own_notice: Option<String>,
+    /// The notices for other waiters, which are published after all probes.
+    notices: Vec<(Ticket, Vec<u8>)>,
     /// The waiters whose turn it is.
     called: Vec<Entry>,
     /// The first waiter that must go on waiting.
@@ -147,6 +150,7 @@ impl<'a> Run<'a> {
             is_subscribed: false,
             is_offer_stored: false,
             own_notice: None,
+            notices: Vec::new(),
             called: Vec::new(),
             first: None,
             has_granted: false,
@@ -441,10 +445,16 @@ impl<'a> Run<'a> {
         Some(self.publish(ticket, b"")? > self.publish(Ticket::NONE, b"")?)
     }
 
-    /// Publishes `notice` to the locker that owns `ticket`. No later step of the model can fail, so
-    /// the notice need not be held back.
+    /// Adds `notice` to those for the locker that owns `ticket`.
     fn notify(&mut self, ticket: Ticket, notice: &str) {
-        self.publish(ticket, &[format!("{ticket} {notice}\n").as_bytes(), &self.call.key].concat());
+        let message = [format!("{ticket} {notice}\n").as_bytes(), &self.call.key].concat();
+        self.notices.push((ticket, message));
+    }
+
+    fn send_notices(&mut self) {
+        for (ticket, message) in std::mem::take(&mut self.notices) {
+            self.publish(ticket, &message);
+        }
     }
 
     fn publish(&mut self, ticket: Ticket, message: &[u8]) -> Option<usize> {
