@@ -24,6 +24,26 @@ fn inspection_names_the_missing_permissions(nodes: &Nodes) {
     );
 }
 
+on_nodes!(subscribed_waiters_are_served_after_holders_without_channel_rights: old_acl);
+
+/// A script publishes with the rights of its caller, so nobody is told of these releases. The
+/// subscribed waiters are not at the front when they join.
+fn subscribed_waiters_are_served_after_holders_without_channel_rights(nodes: &mut Nodes) {
+    let restricted = nodes.builder();
+    nodes.urls = nodes.observed.clone();
+    let (holder, waiters) = Holder::ahead_of(nodes, restricted.clone(), None, || {
+        let mut waiters = Waiters::new();
+        for kind in [Kind::Exclusive, Kind::Shared] {
+            waiters.queue(nodes, restricted.clone(), Kind::Exclusive);
+            waiters.queue(nodes, nodes.builder(), kind);
+        }
+        waiters
+    });
+    holder.release();
+    waiters.assert_served_in_order();
+    nodes.assert_keys(&[]);
+}
+
 fn wait_until_refused_by_the_queue(nodes: &Nodes) {
     let mut commands = Vec::new();
     wait_until("the waiter has tried the queue and then checked the lock", || {

@@ -33,14 +33,12 @@ impl Holder {
         Self { guard: request.acquire().unwrap(), locker }
     }
 
-    /// Acquires the lock through the queue, so that the release serves the next waiter.
+    /// Acquires the lock through the queue.
     pub(crate) fn from_queue(nodes: &Nodes) -> Self {
         Self::ahead_of(nodes, nodes.builder(), None, || ()).0
     }
 
     /// Acquires the lock through the queue, ahead of the waiters that `queue_others` starts.
-    ///
-    /// Those waiters know that the release will call them, so only the first watches the lock.
     pub(crate) fn ahead_of<T>(
         nodes: &Nodes,
         builder: Builder,

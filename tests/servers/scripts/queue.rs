@@ -1,4 +1,4 @@
-//! Differential test of the wait queue's model against `lua/queue.lua` on real servers.
+//! Differential test of the wait queue's model against the scripts that update and serve a queue.
 //!
 //! Both get the same random calls, and must have equal replies, messages and state after each one.
 //! A prelude gives the script the test's clock and records expiry times instead of setting them.
@@ -9,6 +9,7 @@ use std::{
     os::unix::net::UnixStream,
     panic::{AssertUnwindSafe, catch_unwind},
     path::PathBuf,
+    slice::from_ref,
     time::Duration,
 };
 
@@ -18,6 +19,7 @@ use quorlock::{
         command::Invocation,
         kind::Sharing,
         queue::{self, CHANNEL_PREFIX, Call, Entry, Offer, Operation, Peer, Ticket},
+        script::Script,
         time::Time,
         ttl::Ttl,
     },
@@ -27,11 +29,12 @@ use test_support::{
     model::{
         command::{Command, RawCommand},
         list::millis,
+        pubsub,
         queue::waiters::{self, Mode, Queue},
         scripts::Counter,
         server::Server as Model,
     },
-    programs,
+    on_all, programs,
     random::Random,
 };
 
@@ -45,6 +48,8 @@ struct Pair {
     now: Time,
     /// The subscribed connection of each locker, if it has one.
     subscribers: [Option<UnixStream>; LOCKERS],
+    /// The connections that subscribe to all channels.
+    patterns: Vec<UnixStream>,
     has_resp3: bool,
     waiters: Vec<Waiter>,
     /// The kinds of replies and messages that have occurred.
@@ -59,6 +64,30 @@ struct Waiter {
     token: Token,
 }
 
+/// A restriction on the server during one call.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Limit {
+    None,
+    Memory,
+    NoMget,
+    OnlyLockKeys,
+}
+
+impl Limit {
+    /// Returns the commands that impose and lift the restriction.
+    fn commands(self) -> Option<[&'static str; 2]> {
+        Some(match self {
+            Self::None => return None,
+            Self::Memory => ["CONFIG SET maxmemory 1", "CONFIG SET maxmemory 0"],
+            Self::NoMget => ["ACL SETUSER default -mget", "ACL SETUSER default +mget"],
+            Self::OnlyLockKeys => [
+                "ACL SETUSER default resetkeys ~lock ~second ~until:*",
+                "ACL SETUSER default allkeys",
+            ],
+        })
+    }
+}
+
 impl Pair {
     fn start(program: Option<PathBuf>) -> Self {
         let builder = program.into_iter().fold(Server::builder(), |it, path| it.binary(path));
@@ -71,6 +100,7 @@ impl Pair {
             run_id,
             now: Time::from_nanos(1_750_000_000_123_000_000),
             subscribers: Default::default(),
+            patterns: Vec::new(),
             waiters: Vec::new(),
             seen: BTreeSet::new(),
         }
@@ -88,7 +118,7 @@ impl Pair {
                 let value = self.lock_value(rng);
                 self.write(LOCK, Some((&value, rng.pick(&[400, 2_000]))))
             }
-            27..33 => self.toggle_subscriber(rng.below(LOCKERS as u64) as usize, rng),
+            27..33 => self.toggle_subscriber(draw_locker(rng) as usize, rng),
             33 | 34 => {
                 self.model.queue_markers.clear();
                 self.model.contention_markers.insert(LOCK.into());
@@ -107,6 +137,9 @@ impl Pair {
                 rule.into()
             }
             37 | 38 => self.restart_queue(rng),
+            39 => self.queue_readers(rng),
+            40 if self.has_resp3 => self.toggle_pattern(rng),
+            41..54 => self.release(rng),
             _ => self.call(rng),
         }
     }
@@ -114,7 +147,7 @@ impl Pair {
     /// Advances the test's clock, and deletes the server's keys that have expired by it.
     fn pass(&mut self, time_ms: u64) -> String {
         self.now = self.now.after(Duration::from_millis(time_ms));
-        for key in [LOCK, QUEUE, MARKER] {
+        for key in [LOCK, SECOND, QUEUE, MARKER] {
             if self.stored(key).is_some_and(|(_, until)| until < millis(self.now)) {
                 self.set(key, None);
             }
@@ -144,21 +177,28 @@ impl Pair {
         if !self.has_resp3 || self.model.pubsub.is_denied {
             return "nothing happens".into();
         }
-        if let Some(mut stream) = self.subscribers[locker].take_if(|_| rng.permille(400)) {
+        if let Some(mut stream) = self.subscribers[locker - 1].take_if(|_| rng.permille(400)) {
             exchange(&mut stream, "UNSUBSCRIBE\r\n");
             self.model.pubsub.disconnect(locker);
             return format!("locker {locker} goes away");
         }
-        let stream = self.subscribers[locker].get_or_insert_with(|| {
-            let mut stream = UnixStream::connect(self.server.socket_path()).unwrap();
-            stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-            exchange(&mut stream, "HELLO 3\r\n");
-            stream
-        });
-        let channel = format!("{CHANNEL_PREFIX}{locker:018}");
+        let stream = self.subscribers[locker - 1].get_or_insert_with(|| connect(&self.server));
+        let channel = channel(locker);
         let confirmation = exchange(stream, &format!("SUBSCRIBE {channel}\r\n"));
         assert_eq!(confirmation.as_bytes(), self.model.pubsub.subscribe(locker, &channel));
         format!("locker {locker} subscribes")
+    }
+
+    fn toggle_pattern(&mut self, rng: &mut Random) -> String {
+        if rng.permille(400) {
+            let mut stream = connect(&self.server);
+            exchange(&mut stream, "PSUBSCRIBE *\r\n");
+            self.patterns.push(stream);
+        } else if let Some(mut stream) = self.patterns.pop() {
+            exchange(&mut stream, "PUNSUBSCRIBE\r\n");
+        }
+        self.model.pubsub.patterns = self.patterns.len();
+        format!("{} clients subscribe to all channels", self.patterns.len())
     }
 
     /// Replaces the queue with none, a foreign value or a long one, and draws new waiters.
@@ -176,10 +216,31 @@ impl Pair {
             3 => (rng.between(242, 247), 1_000),
             _ => return "the queue is deleted".into(),
         };
+        self.fill_queue(
+            count,
+            label_len,
+            &['x', 'x', 'r'].map(|kind| Mode { kind, limit: 1 }),
+            rng,
+        );
+        format!("the queue has {count} other waiters")
+    }
+
+    /// Puts readers in the queue of a lock that has just been downgraded.
+    fn queue_readers(&mut self, rng: &mut Random) -> String {
+        let (count, limit) = (rng.between(1, 4), rng.pick(&[3, 100]));
+        self.write(QUEUE, None);
+        self.fill_queue(count, 0, &[Mode { kind: 'r', limit }], rng);
+        let list = format!("shared:1\nr 0 2000 {}", draw_token(rng).as_str());
+        self.write(LOCK, Some((&list, 2_000)));
+        format!("{count} readers wait for a shared lock with {limit} places")
+    }
+
+    /// Stores a queue of `count` waiters that never respond.
+    fn fill_queue(&mut self, count: u64, label_len: usize, modes: &[Mode], rng: &mut Random) {
         let micros = self.waiters[rng.below(3) as usize].ticket.micros + 1;
         let entries = (0..count).map(|index| waiters::Entry {
-            ticket: Ticket::new(micros + index, rng.below(LOCKERS as u64), 0),
-            mode: Mode { kind: rng.pick(&['x', 'x', 'r']), limit: 1 },
+            ticket: Ticket::new(micros + index, draw_locker(rng), 0),
+            mode: rng.pick(modes),
             is_subscribed: rng.permille(900),
             is_called: false,
             seen: millis(self.now),
@@ -190,10 +251,9 @@ impl Pair {
         let queue = Queue { entries: entries.collect(), ..Queue::default() };
         self.set(QUEUE, Some((&queue.to_string(), 3_000)));
         self.model.queues.insert(QUEUE.into(), (queue, self.now.after(Duration::from_secs(3))));
-        format!("the queue has {count} other waiters")
     }
 
-    /// Runs one random call on the server and the model, and compares the replies and messages.
+    /// Runs a random call of the queue script.
     fn call(&mut self, rng: &mut Random) -> String {
         let index = rng.below(self.waiters.len() as u64) as usize;
         if rng.permille(200) {
@@ -201,37 +261,109 @@ impl Pair {
         }
         let wire = encode(self.waiters[index], self.has_resp3, &self.run_id, rng);
         let words = RawCommand::next(&mut &*wire).unwrap();
-        self.model.clock = i64::try_from(self.now.as_nanos() / 1000).unwrap();
-        let expected = self.model.execute(self.now, &Command::parse(&words));
+        let words: Vec<_> = words.iter().map(|it| std::str::from_utf8(it).unwrap()).collect();
+        let limit = if rng.permille(80) { Limit::Memory } else { Limit::None };
+        self.run("reply", &words, limit)
+    }
 
-        let mut words: Vec<_> = words.iter().map(|it| std::str::from_utf8(it).unwrap()).collect();
-        let script = format!("local NOW = {}\n{PRELUDE}\n{}", millis(self.now), words[1]);
-        words[1] = &script;
-        let what = words[2..].join(" ");
-        let reply = match self.ask(&words) {
-            Reply::Text(text) => format!("${}\r\n{text}\r\n", text.len()),
-            Reply::Error(text) => format!("-{text}\r\n"),
-            reply => panic!("{what}: {reply:?}"),
+    /// Releases the lock with the serving script, alone or in a batch with another lock. A batch
+    /// may extend the lock instead.
+    fn release(&mut self, rng: &mut Random) -> String {
+        let mut token = rng.pick(&self.waiters).token.to_string();
+        match self.stored(LOCK).and_then(|(value, _)| value.get(..40)?.parse::<Token>().ok()) {
+            _ if rng.permille(150) => {}
+            Some(holder) => token = holder.to_string(),
+            None => drop(self.write(LOCK, Some((&token, 2_000)))),
+        }
+        let run_id = rng.pick(&["", &self.run_id]).to_owned();
+        let mut words = vec!["EVAL", Script::Batch.source()];
+        let is_batch = rng.permille(400);
+        if is_batch {
+            self.write(SECOND, Some((&*token, 2_000)).filter(|_| rng.permille(700)));
+            words.push("2");
+            words.extend(rng.pick(&[[LOCK, SECOND], [SECOND, LOCK]]));
+            words.extend([&*token; 2]);
+            words.extend(rng.pick(&[&[][..], &["900"], &["900"], &["900", "1100"]]));
+        } else {
+            words.extend(["1", LOCK, &token]);
+        }
+        words.extend((is_batch || !run_id.is_empty()).then_some(&*run_id));
+        let limit = match rng.below(8) {
+            0 => Limit::Memory,
+            1 if self.has_resp3 => Limit::NoMget,
+            2 if self.has_resp3 => Limit::OnlyLockKeys,
+            _ => Limit::None,
         };
-        assert_eq!(reply, String::from_utf8(expected).unwrap(), "{what}");
-        self.note("reply", &reply);
+        self.run(if is_batch { "batch" } else { "release" }, &words, limit)
+    }
+
+    /// Runs a script call on the server and the model, and compares the replies and messages.
+    fn run(&mut self, source: &str, words: &[&str], limit: Limit) -> String {
+        let what = format!("{source} {} ({limit:?})", words[2..].join(" "));
+        let reply = self.run_on_server(words, limit);
+        // A join that starts with a deletion succeeds on a full server. Either outcome must be whole.
+        let has_failed = reply.contains("OOM");
+        let command = Command::parse(&words.iter().map(|it| it.as_bytes()).collect::<Vec<_>>());
+        let command = if limit == Limit::OnlyLockKeys { without_serving(command) } else { command };
+        self.model.clock = i64::try_from(self.now.as_nanos() / 1000).unwrap();
+        self.model.is_full = has_failed;
+        let expected = String::from_utf8(self.model.execute(self.now, &command)).unwrap();
+        assert!(
+            reply == expected || has_failed && expected.contains("OOM"),
+            "{what}: {reply}{expected}"
+        );
+        self.note(source, &reply);
 
         let pushes = self.model.pubsub.take_pushes();
-        for locker in 0..LOCKERS {
-            let Some(stream) = &mut self.subscribers[locker] else { continue };
-            let received = exchange(stream, "");
+        for locker in 1..=LOCKERS {
+            let Some(stream) = &mut self.subscribers[locker - 1] else { continue };
+            let mut received = exchange(stream, "");
+            if has_failed {
+                let probe = pubsub::message(&channel(locker), b"");
+                received = received.replace(std::str::from_utf8(&probe).unwrap(), "");
+            }
             let expected = pushes.iter().filter(|(receiver, _)| *receiver == locker);
             let expected: Vec<_> = expected.flat_map(|(_, push)| push).copied().collect();
             assert_eq!(received, String::from_utf8(expected).unwrap(), "{what}: locker {locker}");
             self.note("push", &received);
+            self.note(&format!("push after {source}"), &received);
+            self.note(&format!("push with {limit:?}"), &received);
+        }
+        self.patterns.iter_mut().for_each(|stream| drop(exchange(stream, "")));
+        if !matches!(&command, Command::Queue(call) if call.waiter().is_some()) {
+            self.seen.extend(self.has_spare_room().then(|| "spare room".into()));
         }
         format!("{what}: {reply:?}")
+    }
+
+    /// Runs a script call under `limit`, and returns the encoded reply.
+    fn run_on_server(&self, words: &[&str], limit: Limit) -> String {
+        let script = format!("local NOW = {}\n{PRELUDE}\n{}", millis(self.now), words[1]);
+        let configure =
+            |line: &str| on_all(from_ref(&self.server), &Vec::from_iter(line.split(' ')));
+        limit.commands().into_iter().for_each(|[impose, _]| configure(impose));
+        let reply = self.ask(&[&["EVAL", &script], &words[2..]].concat());
+        limit.commands().into_iter().for_each(|[_, lift]| configure(lift));
+        match reply {
+            Reply::Text(text) => format!("${}\r\n{text}\r\n", text.len()),
+            Reply::Integer(number) => format!(":{number}\r\n"),
+            Reply::Error(text) => format!("-{text}\r\n"),
+            reply => panic!("{:?}: {reply:?}", &words[2..]),
+        }
+    }
+
+    /// Returns `true` if waiters have been called to a holder list without a reservation.
+    fn has_spare_room(&self) -> bool {
+        let is_unreserved =
+            |(value, _): (String, _)| value.contains("\nr ") && !value.contains("\nw ");
+        self.stored(LOCK).is_some_and(is_unreserved)
+            && self.stored(QUEUE).is_some_and(|(value, _)| value.contains(" called "))
     }
 
     /// Records the kinds of notices in `text`.
     fn note(&mut self, source: &str, text: &str) {
         let kinds = COVERED.iter().filter_map(|kind| kind.strip_prefix(source));
-        let found = kinds.filter(|kind| text.contains(kind));
+        let found = kinds.filter(|kind| text.contains(kind.trim_start()));
         self.seen.extend(found.map(|kind| format!("{source}{kind}")));
     }
 
@@ -243,9 +375,13 @@ impl Pair {
         // The model stores no labels in the lock's key.
         let lock = self.stored(LOCK).map(|(value, until)| (value.replace(LABEL, ""), until));
         assert_eq!(lock, live(LOCK), "the lock");
+        assert_eq!(self.stored(SECOND), live(SECOND), "the other lock of a batch");
 
         let queue = self.model.queues.get(QUEUE.as_bytes()).filter(|(_, until)| self.now <= *until);
         let has_gap = queue.is_some_and(|(queue, _)| queue.gap > 1);
+        let is_asked = |entry: &waiters::Entry| !entry.is_called && entry.due > 0;
+        let has_asked =
+            queue.is_some_and(|(it, _)| it.entries.iter().filter(|it| is_asked(it)).count() > 1);
         let queue = queue.map(|(queue, until)| (queue.to_string(), millis(*until)));
         assert_eq!(self.stored(QUEUE), live(QUEUE).or(queue), "the queue");
 
@@ -260,6 +396,7 @@ impl Pair {
         assert_eq!(counters::read(&self.server, COUNTER, &self.run_id), counter);
 
         self.seen.extend(has_gap.then(|| "gap".into()));
+        self.seen.extend(has_asked.then(|| "asked to respond".into()));
         self.seen.extend(marker.map(|_| "marker".into()));
     }
 
@@ -299,6 +436,27 @@ impl Pair {
     }
 }
 
+/// Returns `command` as it acts if the wait queues are not accessible.
+fn without_serving(mut command: Command) -> Command {
+    match &mut command {
+        Command::Release { serves, .. } => *serves = false,
+        Command::Batch(members) => *members = members.drain(..).map(without_serving).collect(),
+        _ => {}
+    }
+    command
+}
+
+fn connect(server: &Server) -> UnixStream {
+    let mut stream = UnixStream::connect(server.socket_path()).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    exchange(&mut stream, "HELLO 3\r\n");
+    stream
+}
+
+fn channel(locker: usize) -> String {
+    format!("{CHANNEL_PREFIX}{locker:018}")
+}
+
 /// Sends inline `commands` and a `PING`, and returns everything that arrives before the `PONG`.
 fn exchange(stream: &mut UnixStream, commands: &str) -> String {
     stream.write_all(format!("{commands}PING\r\n").as_bytes()).unwrap();
@@ -318,12 +476,17 @@ fn draw_waiters(now: Time, rng: &mut Random) -> Vec<Waiter> {
     let modes = [Sharing::None, Sharing::None, Sharing::Readers, Sharing::Permits];
     let (usual, max_holders) = (rng.pick(&modes), rng.pick(&[1, 2, 3, 100]));
     let waiter = |index: u64| Waiter {
-        ticket: Ticket::new(now.as_nanos() / 1000 + index * 2_000, rng.below(LOCKERS as u64), 7),
+        ticket: Ticket::new(now.as_nanos() / 1000 + index * 2_000, draw_locker(rng), 7),
         sharing: if rng.permille(700) { usual } else { rng.pick(&modes) },
         max_holders,
         token: draw_token(rng),
     };
     (0..6).map(waiter).collect()
+}
+
+/// Never returns zero, because the script counts pattern subscribers on that locker's channel.
+fn draw_locker(rng: &mut Random) -> u64 {
+    1 + rng.below(LOCKERS as u64)
 }
 
 fn draw_token(rng: &mut Random) -> Token {
@@ -333,7 +496,7 @@ fn draw_token(rng: &mut Random) -> Token {
 /// Encodes a random call that an engine could send for `waiter`.
 fn encode(waiter: Waiter, has_resp3: bool, run_id: &str, rng: &mut Random) -> Vec<u8> {
     let Waiter { ticket, sharing, max_holders, token } = waiter;
-    let label = if ticket.locker == 0 { LABEL.trim() } else { "" };
+    let label = if ticket.locker == 1 { LABEL.trim() } else { "" };
     let queue_ttl = Duration::from_millis(rng.pick(&[1_000, 75_000]));
     let entry = Entry { sharing, max_holders, queue_ttl, label };
     let offer = Offer {
@@ -380,8 +543,11 @@ fn compare(program: Option<PathBuf>, seed: u64, steps: usize) -> BTreeSet<String
 #[test]
 fn model_matches_the_queue_script() {
     let can_push = Pair::start(None).has_resp3;
-    let expected = COVERED.into_iter().filter(|kind| can_push || !kind.starts_with("push"));
-    assert_eq!(compare(None, 1, 3_000), expected.map(String::from).collect());
+    let needs_pushes = |kind: &str| kind.starts_with("push") || kind.starts_with("asked");
+    let seen = compare(None, 1, 3_000);
+    let expected = COVERED.iter().filter(|kind| can_push || !needs_pushes(kind));
+    let missing: Vec<_> = expected.filter(|kind| !seen.contains(**kind)).collect();
+    assert!(missing.is_empty(), "never occurred: {missing:?}");
 }
 
 /// Runs on the default server and on the other versions that `make test` fetched.
@@ -395,7 +561,24 @@ fn long_model_matches_the_queue_script_on_all_servers() {
 }
 
 /// The outcomes that a run must produce at least once.
-const COVERED: [&str; 17] = [
+const COVERED: &[&str] = &[
+    "asked to respond",
+    "batch batch 01",
+    "batch batch 10",
+    "batch :6",
+    "push after batch grant",
+    "push after release grant",
+    "push after release turn",
+    "push reserved 0 0 0",
+    "push with Memory grant",
+    "push with NoMget turn",
+    "release :-1",
+    "release :0",
+    "release :1",
+    "release :5",
+    "reply OOM",
+    "reply wanted",
+    "spare room",
     "gap",
     "marker",
     "push grant",
@@ -405,11 +588,10 @@ const COVERED: [&str; 17] = [
     "push turn",
     "push yield",
     "reply another value",
-    "reply busy",
     "reply full",
     "reply grant",
     "reply held",
-    "reply idle",
+    "reply left",
     "reply listed",
     "reply reserved",
     "reply turn",
@@ -424,6 +606,9 @@ function redis.call(name, key, ...)
     return {tostring(math.floor(NOW / 1000)), tostring(NOW % 1000 * 1000)}
   elseif name == 'PTTL' then
     return real.call('EXISTS', key) == 1 and real.call('GET', 'until:' .. key) - NOW or -2
+  elseif name == 'PEXPIRE' then
+    real.call('PEXPIRE', key, 600000)
+    return real.call('SET', 'until:' .. key, string.format('%.0f', NOW + ...))
   elseif name == 'SET' then
     local value, _, ttl = ...
     real.call('SET', key, value, 'PX', ttl)
@@ -433,6 +618,7 @@ function redis.call(name, key, ...)
 end";
 
 const LOCK: &str = "lock";
+const SECOND: &str = "second";
 const QUEUE: &str = "lock:wait-queue";
 const MARKER: &str = "lock:somebody-waits";
 const COUNTER: &str = "lock:fencing-counter";

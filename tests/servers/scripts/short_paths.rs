@@ -50,12 +50,13 @@ fn batch_has_the_effect_of_its_extensions_and_releases() {
     for server in servers() {
         let mut random = Random(1);
         for round in 0..60 {
-            let count = 1 + random.below(4) as usize;
+            let count = 2 + random.below(3) as usize;
             let extended = random.below(count as u64 + 1) as usize;
             let (batched, single) = (&["a", "b", "c", "d"][..count], ["A", "B", "C", "D"]);
             let ttls = &["600000", "1200000", "1800000", "2400000"][..extended];
             let run_single = |index: usize| {
                 fill(&server, [batched[index], single[index]], &mut random);
+                fill(&server, [&format!("{}:wait-queue", batched[index]), "copy"], &mut random);
                 let script = if index < extended { Script::Extend } else { Script::Release };
                 let args = [&[TOKEN], ttls.get(index..=index).unwrap_or_default()].concat();
                 match eval(&server, script.source(), &single[index..=index], &args) {
@@ -65,7 +66,7 @@ fn batch_has_the_effect_of_its_extensions_and_releases() {
             };
             let expected = batch::reply((0..count).map(run_single));
             let source = if round % 2 == 0 { Script::Batch.source() } else { &without_mget };
-            let args = [&[TOKEN; 4][..count], ttls].concat();
+            let args = [&[TOKEN; 4][..count], ttls, &[""]].concat();
             let reply = match eval(&server, source, batched, &args) {
                 Answer::Integer(code) => format!(":{code}\r\n"),
                 Answer::Text(text) => format!("${}\r\n{text}\r\n", text.len()),
@@ -75,6 +76,28 @@ fn batch_has_the_effect_of_its_extensions_and_releases() {
             for (batched, single) in batched.iter().zip(single) {
                 assert_eq!(state(&server, batched), state(&server, single), "round {round}");
             }
+        }
+    }
+}
+
+/// Also covers a key of another type under the queue's name, which the model does not know.
+#[test]
+fn serving_release_has_the_effect_of_a_release_if_there_is_no_queue() {
+    let without_mget = Script::Batch.source().replace("'MGET'", "'NO-MGET'");
+    let outcome = |reply| match reply {
+        Answer::Error(text) => Err(text.contains("WRONGTYPE")),
+        reply => Ok(reply),
+    };
+    for server in servers() {
+        let mut random = Random(2);
+        for round in 0..60 {
+            fill(&server, ["a", "A"], &mut random);
+            fill(&server, ["a:wait-queue", "copy"], &mut random);
+            let source = if round % 2 == 0 { Script::Batch.source() } else { &without_mget };
+            let expected = outcome(eval(&server, Script::Release.source(), &["A"], &[TOKEN]));
+            assert_eq!(outcome(eval(&server, source, &["a"], &[TOKEN])), expected, "round {round}");
+            assert_eq!(state(&server, "a"), state(&server, "A"), "round {round}");
+            assert_eq!(state(&server, "a:wait-queue"), state(&server, "copy"), "round {round}");
         }
     }
 }

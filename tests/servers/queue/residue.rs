@@ -1,0 +1,64 @@
+//! Lockers that have finished leave nothing on the servers, and send them nothing.
+
+use std::thread;
+
+use test_support::{
+    all_have, block_on,
+    features::{TRACKING, lacks},
+    info, ms, on_all,
+};
+
+use crate::queue::{
+    client::{Kind, connect},
+    nodes::{KEY, LIMIT, Nodes, QUEUE_KEY, RESOURCE, wait_until},
+    waiters::{Holder, Waiters},
+};
+
+#[test]
+fn names_that_were_waited_for_leave_the_tracking_table() {
+    const NAMES: usize = 40;
+    let mut nodes = Nodes::single();
+    nodes.stop_monitors();
+    let server = &nodes.servers()[0];
+    if lacks(server, TRACKING) {
+        return;
+    }
+    let tracked = || -> usize {
+        let stats = info(server, "stats");
+        let line = stats.lines().find_map(|line| line.strip_prefix("tracking_total_keys:"));
+        line.unwrap().parse().unwrap()
+    };
+    for wait_queue in [true, false] {
+        let [holder, waiter] = [(); 2].map(|()| connect(nodes.builder().wait_queue(wait_queue)));
+        let names = || (0..NAMES).map(|index| format!("{wait_queue}/{index}"));
+        let held: Vec<_> = names().map(|name| holder.lock(name).acquire().unwrap()).collect();
+        let mut waiting: Vec<_> = names().map(|name| waiter.lock(name).acquire_async()).collect();
+        wait_until("every name is tracked", || tracked() >= NAMES);
+        waiting.truncate(NAMES * 3 / 4);
+        waiter.flush(LIMIT);
+        drop(held);
+        waiting.into_iter().for_each(|future| block_on(future).unwrap().release().unwrap());
+        assert_eq!((holder.flush(LIMIT), waiter.flush(LIMIT)), (0, 0));
+        nodes.assert_keys(&[]);
+        assert_eq!(tracked(), 0, "wait_queue({wait_queue})");
+    }
+}
+
+on_nodes!(idle_lockers_fall_silent_on_a_full_node: plain);
+
+fn idle_lockers_fall_silent_on_a_full_node(nodes: &Nodes) {
+    let full = &nodes.servers()[..1];
+    let Holder { guard, locker: _locker } = Holder::uncontended(nodes);
+    all_have(nodes.servers(), KEY);
+    let waiters = Waiters::queued(nodes, &[Kind::Exclusive, Kind::Shared, Kind::Confirmed]);
+    wait_until("all nodes list the waiters", || nodes.queues(RESOURCE)[0] == waiters.labels());
+    on_all(full, &["CONFIG", "SET", "maxmemory", "1"]);
+    guard.release().unwrap();
+    waiters.serve_all();
+    wait_until("the lockers are silent", || {
+        thread::sleep(ms(400));
+        nodes.take_commands(0).is_empty()
+    });
+    assert_eq!(full[0].get(QUEUE_KEY).unwrap(), None);
+    nodes.assert_keys(&[]);
+}

@@ -1,0 +1,122 @@
+//! Every end of a hold serves the queue, although the holder has never met contention.
+
+use quorlock::{
+    Fencing,
+    testing::{Answer, Server},
+};
+use test_support::{
+    all_have, calls,
+    features::{REDIRECTION, can},
+    reset_calls, send,
+};
+
+use crate::queue::{
+    client::connect,
+    nodes::{KEY, LIMIT, Nodes, OTHER, PREFIX, QUEUE_KEY, RESOURCE, TTL, wait_until},
+    passive::{Passive, TOKEN, Wish, append_entry},
+    waiters::Holder,
+};
+
+/// Queues a passive waiter on the first server, once every server has the lock.
+fn queue(nodes: &Nodes, key: &str, wish: Wish) -> Passive {
+    all_have(nodes.servers(), key);
+    Passive::join(&nodes.servers()[0], key, wish)
+}
+
+#[track_caller]
+fn assert_granted(nodes: &Nodes, key: &str, waiter: &mut Passive) -> u64 {
+    let count = waiter.expect_grant();
+    assert_eq!(nodes.servers()[0].get(key).unwrap().as_deref(), Some(TOKEN));
+    count
+}
+
+#[test]
+fn release_grants_the_lock() {
+    let nodes = Nodes::single();
+    let holder = Holder::acquire(nodes.builder().label("me@here"), None);
+    let mut waiter = queue(&nodes, KEY, Wish::Exclusive);
+    holder.release();
+    assert_granted(&nodes, KEY, &mut waiter);
+}
+
+#[test]
+fn release_by_token_grants_the_lock() {
+    let nodes = Nodes::single();
+    let token = Holder::uncontended(&nodes).guard.into_token();
+    let mut waiter = queue(&nodes, KEY, Wish::Exclusive);
+    let locker = connect(nodes.builder());
+    locker.lock(RESOURCE).release(&token).unwrap();
+    assert_granted(&nodes, KEY, &mut waiter);
+}
+
+#[test]
+fn release_one_grants_that_resource() {
+    let nodes = Nodes::single();
+    let locker = connect(nodes.builder());
+    let mut guard = locker.lock_all([OTHER, RESOURCE]).acquire().unwrap();
+    let mut waiter = queue(&nodes, KEY, Wish::Exclusive);
+    guard.release_one(RESOURCE).unwrap();
+    assert_granted(&nodes, KEY, &mut waiter);
+}
+
+#[test]
+fn downgrade_calls_a_reader() {
+    let nodes = Nodes::single();
+    let mut holder = Holder::uncontended(&nodes);
+    let mut waiter = queue(&nodes, KEY, Wish::Shared);
+    holder.guard.downgrade(TTL).unwrap();
+    assert_eq!(waiter.notice(), "turn 0 300 0");
+}
+
+/// Returns the value and the run ID of the fencing counter of the lock `key`.
+fn counter(server: &Server, key: &str) -> (u64, String) {
+    let read = |field| match server.command(&["HGET", &format!("{key}:fencing-counter"), field]) {
+        Ok(Answer::Text(text)) => text,
+        answer => panic!("{answer:?}"),
+    };
+    (read("count").parse().unwrap(), read("run"))
+}
+
+on_nodes!(single_and_batched_releases_grant_the_next_fencing_token: single, sentinel);
+
+/// A script that assumed another run ID would restart the counter from the clock.
+fn single_and_batched_releases_grant_the_next_fencing_token(nodes: &Nodes) {
+    let server = &nodes.servers()[0];
+    for count in [1, 8] {
+        let locker = connect(nodes.builder());
+        let hold = |index| {
+            let resource = format!("{index}-of-{count}");
+            let key = format!("{PREFIX}{resource}");
+            let guard = locker.lock(resource).fencing(Fencing::OneRoundTrip).acquire().unwrap();
+            (guard, queue(nodes, &key, Wish::Fenced), key)
+        };
+        let locks: Vec<_> = (0..count).map(hold).collect();
+        let before: Vec<_> = locks.iter().map(|(.., key)| counter(server, key)).collect();
+        reset_calls(nodes.servers());
+        locker.close(LIMIT).unwrap();
+        for ((_guard, mut waiter, key), (last, run)) in locks.into_iter().zip(before) {
+            assert_eq!(assert_granted(nodes, &key, &mut waiter), last + 1);
+            assert_eq!(counter(server, &key), (last + 1, run));
+        }
+        if can(server, REDIRECTION) && nodes.servers().len() == 1 {
+            assert_eq!(calls(server, "evalsha") + calls(server, "eval"), 1);
+        }
+    }
+}
+
+#[test]
+fn one_release_skips_all_disconnected_waiters_despite_a_pattern_subscriber() {
+    let nodes = Nodes::single();
+    let (server, holder) = (&nodes.servers()[0], Holder::uncontended(&nodes));
+    let _operator = send(server, &["PSUBSCRIBE", "*"]);
+    wait_until("the operator has subscribed", || {
+        server.command(&["PUBSUB", "NUMPAT"]).unwrap() == Answer::Integer(1)
+    });
+    for wish in [Wish::Shared, Wish::Exclusive].repeat(10) {
+        append_entry(server, KEY, wish);
+    }
+    let mut waiter = queue(&nodes, KEY, Wish::Exclusive);
+    holder.release();
+    assert_granted(&nodes, KEY, &mut waiter);
+    assert!(server.get(QUEUE_KEY).unwrap().is_none_or(|queue| !queue.contains('\n')));
+}
