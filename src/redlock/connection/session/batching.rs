@@ -74,7 +74,7 @@ impl Session {
         let denied = &self.connection.capabilities().denied;
         self.connection.handshake().is_direct()
             && !self.identity().is_cluster_mode
-            && !denied.contains(Permission::ScriptLoad)
+            && self.connection.handshake().can_load_scripts()
             && !denied.contains(Permission::Evalsha)
             && self.current.batching.resumes_at <= now
     }

@@ -187,6 +187,13 @@ impl Handshake {
         self.is_direct
     }
 
+    /// Returns `true` unless the peer denies `SCRIPT LOAD`, or seems to lack it.
+    #[inline]
+    pub fn can_load_scripts(&self) -> bool {
+        !self.capabilities.denied.contains(Permission::ScriptLoad)
+            && !self.fallbacks.in_use().contains(&Step::Load)
+    }
+
     /// Returns `true` if a waiter may subscribe to its locker's channel on this connection.
     ///
     /// A proxy may not support that, and a cluster would broadcast each message to all its servers.
@@ -429,9 +436,7 @@ impl Handshake {
     pub fn unusable_reason(&self) -> Option<NodeError> {
         let denied = &self.capabilities.denied;
         let lacks = |permission| denied.contains(permission);
-        let is_loaded =
-            !lacks(Permission::ScriptLoad) && !self.fallbacks.in_use().contains(&Step::Load);
-        if lacks(Permission::Eval) && (lacks(Permission::Evalsha) || !is_loaded) {
+        if lacks(Permission::Eval) && (lacks(Permission::Evalsha) || !self.can_load_scripts()) {
             let text =
                 "the server rejects scripts (EVAL, EVALSHA), which are needed to release a lock";
             return Some(NodeError::Config(text.into()));
