@@ -22,13 +22,15 @@ soak() { # test program, module, variable that sets the amount...
 case ${1:-SCHEDULES=1000000} in
 SECONDS=*)
     seconds=${1#SECONDS=}
-    soak offline sim "SECONDS=$((seconds / 3 - seconds / 15))"
+    soak offline sim "SECONDS=$((seconds / 3 - 2 * (seconds / 15)))"
+    soak offline sim::progress "SECONDS=$((seconds / 15))"
     soak offline sim::slots "SECONDS=$((seconds / 15))"
     soak servers workloads "SECONDS=$((seconds - seconds / 3))"
     ;;
 *)
     schedules=${1:-SCHEDULES=1000000}
     soak offline sim "$schedules"
+    soak offline sim::progress "$schedules"
     soak offline sim::slots "SCHEDULES=$((${schedules#SCHEDULES=} / 100))"
     ;;
 esac

@@ -19,6 +19,7 @@ mod long;
 mod mutation;
 mod node;
 mod oracle;
+mod progress;
 mod schedule;
 mod slots;
 mod tally;
@@ -108,12 +109,16 @@ fn fresh() -> u64 {
 }
 
 #[test]
-#[ignore = "needs SEED or SLOTS: `make replay`"]
+#[ignore = "needs SEED, SLOTS or PROGRESS: `make replay`"]
 fn replay() {
     if let Some(seed) = number("SLOTS") {
         return slots::run(seed, None, true).unwrap();
     }
-    let seed = number("SEED").expect("set SEED, or SLOTS for a cluster schedule");
+    if let Some(seed) = number("PROGRESS") {
+        let grants = progress::run(seed, true).unwrap_or_else(|violation| panic!("{violation}"));
+        return println!("{grants} locks");
+    }
+    let seed = number("SEED").expect("set SEED, SLOTS or PROGRESS");
     let (result, tally) = run(mode(seed), seed, true);
     println!("{tally}");
     if let Err(violation) = result {

@@ -4,8 +4,8 @@ use std::panic::{catch_unwind, set_hook, take_hook};
 
 use crate::sim::{
     mode, number,
-    oracle::Check,
-    slots,
+    oracle::{Check, Violation},
+    progress, slots,
     world::{COMPANY, World},
 };
 
@@ -15,16 +15,20 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
     let first = if std::env::var_os("COMPANY").is_some() { COMPANY } else { 0 };
     (0..seeds).find_map(|seed| {
         let result = catch_unwind(|| {
+            if only.is_none() && first == 0 && seed < PROGRESS_SCHEDULES {
+                progress::run(seed, false).map_err(|violation| format!("{:?}", violation.check))?;
+            }
+            let name = |violation: Violation| format!("{:?}", violation.check);
             let seed = first + seed;
             let mut world = World::new(mode(seed), seed, false);
             world.oracle.only = only;
-            world.run()?;
+            world.run().map_err(name)?;
             // Cluster schedules have far fewer failure modes, so run fewer of them.
-            if seed % 16 == 0 { slots::run(seed, only, false) } else { Ok(()) }
+            if seed % 16 == 0 { slots::run(seed, only, false).map_err(name) } else { Ok(()) }
         });
         let by = match result {
             Ok(Ok(())) => return None,
-            Ok(Err(violation)) => format!("{:?}", violation.check),
+            Ok(Err(check)) => check,
             Err(_) if only.is_some() => return None,
             Err(_) => "an assertion of the engine or of the model".into(),
         };
@@ -51,3 +55,7 @@ fn report_first_violation() {
         println!("doubled {schedules}");
     }
 }
+
+/// The number of progress schedules in a search. Each of their scenes is aimed at a fault, so more
+/// would only slow the search for the other mutants.
+const PROGRESS_SCHEDULES: u64 = 1000;

@@ -1,0 +1,128 @@
+//! Simulates lockers that contend for locks, and checks that they make progress.
+//!
+//! Unlike the main schedules, these have a reliable network and exact clocks, so that every delay
+//! is the protocol's own and has a bound. [`scenes`] draws the callers and the disturbances, and
+//! [`oracle`] has the checks and derives their bounds. The nodes are `testing::model` servers, and
+//! nothing here depends on how the scripts or the waiters work.
+//!
+//! Throughout, `p` is the index of a process, `c` of a caller, `n` of a node, `l` of a connection
+//! and `k` of a key. Times are in nanoseconds.
+//!
+//! `PROGRESS=… make replay` replays one schedule with a trace.
+
+mod caller;
+mod node;
+mod oracle;
+mod plan;
+mod process;
+mod scenes;
+mod world;
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::{Duration, Instant},
+};
+
+use oracle::Violation;
+use scenes::Scene;
+use test_support::watchdog::watch;
+use world::World;
+
+use crate::sim::{Stop, fresh, number};
+
+/// Runs one schedule, and returns the number of locks that were granted.
+pub fn run(seed: u64, traced: bool) -> Result<u64, Violation> {
+    World::new(seed, traced).run()
+}
+
+/// Runs one schedule. If it fails or hangs, reports the command that replays it.
+fn hold(seed: u64) -> u64 {
+    let replay = format!("PROGRESS={seed} make replay");
+    let result = watch(HANG, replay.clone(), || std::panic::catch_unwind(|| run(seed, false)));
+    match result {
+        Ok(Ok(grants)) => grants,
+        Ok(Err(violation)) => panic!("{violation}\n{replay}"),
+        Err(_) => panic!("a panic\n{replay}"),
+    }
+}
+
+/// The first seed is left to `known_hazards_are_harmless`, because it is slow.
+#[test]
+fn every_scene_makes_progress() {
+    for seed in 1..Scene::CYCLE {
+        assert!(hold(seed) > 0, "nothing is granted in schedule {seed}");
+    }
+}
+
+/// Runs schedules that have stalled or starved under earlier designs of the waiters.
+#[test]
+fn known_hazards_are_harmless() {
+    for (seed, scene) in HAZARDS {
+        assert_eq!(Scene::of(seed), scene);
+        assert!(hold(seed) > 0, "nothing is granted in schedule {seed}");
+    }
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_fixed_and_fresh_schedules_make_progress() {
+    let grants: u64 = (0..1000).chain((fresh()..).take(1000)).map(hold).sum();
+    assert!(grants > 20_000, "only {grants} locks were granted");
+}
+
+/// Runs fresh schedules on all cores for `make soak`: `SCHEDULES` of them, or for `SECONDS`.
+#[test]
+#[ignore = "runs for SCHEDULES or SECONDS: `make soak`"]
+fn soak() {
+    let (schedules, seconds) = (number("SCHEDULES"), number("SECONDS"));
+    assert!(schedules.or(seconds).is_some(), "set SCHEDULES or SECONDS");
+    let (started, first) = (Instant::now(), fresh());
+    let [next, count, grants] = [0; 3].map(AtomicU64::new);
+    let work = || {
+        let _stop = Stop(&next);
+        while seconds.is_none_or(|limit| started.elapsed().as_secs() < limit) {
+            let i = next.fetch_add(1, Ordering::Relaxed);
+            if i >= schedules.unwrap_or(u64::MAX / 2) {
+                break;
+            }
+            grants.fetch_add(hold(first + i), Ordering::Relaxed);
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+    };
+    std::thread::scope(|scope| {
+        let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get());
+        (0..cores).for_each(|_| drop(scope.spawn(work)));
+    });
+    let (count, grants) = (count.into_inner(), grants.into_inner());
+    let rate = count as f64 / started.elapsed().as_secs_f64();
+    println!("{count} progress schedules from seed {first}, {grants} locks, {rate:.0} schedules/s");
+    println!("no violation");
+}
+
+/// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
+/// that `tests/mutants/patches/progress.toml` is still caught.
+const HAZARDS: [(u64, Scene); 10] = [
+    // One write leaves a locker's readers in single file.
+    (0, Scene::Steady),
+    // A loop retakes the lock before a distant waiter can.
+    (10, Scene::Retaking),
+    // Ten frozen waiters take more than linear time to skip.
+    (82, Scene::Frozen),
+    // A pattern subscriber makes disconnected waiters seem alive.
+    (92, Scene::Killed),
+    // A holder cannot publish to the next waiter.
+    (13, Scene::MixedUsers),
+    // A full node keeps calling waiters that have left.
+    (5, Scene::FullMemory),
+    // A waiter that cannot meet its minimum validity keeps the first place.
+    (15, Scene::Unfit),
+    // A caller loses its rank with each timeout.
+    (56, Scene::Impatient),
+    // A request for several keys reserves an unused one for ever longer periods.
+    (17, Scene::LongHold),
+    // The names of keys that never exist stay in the tracking table.
+    (9, Scene::ManyNames),
+];
+
+/// The real time after which a schedule counts as hung. Most take milliseconds.
+const HANG: Duration = Duration::from_secs(120);

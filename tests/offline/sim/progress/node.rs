@@ -1,0 +1,228 @@
+//! A simulated node: the model server, with key tracking, ACL users and a memory limit.
+
+use quorlock::internal::{script::Script, time::Time};
+
+use super::{
+    plan::Service,
+    world::{Event, World},
+};
+use crate::sim::model::{
+    command::{Command, RawCommand},
+    invalidation,
+    queue::waiters::Queue,
+    server::Server,
+};
+
+pub struct Node {
+    pub server: Server,
+    /// The tracking table. As in Redis, a name stays until its key is written or expires, even if
+    /// the key does not exist or the connection has closed.
+    pub tracked: Vec<Tracked>,
+    /// The links that have output.
+    pending: Vec<usize>,
+}
+
+pub struct Tracked {
+    pub name: Vec<u8>,
+    role: Role,
+    links: Vec<usize>,
+    /// The value and expiry of the key when it was first tracked.
+    state: Option<(Value, Time)>,
+}
+
+/// The purpose of a key, which determines where the model stores it.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Role {
+    Lock,
+    Queue,
+    Marker,
+}
+
+#[derive(PartialEq)]
+enum Value {
+    Text(Vec<u8>),
+    Queue(Queue),
+}
+
+impl Node {
+    pub fn new(n: usize) -> Self {
+        Self { server: Server::new(n), tracked: Vec::new(), pending: Vec::new() }
+    }
+
+    fn state(&self, now: Time, name: &[u8], role: Role) -> Option<(Value, Time)> {
+        let Server { keys, queues, queue_markers, .. } = &self.server;
+        let state = match role {
+            Role::Lock => keys.get(name).map(|(value, end)| (Value::Text(value.clone()), *end)),
+            Role::Queue => queues.get(name).map(|(queue, end)| (Value::Queue(queue.clone()), *end)),
+            Role::Marker => queue_markers.get(&name[..1]).map(|end| (Value::Text(vec![]), *end)),
+        };
+        state.filter(|(_, end)| now <= *end)
+    }
+
+    fn track(&mut self, now: Time, l: usize, name: &[u8], role: Role) {
+        match self.tracked.iter_mut().find(|tracked| tracked.name == name) {
+            Some(tracked) if tracked.links.contains(&l) => {}
+            Some(tracked) => tracked.links.push(l),
+            None => {
+                let state = self.state(now, name, role);
+                self.tracked.push(Tracked { name: name.into(), role, links: vec![l], state });
+            }
+        }
+    }
+
+    /// Runs a command that accesses `keys`. A full server fails it if it would take a lock.
+    fn execute(&mut self, now: Time, command: &Command, keys: &[&[u8]]) -> Vec<u8> {
+        use Script::{Acquire, AcquireShared, Permit, Repair, RepairListed};
+        let takes_lock = match command {
+            Command::ScriptCall(call) => {
+                matches!(call.script, Acquire | AcquireShared | Permit | Repair | RepairListed)
+            }
+            _ => command.sets_the_key(),
+        };
+        if !(self.server.is_full && takes_lock) {
+            return self.server.execute(now, command);
+        }
+        // A script fails only when it writes, but `SET` fails even if the key exists.
+        let before = self.server.keys.clone();
+        let reply = self.server.execute(now, command);
+        let has_written = keys.iter().any(|key| before.get(*key) != self.server.keys.get(*key));
+        self.server.keys = before;
+        if has_written || matches!(command, Command::Set { .. }) { OOM.into() } else { reply }
+    }
+}
+
+impl World {
+    /// Runs a pipeline of whole commands from link `l`, and sends the replies and notifications.
+    pub fn serve(&mut self, l: usize, mut bytes: &[u8]) {
+        let (p, n) = (self.links[l].process, self.links[l].node);
+        self.nodes[n].server.pubsub.is_denied =
+            self.plan.nodes[n] == Service::NoChannels || !self.plan.processes[p].has_channels;
+        self.invalidate_expired(n);
+        while let Some(words) = RawCommand::next(&mut bytes) {
+            self.observe_command(p, &words);
+            self.run_command(l, &words);
+        }
+        self.flush(n);
+    }
+
+    /// Notifies the clients that track an expired key. Redis looks for those ten times a second.
+    pub fn expire_keys(&mut self, n: usize) {
+        self.invalidate_expired(n);
+        self.flush(n);
+    }
+
+    fn run_command(&mut self, l: usize, words: &[&[u8]]) {
+        let (now, n, command) = (self.time(), self.links[l].node, Command::parse(words));
+        let (node, link, keys) = (&mut self.nodes[n], &mut self.links[l], keys_of(words));
+        let is_tracked = link.tracking.tracks_next_command() && words[0] != b"SET";
+        let is_queue_call = matches!(command, Command::Queue(_));
+        // A script reads its keys before it writes them.
+        for (index, key) in keys.iter().enumerate().filter(|_| is_tracked) {
+            match (is_queue_call, index) {
+                (true, 1) => node.track(now, l, key, Role::Queue),
+                (true, 2) => node.track(now, l, key, Role::Marker),
+                (true, _) => {}
+                (false, _) if key.len() == 1 => node.track(now, l, key, Role::Lock),
+                (false, _) => node.track(now, l, key, Role::Queue),
+            }
+        }
+        let is_resp2 = self.plan.nodes[n] == Service::Resp2;
+        let reply = match &command {
+            Command::Hello if is_resp2 => b"-ERR unknown command `HELLO`\r\n".into(),
+            Command::Subscribe { channel } => node.server.pubsub.subscribe(l, channel),
+            Command::Track(track) => {
+                if words.get(2).is_some_and(|word| *word == b"ON") {
+                    link.is_noloop = words.contains(&&b"NOLOOP"[..]);
+                }
+                link.tracking.apply(*track).into()
+            }
+            _ => node.execute(now, &command, keys),
+        };
+        let reply = if is_resp2 && reply == b"_\r\n" { b"$-1\r\n".into() } else { reply };
+        self.trace(|| format!("  p{} to n{n}: {}", self.links[l].process, shown(words, &reply)));
+        self.output(l, &reply);
+        for (receiver, push) in self.nodes[n].server.pubsub.take_pushes() {
+            self.trace(|| format!("    to p{}: {}", self.links[receiver].process, text(&push)));
+            self.output(receiver, &push);
+        }
+        // The first letter of every key is the name of its lock.
+        self.invalidate(n, Some(l), |node, tracked| {
+            keys.iter().any(|key| key[0] == tracked.name[0])
+                && node.state(now, &tracked.name, tracked.role) != tracked.state
+        });
+        // The queue script reads the lock's TTL last.
+        if is_tracked && is_queue_call {
+            self.nodes[n].track(now, l, keys[0], Role::Lock);
+        }
+    }
+
+    fn invalidate_expired(&mut self, n: usize) {
+        let now = self.time();
+        self.invalidate(n, None, |_, it| it.state.as_ref().is_some_and(|(_, end)| *end < now));
+    }
+
+    /// Removes the changed keys from the tracking table of node `n`, and notifies their clients.
+    /// `by` is the link that has changed them.
+    fn invalidate(
+        &mut self,
+        n: usize,
+        by: Option<usize>,
+        is_changed: impl Fn(&Node, &Tracked) -> bool,
+    ) {
+        for index in (0..self.nodes[n].tracked.len()).rev() {
+            if !is_changed(&self.nodes[n], &self.nodes[n].tracked[index]) {
+                continue;
+            }
+            let Tracked { name, links, .. } = self.nodes[n].tracked.swap_remove(index);
+            for l in links {
+                if by != Some(l) || !self.links[l].is_noloop {
+                    let p = self.links[l].process;
+                    self.trace(|| format!("    to p{p}: n{n} invalidates {}", text(&name)));
+                    self.output(l, &invalidation(&name));
+                }
+            }
+        }
+    }
+
+    fn output(&mut self, l: usize, bytes: &[u8]) {
+        let link = &mut self.links[l];
+        if link.output.is_empty() {
+            self.nodes[link.node].pending.push(l);
+        }
+        link.output.extend_from_slice(bytes);
+    }
+
+    fn flush(&mut self, n: usize) {
+        while let Some(l) = self.nodes[n].pending.pop() {
+            let bytes = std::mem::take(&mut self.links[l].output);
+            self.send(l, Event::ToProcess(l, bytes));
+        }
+    }
+}
+
+/// Returns the keys that a command names.
+fn keys_of<'a>(words: &'a [&'a [u8]]) -> &'a [&'a [u8]] {
+    match words {
+        [b"EVAL" | b"EVALSHA", _, count, rest @ ..] => {
+            &rest[..crate::sim::model::command::number(count) as usize]
+        }
+        [b"SET" | b"GET" | b"PTTL" | b"DELEX" | b"DELIFEQ", ..] => &words[1..2],
+        _ => &[],
+    }
+}
+
+/// Formats a command and its reply for the trace, with each script replaced by its name.
+fn shown(words: &[&[u8]], reply: &[u8]) -> String {
+    let word = |word: &&[u8]| {
+        let is_it =
+            |script: &Script| script.source().as_bytes() == *word || script.digest() == *word;
+        Script::ALL.into_iter().find(is_it).map_or_else(|| text(word), |it| format!("{it:?}"))
+    };
+    format!("{} => {}", words.iter().map(word).collect::<Vec<_>>().join(" "), text(reply))
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+const OOM: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";

@@ -1,0 +1,105 @@
+//! Checks that later requests overtake a waiter a bounded number of times, whoever makes them.
+//!
+//! A waiter that is absent from the queues for a round trip can be passed by any number of brief,
+//! nearby holds. The check therefore counts occasions: all grants within one absence are one.
+
+use quorlock::internal::kind::LockKind;
+
+use super::{CALL, Check, POLL};
+use crate::sim::progress::{
+    caller::{Caller, Hold, State},
+    plan::{Lock, Patience, SECOND},
+    world::World,
+};
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Overtakes {
+    count: u64,
+    /// The time of the latest occasion that was counted.
+    counted_at: u64,
+    /// The keys that have gone to later requests since then.
+    keys: u32,
+}
+
+impl World {
+    /// Checks the grant of `hold` to caller `c` against every waiter for its keys.
+    pub(super) fn check_order(&mut self, c: usize, hold: &Hold) {
+        // A local handoff keeps the token, and has a limit of its own.
+        let streak = &mut self.oracle.keys[hold.lock.keys.trailing_zeros() as usize].streak;
+        let handoffs = streak.filter(|(token, _)| *token == hold.token).map_or(0, |it| it.1 + 1);
+        *streak = Some((hold.token, handoffs));
+        if handoffs > self.plan.hand_overs {
+            self.violated(Check::Overtaking, format!("c{c} is handoff number {handoffs}"));
+        } else if handoffs == 0 {
+            let since = self.callers[c].wait.expect("the winner has waited").since;
+            for waiter in (0..self.callers.len()).filter(|waiter| *waiter != c) {
+                self.count_overtake(waiter, since, hold.lock);
+            }
+        }
+    }
+
+    /// Counts the grant of `lock` to a caller that has waited `since` then against waiter `c`.
+    fn count_overtake(&mut self, c: usize, since: u64, lock: Lock) {
+        let Caller { habit, state: State::Requesting(_), wait: Some(mut wait), .. } =
+            self.callers[c]
+        else {
+            return;
+        };
+        let is_queued = matches!(habit.patience, Patience::Patient | Patience::Impatient { .. });
+        // A waiter that has met an outage avoids the queues for a while, and races instead.
+        let is_racing = self.oracle.outage_until.is_some_and(|until| wait.since <= until);
+        let running_since = self.running_since(c);
+        let Some(running_since) = running_since.filter(|_| is_queued && !is_racing) else {
+            return;
+        };
+        let joined_at = wait.requested_at.max(running_since) + self.step();
+        let is_later = since > wait.since + self.step();
+        let overtakes = &mut wait.overtakes;
+        let is_present = self.now > joined_at.max(overtakes.counted_at + self.absence(c));
+        if !(habit.lock.overlaps(lock) && is_later && is_present) {
+            return;
+        }
+        overtakes.keys |= lock.keys & habit.lock.keys;
+        // A request for several keys queues for one at a time, and anyone may take the others.
+        if habit.lock.kind != LockKind::MultiResource || overtakes.keys == habit.lock.keys {
+            *overtakes = Overtakes { count: overtakes.count + 1, counted_at: self.now, keys: 0 };
+        }
+        let (count, bound) = (overtakes.count, self.occasions(c));
+        self.callers[c].wait = Some(wait);
+        if count > bound {
+            self.violated(Check::Overtaking, format!("c{c} is overtaken {count} times"));
+        }
+    }
+
+    /// Returns for how long waiter `c` may be absent from the queues on one occasion.
+    ///
+    /// A waiter that no notice reaches can miss its call, and returns with its next check.
+    fn absence(&self, c: usize) -> u64 {
+        let unnoticed = self.stagger(c).saturating_sub(CALL);
+        self.step()
+            + if self.plan.lacks_channels() { unnoticed } else { 0 }
+            + if self.plan.may_poll() { POLL } else { 0 }
+    }
+
+    /// Returns the number of occasions on which later requests may overtake waiter `c`.
+    fn occasions(&self, c: usize) -> u64 {
+        let habit = self.callers[c].habit;
+        let has_timeouts = |p: usize| {
+            let mut callers = self.plan.callers.iter().filter(|it| it.process == p);
+            callers.any(|it| {
+                matches!(it.patience, Patience::Impatient { .. } | Patience::Unfit { .. })
+            })
+        };
+        // The waiter joins late after each request ahead of it on its own locker, and a request on
+        // any locker can inherit the older rank of one that has timed out.
+        let rivals = self.rivals(c).map(|other| self.callers[other].habit.process);
+        let excused = rivals.filter(|p| *p == habit.process || has_timeouts(*p)).count() as u64;
+        // A request for several keys loses one turn in each period that is too short.
+        let periods = match habit.lock.kind {
+            LockKind::MultiResource => u64::from((self.plan.ttl / SECOND).ilog2()) + 2,
+            _ => 0,
+        };
+        // One request may take the lock when it expires, and one may pass the waiter's claim.
+        2 + excused + periods
+    }
+}

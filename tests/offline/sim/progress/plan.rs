@@ -1,0 +1,160 @@
+//! The description of one schedule: its nodes, processes, callers and faults.
+
+use std::ops::Range;
+
+use quorlock::internal::{kind::LockKind, names};
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub nodes: Vec<Service>,
+    pub processes: Vec<Host>,
+    pub callers: Vec<Habit>,
+    pub faults: Vec<(u64, Fault)>,
+    pub ttl: u64,
+    /// The number of permits of every semaphore.
+    pub permits: u32,
+    pub hand_overs: u32,
+    /// The time in which the undisturbed grant rate is measured, if the schedule compares rates.
+    pub baseline: Option<Range<u64>>,
+}
+
+/// The notifications that a node can send.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Service {
+    Complete,
+    /// Only invalidations, because the ACL denies every channel to every user.
+    NoChannels,
+    /// None, because the server speaks only RESP2.
+    Resp2,
+}
+
+/// The placement and configuration of one process, which has one locker.
+#[derive(Clone, Debug)]
+pub struct Host {
+    /// The one-way delay to each node, without jitter.
+    pub delays: Vec<u64>,
+    /// Whether the ACL user may subscribe and publish.
+    pub has_channels: bool,
+    /// Whether the node timeout follows the measured distance instead of being configured.
+    pub is_adaptive: bool,
+    /// Whether the process exits after each lock and is started again, as in a shell loop.
+    pub is_short_lived: bool,
+    /// Whether the locker is a `LocalLocker`, which has one caller and extends nothing.
+    pub is_local: bool,
+}
+
+/// The behaviour of one caller, which requests, holds and releases one lock in a loop.
+#[derive(Clone, Copy, Debug)]
+pub struct Habit {
+    pub process: usize,
+    pub lock: Lock,
+    pub patience: Patience,
+    pub start: u64,
+    pub hold: u64,
+    pub pause: u64,
+    /// The number of iterations. With `None`, the caller goes on until the rates are compared.
+    pub rounds: Option<u32>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Patience {
+    /// Waits for longer than any schedule takes.
+    Patient,
+    /// Waits for `timeout`, and asks again after `gap`.
+    Impatient { timeout: u64, gap: u64 },
+    /// Makes single attempts, `gap` apart, and gives up the iteration after [`TRIES_MAX`].
+    Trying { gap: u64 },
+    /// Waits for `timeout`, and needs more validity than its round trip leaves.
+    Unfit { timeout: u64 },
+}
+
+/// The kind of a lock and the keys that it names.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Lock {
+    pub kind: LockKind,
+    /// The keys, as a bit set.
+    pub keys: u32,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Fault {
+    /// A process stops, and its connections stay open.
+    Freeze(usize),
+    Thaw(usize),
+    /// A process ends without cleaning up, and its connections close.
+    Kill(usize),
+    /// A node runs out of memory.
+    Fill(usize),
+    Drain(usize),
+    /// This many clients subscribe to every channel of every node.
+    Patterns(usize),
+}
+
+impl Plan {
+    /// Returns the longest round trip between any process and any node.
+    pub fn round_trip(&self) -> u64 {
+        let delay = self.processes.iter().flat_map(|host| &host.delays).max().unwrap_or(&0);
+        2 * (delay + delay / JITTER_SHARE)
+    }
+
+    /// Returns `true` if a node may be unable to publish a notice to a waiter.
+    pub fn lacks_channels(&self) -> bool {
+        self.nodes.iter().any(|service| *service != Service::Complete)
+            || self.processes.iter().any(|host| !host.has_channels)
+    }
+
+    /// Returns `true` if a waiter may have to poll, because a node cannot notify it or fails.
+    pub fn may_poll(&self) -> bool {
+        self.nodes.contains(&Service::Resp2)
+            || self.faults.iter().any(|(_, fault)| matches!(fault, Fault::Fill(_)))
+    }
+}
+
+impl Lock {
+    pub fn on(kind: LockKind, k: usize) -> Self {
+        Self { kind, keys: 1 << k }
+    }
+
+    pub fn over(kind: LockKind, keys: Range<usize>) -> Self {
+        Self { kind, keys: keys.map(|k| 1 << k).sum() }
+    }
+
+    pub fn each(self) -> impl Iterator<Item = usize> {
+        (self.keys.trailing_zeros() as usize..(32 - self.keys.leading_zeros()) as usize)
+            .filter(move |k| self.keys & (1 << k) != 0)
+    }
+
+    pub fn overlaps(self, other: Self) -> bool {
+        self.keys & other.keys != 0
+    }
+
+    /// Returns `true` if both locks may be held on one key at the same time.
+    pub fn shares_with(self, other: Self) -> bool {
+        self.kind == other.kind && matches!(self.kind, LockKind::Shared | LockKind::Permit)
+    }
+
+    /// Returns the resource names in the engine's encoding.
+    pub fn resource(self) -> Vec<u8> {
+        if !self.kind.has_many_keys() {
+            return self.each().map(name).collect();
+        }
+        let mut resource = Vec::new();
+        self.each().for_each(|k| names::push(&mut resource, &[&[name(k)]]));
+        resource
+    }
+}
+
+/// Returns the name of key `k`, which is one letter.
+pub fn name(k: usize) -> u8 {
+    b'a' + k as u8
+}
+
+pub const KEYS_MAX: usize = 16;
+
+pub const TRIES_MAX: u32 = 40;
+
+/// A message takes up to this fraction of its delay longer.
+pub const JITTER_SHARE: u64 = 8;
+
+pub const MS: u64 = 1_000_000;
+pub const SECOND: u64 = 1000 * MS;
