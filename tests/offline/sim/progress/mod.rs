@@ -101,11 +101,13 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 10] = [
+const HAZARDS: [(u64, Scene); 11] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
     (10, Scene::Retaking),
+    // So does a loop of short-lived processes.
+    (130, Scene::Retaking),
     // Ten frozen waiters take more than linear time to skip.
     (82, Scene::Frozen),
     // A pattern subscriber makes disconnected waiters seem alive.
@@ -117,7 +119,7 @@ const HAZARDS: [(u64, Scene); 10] = [
     // A waiter that cannot meet its minimum validity keeps the first place.
     (15, Scene::Unfit),
     // A caller loses its rank with each timeout.
-    (56, Scene::Impatient),
+    (96, Scene::Impatient),
     // A request for several keys reserves an unused one for ever longer periods.
     (17, Scene::LongHold),
     // The names of keys that never exist stay in the tracking table.
