@@ -105,8 +105,11 @@ impl Plan {
 
     /// Returns `true` if a waiter may have to poll, because a node cannot notify it or fails.
     pub fn may_poll(&self) -> bool {
-        self.nodes.contains(&Service::Resp2)
-            || self.faults.iter().any(|(_, fault)| matches!(fault, Fault::Fill(_)))
+        self.nodes.contains(&Service::Resp2) || self.fills_memory()
+    }
+
+    pub fn fills_memory(&self) -> bool {
+        self.faults.iter().any(|(_, fault)| matches!(fault, Fault::Fill(_)))
     }
 }
 

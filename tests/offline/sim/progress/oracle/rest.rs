@@ -44,13 +44,17 @@ impl World {
             (0..self.nodes.len()).for_each(|n| self.expire_keys(n));
         }
         self.oracle.is_finished = true;
+        // A join creates the lock's key before the waiter tracks it. If joins fail, the waiter
+        // tracks a key that may be absent, and no command makes a server forget such a name.
+        let has_filled = self.plan.fills_memory();
         for n in 0..self.nodes.len() {
             let (node, now) = (&self.nodes[n], time(self.now));
             let keys = node.server.keys.iter().map(|(name, (_, until))| ("key", name, *until));
             let queues =
                 node.server.queues.iter().map(|(name, (_, until))| ("queue", name, *until));
             let markers = node.server.queue_markers.iter().map(|(name, it)| ("marker", name, *it));
-            let names = node.tracked.iter().map(|tracked| ("tracked name", &tracked.name, now));
+            let names = node.tracked.iter().filter(|it| !(has_filled && it.name.len() == 1));
+            let names = names.map(|tracked| ("tracked name", &tracked.name, now));
             let left = keys.chain(queues).chain(markers).chain(names);
             if let Some((what, name, _)) = left.filter(|(_, _, until)| now <= *until).min() {
                 let what = format!("the {what} {} is left on n{n}", name.escape_ascii());
