@@ -153,7 +153,8 @@ impl Waiting<'_> {
     /// Stops the timers that a new check makes obsolete, and restarts [`Timer::Recheck`].
     fn restart_timers(&mut self, now: Time, id: RequestId, has_grants: bool) {
         let (waiter, shortest) = (self.waiters.by_request.at(id.slot()), self.settings.recheck);
-        let (yield_at, recheck) = (now.after(waiter.patience()), &mut waiter.pace.recheck);
+        let patience = waiter.patience().max(waiting(self.requests, id).spec().node_timeout);
+        let (yield_at, recheck) = (now.after(patience), &mut waiter.pace.recheck);
         if recheck.is_zero() || waiter.timers.is_due(Timer::Recheck, now) {
             *recheck = (*recheck * 2).clamp(shortest, shortest * RECHECK_GROWTH);
         }
@@ -258,6 +259,10 @@ impl Waiting<'_> {
         }
         if survey.views().any(|view| view.place().is_some()) {
             self.record_obstacle(query.request, Obstacle::Holder(None));
+        }
+        let waiter = self.waiter(query.request);
+        if waiter.timers.is_running(Timer::Yield, now) {
+            waiter.timers.advance(Timer::Yield, now.after(waiter.patience()));
         }
         true
     }

@@ -216,10 +216,15 @@ impl Waiting<'_> {
 
     /// Records that `node` has granted the offer of request `id`, which still lacks a quorum.
     pub(crate) fn offer_granted(&mut self, now: Time, id: RequestId, node: NodeId) {
-        let waiter = self.waiter(id);
+        let (needed, (request, waiter)) = (self.quorum.needed(), self.parts(id));
         if let Some(survey) = waiter.survey() {
             survey.set_all(node, Status::Open);
-            waiter.timers.advance(Timer::Yield, now.after(waiter.patience()));
+            // Until a quorum has replied, the known round trip may be that of a nearby minority.
+            let patience = match survey.replies < needed {
+                true => waiter.patience().max(request.spec().node_timeout),
+                false => waiter.patience(),
+            };
+            waiter.timers.advance(Timer::Yield, now.after(patience));
             self.plan(now, id);
         }
     }
