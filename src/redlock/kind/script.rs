@@ -34,7 +34,7 @@ macro_rules! lua {
     };
 }
 
-/// Removes the comment lines and the indentation from the source of a long script. A connection
+/// Removes the comments and spaces from the source of a long script. A connection
 /// sends such a script when it first needs it, and it must fit into the smallest send window.
 macro_rules! compacted {
     ($source:expr) => {{
@@ -42,7 +42,7 @@ macro_rules! compacted {
         const COMPACT: ([u8; SOURCE.len()], usize) = compact(SOURCE.as_bytes());
         match std::str::from_utf8(COMPACT.0.split_at(COMPACT.1).0) {
             Ok(source) => source,
-            Err(_) => panic!("only whole lines and ASCII spaces are removed"),
+            Err(_) => panic!("only comments and ASCII spaces are removed"),
         }
     }};
 }
@@ -63,21 +63,43 @@ const BATCH: &str = compacted!(concat!(
     lua!("serve" "batch")
 ));
 
-/// Removes the indentation and the comment lines of a script, and keeps its line numbers. Returns
-/// a buffer and the length of the result in it.
+/// Removes the comments and the needless spaces of a script, and keeps its line numbers. Returns a
+/// buffer and the length of the result in it. String literals must use single quotes, and contain none.
 const fn compact<const N: usize>(source: &[u8]) -> ([u8; N], usize) {
     let (mut out, mut len, mut at) = ([0; N], 0, 0);
-    let (mut is_line_start, mut is_comment) = (true, false);
+    let (mut is_string, mut is_comment, mut last) = (false, false, b'\n');
     while at < source.len() {
         let byte = source[at];
-        is_comment = byte != b'\n'
-            && (is_comment || is_line_start && byte == b'-' && source[at + 1] == b'-');
-        is_line_start = byte == b'\n' || is_line_start && byte == b' ';
-        if !(is_comment || is_line_start && byte == b' ') {
-            out[len] = byte;
+        at += 1;
+        let is_kept = match byte {
+            b'\n' => {
+                is_comment = false;
+                true
+            }
+            _ if is_comment => false,
+            b'\'' => {
+                is_string = !is_string;
+                true
+            }
+            b'-' if !is_string && source[at] == b'-' => {
+                is_comment = true;
+                false
+            }
+            b' ' if !is_string => matches!(
+                (last, source[at]),
+                (b'0'..=b'9', b'.')
+                    | (b'-', b'-')
+                    | (
+                        b'0'..=b'9' | b'A'..=b'Z' | b'_' | b'a'..=b'z',
+                        b'0'..=b'9' | b'A'..=b'Z' | b'_' | b'a'..=b'z'
+                    )
+            ),
+            _ => true,
+        };
+        if is_kept {
+            (out[len], last) = (byte, byte);
             len += 1;
         }
-        at += 1;
     }
     (out, len)
 }
@@ -243,8 +265,9 @@ mod tests {
 
     #[test]
     fn compaction_keeps_code_and_line_numbers() {
-        let (out, len) = compact::<64>(b"-- a\nif x then\n  -- b\n  y = '-- c'\n  -1\nend\n");
-        assert_eq!(&out[..len], b"\nif x then\n\ny = '-- c'\n-1\nend\n");
+        let (out, len) =
+            compact::<64>(b"-- a's\nif x then\n  y = '-- c' .. 1 .. z - -1 -- b\nend\n");
+        assert_eq!(&out[..len], b"\nif x then\ny='-- c'..1 ..z- -1\nend\n");
         for script in [QUEUE, BATCH] {
             assert!(script.len() < 15_000, "{} bytes", script.len());
         }

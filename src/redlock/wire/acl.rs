@@ -597,19 +597,15 @@ mod tests {
     #[test]
     fn queue_script_calls_only_commands_of_its_features() {
         let source = Script::Queue.source();
-        // The counter is advanced inside Lua's `pcall`, so its commands are optional.
-        let counter = include_str!("../../../lua/parts/count.lua");
-        let run = include_str!("../../../lua/parts/run.lua");
-        assert!(source.contains("pcall(count, ") && source.matches("count(").count() == 1);
-        let optional: Vec<_> = counter.lines().chain(run.lines()).map(str::trim).collect();
-        // The script is stored without indentation, and `queue.lua` shares a line with the counter.
-        let required: Vec<_> = source.lines().filter(|line| !optional.contains(line)).collect();
-        let required = required.join("\n") + include_str!("../../../lua/queue.lua");
+        // The counter is advanced inside Lua's `pcall`, so the commands of its two parts are optional.
+        assert!(source.contains("pcall(count,") && source.matches("count(").count() == 1);
+        let (start, rest) = source.split_once("local function run_of(").unwrap();
+        let required = [start, rest.split_once("local function clock(").unwrap().1].concat();
         assert_eq!(&calls(&required, "redis.call") - &rules_of([&LOCKS]), rules_of([&WAIT_QUEUE]));
         let all = rules_of([&LOCKS, &WAIT_QUEUE, &FAST_HANDOFF, &FENCED_HANDOFF]);
         let unlisted = &(&calls(source, "redis.call") | &calls(source, "redis.pcall")) - &all;
         assert!(unlisted.is_empty(), "{unlisted:?}");
         assert_eq!(P::WakeChannels.rule(), format!("&{CHANNEL_PREFIX}*"));
-        assert!(source.contains(&format!("redis.pcall('PUBLISH', '{CHANNEL_PREFIX}' .. ")));
+        assert!(source.contains(&format!("redis.pcall('PUBLISH','{CHANNEL_PREFIX}'..")));
     }
 }

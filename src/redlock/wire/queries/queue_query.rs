@@ -148,6 +148,6 @@ mod tests {
     #[test]
     fn read_covers_a_full_queue() {
         let script = crate::redlock::kind::script::Script::Queue.source();
-        assert!(script.contains(&format!("QUEUE_BYTES_MAX = {}\n", BYTES_MAX / 2)));
+        assert!(script.contains(&format!("QUEUE_BYTES_MAX={}\n", BYTES_MAX / 2)));
     }
 }
