@@ -21,6 +21,7 @@ use crate::{
 /// One command for a Redis Cluster: where it must go, how far it has got, and which redirections it
 /// has followed.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools)] // independent facts
 pub(super) struct Command {
     pub(super) target: Target,
     pub(super) effect: Effect,
@@ -39,6 +40,8 @@ pub(super) struct Command {
     pub(super) followed_moved: bool,
     /// Whether the command was retried after `TRYAGAIN`.
     pub(super) was_retried: bool,
+    /// Whether the command is a read that must follow `CLIENT CACHING` wherever it is sent.
+    pub(super) is_tracked: bool,
     /// The offset at which the command starts, counted over all bytes ever added to `Commands`.
     start: u64,
     /// The offset at which the command ends, counted over all bytes ever added to `Commands`.
@@ -150,6 +153,7 @@ impl Commands {
             followed_ask: false,
             followed_moved: false,
             was_retried: false,
+            is_tracked: false,
             start,
             end: self.end,
             reply: SmallVec::new(),

@@ -21,6 +21,7 @@ use crate::{
                 endpoint::{Endpoint, Redirection},
                 router_error::{self, Fate},
             },
+            notification::TRACK_NEXT,
             resp::decode::{Reply, ReplyKind},
             server_error::strip_script_wrapper,
         },
@@ -58,6 +59,7 @@ impl Answer {
 impl Cluster {
     /// Sends a newly parsed command to its destination, or queues or rejects it.
     pub(super) fn route(&mut self, now: Time, number: CommandNumber) {
+        self.commands.get(number).is_tracked = self.prefix.is_some();
         let target = self.commands.get(number).target;
         match target {
             Target::WithNext => self.prefix = Some(number),
@@ -154,6 +156,8 @@ impl Cluster {
         } else if let Some(prefix) = self.prefix.take() {
             server.send_encoded(now, Purpose::Command(prefix), self.commands.bytes(prefix));
             self.commands.get(prefix).status = Status::Broadcast(1);
+        } else if self.commands.get(number).is_tracked {
+            server.send(now, Purpose::Discard, TRACK_NEXT);
         }
         server.send_encoded(now, Purpose::Command(number), self.commands.bytes(number));
         self.commands.get(number).status = Status::Sent(route);
@@ -202,7 +206,8 @@ impl Cluster {
     /// Answers a pending `CLIENT CACHING` command with `OK` without sending it.
     ///
     /// `CLIENT CACHING` applies to the next command on the connection, which should be a read. That
-    /// read is not being sent now, so the server would apply it to the wrong command.
+    /// read is not being sent now, so the server would apply it to the wrong command. The read gets
+    /// a new one when it is sent.
     fn drop_prefix(&mut self) {
         if let Some(prefix) = self.prefix.take() {
             self.commands.settle(prefix, b"+OK\r\n", &mut self.replies);
@@ -319,7 +324,11 @@ impl Cluster {
         let redirection = if is_split { Redirection::TryAgain } else { redirection };
         let command = self.commands.get(number);
         match redirection {
-            Redirection::Ask(ref to) if is_owner && !command.followed_ask => {
+            // `ASKING` and `CLIENT CACHING` cannot both precede a read. A waiter polls if the read
+            // fails, but would sleep if it succeeded without tracking.
+            Redirection::Ask(ref to)
+                if is_owner && !command.followed_ask && !command.is_tracked =>
+            {
                 command.followed_ask = true;
                 let to = self.server_at(now, to);
                 self.commands.set_detoured(number, true);
