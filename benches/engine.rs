@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut criterion = Criterion::default().configure_from_args();
     let mut group = criterion.benchmark_group("engine");
     for nodes in NODES {
-        let mut world = World::new(nodes);
+        let mut world = warm_world(nodes);
         group.bench_function(BenchmarkId::from_parameter(nodes), |bencher| {
             bencher.iter(|| pair(&mut world));
         });
@@ -27,6 +27,21 @@ fn main() -> Result<(), Box<dyn Error>> {
     group.finish();
     criterion.final_summary();
     if support::is_test() { Ok(()) } else { report() }
+}
+
+/// Returns a world whose connections have loaded the release's script, which takes another reply.
+fn warm_world(nodes: usize) -> World {
+    let mut world = World::new(nodes);
+    world.engine.acquire(world.now, spec("warm-up"));
+    world.carry();
+    world.settle();
+    let Some(Event::Acquired { grant, .. }) = world.events.pop() else {
+        panic!("not acquired");
+    };
+    world.engine.release(world.now, grant.lease, false);
+    world.carry();
+    world.settle();
+    world
 }
 
 /// Runs an acquire that all nodes grant, and its release.

@@ -87,7 +87,7 @@ impl Baseline {
         let token = [b'f'; 40];
         let (mut acquire, mut release) = (Vec::new(), Vec::new());
         command(&mut acquire, &[b"SET", resource.as_bytes(), &token, b"NX", b"PX", b"30000"]);
-        // This is quorlock's own release script, so a locker must have loaded it into the servers.
+        // This script serves no wait queue. A locker's handshake must have loaded it.
         let digest = quorlock::internal::script::Script::Release.digest();
         command(&mut release, &[b"EVALSHA", digest, b"1", resource.as_bytes(), &token]);
         [acquire, release]

@@ -41,7 +41,7 @@ use quorlock::{
     testing::{Answer, Network, Server, Servers},
 };
 
-use self::features::own_release;
+use self::features::{REDIRECTION, can};
 
 pub const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -260,23 +260,21 @@ pub fn handshake_passes(server: &Server) -> u64 {
     1 + u64::from(matches!(server.command(&["HELLO", "2"]).unwrap(), Answer::Error(_)))
 }
 
-/// Returns the number of release commands that the server ran.
+/// Returns the number of releases and extensions that the server ran for lockers that use the wait
+/// queue, plus one probe per handshake pass.
 ///
-/// The count includes one probe per handshake pass. If releases use a script, it also includes
-/// extensions and all other `EVALSHA` calls.
+/// If the server cannot show that a connection is direct, a call of the queue script follows each
+/// release. Those are not counted. Each reads the time once, and the first is an `EVAL`.
 pub fn releases(server: &Server) -> u64 {
-    calls(server, own_release(server).unwrap_or("evalsha"))
+    match can(server, REDIRECTION) {
+        true => calls(server, "evalsha"),
+        false => calls(server, "evalsha") + calls(server, "eval") - calls(server, "time"),
+    }
 }
 
-/// Returns the number of `EVALSHA` calls plus native compare-and-delete calls.
-pub fn scripts(server: &Server) -> u64 {
-    calls(server, "evalsha") + own_release(server).map_or(0, |command| calls(server, command))
-}
-
-/// Returns how often a release deleted a key. With a native compare-and-delete command, the count
-/// includes releases that found no key.
+/// Returns how often a release script deleted a key, plus one probe per handshake pass.
 pub fn deletes(server: &Server) -> u64 {
-    calls(server, own_release(server).unwrap_or("del"))
+    calls(server, "del")
 }
 
 pub fn reset_calls(servers: &[Server]) {

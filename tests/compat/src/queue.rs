@@ -117,7 +117,7 @@ const LINES: &[[&str; 5]] = &[
     ["only-slot"; 5],
     ["exclusive", "shared", "exclusive", "fenced-shared", "exclusive"],
     ["shared", "only-permit", "fenced-leader", "only-slot", "shared"],
-    // A multi-resource request stands aside after a second, so only the last place is certain.
+    // An older multi-resource request stands aside after a second, so only the last place is certain.
     ["multi", "exclusive", "shared", "exclusive", "multi"],
 ];
 
@@ -186,7 +186,7 @@ fn grant_reaches_a_paused_waiter(deployment: &Deployment, builds: [&Build; 2]) {
     let [mut holder, mut waiter] = builds.map(|build| Client::start(build, deployment));
     assert_granted(|| {
         let resource = resource(true);
-        // Only a holder that has waited serves the queue when it releases.
+        // An older holder serves the queue only if it has waited.
         waiter.probe.acquire(&lock("exclusive", &resource));
         holder.join("fenced-exclusive", &resource);
         waiter.probe.release();

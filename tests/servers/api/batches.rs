@@ -112,12 +112,12 @@ fn key_that_the_acl_no_longer_allows_fails_alone() {
 }
 
 #[test]
-fn server_with_compare_and_delete_gets_no_batched_releases() {
+fn without_the_queue_compare_and_delete_replaces_batched_releases() {
     let servers = Servers::start(1).unwrap();
     let Some(command) = own_release(&servers[0]) else {
         return println!("skipped: this server knows neither DELEX nor DELIFEQ");
     };
-    let locker = patient_shared(servers.tcp_urls());
+    let locker = unhurried().nodes(servers.tcp_urls()).wait_queue(false).connect().unwrap();
     let _guards = hold_all(&locker);
     reset_calls(&servers);
     locker.close(secs(60)).unwrap();
@@ -147,8 +147,10 @@ fn fenced_locks_use_hincrby_only_if_the_user_may() {
     }
     let mut last = None;
     for (rule, increments) in [("", 0), ("+hincrby", 3), ("", 0)] {
-        let locker =
-            connect_as_user(&server, &format!("+exists +hget +hmget +hset +time +pttl {rule}"));
+        let locker = connect_as_user(
+            &server,
+            &format!("+exists +hget +hmget +hset +mget +time +pttl {rule}"),
+        );
         assert_eq!(locker.stats().unwrap().nodes[0].missing_rights, Vec::<Box<str>>::new());
         on_all(std::slice::from_ref(&server), &["ACL", "LOG", "RESET"]);
         reset_calls(std::slice::from_ref(&server));

@@ -1,10 +1,15 @@
 //! The cost of a lock in writes, polls and bytes. `tests/isolated/counts.rs` covers allocations and system
 //! calls.
 
-use quorlock::{Builder, testing::Servers};
+use quorlock::{
+    Builder,
+    internal::{resp::encode::command, script::Script},
+    testing::Servers,
+};
 use test_support::{
     block_on, connected, eventually,
     fake::{Act, Fake},
+    features::{REDIRECTION, lacks},
     ms, proxies,
     proxy::{Plan, Proxy},
     secs, size, unhurried,
@@ -62,26 +67,38 @@ fn locker_spins_only_while_replies_are_outstanding() {
     assert!(polls <= 2, "{polls} looks with nothing to come");
 }
 
-/// Checks the exact bytes that one lock sends.
+/// Checks the exact bytes that one lock sends, once the first has loaded the release's script.
 #[test]
 fn acquire_sends_one_set_and_release_one_evalsha() {
     let servers = Servers::start(1).unwrap();
     let server = Fake::with_scripts(servers[0].tcp_url(), |_| Act::Forward).unwrap();
-    let proxy = Proxy::start(server.url()).unwrap();
-    let locker = unhurried().node(proxy.url()).connect_local().unwrap();
-    let handshake = proxy.sent()[0].len();
-    let guard = locker.lock("orders/42").ttl(secs(10)).try_acquire().unwrap();
-    let token = guard.token().to_string();
-    guard.release().unwrap();
-    let sent = String::from_utf8(proxy.sent()[0][handshake..].to_vec()).unwrap();
-    let digest = std::str::from_utf8(quorlock::internal::script::Script::Release.digest()).unwrap();
-    assert_eq!(
-        sent,
-        format!(
-            "*6\r\n$3\r\nSET\r\n$9\r\norders/42\r\n$40\r\n{token}\r\n$2\r\nNX\r\n$2\r\nPX\r\n$5\r\n10000\r\n\
-             *5\r\n$7\r\nEVALSHA\r\n$40\r\n{digest}\r\n$1\r\n1\r\n$9\r\norders/42\r\n$40\r\n{token}\r\n"
-        )
-    );
+    for (wait_queue, script) in [(false, Script::Release), (true, Script::Batch)] {
+        if wait_queue && lacks(&servers[0], REDIRECTION) {
+            return;
+        }
+        let proxy = Proxy::start(server.url()).unwrap();
+        let locker = unhurried().node(proxy.url()).wait_queue(wait_queue).connect_local().unwrap();
+        let mut load = Vec::new();
+        if wait_queue {
+            command(&mut load, &[b"SCRIPT", b"LOAD", script.source().as_bytes()]);
+        }
+        for load in [std::str::from_utf8(&load).unwrap(), ""] {
+            let before = proxy.sent()[0].len();
+            let guard = locker.lock("orders/42").ttl(secs(10)).try_acquire().unwrap();
+            let token = guard.token().to_string();
+            guard.release().unwrap();
+            let sent = String::from_utf8(proxy.sent()[0][before..].to_vec()).unwrap();
+            let digest = std::str::from_utf8(script.digest()).unwrap();
+            assert_eq!(
+                sent,
+                format!(
+                    "*6\r\n$3\r\nSET\r\n$9\r\norders/42\r\n$40\r\n{token}\r\n$2\r\nNX\r\n$2\r\nPX\r\n$5\r\n10000\r\n\
+                     {load}\
+                     *5\r\n$7\r\nEVALSHA\r\n$40\r\n{digest}\r\n$1\r\n1\r\n$9\r\norders/42\r\n$40\r\n{token}\r\n"
+                )
+            );
+        }
+    }
 }
 
 #[test]

@@ -433,7 +433,7 @@ fn concurrent_first_uses_of_a_script_need_no_eval() {
     reset_calls(&servers);
     let requests = (0..1000).map(|i| one.lock(format!("r{i}")).shared().try_acquire_async());
     let waiting: Vec<_> = requests.collect();
-    assert!(waiting.into_iter().all(|request| block_on(request).is_ok()));
+    let _guards: Vec<_> = waiting.into_iter().map(|request| block_on(request).unwrap()).collect();
     assert_eq!(calls(&servers[0], "eval"), 0);
 }
 

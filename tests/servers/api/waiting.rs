@@ -19,7 +19,7 @@ use test_support::{
     features::{TRACKING, lacks},
     is_ready, ms,
     occupancy::Occupancy,
-    patient_shared, proxies,
+    on_all, patient_shared, proxies,
     proxy::{Plan, Proxy},
     reset_calls, secs, unhurried, values,
 };
@@ -246,7 +246,9 @@ fn recheck_recovers_from_missing_notifications() {
             eventually("it has rechecked", || {
                 theirs.stats().unwrap().looks > looks + 2 || told_by(&theirs) < 2
             });
-            guard.release().unwrap();
+            // A release would call the waiter through its subscription.
+            guard.into_token();
+            on_all(&servers, &["DEL", "r"]);
             is_told(waiter).release().unwrap();
         });
         eventually("nothing is left", || values(&servers, "r") == [None, None, None]);

@@ -14,6 +14,7 @@ use test_support::{
     asked::{EXTEND, EXTEND_IN_FULL, RELEASE, RELEASE_IN_FULL, SET, asked},
     behind_proxies, calls, connected_by, connections_to, deletes, eventually,
     fake::{Act, Command, Fake, is_release},
+    features::own_release,
     model::NO_SCRIPT,
     ms, no_quorum,
     proxy::{Cut, Flow, Plan, Proxy},
@@ -176,6 +177,8 @@ fn r7_noscript_falls_back_to_eval_once() {
     let fake = Fake::with_scripts(servers[0].tcp_url(), |_| Act::Forward).unwrap();
     let proxy = Proxy::start(fake.url()).unwrap();
     let locker = unhurried().node(proxy.url()).connect_local().unwrap();
+    // The first release loads its script, which the server is to forget as well.
+    locker.lock("warm-up").try_acquire().unwrap().release().unwrap();
     let before = locker.reply_counts();
     let guard = locker.lock("r").ttl(secs(10)).try_acquire().unwrap();
     let token = guard.token().to_string();
@@ -280,7 +283,8 @@ fn r10_set_is_never_resent_and_does_not_block_the_next_attempt() {
     assert_eq!(calls(&servers[0], "set"), 4);
     let probes = 2 * test_support::handshake_passes(&servers[0]);
     let expected = 4 + probes;
-    assert_eq!(deletes(&servers[0]), expected, "two of attempts that failed, two of locks");
+    let deletes = calls(&servers[0], own_release(&servers[0]).unwrap_or("del"));
+    assert_eq!(deletes, expected, "two of attempts that failed, two of locks");
     assert_eq!(locker.reply_counts(), before);
 }
 

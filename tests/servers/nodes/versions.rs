@@ -38,13 +38,13 @@ fn acquire_extend_release() {
 
 /// The handshake probes for the native command instead of relying on the version.
 #[test]
-fn native_compare_and_delete_replaces_the_release_script() {
+fn without_the_queue_compare_and_delete_replaces_the_release_script() {
     for program in programs() {
         let server = of(program.clone()).start().unwrap();
         let compares = [&["DELIFEQ", "r", "x"][..], &["DELEX", "r", "IFEQ", "x"]]
             .iter()
             .any(|command| server.command(command).unwrap() == Answer::Integer(0));
-        let builder = unhurried().node(server.tcp_url()).label("me@here");
+        let builder = unhurried().node(server.tcp_url()).label("me@here").wait_queue(false);
         let locker = builder.connect_local().unwrap();
         server.command(&["CONFIG", "RESETSTAT"]).unwrap();
         for _ in 0..2 {

@@ -6,11 +6,12 @@ use std::{
     time::Instant,
 };
 
+use quorlock::testing::Server;
 use test_support::ms;
 
 use crate::queue::{
     client::{Kind, connect},
-    nodes::{LIMIT, Nodes, OTHER, RESOURCE, wait_until},
+    nodes::{KEY, LIMIT, Nodes, OTHER, QUEUE_KEY, RESOURCE, wait_until},
     waiters::{Holder, Waiters},
 };
 
@@ -58,13 +59,43 @@ fn request_is_served_among_busy_single_locks(nodes: &Nodes) {
     nodes.assert_keys(&[]);
 }
 
-/// The waiter reserves the second resource and needs the first, whose holder needs the second.
-fn holder_of_one_resource_can_take_the_other(nodes: &Nodes) {
+on_nodes!(waiter_leaves_its_free_resource_to_others: plain, cluster; long: old_acl);
+
+fn waiter_leaves_its_free_resource_to_others(nodes: &Nodes) {
     let holder = Holder::uncontended(nodes);
+    wait_until_stored(nodes, KEY);
     let waiters = Waiters::queued(nodes, &[Kind::Multi]);
+    nodes.assert_keys(&[KEY, QUEUE_KEY, &format!("{KEY}:somebody-waits")]);
+    holder.locker.lock(OTHER).try_acquire().unwrap().release().unwrap();
+    waiters.assert_waiting();
+    holder.release();
+    waiters.assert_served_in_order();
+    nodes.assert_keys(&[]);
+}
+
+/// Waits until every node has `key`. In a cluster, only one of its servers does.
+fn wait_until_stored(nodes: &Nodes, key: &str) {
+    wait_until("every node has the lock", || {
+        let has_key = |server: &&Server| matches!(server.get(key), Ok(Some(_)));
+        nodes.servers().iter().filter(has_key).count() == nodes.urls.len()
+    });
+}
+
+/// Returns a holder of [`OTHER`], and a waiter for both resources that it has made miss its turn.
+fn miss_turn(nodes: &Nodes) -> (Holder, Waiters) {
+    let Holder { guard, locker } = Holder::uncontended(nodes);
+    let waiters = Waiters::queued(nodes, &[Kind::Multi]);
+    let other = locker.lock(OTHER).acquire().unwrap();
+    guard.release().unwrap();
     nodes.wait_until_queued(OTHER, "waiter-0");
+    (Holder { guard: other, locker }, waiters)
+}
+
+/// The waiter reserves the first resource and needs the second, whose holder needs the first.
+fn holder_of_one_resource_can_take_the_other(nodes: &Nodes) {
+    let (holder, waiters) = miss_turn(nodes);
     let start = Instant::now();
-    let nested = holder.locker.lock(OTHER).acquire().unwrap();
+    let nested = holder.locker.lock(RESOURCE).acquire().unwrap();
     assert!(start.elapsed() < LIMIT, "the holder and the waiter were deadlocked");
     waiters.assert_waiting();
     nested.release().unwrap();
@@ -107,13 +138,12 @@ fn releasing_one_resource_serves_its_waiter(nodes: &Nodes) {
     nodes.assert_keys(&["locks/{q}other"]);
 }
 
-on_nodes!(request_returns_to_the_queue_after_standing_aside: plain);
+on_nodes!(request_returns_to_one_queue_after_reserving_all: plain);
 
-fn request_returns_to_the_queue_after_standing_aside(nodes: &Nodes) {
-    let holder = Holder::uncontended(nodes);
-    let waiters = Waiters::queued(nodes, &[Kind::Multi]);
+fn request_returns_to_one_queue_after_reserving_all(nodes: &Nodes) {
+    let (holder, waiters) = miss_turn(nodes);
     nodes.wait_for_queue_len(0);
-    nodes.wait_for_queue_len(1);
+    nodes.wait_until_queued(OTHER, "waiter-0");
     holder.release();
     waiters.assert_served_in_order();
     nodes.assert_keys(&[]);

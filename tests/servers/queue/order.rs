@@ -1,6 +1,6 @@
 //! Waiters are served in the order of their arrival.
 
-use std::{thread, time::Instant};
+use std::thread;
 
 use test_support::{block_on, ms, on_all, secs, stalls::assert_order};
 
@@ -73,22 +73,8 @@ fn order_is_kept_if_the_holder_never_releases(nodes: &Nodes) {
     }
 }
 
-/// A multi-resource request gives up its place for a while after one second, so only a round that
-/// ends before then is checked for order.
 fn multi_resource_waiters(nodes: &Nodes) {
-    for _ in 0..3 {
-        let (holder, start) = (Holder::uncontended(nodes), Instant::now());
-        let waiters = Waiters::queued(nodes, &[Kind::Multi; 4]);
-        holder.release();
-        let order = waiters.serve_all();
-        let is_checked = start.elapsed() < ms(950);
-        nodes.assert_keys(&[]);
-        waiters.finish();
-        if is_checked {
-            return assert_order(order.is_sorted(), order);
-        }
-    }
-    println!("skipped: the machine is too busy to serve four waiters within a second");
+    assert_served_in_order(nodes, Holder::uncontended(nodes), &[Kind::Multi; 4]);
 }
 
 /// A node that lacks a holder sees another free permit and calls another waiter. G18 then promises

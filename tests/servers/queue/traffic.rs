@@ -9,7 +9,7 @@ use std::{
 use quorlock::KeepAlive;
 use test_support::{
     all_have, block_on, calls,
-    features::{TRACKING, lacks},
+    features::{REDIRECTION, TRACKING, can, lacks},
     ms, reset_calls, secs,
 };
 
@@ -19,7 +19,7 @@ use crate::queue::{
     waiters::{Holder, Waiters},
 };
 
-on_nodes!(uncontended_locks_send_no_queue_command: plain, sentinel, cluster, old_acl);
+on_nodes!(uncontended_locks_at_most_serve_the_queue: plain, sentinel, cluster, old_acl);
 on_nodes!(crowd_for_permits_costs_few_calls_per_job: plain; long: old_acl);
 
 /// Returns the commands for the lock that any server has received since the previous call.
@@ -28,7 +28,8 @@ fn lock_commands(nodes: &Nodes) -> Vec<String> {
     commands.filter(|command| command.contains(KEY)).collect()
 }
 
-fn uncontended_locks_send_no_queue_command(nodes: &Nodes) {
+fn uncontended_locks_at_most_serve_the_queue(nodes: &Nodes) {
+    let is_direct = can(&nodes.servers()[0], REDIRECTION) && !nodes.urls[0].contains("+cluster");
     for (index, kind) in Kind::ALL.into_iter().chain([Kind::Exclusive; 2]).enumerate() {
         let client = Client::connect(nodes.builder(), Api::alternating(index, kind));
         client.acquire(kind).release();
@@ -36,7 +37,12 @@ fn uncontended_locks_send_no_queue_command(nodes: &Nodes) {
         drop(client);
         let commands = lock_commands(nodes);
         assert!(commands.len() >= 2, "{kind:?}: {commands:#?}");
-        assert!(commands.iter().all(|it| !it.contains(QUEUE_KEY)), "{kind:?}: {commands:#?}");
+        let calls: Vec<_> = commands.iter().filter(|it| it.contains(QUEUE_KEY)).collect();
+        let is_one_script = is_direct
+            && !matches!(kind, Kind::Shared | Kind::Permit(_) | Kind::Multi | Kind::Slot(_));
+        let most = if is_one_script { 0 } else { nodes.urls.len() };
+        assert!(calls.len() <= most, "{kind:?}: {calls:#?}");
+        assert!(calls.iter().all(|it| it.contains(" \"leave\" ")), "{kind:?}: {calls:#?}");
     }
 }
 
@@ -45,15 +51,15 @@ fn locker_stops_using_the_queue_after_the_contention_ends() {
     let nodes = Nodes::single();
     let Holder { guard, locker } = Holder::from_queue(&nodes);
     guard.release().unwrap();
-    let quiet_round = (0..40).find(|_| {
-        // The pause keeps this from being a retaking loop, which checks for waiters.
-        thread::sleep(ms(10));
-        nodes.take_commands(0);
-        locker.lock(RESOURCE).acquire().unwrap().release().unwrap();
-        locker.flush(LIMIT);
-        lock_commands(&nodes).len() == 2
-    });
-    assert!(quiet_round.is_some());
+    // A locker remembers contention for this long.
+    thread::sleep(secs(1));
+    nodes.take_commands(0);
+    locker.lock(RESOURCE).acquire().unwrap().release().unwrap();
+    locker.flush(LIMIT);
+    let commands = lock_commands(&nodes);
+    assert!(commands[0].contains("] \"SET\" "), "{commands:#?}");
+    let expected = if can(&nodes.servers()[0], REDIRECTION) { 2 } else { 3 };
+    assert_eq!(commands.len(), expected, "{commands:#?}");
 }
 
 on_nodes!(waiters_are_silent_while_the_lock_is_unchanged: plain, cluster, old_acl);
@@ -73,37 +79,52 @@ fn waiters_are_silent_while_the_lock_is_unchanged(nodes: &Nodes) {
     waiters.assert_served_in_order();
 }
 
-/// Returns the number of checks by `waiters` on one node during `extensions` extensions.
-fn checks_during(nodes: &Nodes, holder: Holder, waiters: &Waiters, extensions: u64) -> u64 {
+/// The commands that one node received from waiters while a holder kept extending the lock.
+struct Checks {
+    commands: Vec<String>,
+    extensions: usize,
+    elapsed: Duration,
+}
+
+fn checks_during_extensions(nodes: &Nodes, holder: Holder, waiters: &Waiters) -> Checks {
+    let extended = || holder.locker.stats().unwrap().extended;
     let wait_for = |count: u64| {
-        let extended = || holder.locker.stats().unwrap().extended;
         let target = extended() + count;
         wait_until("the lock is extended", || extended() >= target);
     };
     wait_for(4);
+    let (start, before) = (Instant::now(), extended());
     nodes.take_commands(0);
-    let before = holder.locker.stats().unwrap().extended;
-    wait_for(extensions);
-    let commands = nodes.take_commands(0);
-    let actual = holder.locker.stats().unwrap().extended - before;
+    wait_for(10);
+    let mut commands = nodes.take_commands(0);
+    let (elapsed, extensions) = (start.elapsed(), (extended() - before).try_into().unwrap());
     let token = holder.guard.token().to_string();
-    let checks = commands.iter().filter(|it| it.contains(KEY) && !it.contains(&token)).count();
+    commands.retain(|it| it.contains(KEY) && !it.contains(&token));
     holder.release();
     waiters.assert_served_in_order();
-    println!("{checks} checks during {actual} extensions");
-    checks as u64 * extensions / actual
+    println!("{} commands during {extensions} extensions", commands.len());
+    Checks { commands, extensions, elapsed }
 }
 
-on_nodes!(only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue: single);
+on_nodes!(waiters_further_back_check_a_kept_alive_lock_less_often: single);
 
-fn only_the_first_waiter_follows_a_kept_alive_holder_from_the_queue(nodes: &Nodes) {
+fn waiters_further_back_check_a_kept_alive_lock_less_often(nodes: &Nodes) {
     if lacks(&nodes.servers()[0], TRACKING) {
         return;
     }
     let keep_alive = Some(KeepAlive::default().every(ms(100)));
     let queue = || Waiters::queued(nodes, &[Kind::Exclusive; 5]);
     let (holder, waiters) = Holder::ahead_of(nodes, nodes.builder(), keep_alive, queue);
-    assert!(checks_during(nodes, holder, &waiters, 10) <= 15);
+    let Checks { commands, extensions, elapsed } =
+        checks_during_extensions(nodes, holder, &waiters);
+    for (position, label) in waiters.labels().iter().enumerate() {
+        let checks = commands.iter().filter(|it| it.contains(&format!("\"{label}\""))).count();
+        let most = match position {
+            0 => extensions + 2,
+            _ => 1 + usize::try_from(elapsed.as_millis()).unwrap() / (150 * position),
+        };
+        assert!(checks <= most, "{label}: {checks} checks, {extensions} extensions in {elapsed:?}");
+    }
 }
 
 on_nodes!(waiters_check_at_most_once_per_extension: plain);
@@ -114,7 +135,8 @@ fn waiters_check_at_most_once_per_extension(nodes: &Nodes) {
     }
     let holder = Holder::acquire(nodes.builder(), Some(KeepAlive::default().every(ms(100))));
     let waiters = Waiters::queued(nodes, &[Kind::Exclusive; 5]);
-    assert!(checks_during(nodes, holder, &waiters, 10) <= 5 * 12);
+    let checks = checks_during_extensions(nodes, holder, &waiters);
+    assert!(checks.commands.len() <= 6 * checks.extensions);
 }
 
 /// Runs `jobs` jobs with their own lockers on five permits, and checks the calls per job and node.

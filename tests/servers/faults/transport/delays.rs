@@ -8,7 +8,7 @@ use test_support::{
     asked::{RELEASE, SET, asked},
     behind_proxies, calls, connected_by, deletes, eventually, ms, no_quorum, proxies,
     proxy::{Cut, Flow, Plan, Proxy},
-    pttl, releases, reset_calls, said, scripts, secs, size, unhurried, values,
+    pttl, releases, reset_calls, said, secs, size, unhurried, values,
 };
 
 use super::{comes_to_rest, pair};
@@ -46,7 +46,7 @@ fn t3_a_paused_node_is_not_waited_for_and_catches_up() {
     servers[0].resume().unwrap();
     comes_to_rest(&locker, &servers);
     assert_eq!(calls(&servers[0], "set"), ROUNDS);
-    assert_eq!(scripts(&servers[0]), 2 * ROUNDS);
+    assert_eq!(releases(&servers[0]), 2 * ROUNDS);
     // Its replies to each SET and extension arrived after the release and were discarded.
     let after = locker.reply_counts();
     assert_eq!((after.0 - before.0, after.1), (2 * ROUNDS, 0));

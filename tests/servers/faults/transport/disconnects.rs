@@ -11,9 +11,7 @@ use test_support::{
     asked::{RELEASE, SET, asked},
     behind_proxies, calls,
     child::{black_hole, in_namespace, ip, undo_black_hole},
-    connected_by, connections_to, deletes, eventually,
-    features::own_release,
-    ms, no_quorum,
+    connected_by, connections_to, deletes, eventually, ms, no_quorum,
     proxy::{Cut, Flow, Plan},
     pttl, releases, reset_calls, said, secs, unhurried, values,
 };
@@ -334,9 +332,8 @@ fn t13_set_delivered_after_a_reconnect_is_released() {
     let probes = test_support::handshake_passes(&servers[0]);
     assert_eq!((calls(&servers[0], "set"), releases(&servers[0])), (0, probes + 1));
     eventually("the first connection's commands arrive", || releases(&servers[0]) == probes + 2);
-    // The early release deleted nothing, but native compare-and-delete commands count it anyway.
-    let in_vain = u64::from(own_release(&servers[0]).is_some());
-    assert_eq!((calls(&servers[0], "set"), deletes(&servers[0])), (1, probes + 1 + in_vain));
+    // The early release deleted nothing.
+    assert_eq!((calls(&servers[0], "set"), deletes(&servers[0])), (1, probes + 1));
     assert_eq!(servers[0].get("r").unwrap(), None, "an hour before its ttl");
     let sent = asked(&proxies[0], "r");
     let token = sent[0][0].1.clone();
