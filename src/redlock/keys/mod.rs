@@ -127,12 +127,11 @@ const SPARE_MAX: usize = 1024;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redlock::rules::test_time::at;
 
     #[test]
     fn equal_bytes_with_different_meanings_get_different_entries() {
         let mut keys = Keys::new(7);
-        keys.open(LockKind::Exclusive, b"k").record_contention(at(0));
+        keys.open(LockKind::Exclusive, b"k").record_contention(Time::default());
         assert!(keys.get(LockKind::Shared, b"k").is_some());
         assert!(keys.get(LockKind::MultiResource, b"k").is_none());
         assert!(keys.get(LockKind::AnySlot, b"k").is_none());

@@ -268,8 +268,8 @@ mod tests {
         let (out, len) =
             compact::<64>(b"-- a's\nif x then\n  y = '-- c' .. 1 .. z - -1 -- b\nend\n");
         assert_eq!(&out[..len], b"\nif x then\ny='-- c'..1 ..z- -1\nend\n");
-        for script in [QUEUE, BATCH] {
-            assert!(script.len() < 15_000, "{} bytes", script.len());
-        }
+        assert!(QUEUE.len() < 15_000, "{} bytes", QUEUE.len());
+        // The smallest send window has 16,384 bytes, and a release must fit behind the script.
+        assert!(BATCH.len() < 16_000, "{} bytes", BATCH.len());
     }
 }
