@@ -105,10 +105,10 @@ impl Model {
                 self.send_joins(state, c);
             }
             Action::Yield | Action::Park => {
-                self.abandon_token(state, c);
-                if self.has(Flaw::LeaveOnYield) {
-                    self.broadcast(state, c, Command::Leave, true);
-                }
+                // A grant has removed the waiter's entry, so only its `join` may serve the queue.
+                let serves = style == Style::Claims || self.has(Flaw::ServeOnYield);
+                self.release(state, c, serves, true);
+                self.forget_attempt(state, c);
                 match action {
                     Action::Yield => self.begin_attempt(state, c),
                     _ => self.park(state, c),
@@ -183,13 +183,16 @@ impl Model {
         }
     }
 
-    /// Releases the current token on every node, and forgets the attempt.
-    fn abandon_token(&self, state: &mut State, c: usize) {
-        let old = state.clients[c];
-        let has_next = self.clients[c].style != Style::Plain;
-        if old.owns(old.token) {
-            self.broadcast(state, c, Command::Release { token: old.token }, has_next);
+    /// Releases the current token, if there is one, on every node.
+    fn release(&self, state: &mut State, c: usize, serves: bool, has_next: bool) {
+        let token = state.clients[c].token;
+        if state.clients[c].owns(token) {
+            self.broadcast(state, c, Command::Release { token, serves }, has_next);
         }
+    }
+
+    fn forget_attempt(&self, state: &mut State, c: usize) {
+        let old = state.clients[c];
         let Client { token, tokens_used, refreshes_used, has_won, .. } = old;
         let mut client = Client { token, tokens_used, refreshes_used, ..Client::default() };
         if has_won {
@@ -209,14 +212,24 @@ impl Model {
         }
     }
 
+    /// Leaves the queues that may still have the client's entry, and then releases its token.
     fn finish(&self, state: &mut State, c: usize) {
-        self.abandon_token(state, c);
+        let (old, role) = (state.clients[c], &self.clients[c]);
+        for n in 0..NODES {
+            let has_entry = match role.style {
+                Style::Offers => !old.is_holder() || state.view(c, n).status != Status::Granted,
+                Style::Claims => !old.is_holder(),
+                Style::Plain => false,
+            };
+            if has_entry {
+                self.send(state, c, n, Command::Leave, old.owns(old.token));
+            }
+        }
+        self.release(state, c, role.serves(), false);
+        self.forget_attempt(state, c);
         let client = &mut state.clients[c];
         (client.phase, client.token) = (Phase::Done, 0);
         (client.tokens_used, client.refreshes_used) = (0, 0);
-        if self.clients[c].style != Style::Plain {
-            self.broadcast(state, c, Command::Leave, false);
-        }
     }
 
     /// Rebuilds the `Fence` of client `c` from the grants that it has read.

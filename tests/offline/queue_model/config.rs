@@ -47,6 +47,11 @@ impl Role {
         }
     }
 
+    /// Returns `true` if this client's releases serve the queue.
+    pub fn serves(&self) -> bool {
+        self.style != Style::Plain
+    }
+
     /// Makes `node` unreachable for this client.
     pub const fn without(mut self, node: usize) -> Self {
         self.reaches[node] = false;
@@ -65,7 +70,8 @@ pub enum Others {
     None,
     /// Another client holds every node at the start. It releases each one and serves its queue.
     ReleaseOnce,
-    /// Other clients take a free node, release it and serve its queue at any time.
+    /// Other clients take a free node, release it and serve its queue at any time. A release
+    /// without serving stands for an expiry, or for a client that does not know the queue.
     Arbitrary,
 }
 
@@ -110,8 +116,8 @@ pub enum Flaw {
     SkipConfirmation,
     /// The grant of an offer does not advance the fencing counter.
     GrantKeepsCounter,
-    /// A waiter sends `leave` between the release and the `join` with which it yields.
-    LeaveOnYield,
+    /// The release with which a waiter yields serves the queue, before the waiter's `join`.
+    ServeOnYield,
     /// A waiter ignores the `yield` notice.
     IgnoreYield,
     /// A waiter that holds a minority yields only to an older ticket.

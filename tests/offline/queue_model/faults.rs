@@ -92,8 +92,12 @@ impl Model {
             }
             Event::Drop { client, node } => {
                 state.faults.lapses -= 1;
-                state.nodes[node].server.queue[client] = None;
+                let entry = state.nodes[node].server.queue[client].take().unwrap();
                 state.nodes[node].push_once(client, Notice::Changed);
+                if entry.is_called {
+                    // After a lapse, the waiters behind the next one must respond too.
+                    state.nodes[node].wake(1);
+                }
                 self.serve(state, node, None);
             }
             Event::LoseKey { node } => {
@@ -116,14 +120,16 @@ impl Model {
         let link = &mut state.nodes[n].links[c];
         link.lost = std::mem::take(&mut link.commands);
         link.notices.len = 0;
-        // Only releases are sent again. A `join` or `leave` follows to remove the token's offer.
+        // Only releases are sent again, and they then serve the queue. A `join` or `leave` follows
+        // to remove the token's offer.
         let phase = state.clients[c].phase;
         let has_next = self.clients[c].style == Style::Offers
             && !state.clients[c].is_holder()
             && !self.has(Flaw::ResendReleaseAlone);
         for (command, _) in link.lost.items() {
-            if matches!(command, Command::Release { .. }) {
-                link.commands.push((*command, has_next && !self.splits_writes));
+            if let Command::Release { token, .. } = *command {
+                let release = Command::Release { token, serves: self.clients[c].serves() };
+                link.commands.push((release, has_next && !self.splits_writes));
             }
         }
         if has_next && link.commands.len > 0 {

@@ -8,8 +8,11 @@
 //! and can shrink further in three ways: a client cannot reach one node, a client's messages are
 //! never delayed, or only a few channels lag at the same time.
 //!
-//! The model omits shared locks, semaphores, multi-resource locks, waiters without a subscription
-//! and the turns for older clients.
+//! A waiter may recheck at any time, but the progress check does not rely on that timer.
+//!
+//! [`sharing`] checks readers, permits and paused waiters on one node. Both models omit
+//! multi-resource locks, local successors, waiters without a subscription and the turns for older
+//! clients.
 //!
 //! `make search` prints the numbers of states.
 
@@ -25,6 +28,7 @@ mod offering;
 mod progress;
 mod properties;
 mod search;
+mod sharing;
 mod state;
 mod steps;
 

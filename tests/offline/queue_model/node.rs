@@ -22,12 +22,18 @@ impl Server {
 }
 
 impl Node {
-    /// Deletes the lock's key. Only the waiter at the front tracks the key.
+    /// Deletes the lock's key. Every waiter tracks the key.
     pub fn delete_key(&mut self) {
         self.server.key = Key::Free;
         self.server.heading = None;
-        if let Some(front) = self.server.front() {
-            self.push_once(front, Notice::Changed);
+        self.wake(0);
+    }
+
+    /// Gives all waiters but the first `skipped` a reason to join again.
+    pub fn wake(&mut self, skipped: usize) {
+        let queue = self.server.queue;
+        for (c, _) in queue.iter().enumerate().filter(|(_, entry)| entry.is_some()).skip(skipped) {
+            self.push_once(c, Notice::Changed);
         }
     }
 
@@ -81,9 +87,12 @@ impl Model {
                     Notice::Repaired
                 })
             }
-            Command::Release { token } => {
+            Command::Release { token, serves } => {
                 if server.holds(c, token) {
                     node.delete_key();
+                    if serves {
+                        self.serve(state, n, None);
+                    }
                 }
                 None
             }

@@ -38,7 +38,7 @@ impl Model {
                 if client.owns(if self.has(Flaw::AnyToken) { client.token } else { token }) {
                     self.read_grant(state, c, n, round, count);
                 } else if is_pushed && !self.has(Flaw::KeepOrphanGrant) {
-                    self.send(state, c, n, Command::Release { token }, false);
+                    self.send(state, c, n, Command::Release { token, serves: true }, false);
                 }
             }
             Notice::NotStored { round, .. } => self.read_not_stored(state, c, n, round),

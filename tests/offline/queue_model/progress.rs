@@ -46,7 +46,7 @@ fn split_vote_needs_a_yield() {
 fn yield_keeps_the_order_only_if_the_join_directly_follows_the_release() {
     let model = fair(&[LEFT; 2]);
     holds(&model);
-    violates(&model.with(Flaw::LeaveOnYield), Overtaken);
+    violates(&model.with(Flaw::ServeOnYield), Overtaken);
     violates(&Model { splits_writes: true, ..model }, Overtaken);
 }
 

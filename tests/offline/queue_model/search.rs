@@ -81,7 +81,7 @@ fn fingerprint(model: &Model, state: &State) -> u128 {
 
 /// A 128-bit multiply-and-shift hash. SipHash is too slow in a debug build.
 #[derive(Default)]
-struct Fingerprint(u128);
+pub struct Fingerprint(u128);
 
 impl Hasher for Fingerprint {
     fn write_u8(&mut self, byte: u8) {

@@ -78,8 +78,10 @@ pub enum Command {
         token: Token,
         number: u8,
     },
+    /// If `serves` is set, a release that deletes the key also serves the queue.
     Release {
         token: Token,
+        serves: bool,
     },
 }
 
@@ -108,7 +110,7 @@ pub enum Notice {
     Yield {
         token: Token,
     },
-    /// The lock's key was deleted, or the waiter's entry was dropped.
+    /// The lock's key was deleted, or the node asks the waiter to join again.
     #[default]
     Changed,
     /// The reply to a confirmation. `count` is zero if the node lacks the token.
