@@ -58,7 +58,7 @@ pub enum Command {
 #[derive(Debug, Default)]
 pub struct Effect {
     /// The number of the node's next state.
-    pub next: usize,
+    pub next: u32,
     pub is_acquired: bool,
     /// Whether the lock's key has changed, so that tracking clients are notified.
     pub is_changed: bool,
@@ -93,13 +93,18 @@ impl<'a> Node<'a> {
         if !self.effects.contains_key(&(at, command)) {
             let mut server = self.servers[at as usize].clone();
             let mut effect = self.model.execute(&mut server, command);
-            effect.is_changed = command != Command::Tick
-                && server.keys.get(KEY) != self.servers[at as usize].keys.get(KEY)
-                || server.keys.len() != self.servers[at as usize].keys.len();
-            effect.next = self.number(server);
+            let (old, new) = (self.servers[at as usize].keys.get(KEY), server.keys.get(KEY));
+            // A tick rewrites the stored times, but a real key changes only if it expires.
+            effect.is_changed = old != new && (command != Command::Tick || new.is_none());
+            effect.next = self.number(server) as u32;
             self.effects.insert((at, command), effect);
         }
         &self.effects[&(at, command)]
+    }
+
+    /// Returns `true` if the lock's key exists in the state with the number `at`.
+    pub fn has_key(&self, at: u32) -> bool {
+        self.servers[at as usize].keys.contains_key(KEY)
     }
 
     /// Returns the number of a state. The order of the holders does not matter.

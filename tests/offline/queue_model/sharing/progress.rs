@@ -37,12 +37,12 @@ fn waiter_gets_past_paused_waiters() {
     violates(&model.with(Flaw::OnlyFirstChecks), Deadlock);
 }
 
-/// The live waiter checks after two ticks, and drops the first paused one. The other three then
-/// lapse in two ticks instead of three.
+/// The live waiter drops the first paused one within three ticks: one call, and its delay for three
+/// waiters ahead. The other three then lapse in two ticks instead of three.
 #[test]
 fn paused_waiters_lapse_together() {
     let clients = [&[WRITER][..], &[PAUSED_WRITER; 4], &[READER]].concat();
-    let model = Model { arrived: 6, idle_max: Some(4), ..Model::new(2, &clients) };
+    let model = Model { arrived: 6, idle_max: Some(5), ..Model::new(2, &clients) };
     holds(&model);
     violates(&model.with(Flaw::NoRollCall), Idle);
 }

@@ -32,8 +32,23 @@ pub struct Client {
     pub check_in: Option<u8>,
     /// The ticks until a check that no later notice postpones.
     pub refresh_in: Option<u8>,
-    /// The ticks from a change of the key to a check, or `None` if the waiter does not track it.
-    pub tracking: Option<u8>,
+    /// The ticks until the waiter starts to track the key.
+    pub watch_in: Option<u8>,
+    pub is_tracking: bool,
+    /// The ticks from the notification of a change to a check.
+    pub delay: u8,
+    pub report: Report,
+}
+
+/// The node's latest report to a waiter, which it compares with the key when tracking starts.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub enum Report {
+    #[default]
+    Other,
+    Listed,
+    Held,
+    /// The key was held, and has changed since.
+    Outdated,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
@@ -54,6 +69,8 @@ pub enum Step {
     /// Makes a first attempt, without regard to the queue.
     Try(usize),
     Join(usize),
+    /// Starts to track the key.
+    Watch(usize),
     Claim(usize),
     /// Sends the acquire that follows a claim.
     Acquire(usize),
@@ -75,6 +92,28 @@ impl Client {
 
     pub fn must_check(self) -> bool {
         self.check_in == Some(0) || self.refresh_in == Some(0)
+    }
+
+    pub fn tick(&mut self) {
+        for ticks in [&mut self.check_in, &mut self.refresh_in, &mut self.watch_in] {
+            *ticks = ticks.map(|ticks| ticks - 1);
+        }
+    }
+
+    /// Starts to track the key, and checks at once if its TTL contradicts the latest report.
+    pub fn watch(&mut self, has_key: bool) {
+        if self.report == Report::Outdated || self.report == Report::Listed && !has_key {
+            self.check_in = Some(0);
+        }
+        (self.is_tracking, self.watch_in, self.report) = (true, None, Report::Other);
+    }
+
+    pub fn key_changed(&mut self) {
+        if std::mem::take(&mut self.is_tracking) {
+            self.check_in = Some(self.delay);
+        } else if self.report == Report::Held {
+            self.report = Report::Outdated;
+        }
     }
 
     pub fn is_holder(self) -> bool {

@@ -9,7 +9,7 @@ use crate::queue_model::sharing::{
     config::{Flaw, Kind, Model, Style},
     node::{Command, Node, TICK},
     properties::Violation,
-    state::{Client, Phase, State, Step},
+    state::{Client, Phase, Report, State, Step},
 };
 
 /// The delay of a waiter's check for each waiter ahead of it, in milliseconds.
@@ -39,6 +39,7 @@ impl Model {
                 }
                 Phase::Queued if client.is_called => Some(Step::Claim(c)),
                 Phase::Queued if client.must_check() => Some(Step::Join(c)),
+                Phase::Queued if client.watch_in == Some(0) => Some(Step::Watch(c)),
                 Phase::Claiming => Some(Step::Acquire(c)),
                 Phase::Admitted => Some(Step::Leave(c)),
                 Phase::Released => Some(Step::Serve(c)),
@@ -67,6 +68,7 @@ impl Model {
         match step {
             Step::Try(c) => self.try_first(node, state, c),
             Step::Join(c) => self.join(node, state, c),
+            Step::Watch(c) => state.clients[c].watch(node.has_key(state.node)),
             Step::Claim(c) => {
                 state.clients[c] = Client::new(Phase::Claiming);
                 self.run(node, state, Command::Claim(c));
@@ -111,10 +113,7 @@ impl Model {
             }
             Step::Tick => {
                 self.count_idle_tick(state);
-                for client in &mut state.clients {
-                    client.check_in = client.check_in.map(|ticks| ticks - 1);
-                    client.refresh_in = client.refresh_in.map(|ticks| ticks - 1);
-                }
+                state.clients.iter_mut().for_each(Client::tick);
                 self.run(node, state, Command::Tick);
             }
         }
@@ -131,7 +130,9 @@ impl Model {
     fn join(&self, node: &mut Node<'_>, state: &mut State, c: usize) {
         let pauses =
             self.clients[c].style == Style::Pauses && state.clients[c].phase == Phase::Refused;
-        state.clients[c] = Client::new(if pauses { Phase::Paused } else { Phase::Queued });
+        let phase = if pauses { Phase::Paused } else { Phase::Queued };
+        state.clients[c] =
+            Client { is_tracking: state.clients[c].is_tracking, ..Client::new(phase) };
         self.run(node, state, Command::Join(c));
     }
 
@@ -149,14 +150,12 @@ impl Model {
     /// Runs `command` and delivers its notifications. Returns `true` if it has acquired the lock.
     fn run(&self, node: &mut Node<'_>, state: &mut State, command: Command) -> bool {
         let effect = node.run(state.node, command);
-        state.node = effect.next as u32;
+        state.node = effect.next;
         if effect.has_split_group {
             state.violation.get_or_insert(Violation::CalledApart);
         }
-        for client in state.clients.iter_mut().filter(|_| effect.is_changed) {
-            if let Some(delay) = client.tracking.take() {
-                client.check_in = Some(delay);
-            }
+        if effect.is_changed {
+            state.clients.iter_mut().for_each(Client::key_changed);
         }
         for (c, notice) in &effect.pushes {
             self.read(state, *c, *notice, false);
@@ -189,8 +188,6 @@ impl Model {
         }
         let ticks = |millis: u64| millis.div_ceil(TICK) as u8;
         let delay = BACKUP_STEP * u64::from(place.position);
-        let is_tracking = is_reply || client.tracking.is_some();
-        let watch = (!is_tracking).then(|| delay + BACKUP_STEP * u64::from(place.is_managed));
         let end = match place.state {
             queue::State::Held => None,
             queue::State::Listed if self.has(Flaw::NoRenewal) => None,
@@ -202,8 +199,14 @@ impl Model {
         } else if place.state == queue::State::Listed && !is_reply && renews {
             client.refresh_in.get_or_insert(1);
         }
-        let tracks = !self.has(Flaw::NoTracking);
-        client.tracking = (is_tracking && tracks).then(|| ticks(delay));
-        client.check_in = end.into_iter().chain(watch.filter(|_| tracks)).min().map(ticks);
+        let watch = delay + BACKUP_STEP * u64::from(place.is_managed);
+        let must_watch = !client.is_tracking && !self.has(Flaw::NoTracking);
+        client.watch_in = must_watch.then(|| ticks(watch));
+        (client.check_in, client.delay) = (end.map(ticks), ticks(delay));
+        client.report = match place.state {
+            queue::State::Held if must_watch => Report::Held,
+            queue::State::Listed if must_watch => Report::Listed,
+            _ => Report::Other,
+        };
     }
 }
