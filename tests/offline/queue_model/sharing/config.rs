@@ -63,6 +63,8 @@ pub enum Flaw {
     NoRenewal,
     /// Each notice postpones that renewal.
     PostponeRenewal,
+    /// A notice postpones the renewal that a reply has asked for.
+    PostponeRenewalAfterReply,
 }
 
 /// The later requests that may pass a waiter.

@@ -193,10 +193,14 @@ impl Model {
             queue::State::Listed if self.has(Flaw::NoRenewal) => None,
             _ => place.ttl.map(|ttl| ttl.as_millis() as u64 + 1 + delay),
         };
-        let renews = !self.has(Flaw::NoRenewal) && !self.has(Flaw::PostponeRenewal);
+        let must_renew = match self.flaw {
+            Some(Flaw::NoRenewal | Flaw::PostponeRenewal) => false,
+            Some(Flaw::PostponeRenewalAfterReply) if is_reply => false,
+            _ => place.state == queue::State::Listed && place.position == 0,
+        };
         if place.asks_to_rejoin() {
             client.refresh_in = Some(0);
-        } else if place.state == queue::State::Listed && !is_reply && renews {
+        } else if must_renew {
             client.refresh_in.get_or_insert(1);
         }
         let watch = delay + BACKUP_STEP * u64::from(place.is_managed);
