@@ -35,7 +35,7 @@ const OFFERING_WRITER: Role = WRITER.that(Style::Offers);
 const READ_LOOP: Role = READER.that(Style::Loops);
 const PERMIT_LOOP: Role = PERMIT.that(Style::Loops);
 
-/// Returns a model with split writes and `faults`, under which order and idle time are not promised.
+/// Returns a model with split writes and `faults`, which void the order and the idle bound.
 fn faulty(faults: u8, limit: u8, clients: &[Role]) -> Model {
     let model = Model::new(limit, clients);
     Model { faults, splits_writes: true, passing: Passing::Any, idle_max: None, ..model }

@@ -30,7 +30,7 @@ use crate::queue_model::sharing::{
     config::{Flaw, Kind, Model, Style},
 };
 
-/// The length of a tick in milliseconds: a call's 300 ms, and the time until a waiter sees it lapse.
+/// The length of a tick in milliseconds: a call's 300, and 2 until a waiter sees it lapse.
 pub const TICK: u64 = 302;
 
 /// The server's clock in milliseconds.

@@ -33,7 +33,7 @@ fn writer_keeps_its_place_while_readers_release_one_by_one() {
     violates(&model.with(Flaw::PostponeRenewal), Overtaken);
 }
 
-/// The entry of a waiter that was first behind a list of holders lapses even if it is no longer first.
+/// An entry that was first behind a list of holders can lapse even if it is no longer first.
 #[test]
 fn waiter_keeps_its_place_if_older_ones_join_after_it() {
     let model = Model { arrived: 1, ..Model::new(2, &[PERMIT_LOOP, READER, WRITER, READER]) };

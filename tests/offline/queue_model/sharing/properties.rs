@@ -26,7 +26,8 @@ impl Model {
     /// Checks that client `c` may become a holder.
     pub fn check_entry(&self, state: &mut State, c: usize) {
         let violation = self.misfit(state, &[c]);
-        let violation = violation.or(self.overtakes(state, c).then_some(Violation::Overtaken));
+        let violation =
+            violation.or_else(|| self.overtakes(state, c).then_some(Violation::Overtaken));
         state.violation = state.violation.or(violation);
     }
 

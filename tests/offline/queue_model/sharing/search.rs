@@ -79,8 +79,8 @@ impl Graph {
         })
     }
 
-    /// Returns a state after a failed claim from which claims can go on failing for ever. Each waiter
-    /// makes one request, so one of them then never gets the lock.
+    /// Returns a state after a failed claim from which claims can go on failing for ever. Each
+    /// waiter makes one request, so one of them then never gets the lock.
     ///
     /// A claim whose write is split does not count, because any call of the queue script before the
     /// acquire defeats it. Waiters escape from that by a random delay, which the model lacks.

@@ -1,4 +1,4 @@
-//! The clients' behavior. The timers are those of `src/redlock/wait/outlook.rs`.
+//! The clients' behavior. The timers are written after those of `src/redlock/wait`.
 //!
 //! A notice arrives at once, and the command that it causes runs at any time before the next tick.
 //! That has the effect of any delay within a tick.
