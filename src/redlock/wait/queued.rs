@@ -9,7 +9,7 @@ use super::{
     outlook::{Status, Tracking, View},
     survey::Survey,
     timer::Timer,
-    waiter::{Pace, State},
+    waiter::{Pace, State, Waiter},
     waiting,
 };
 use crate::{
@@ -137,7 +137,10 @@ impl Waiting<'_> {
                 }
                 Status::Open
             }
-            Answer::Notice { notice: Notice::Place(place), .. } => Status::Taken { place, at: now },
+            Answer::Notice { notice: Notice::Place(place), .. } => {
+                waiter.keep_entry(place);
+                Status::Taken { place, at: now }
+            }
             Answer::Notice { notice: Notice::Grant { .. }, .. } => Status::Open,
             Answer::Notice { .. } => Status::Unknown,
             Answer::NoScript => {
@@ -206,6 +209,7 @@ impl Waiting<'_> {
             let place = Place { is_subscribed: true, has_offer: is_stored, ..place };
             view.status = Status::Taken { place, at: now };
             let needs_new_offer = *has_offer && place.position == 0 && (is_old || !is_stored);
+            waiter.keep_entry(place);
             if place.asks_to_rejoin() || needs_new_offer {
                 self.refresh_by(id, now);
             }
@@ -226,6 +230,17 @@ impl Waiting<'_> {
             };
             waiter.timers.advance(Timer::Yield, now.after(patience));
             self.plan(now, id);
+        }
+    }
+}
+
+impl Waiter {
+    /// Schedules the join that a waiter owes if its `place` is first behind a list of holders. Its
+    /// entry lapses otherwise, so later news must not postpone that join.
+    fn keep_entry(&mut self, place: Place) {
+        let is_owed = place.state == queue::State::Listed && place.position == 0;
+        if let Some(survey) = self.state.survey().filter(|_| is_owed) {
+            self.timers.advance(Timer::Refresh, survey.sent_at.after(CALL));
         }
     }
 }

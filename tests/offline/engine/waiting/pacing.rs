@@ -4,9 +4,16 @@ use std::time::Duration;
 
 use quorlock::{
     Fencing,
-    internal::{kind::LockKind, names, queue::Ticket, request::Spec},
+    internal::{
+        kind::LockKind,
+        names,
+        queue::{Call, Operation, Ticket},
+        request::Spec,
+    },
 };
-use test_support::world::{Command, KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, ttl};
+use test_support::world::{
+    Command, KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, spec, ttl,
+};
 
 use super::{in_both_modes, patient, world_with};
 use crate::engine::model::{NO_SCRIPT, command::RawCommand, scripts::Counter};
@@ -238,4 +245,21 @@ fn polling_waiter_far_back_in_a_moving_queue_keeps_to_its_retry_policy() {
         commands += commands_in(&mut world, ms(50));
     }
     assert!(commands <= 20, "{commands} in a second");
+}
+
+/// Each reader's release sends a notice, but only the waiter's own join renews its entry.
+#[test]
+fn notices_do_not_let_a_waiter_behind_readers_lapse() {
+    let mut world = World::new(3);
+    world.acquired_by(Spec { kind: LockKind::Shared, max_holders: 100, ..spec("r") });
+    world.acquire(Spec { kind: LockKind::Permit, max_holders: 1, ..patient(&world) });
+    for _ in 0..20 {
+        world.live(ms(100));
+        for node in 0..3 {
+            let call = Call { key: KEY, ticket: Ticket::NONE, operation: Operation::Leave };
+            world.nodes[node].watched.clear();
+            world.nodes[node].call_as_other(world.now, call);
+            assert_eq!(world.entries(node).len(), 1);
+        }
+    }
 }
