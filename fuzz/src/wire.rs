@@ -233,6 +233,7 @@ fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<
         (Command::Set { .. }, ReplyKind::Simple(b"OK"))
         | (Command::Extend { .. }, ReplyKind::Integer(2))
         | (Command::Release { .. }, ReplyKind::Integer(1))
+        | (Command::Release { serves: true, .. }, ReplyKind::Integer(5))
         | (Command::Repair { .. }, ReplyKind::Integer(4)) => Some(Meaning::Granted),
         (Command::Set { .. }, ReplyKind::Null)
         | (Command::Extend { .. }, ReplyKind::Integer(-2 | -3))

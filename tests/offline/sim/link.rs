@@ -51,6 +51,8 @@ pub struct Link {
     pub down_due: At,
     /// The true meaning of each unread reply in `down`.
     pub replies: VecDeque<Reply>,
+    /// The pushes that the running command has caused for its own connection.
+    pub echoes: Vec<(Vec<u8>, Said)>,
 
     pub tracking: Tracking,
     /// Whether a lock command has been written, which means that the handshake is complete.
@@ -65,8 +67,8 @@ pub struct Link {
     pub queued_before_denial: Vec<(usize, u64)>,
     /// The tickets with which the client has joined wait queues.
     pub tickets: Vec<Ticket>,
-    /// Whether a call of the queue script was rejected, or found the script or its granted key
-    /// gone.
+    /// Whether a waiter's call of the queue script was rejected, other than for lack of memory, or
+    /// found the script or its granted key gone.
     pub has_queue_failed: bool,
 }
 
@@ -177,6 +179,21 @@ impl Link {
     pub fn say(&mut self, bytes: &[u8], said: Said) {
         self.down.extend_from_slice(bytes);
         self.replies.push_back(Reply { end: self.down.len(), said, is_push: false });
+    }
+
+    /// Sends the pushes in `echoes`, at the offset `at` in `down`. It must lie between two replies.
+    pub fn insert_echoes(&mut self, at: usize) {
+        if self.echoes.is_empty() {
+            return;
+        }
+        let bytes = self.down.split_off(at);
+        let later = self.replies.split_off(self.replies.partition_point(|reply| reply.end <= at));
+        for (push, said) in std::mem::take(&mut self.echoes) {
+            self.push(&push, said);
+        }
+        let shift = self.down.len() - at;
+        self.down.extend(bytes);
+        self.replies.extend(later.into_iter().map(|it| Reply { end: it.end + shift, ..it }));
     }
 
     pub fn push(&mut self, bytes: &[u8], said: Said) {

@@ -74,9 +74,13 @@ tally! {
     rejected_batches,
     repairs,
     invalidations,
+    /// Notifications and messages that a connection's own command has caused.
+    echoes,
     /// Keys that a wait queue granted. `queue_grants_late` counts those after their release.
     queue_grants,
     queue_grants_late,
+    /// The grants of a wait queue that were part of a release.
+    release_grants,
     /// Acquires that followed a wait queue's call.
     claims,
     /// Messages published to a subscriber. `messages_lost` counts those to a closed connection.

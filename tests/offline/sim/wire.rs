@@ -46,6 +46,8 @@ pub enum Command {
         count: u64,
         /// The server process that the command's run ID names, if it has one.
         process: Option<u32>,
+        /// Whether this is a release by the batch script, which also serves the wait queue.
+        serves: bool,
     },
     Set {
         key: u8,
@@ -100,6 +102,11 @@ impl Command {
         matches!(self, Self::Pttl { .. } | Self::Queue { .. } | Self::Run { .. } | Self::Set { .. })
     }
 
+    /// Returns `true` if the command is a call of the queue script that can add or remove an entry.
+    pub fn has_ticket(self) -> bool {
+        matches!(self, Self::Queue { ticket, .. } if ticket != Ticket::NONE)
+    }
+
     /// Returns `true` if the command can create the lock's key.
     pub fn sets(self) -> bool {
         match self {
@@ -115,14 +122,16 @@ impl Command {
 pub fn split(bytes: &[u8]) -> Option<(usize, Vec<Vec<u8>>)> {
     let mut rest = bytes;
     let mut members = Vec::new();
-    if let [b"EVALSHA", digest, count, ref args @ ..] = *RawCommand::next(&mut rest)? {
-        let count = if digest == Script::Batch.digest() { number(count) as usize } else { 0 };
+    if let [b"EVALSHA", digest, count, ref args @ .., run] = *RawCommand::next(&mut rest)? {
+        let is_batch = digest == Script::Batch.digest() && count != b"1";
+        let count = if is_batch { number(count) as usize } else { 0 };
         for index in 0..count {
-            let ttl = args.get(2 * count + index).copied();
-            let script = if ttl.is_some() { Script::Extend } else { Script::Release };
-            let words = [b"EVALSHA", &script.digest()[..], b"1", args[index], args[count + index]];
-            let mut member = Vec::new();
-            encode::command_from_parts(&mut member, &words, ttl.as_slice());
+            let (script, last) = match args.get(2 * count + index) {
+                Some(ttl) => (Script::Extend, *ttl),
+                None => (Script::Batch, run),
+            };
+            let (key, token, mut member) = (args[index], args[count + index], Vec::new());
+            encode::command(&mut member, &[b"EVALSHA", script.digest(), b"1", key, token, last]);
             members.push(member);
         }
     }
@@ -173,7 +182,7 @@ fn is_plain(script: Script, words: &[&[u8]]) -> bool {
     let is_counted = |key: &&[u8]| key.ends_with(COUNTER_SUFFIX);
     match script {
         Script::Acquire | Script::Confirm => words[0] == b"2" && is_counted(&words[2]),
-        Script::Extend | Script::Release => true,
+        Script::Batch | Script::Extend | Script::Release => true,
         Script::Repair => words[0] == b"1" || words[0] == b"2" && is_counted(&words[2]),
         _ => false,
     }
@@ -226,6 +235,7 @@ fn together(call: &Call, words: &[&[u8]]) -> Command {
         ttl_ms: call.rest.first().copied().unwrap_or_default(),
         count: if call.script == Script::Acquire { call.holders() } else { 0 },
         process: words.last().filter(|_| names_the_run).and_then(|run| process_of(run)),
+        serves: false,
     }
 }
 
@@ -241,7 +251,7 @@ fn run(script: Script, by_source: bool, words: &[&[u8]]) -> Command {
     let counts = words[0] == b"2";
     let counted = match script {
         Script::Acquire | Script::Confirm => true,
-        Script::Extend | Script::Release => false,
+        Script::Batch | Script::Extend | Script::Release => false,
         Script::Repair => rest.len() > 1,
         _ => panic!("{script:?} of a lock that one holder has"),
     };
@@ -251,12 +261,15 @@ fn run(script: Script, by_source: bool, words: &[&[u8]]) -> Command {
         (Script::Acquire, [ttl, _, holders, run]) => (number(ttl), number(holders), *run),
         (Script::Confirm, [count, run]) => (0, number(count), *run),
         (Script::Extend | Script::Release | Script::Repair, [ttl]) => (number(ttl), 0, &b""[..]),
-        (Script::Release, []) => (0, 0, &b""[..]),
+        (Script::Batch | Script::Release, []) => (0, 0, &b""[..]),
+        (Script::Batch, [run]) => (0, 0, *run),
         (Script::Repair, [ttl, count, _]) => (number(ttl), number(count), &b""[..]),
         _ => panic!("{script:?} with {rest:?}"),
     };
     let (key, token, process) = (key_of(key), token_of(token), process_of(run));
-    Command::Run { script, by_source, key, token, ttl_ms, count, process }
+    let serves = script == Script::Batch;
+    let script = if serves { Script::Release } else { script };
+    Command::Run { script, by_source, key, token, ttl_ms, count, process, serves }
 }
 
 /// Extracts the process number from a run ID, which has the form `n<node>-<process>`.

@@ -1,4 +1,4 @@
-//! Runs a batch as the extensions and releases that it replaces, in one step.
+//! Runs a batch as the extensions and serving releases that it replaces, in one step.
 
 use quorlock::internal::script::Script;
 
@@ -10,7 +10,7 @@ use crate::sim::{
 
 impl World {
     /// Runs the batch that begins with `first`. Its other members are next in the link's queue.
-    pub(super) fn run_batch(&mut self, l: usize, first: Sent, is_remembered: bool) {
+    pub(super) fn run_batch(&mut self, l: usize, first: Sent) {
         let n = self.links[l].node;
         let others = self.links[l].queue.drain(..first.batch_len - 1);
         let members: Vec<_> = [first].into_iter().chain(others).collect();
@@ -24,13 +24,13 @@ impl World {
         }
         self.tally.batches += 1;
         let cached = self.nodes[n].scripts;
-        self.nodes[n].scripts |= Script::Extend.bit() | Script::Release.bit();
+        self.nodes[n].scripts |= Script::Extend.bit();
         let mut replies = Vec::new();
         for sent in members {
             let (start, count) = (self.links[l].down.len(), self.links[l].replies.len());
-            self.execute(l, sent, is_remembered);
+            self.execute(l, sent);
             let link = &mut self.links[l];
-            assert_eq!(link.replies.len(), count + 1, "a member causes no push on its own link");
+            assert_eq!(link.replies.len(), count + 1, "pushes wait until the batch has ended");
             replies.push((link.down.split_off(start), link.replies.pop_back().unwrap().said));
         }
         self.nodes[n].scripts = cached;

@@ -13,7 +13,7 @@ use crate::sim::{
         server::RUN,
     },
     schedule::Mode,
-    wire::{Command, PREFIX, token_of},
+    wire::{Command, token_of},
     world::{World, trace},
 };
 
@@ -72,16 +72,16 @@ impl Node {
 
 impl World {
     /// Runs a key command on the model, and passes the changes to the oracle.
-    pub(super) fn run_call(&mut self, l: usize, sent: Sent, call: usize, is_remembered: bool) {
+    pub(super) fn run_call(&mut self, l: usize, sent: Sent, call: usize) {
         let n = self.links[l].node;
         if !self.has_script(n, call) {
-            self.links[l].has_queue_failed |= matches!(sent.command, Command::Queue { .. });
+            self.links[l].has_queue_failed |= sent.command.has_ticket();
             return self.links[l].say(NO_SCRIPT, Said::Courtesy);
         }
         if let Command::Queue { process, .. } = sent.command {
             self.check_process(n, process);
             let command::Command::Queue(call) = self.call(call) else { unreachable!() };
-            return self.run_queue(l, sent, &call, is_remembered);
+            return self.run_queue(l, sent, &call);
         }
         if let Command::Run { script, process, count, .. } = sent.command {
             self.check_process(n, process);
@@ -89,7 +89,11 @@ impl World {
                 self.oracle.tokens[sent.token].counted_for = count;
             }
         }
-        let asked = self.call(call);
+        let mut asked = self.call(call);
+        if let command::Command::Release { serves, .. } = &mut asked {
+            // The oracle checks the release and the queue's part one after the other.
+            *serves = false;
+        }
         let (keys, holders) = (self.nodes[n].server.keys.clone(), self.nodes[n].holders(self.now));
         let now = self.nodes[n].time(self.now);
         self.nodes[n].server.clock = self.wall_clock(n);
@@ -99,29 +103,21 @@ impl World {
         }
         trace!(self, "n{n} answers {:?} with {}", sent.command, reply.escape_ascii());
         let said = Self::said(sent, &reply);
-        self.links[l].say(&reply, said);
-        for key in self.keys_of(&asked).into_iter().filter(|_| is_remembered) {
-            self.remember(l, key);
-        }
         self.check_command(l, sent, said, &holders);
         for key in 0..KEYS_MAX as u8 {
             if self.nodes[n].server.keys.get(name(key)) != keys.get(name(key)) {
                 self.changed(n, key, Some(l));
             }
         }
+        match said {
+            Said::Deleted(_) => self.finish_release(l, sent),
+            _ => self.links[l].say(&reply, said),
+        }
     }
 
     fn call(&self, call: usize) -> command::Command {
         let words = RawCommand::next(&mut &*self.calls[call]).unwrap();
         command::Command::parse(&words)
-    }
-
-    fn keys_of(&self, asked: &command::Command) -> Vec<u8> {
-        let letter = |key: &[u8]| key[PREFIX.len()] - b'a';
-        match asked {
-            command::Command::ScriptCall(call) => call.keys.iter().map(|key| letter(key)).collect(),
-            asked => asked.key().map(letter).into_iter().collect(),
-        }
     }
 
     /// Returns `false` if the command is an `EVALSHA` of a script that the node does not have.

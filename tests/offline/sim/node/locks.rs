@@ -131,8 +131,8 @@ impl World {
     }
 
     /// Runs the extend or release script. The checks that look unreachable detect mutated scripts.
-    pub(super) fn script(&mut self, l: usize, script: Script, token: usize, key: u8, ttl_ms: u64) {
-        let n = self.links[l].node;
+    pub(super) fn script(&mut self, l: usize, script: Script, sent: Sent, key: u8, ttl_ms: u64) {
+        let (n, token) = (self.links[l].node, sent.token);
         let slot = usize::from(key);
         let there = self.nodes[n].keys[slot];
         let ours = self.holder(n, key).map(|there| there == token);
@@ -165,7 +165,6 @@ impl World {
             }
             (Script::Release, Some(true)) => {
                 self.nodes[n].keys[slot] = None;
-                self.links[l].say(b":1\r\n", Said::Deleted(token));
                 if let Some(there) = there.filter(|there| there.token != token) {
                     let what = format!("n{n}: the release of t{token} deletes t{}", there.token);
                     self.violated(Check::ForeignDelete, what);
@@ -174,6 +173,7 @@ impl World {
                     self.gone(n, there.token);
                 }
                 self.changed(n, key, Some(l));
+                self.finish_release(l, sent);
             }
             _ => unreachable!("{script:?} has its own place"),
         }

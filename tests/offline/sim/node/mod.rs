@@ -25,7 +25,7 @@ use crate::sim::{
     clock::{At, Clock, MS},
     link::{Said, Sent},
     model::{HELLO, NO_SCRIPT, bulk, queue::waiters::Queue, scripts::Counter, server::Server},
-    wire::Command,
+    wire::{Command, Step},
     world::{World, trace},
 };
 use refusals::Does;
@@ -116,6 +116,12 @@ impl Node {
         if key.ends_ms == u64::MAX { At::MAX } else { self.clock.at((key.ends_ms + 1) * MS) }
     }
 
+    /// Returns `true` if the node behaves like Redis 8, which sends the pushes that a command causes
+    /// for its own connection after the reply. Redis 6 sends them first.
+    fn is_modern(&self) -> bool {
+        self.process % 3 != 0
+    }
+
     /// Resets the state that does not survive a restart.
     pub fn restart(&mut self) {
         self.up = true;
@@ -168,9 +174,19 @@ impl World {
         if !self.links[l].client_open {
             self.tally.run_after_close += 1;
         }
+        let before_reply = self.links[l].down.len();
         if sent.batch_len > 1 {
-            return self.run_batch(l, sent, is_remembered);
+            self.run_batch(l, sent);
+        } else {
+            self.run_or_refuse(l, sent, is_remembered);
         }
+        let link = &mut self.links[l];
+        self.tally.echoes += link.echoes.len() as u64;
+        link.insert_echoes(if self.nodes[n].is_modern() { link.down.len() } else { before_reply });
+    }
+
+    fn run_or_refuse(&mut self, l: usize, sent: Sent, is_remembered: bool) {
+        let n = self.links[l].node;
         let refusal =
             self.nodes[n].refusing.filter(|by| by.applies(sent.command, self.does(n, sent)));
         if let Some(refusal) = refusal {
@@ -186,14 +202,17 @@ impl World {
             self.nodes[n].wrong_next = false;
             self.answer_wrongly(l, sent);
         } else {
-            self.execute(l, sent, is_remembered);
+            if let (Command::Pttl { key }, true) = (sent.command, is_remembered) {
+                self.remember(l, key);
+            }
+            self.execute(l, sent);
         }
     }
 
-    fn execute(&mut self, l: usize, sent: Sent, is_remembered: bool) {
+    fn execute(&mut self, l: usize, sent: Sent) {
         let n = self.links[l].node;
         if let Some(call) = sent.call {
-            return self.run_call(l, sent, call, is_remembered);
+            return self.run_call(l, sent, call);
         }
         match sent.command {
             Command::Hello if self.nodes[n].plain => {
@@ -216,32 +235,25 @@ impl World {
                 self.nodes[n].scripts |= script.bit();
                 self.links[l].say(&bulk("sha"), Said::Courtesy);
             }
-            Command::Pttl { key } => {
-                if is_remembered {
-                    self.remember(l, key);
-                }
-                self.say_remaining(l, key);
-            }
+            Command::Pttl { key } => self.say_remaining(l, key),
             Command::Queue { .. } => unreachable!("the model runs the queue script"),
             Command::Subscribe(locker) => self.subscribe(l, locker),
             Command::Set { key, nx, px, .. } => self.set(l, sent.token, key, nx, px),
-            Command::Run { script, by_source, key, ttl_ms, count, process, .. } => {
+            Command::Run { script, by_source, key, ttl_ms, count, process, serves, .. } => {
+                let bit = if serves { Script::Batch.bit() } else { script.bit() };
                 if by_source {
                     // Servers may evict scripts loaded by `EVAL`, so usually forget it at once.
                     let keeps = self.rng.permille(200);
-                    self.nodes[n].scripts |= if keeps { script.bit() } else { 0 };
+                    self.nodes[n].scripts |= if keeps { bit } else { 0 };
                     self.tally.by_source += 1;
-                } else if self.nodes[n].scripts & script.bit() == 0 {
+                } else if self.nodes[n].scripts & bit == 0 {
                     trace!(self, "n{n} has no script for {script:?}");
                     return self.links[l].say(NO_SCRIPT, Said::Courtesy);
                 }
-                if is_remembered {
-                    self.remember(l, key);
-                }
+                self.check_process(n, process);
                 if matches!(script, Script::Extend | Script::Release) {
-                    self.script(l, script, sent.token, key, ttl_ms);
+                    self.script(l, script, sent, key, ttl_ms);
                 } else {
-                    self.check_process(n, process);
                     self.fenced(l, script, sent, key, ttl_ms, count);
                 }
             }
@@ -250,8 +262,9 @@ impl World {
 
     /// Returns whether the command would write, without running it.
     fn does(&self, n: usize, sent: Sent) -> Does {
-        if let Command::Queue { .. } = sent.command {
-            return Does::Write;
+        if let Command::Queue { key, step, .. } = sent.command {
+            let is_idle = step == Step::Leave && self.nodes[n].queue(key).is_none();
+            return if is_idle { Does::Nothing } else { Does::Write };
         }
         let Command::Run { script, key, .. } = sent.command else {
             return Does::Nothing;

@@ -64,10 +64,9 @@ impl World {
         }
     }
 
-    /// Runs the queue script, sends its reply and messages, and passes the changes to the oracle.
-    pub(super) fn run_queue(&mut self, l: usize, sent: Sent, call: &QueueCall, is_tracked: bool) {
-        let (n, key) = (self.links[l].node, key_of(&call.key));
-        self.drop_closed_subscribers(n);
+    /// Runs a client's call of the queue script, and sends the reply.
+    pub(super) fn run_queue(&mut self, l: usize, sent: Sent, call: &QueueCall) {
+        let n = self.links[l].node;
         if let Some(token) = call.waiter().and_then(|waiter| waiter.token) {
             let t = self.oracle.find(token_of(token.as_bytes()));
             self.oracle.tokens[t].text = Some(token);
@@ -75,23 +74,48 @@ impl World {
         if let Some(offer) = call.waiter().and_then(|waiter| waiter.offer) {
             self.oracle.tokens[sent.token].counted_for = offer.block;
         }
+        if let Command::Queue { key, step: Step::Offer { token, .. }, .. } = sent.command {
+            // If a fault has taken the granted key, a refresh that crossed the grant joins anew.
+            let is_granted = self.oracle.tokens[sent.token].admitted & (1 << n) != 0;
+            let node = &self.nodes[n];
+            let is_kept = node.keys[usize::from(key)].is_some_and(|it| it.token == sent.token)
+                || node.holders(self.now).iter().any(|holder| holder.token == token);
+            self.links[l].has_queue_failed |= is_granted && !is_kept;
+        }
+        let reply = self.call_queue(l, call);
+        trace!(self, "n{n} answers {:?} with {}", sent.command, reply.escape_ascii());
+        let said = self.grant_in(&reply).map_or(Said::Courtesy, Grant::said);
+        self.links[l].say(&reply, said);
+    }
+
+    /// Replies to a release that has found its token, after serving the queue if its script does.
+    pub(super) fn finish_release(&mut self, l: usize, sent: Sent) {
+        let mut reply = b":1\r\n";
+        if let Command::Run { key, serves: true, .. } = sent.command {
+            let grants = self.tally.queue_grants;
+            if self.call_queue(l, &QueueCall::serving(name(key))).ends_with(b" wanted\r\n") {
+                reply = b":5\r\n";
+            }
+            self.tally.release_grants += self.tally.queue_grants - grants;
+        }
+        self.links[l].say(reply, Said::Deleted(sent.token));
+    }
+
+    /// Runs the queue script for link `l`, sends its messages, and passes the changes to the oracle.
+    /// Returns the script's reply.
+    fn call_queue(&mut self, l: usize, call: &QueueCall) -> Vec<u8> {
+        let n = self.links[l].node;
+        self.drop_closed_subscribers(n);
         self.copy_to_model(n, call);
         let node = &self.nodes[n];
         let (value, holders) = (node.server.keys.get(&call.key).cloned(), node.holders(self.now));
-        if let Command::Queue { step: Step::Offer { token, .. }, .. } = sent.command {
-            // If a fault has taken the granted key, a refresh that crossed the grant joins anew.
-            let is_granted = self.oracle.tokens[sent.token].admitted & (1 << n) != 0;
-            let is_lost = is_granted && holders.iter().all(|holder| holder.token != token);
-            self.links[l].has_queue_failed |= is_lost;
-        }
         let (now, queues) = (node.time(self.now), node.server.queues.clone());
         self.nodes[n].server.clock = self.wall_clock(n);
         let reply = call.run(now, &mut self.nodes[n].server);
         let reply = self.with_exact_time(n, reply);
-        trace!(self, "n{n} answers {:?} with {}", sent.command, reply.escape_ascii());
         let is_changed = self.nodes[n].server.keys.get(&call.key) != value.as_ref();
 
-        let (is_modern, pushes) = (self.is_modern(n), self.nodes[n].server.pubsub.take_pushes());
+        let pushes = self.nodes[n].server.pubsub.take_pushes();
         let pushed = pushes.iter().find_map(|(_, push)| self.grant_in(push));
         let grant = pushed.or_else(|| self.grant_in(&reply));
         self.check_queue_call(n, &holders, grant.map(|grant| grant.token));
@@ -100,43 +124,20 @@ impl World {
             self.nodes[n].lagging_queues = Some(queues);
             self.check_queue_grant(n, grant.token);
         }
-
-        let said = self.grant_in(&reply).map_or(Said::Courtesy, Grant::said);
-        if is_modern {
-            self.links[l].say(&reply, said);
-        }
-        if is_tracked && !is_modern {
-            self.remember(l, key);
-        }
         if is_changed {
-            self.changed_during(n, key, l, !is_modern);
+            self.changed(n, key_of(&call.key), Some(l));
         }
-        for (receiver, push) in pushes {
-            self.publish(receiver, &push);
-            if receiver != l {
-                self.answer(receiver);
-            }
-        }
-        if !is_modern {
-            self.links[l].say(&reply, said);
-        }
-        if is_tracked && (call.waiter().is_some() || !is_changed) {
-            self.remember(l, key);
-        }
+        pushes.into_iter().for_each(|(receiver, push)| self.publish(receiver, push, l));
+        reply
     }
 
-    /// Returns `true` if node `n` behaves like Redis 8, which sends the caller's own messages after
-    /// the reply. Redis 6 sends them first, and also reports a script's writes to its own caller.
-    fn is_modern(&self, n: usize) -> bool {
-        self.nodes[n].process % 3 != 0
-    }
-
-    fn publish(&mut self, l: usize, push: &[u8]) {
+    /// Sends the message `push` on link `l`, for a script that link `by` is running.
+    fn publish(&mut self, l: usize, push: Vec<u8>, by: usize) {
         trace!(self, "n{} pushes on link {l}: {}", self.links[l].node, push[56..].escape_ascii());
-        let said = self.grant_in(push).map_or(Said::Courtesy, Grant::said);
+        let said = self.grant_in(&push).map_or(Said::Courtesy, Grant::said);
         self.tally.messages += 1;
         self.tally.messages_lost += u64::from(!self.links[l].client_open);
-        self.links[l].push(push, said);
+        self.send_push(l, push, said, Some(by));
     }
 
     /// Ends the subscriptions of the connections that node `n` knows to be closed. During faults it

@@ -68,6 +68,9 @@ impl Refusal {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
             C::Pttl { .. } => !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly),
+            // A `leave` begins with a write that a full server accepts.
+            C::Queue { step: Step::Leave, .. } if self == Self::Oom => false,
+            C::Queue { .. } if self == Self::ReadOnly => does != Does::Nothing,
             C::Mark | C::Queue { .. } | C::Set { .. } => true,
             C::Run { script: Script::Repair, .. } => true,
             // A read-only replica rejects a script only when it reaches a write.
@@ -89,7 +92,7 @@ impl World {
     ) {
         let n = self.links[l].node;
         trace!(self, "n{n} refuses {:?}: {}", sent.command, text.escape_ascii());
-        self.links[l].has_queue_failed |= matches!(sent.command, Command::Queue { .. });
+        self.links[l].has_queue_failed |= sent.command.has_ticket() && text != Refusal::Oom.text();
         let said = match sent.command {
             _ if stale => Said::Stale,
             Command::Set { .. } => Said::SetFailed(sent.token),
@@ -122,7 +125,7 @@ impl World {
             self.links[l].say(b"+PONG\r\n", Said::Wrong);
         }
         let before = self.links[l].down.len();
-        self.execute(l, sent, false);
+        self.execute(l, sent);
         if !inserted {
             self.links[l].down.truncate(before);
             self.links[l].replies.retain(|reply| reply.end <= before);

@@ -60,8 +60,8 @@ impl World {
         }
     }
 
-    /// Notifies the links that track `key`, except for the link `by` that changed it, and stops
-    /// tracking it.
+    /// Notifies the links that track `key`, and stops tracking it. `by` is the link whose command
+    /// has changed the key.
     pub fn changed(&mut self, n: usize, key: u8, by: Option<usize>) {
         let mut i = 0;
         while let Some(&(l, of)) = self.nodes[n].trackers.get(i) {
@@ -70,21 +70,21 @@ impl World {
                 continue;
             }
             self.nodes[n].trackers.swap_remove(i);
-            if self.links[l].node_open && Some(l) != by && !self.nodes[n].mute {
+            if self.links[l].node_open && !self.nodes[n].mute {
                 self.tally.invalidations += 1;
-                self.links[l].push(&invalidation(name(key)), Said::Courtesy);
-                self.answer(l);
+                self.send_push(l, invalidation(name(key)), Said::Courtesy, by);
             }
         }
     }
 
-    /// Reports a change by the script that link `l` is running. If `echoes` is set, `l` is notified
-    /// too.
-    pub(super) fn changed_during(&mut self, n: usize, key: u8, l: usize, echoes: bool) {
-        if echoes && self.nodes[n].trackers.contains(&(l, key)) && !self.nodes[n].mute {
-            self.links[l].push(&invalidation(name(key)), Said::Courtesy);
+    /// Sends a push on link `l`. If a command of that link has caused it, it waits for the reply.
+    pub(super) fn send_push(&mut self, l: usize, push: Vec<u8>, said: Said, by: Option<usize>) {
+        if by == Some(l) {
+            self.links[l].echoes.push((push, said));
+        } else {
+            self.links[l].push(&push, said);
+            self.answer(l);
         }
-        self.changed(n, key, Some(l));
     }
 
     pub fn forget_trackers(&mut self, n: usize) {
