@@ -88,10 +88,8 @@ tally! {
     messages_lost,
     /// Contention markers set by clients that do not know the wait queue.
     markers,
-    /// Grants in fault-free contests while a waiter had joined all queues. `overtaken` counts those
-    /// that a later request got from the nodes.
+    /// Grants in fault-free contests while a waiter had joined all queues.
     kept_waiting,
-    overtaken,
     /// Shared locks acquired. This and the following counters need schedules with all lock kinds.
     shared,
     several,

@@ -1,12 +1,11 @@
 //! Checks the order in which contending callers get an exclusive lock while there are no faults.
 //!
 //! A request *overtakes* a waiter of another client if it starts after that waiter has joined the
-//! queues of all nodes, and gets the lock first. Only two ways to do so are allowed:
+//! queues of all nodes, and gets the lock first. Only a local handoff may do so, and
+//! `World::check_grant` bounds their number and duration.
 //!
-//! - A local handoff. `World::check_grant` bounds their number and duration.
-//! - A plain acquire in the gap after a release that does not serve the queue. Such a release is
-//!   allowed only if the lock was not taken through the queue, and its client has been retaking it
-//!   for less than 50 ms. A waiter that has to poll may miss the breaks that restart this time.
+//! The rules that change a rank need no exception. The clients are new and no request gives up, so
+//! none inherits a rank. The nodes are near, so none forfeits its turn for lack of validity.
 
 use std::time::Duration;
 
@@ -31,8 +30,8 @@ struct Contest {
     holder: Option<(usize, At)>,
     /// The token of the latest holder.
     token: Option<usize>,
-    /// The time of each client's latest release.
-    released_at: [At; CLIENTS_MAX],
+    /// The time of the latest release.
+    released_at: At,
     /// The ticket that each client had last used when it last got the lock.
     spent: [Option<Ticket>; CLIENTS_MAX],
     /// How long each client's callers hold the lock, and how long they pause after that.
@@ -47,9 +46,6 @@ struct Wait {
     started_at: At,
     /// The time at which the queues of all nodes first had the request's entry.
     joined_at: Option<At>,
-    /// The client that last overtook the request with a plain acquire, and the time since which it
-    /// has done so without another client getting the lock.
-    overtaken_by: Option<(usize, At)>,
 }
 
 impl World {
@@ -104,7 +100,7 @@ impl World {
     /// random operations are switched off.
     fn act(&mut self, contest: &mut Contest) {
         if let Some((c, _)) = contest.holder.take_if(|(_, until)| *until <= self.now) {
-            contest.released_at[c] = self.now;
+            contest.released_at = self.now;
             contest.idle.push((c, self.now + contest.habits[c].1));
             self.push(self.now + contest.habits[c].1, Event::Op(c));
             self.release(c, 0, false);
@@ -124,8 +120,7 @@ impl World {
         let deadline = self.clients[c].time(self.now).after(Duration::from_secs(60));
         self.ask(c, Lock::on(0), ttl, Some(deadline), Duration::ZERO, care);
         let id = self.clients[c].pending.last().expect("an acquire takes a round trip").id;
-        let (joined_at, overtaken_by) = Default::default();
-        contest.waits.push(Wait { client: c, id, started_at: self.now, joined_at, overtaken_by });
+        contest.waits.push(Wait { client: c, id, started_at: self.now, joined_at: None });
     }
 
     /// Notices the requests that have joined all queues or have ended, and checks the new holder.
@@ -159,41 +154,20 @@ impl World {
         contest.spent[c] = self.oracle.tickets[c];
         contest.holder = Some((c, self.now + contest.habits[c].0));
         self.push(self.now + contest.habits[c].0, Event::Op(c));
-        let previous = contest.token.replace(t);
-        let is_queued = |t: usize| self.oracle.tokens[t].text.is_some();
-        let is_gap = !is_queued(t) && !previous.is_some_and(is_queued);
-        let is_break_missed = self.may_miss_break(contest.habits[c].1);
+        let is_handoff = contest.token.replace(t) == Some(t);
         // A ticket is off by up to a round trip, and by the drift since the clock was last read.
         let margin = 6 * self.plan.latency + (self.now - winner.started_at) / 100;
-        for wait in contest.waits.iter_mut().filter(|wait| wait.client != c) {
-            wait.overtaken_by.take_if(|(by, _)| *by != c);
-            let is_overtaken = wait.joined_at.is_some_and(|at| at + margin < winner.started_at);
+        for wait in contest.waits.iter().filter(|wait| wait.client != c) {
             self.tally.kept_waiting += u64::from(wait.joined_at.is_some());
-            if !is_overtaken || previous == Some(t) {
-                continue;
+            if !is_handoff && wait.joined_at.is_some_and(|at| at + margin < winner.started_at) {
+                self.violated(Check::Order, format!("t{t} of c{c} overtakes c{}", wait.client));
             }
-            self.tally.overtaken += 1;
-            let (_, first) = *wait.overtaken_by.get_or_insert((c, self.now));
-            if !is_gap || !is_break_missed && contest.released_at[c] > first + RETAKING_MAX {
-                let what = format!("t{t} of c{c} overtakes c{}, gap: {is_gap}", wait.client);
-                self.violated(Check::Order, what);
-            }
-        }
-    }
-
-    /// Returns `true` if a client takes a `pause` between two holds for a break, although a waiter
-    /// may not be notified of it. If no node sends notifications, a break takes 50 ms.
-    fn may_miss_break(&self, pause: u64) -> bool {
-        let tracks = |n: &usize| self.plan.tracking && !self.nodes[*n].plain;
-        match (0..self.plan.nodes).filter(tracks).count() {
-            0 => pause > 49 * MS,
-            count => pause > 0 && count < self.plan.nodes,
         }
     }
 
     /// Checks that the lock was not free for long while `winner` waited for it.
     fn check_idle_time(&mut self, contest: &Contest, winner: &Wait) {
-        let free_since = contest.released_at.into_iter().fold(winner.started_at, At::max);
+        let free_since = contest.released_at.max(winner.started_at);
         let is_pushed = self.plan.tracking && self.plan.plain | self.plan.no_channels == 0;
         let polling = if is_pushed { 0 } else { 2 * self.plan.retry.1.as_nanos() as u64 };
         if self.now - free_since > SPLIT_MAX + 36 * self.plan.latency + polling {
@@ -205,9 +179,6 @@ impl World {
 
 /// The number of events within which all requests must have got the lock.
 const STEPS_MAX: u32 = 100_000;
-
-/// The engine's 50 ms limit on retaking a lock unchecked, plus a margin for clock drift.
-const RETAKING_MAX: u64 = 51 * MS;
 
 /// The time for which waiters may split the nodes between them: twice the 10 ms for which one keeps
 /// a minority, plus a margin for clock drift.

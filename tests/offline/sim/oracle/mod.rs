@@ -50,7 +50,7 @@ pub enum Check {
     Validity,
     /// A handoff streak is bounded, and no lock is handed off during its minimum hold time.
     Turns,
-    /// Without faults, a waiter in the wait queues is overtaken only in the documented ways.
+    /// Without faults, a waiter in the wait queues is overtaken only by local handoffs.
     Order,
     /// Each attempt or offer uses a fresh token, and no wait queue grants a token twice.
     Token,
