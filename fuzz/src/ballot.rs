@@ -79,7 +79,10 @@ fn check_stream(stream: &[u8]) {
         };
         for by in INVOCATIONS {
             let parsed = ballot(kind, verb, by, reply).map(|ballot| summarize(&ballot));
-            let expected = expected.clone().ok_or(ProtocolError::UnexpectedReply);
+            let expected = match (verb, by, reply.kind()) {
+                (Verb::Release, Invocation::Serving, ReplyKind::Integer(5)) => Ok(Parsed::Wanted),
+                _ => expected.clone().ok_or(ProtocolError::UnexpectedReply),
+            };
             assert_eq!(parsed, expected, "{kind:?} {verb:?} {by:?}");
         }
     }
@@ -115,6 +118,7 @@ fn check_batch(reply: Reply<'_>) {
 enum Parsed {
     Error,
     Granted,
+    Wanted,
     Refused,
     Counted { count: u64, id: Vec<u8> },
     Listed { round: u32, id: Vec<u8>, detail: u16, others: Vec<(u64, String)> },
@@ -130,7 +134,8 @@ fn summarize(ballot: &Ballot) -> Parsed {
             Parsed::Error
         }
         Ballot::NoScript => Parsed::Error,
-        Ballot::Granted | Ballot::Wanted => Parsed::Granted,
+        Ballot::Granted => Parsed::Granted,
+        Ballot::Wanted => Parsed::Wanted,
         Ballot::Refused => Parsed::Refused,
         Ballot::Counted { count, id } => Parsed::Counted { count, id: id.into() },
         Ballot::Listed { id, ref entry, detail } => {
@@ -223,8 +228,8 @@ const VERBS: [Verb; 7] = [
     Verb::Repair,
 ];
 
-/// One invocation of a script and one of a native command. The parser distinguishes no others.
-const INVOCATIONS: [Invocation; 2] = [Invocation::Digest, Invocation::DelEx];
+/// The invocations that the parser distinguishes.
+const INVOCATIONS: [Invocation; 3] = [Invocation::Digest, Invocation::DelEx, Invocation::Serving];
 
 /// The replies by which a server reports a plain success.
 const GRANTS: [&[u8]; 4] = [b"+OK\r\n", b":1\r\n", b":2\r\n", b":4\r\n"];

@@ -227,9 +227,13 @@ impl Model {
             assert!(self.session.call_queue(self.now, call, caller, overdue));
             return self.callers.push_back(caller);
         };
-        let by = if choice & 8 == 0 { Invocation::Digest } else { Invocation::Source };
         let mut bytes = Vec::new();
         let kind = KINDS[usize::from(choice >> 5)];
+        let by = match (kind, verb, choice & 24) {
+            (LockKind::Exclusive, Verb::Release, 0) => Invocation::Serving,
+            (.., 0 | 16) => Invocation::Digest,
+            _ => Invocation::Source,
+        };
         let is_counted = choice & 16 == 0 && kind == LockKind::Exclusive || verb.includes_run_id();
         let (mut key, mut counter) = (Vec::new(), Vec::new());
         match kind {
@@ -259,7 +263,7 @@ impl Model {
         encode(&mut bytes, verb, by, subject);
         let command = Command { lease, kind, verb, round: choice.into(), key_hash: choice.into() };
         let is_change = matches!(verb, Verb::Extend | Verb::Release);
-        let may_batch = is_change && kind == LockKind::Exclusive && by == Invocation::Digest;
+        let may_batch = is_change && kind == LockKind::Exclusive && by != Invocation::Source;
         self.session.send(&bytes, command, by, may_batch, overdue).expect("there is room");
         self.asked += 1;
     }
@@ -344,7 +348,7 @@ fn ballot_matches(ballot: &Ballot, by_source: bool, meaning: Meaning) -> bool {
             (entry.round, entry.others.len()) == (round, others)
         }
         (Ballot::Failed(_) | Ballot::Unsent(_), Meaning::Failed | Meaning::Deferred)
-        | (Ballot::Granted, Meaning::Granted)
+        | (Ballot::Granted | Ballot::Wanted, Meaning::Granted)
         | (Ballot::Refused | Ballot::RefusedByScript { .. }, Meaning::Refused) => true,
         // `NOSCRIPT` in reply to `EVAL` is an ordinary error.
         (Ballot::NoScript, Meaning::NoScript) => !by_source,
