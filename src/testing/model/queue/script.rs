@@ -50,6 +50,9 @@ impl QueueCall {
         run.serve_front();
         let is_stalled = run.lapsed > 0 && !run.is_held;
         let position = if is_stalled { 0 } else { run.own_position() };
+        if run.has_called {
+            run.notify_backups();
+        }
         if is_stalled {
             run.ask_to_respond();
         }
@@ -59,6 +62,7 @@ impl QueueCall {
             None => "left".into(),
             Some(_) => run.own_notice.take().unwrap_or_else(|| run.place(position, false, true)),
         };
+        run.send_notices();
         run.store(until);
         if is_full {
             return b"-QUEUE the wait queue is full\r\n".into();
@@ -92,11 +96,14 @@ struct Run<'a> {
     is_subscribed: bool,
     is_offer_stored: bool,
     own_notice: Option<String>,
+    /// The notices for other waiters, which are published after all probes.
+    notices: Vec<(Ticket, Vec<u8>)>,
     /// The waiters whose turn it is.
     called: Vec<Entry>,
     /// The first waiter that must go on waiting.
     first: Option<Entry>,
     has_granted: bool,
+    has_called: bool,
     /// The number of waiters that were dropped because they did not respond in time.
     lapsed: usize,
     is_changed: bool,
@@ -147,9 +154,11 @@ impl<'a> Run<'a> {
             is_subscribed: false,
             is_offer_stored: false,
             own_notice: None,
+            notices: Vec::new(),
             called: Vec::new(),
             first: None,
             has_granted: false,
+            has_called: false,
             lapsed: 0,
             is_changed: call.operation == Operation::Leave,
         };
@@ -286,6 +295,7 @@ impl<'a> Run<'a> {
         }
         if grant.is_none() {
             (entry.is_called, entry.due, self.queue.gap) = (true, self.now + CALL, 0);
+            self.has_called |= !is_own;
         }
         grant.is_none()
     }
@@ -336,6 +346,17 @@ impl<'a> Run<'a> {
         }
         let (Ok(index) | Err(index)) = self.queue.locate(self.call.ticket);
         (index + 1).min(self.queue.entries.len()).min(POSITION_MAX)
+    }
+
+    /// Tells the last waiter and those at doubling distances their positions.
+    fn notify_backups(&mut self) {
+        let len = self.queue.entries.len();
+        for distance in (1..=POSITION_MAX).filter(|it| it.is_power_of_two() || *it == len) {
+            let entry = self.queue.entries.get(distance - 1).filter(|entry| entry.is_subscribed);
+            if let Some(ticket) = entry.map(|it| it.ticket).filter(|it| *it != self.call.ticket) {
+                self.notify(ticket, &self.place(distance, false, false));
+            }
+        }
     }
 
     /// Gives twice as many waiters as have lapsed one call's time to respond.
@@ -443,10 +464,16 @@ impl<'a> Run<'a> {
         Some(self.publish(ticket, b"")? > self.publish(Ticket::NONE, b"")?)
     }
 
-    /// Publishes `notice` to the locker that owns `ticket`. No later step of the model can fail, so
-    /// the notice need not be held back.
+    /// Adds `notice` to those for the locker that owns `ticket`.
     fn notify(&mut self, ticket: Ticket, notice: &str) {
-        self.publish(ticket, &[format!("{ticket} {notice}\n").as_bytes(), &self.call.key].concat());
+        let message = [format!("{ticket} {notice}\n").as_bytes(), &self.call.key].concat();
+        self.notices.push((ticket, message));
+    }
+
+    fn send_notices(&mut self) {
+        for (ticket, message) in std::mem::take(&mut self.notices) {
+            self.publish(ticket, &message);
+        }
     }
 
     fn publish(&mut self, ticket: Ticket, message: &[u8]) -> Option<usize> {
