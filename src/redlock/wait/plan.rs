@@ -67,6 +67,10 @@ impl Waiting<'_> {
             Timer::Start => self.start(now, id),
             Timer::Deadline => Step::Attempt,
             Timer::Chance | Timer::Poll if waiter.is_polling() => Step::Attempt,
+            // A check would cancel the poll, although a TTL does not show room in a holder list.
+            Timer::Recheck if waiter.is_polling() && waiter.timers.is_running(Timer::Poll, now) => {
+                Step::Attempt
+            }
             Timer::Chance if can_offer => Step::Offer,
             Timer::Chance => match waiter.outlook(request, quorum) {
                 // A claim for several keys would briefly reserve the free ones.
