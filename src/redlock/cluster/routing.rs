@@ -59,9 +59,9 @@ impl Answer {
 impl Cluster {
     /// Sends a newly parsed command to its destination, or queues or rejects it.
     pub(super) fn route(&mut self, now: Time, number: CommandNumber) {
-        let command = self.commands.get(number);
-        command.is_tracked = self.prefix.is_some();
-        match command.target {
+        self.commands.get(number).is_tracked = self.prefix.is_some();
+        let target = self.commands.get(number).target;
+        match target {
             Target::WithNext => self.prefix = Some(number),
             Target::All => self.send_to_all(now, number),
             Target::ScriptCache => self.load_script(now, number),
