@@ -78,8 +78,8 @@ fn every_mutant_is_caught() {
     rows.sort();
     let rows: Result<Vec<_>, _> = rows.into_iter().map(|(_, row)| row).collect();
     let rows = rows.unwrap_or_else(|error| panic!("{error}"));
-    if only.is_empty() && std::env::var_os("WRITE").is_some() {
-        write(&rows.join("\n"));
+    if std::env::var_os("WRITE").is_some() {
+        write(&rows);
     }
 }
 
@@ -92,10 +92,16 @@ fn row(Mutant { name, wrong, .. }: &Mutant, found: &Found) -> Result<String, Str
     Ok(format!("| `{name}` | {wrong} | {schedules} | {by} | {doubled} |"))
 }
 
-fn write(rows: &str) {
+/// Writes `rows` to the table, in which all other mutants keep their rows.
+fn write(rows: &[String]) {
     let page = fs::read_to_string(PAGE).unwrap();
     let (head, rest) = page.split_once(HEADER).expect("a table");
-    let rest = rest.find("\n\n").map_or("\n", |end| &rest[end..]);
+    let (old, rest) = rest.find("\n\n").map_or((rest, "\n"), |end| rest.split_at(end));
+    let row_of = |mutant: &Mutant| {
+        let start = format!("| `{}` |", mutant.name);
+        rows.iter().map(String::as_str).chain(old.lines()).find(|row| row.starts_with(&start))
+    };
+    let rows = Mutant::all().iter().filter_map(row_of).collect::<Vec<_>>().join("\n");
     fs::write(PAGE, format!("{head}{HEADER}{rows}{rest}")).unwrap();
 }
 
