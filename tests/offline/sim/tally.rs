@@ -74,9 +74,13 @@ tally! {
     rejected_batches,
     repairs,
     invalidations,
+    /// Notifications and messages that a connection's own command has caused.
+    echoes,
     /// Keys that a wait queue granted. `queue_grants_late` counts those after their release.
     queue_grants,
     queue_grants_late,
+    /// The grants of a wait queue that were part of a release.
+    release_grants,
     /// Acquires that followed a wait queue's call.
     claims,
     /// Messages published to a subscriber. `messages_lost` counts those to a closed connection.
@@ -84,10 +88,8 @@ tally! {
     messages_lost,
     /// Contention markers set by clients that do not know the wait queue.
     markers,
-    /// Grants in fault-free contests while a waiter had joined all queues. `overtaken` counts those
-    /// that a later request got from the nodes.
+    /// Grants in fault-free contests while a waiter had joined all queues.
     kept_waiting,
-    overtaken,
     /// Shared locks acquired. This and the following counters need schedules with all lock kinds.
     shared,
     several,
