@@ -138,7 +138,12 @@ fn turn(world: &mut World, paused: Option<NodeId>, reply: &[u8]) {
         engine.form_batches(*now, node);
         let len = engine.outgoing(node).len();
         assert!(len > 0, "nothing was sent");
+        // The first release on a connection follows the loading of its script.
+        let is_loading = engine.outgoing(node).starts_with(b"*3\r\n$6\r\nSCRIPT\r\n");
         engine.wrote(node, len);
+        if is_loading {
+            engine.handle_input(*now, node, b"$2\r\nab\r\n");
+        }
         engine.handle_input(*now, node, reply);
     }
 }
@@ -255,8 +260,6 @@ fn node_that_is_down_causes_no_allocation_per_lock() {
 fn batch_allocates_nothing() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let mut world = World::new(5);
-    // The first batch on a connection is preceded by `SCRIPT LOAD`.
-    let mut reply: &[u8] = b"$2\r\nab\r\n:6\r\n";
     assert_allocations(0, "three releases in a batch", || {
         for resource in ["a", "b", "c"] {
             world.engine.acquire(world.now, spec(resource));
@@ -266,7 +269,7 @@ fn batch_allocates_nothing() {
             world.engine.release(world.now, grant.lease, false);
         }
         assert_eq!(world.engine.releasing(), 3);
-        turn(&mut world, None, mem::replace(&mut reply, b":6\r\n"));
+        turn(&mut world, None, b":6\r\n");
         assert_eq!(world.engine.releasing(), 0);
     });
 }

@@ -57,7 +57,7 @@ fn record(build: &Build, expected: &Facts) -> Facts {
     });
 
     if build.format >= 3 {
-        // Only a holder that has waited serves the queue when it releases.
+        // An older holder serves the queue only if it has waited.
         pass_lock(&mut rival, &mut probe);
         assert_granted(|| {
             pass_lock(&mut probe, &mut rival);

@@ -117,7 +117,7 @@ const LINES: &[[&str; 5]] = &[
     ["only-slot"; 5],
     ["exclusive", "shared", "exclusive", "fenced-shared", "exclusive"],
     ["shared", "only-permit", "fenced-leader", "only-slot", "shared"],
-    // An older multi-resource request stands aside after a second, so only the last place is certain.
+    // An older multi-resource request stands aside after a second, so it must come last.
     ["multi", "exclusive", "shared", "exclusive", "multi"],
 ];
 
