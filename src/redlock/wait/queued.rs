@@ -109,7 +109,15 @@ impl Waiting<'_> {
             for query in self.queries(id) {
                 let survey = self.waiter(id).survey();
                 let view = survey.and_then(|survey| survey.view(query.key_index.into(), node));
-                if view.is_some_and(|view| view.watch_at().is_some()) {
+                let Some(place) = view.and_then(|view| view.watch_at().and(view.place())) else {
+                    continue;
+                };
+                // A TTL does not show that a holder has left a list since the join. Without a
+                // subscription, no notice does either, and the next join includes the tracking.
+                let is_listed = place.state == queue::State::Listed;
+                if is_listed && !self.sessions[node.index()].is_subscribed() {
+                    self.refresh_by(id, now);
+                } else {
                     self.query_ttl(now, node, query);
                 }
             }
