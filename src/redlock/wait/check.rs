@@ -105,7 +105,12 @@ impl Waiting<'_> {
             (self.waiters.by_request.at(id.slot()), request.spec().node_timeout);
         // The replies bring this forward if a queued waiter has to poll.
         let poll = if matches!(access, Access::None) { delay } else { delay.max(timeout) };
-        let mut survey = Survey::new(now, keys, self.sessions.len(), now.after(poll));
+        let (recheck, shortest) = (&mut waiter.pace.recheck, self.settings.recheck);
+        if recheck.is_zero() || waiter.timers.is_due(Timer::Recheck, now) {
+            *recheck = (*recheck * 2).clamp(shortest, shortest * RECHECK_GROWTH);
+        }
+        let recheck_at = now.after(self.random.delay(*recheck * 7 / 8, *recheck));
+        let mut survey = Survey::new(now, keys, self.sessions.len(), now.after(poll), recheck_at);
         if let Some(previous) = waiter.state.survey() {
             self.stats.looks += 1;
             if previous.keys == survey.keys {
@@ -150,17 +155,12 @@ impl Waiting<'_> {
         asked
     }
 
-    /// Stops the timers that a new check makes obsolete, and restarts [`Timer::Recheck`].
+    /// Stops the timers that a new check makes obsolete.
     fn restart_timers(&mut self, now: Time, id: RequestId, has_grants: bool) {
-        let (waiter, shortest) = (self.waiters.by_request.at(id.slot()), self.settings.recheck);
-        let patience = waiter.patience().max(waiting(self.requests, id).spec().node_timeout);
-        let (yield_at, recheck) = (now.after(patience), &mut waiter.pace.recheck);
-        if recheck.is_zero() || waiter.timers.is_due(Timer::Recheck, now) {
-            *recheck = (*recheck * 2).clamp(shortest, shortest * RECHECK_GROWTH);
-        }
+        let (request, waiter) = self.parts(id);
+        let yield_at = now.after(waiter.patience().max(request.spec().node_timeout));
         let timers = &mut waiter.timers;
         timers.keep_only(&[Timer::Yield, Timer::Reserve]);
-        timers.set(Timer::Recheck, now.after(self.random.delay(*recheck * 7 / 8, *recheck)));
         match has_grants {
             true => timers.advance(Timer::Yield, yield_at),
             false => timers.set(Timer::Yield, None),

@@ -44,7 +44,9 @@ impl Waiting<'_> {
             && survey.outlooks(self.quorum, pace.round_trip).any(|(_, key)| key.is_open);
         timers.set(Timer::Renew, has_some.then(|| survey.sent_at.after(CALL / 3)));
         timers.set(Timer::Watch, survey.views().filter_map(View::watch_at).min());
+        // A recheck must not replace a poll, because a TTL does not show room in a holder list.
         timers.set(Timer::Poll, (!outlook.is_notified).then_some(survey.poll_at));
+        timers.set(Timer::Recheck, outlook.is_notified.then_some(survey.recheck_at));
         timers.set(Timer::Deadline, request.latest_retry(now).or(request.spec().deadline));
         self.timers.set(id.slot(), timers.next().max(now));
     }
@@ -67,10 +69,6 @@ impl Waiting<'_> {
             Timer::Start => self.start(now, id),
             Timer::Deadline => Step::Attempt,
             Timer::Chance | Timer::Poll if waiter.is_polling() => Step::Attempt,
-            // A check would cancel the poll, although a TTL does not show room in a holder list.
-            Timer::Recheck if waiter.is_polling() && waiter.timers.is_running(Timer::Poll, now) => {
-                Step::Attempt
-            }
             Timer::Chance if can_offer => Step::Offer,
             Timer::Chance => match waiter.outlook(request, quorum) {
                 // A claim for several keys would briefly reserve the free ones.

@@ -26,14 +26,29 @@ pub(super) struct Survey {
     pub(super) unchanged: NodeSet,
     /// The number of nodes that have replied.
     pub(super) replies: u8,
-    /// When to ask again if the waiter cannot rely on notifications.
+    /// When to ask again if the waiter cannot rely on notifications, and if it can.
     pub(super) poll_at: Time,
+    pub(super) recheck_at: Time,
 }
 
 impl Survey {
-    pub(super) fn new(now: Time, keys: Range<usize>, nodes: usize, poll_at: Time) -> Self {
+    pub(super) fn new(
+        now: Time,
+        keys: Range<usize>,
+        nodes: usize,
+        poll_at: Time,
+        recheck_at: Time,
+    ) -> Self {
         let views = SmallVec::from_elem(View::default(), keys.len() * nodes);
-        Self { sent_at: now, keys, views, unchanged: NodeSet::default(), replies: 0, poll_at }
+        Self {
+            sent_at: now,
+            keys,
+            views,
+            unchanged: NodeSet::default(),
+            replies: 0,
+            poll_at,
+            recheck_at,
+        }
     }
 
     fn nodes(&self) -> usize {
