@@ -116,8 +116,8 @@ impl Node {
         if key.ends_ms == u64::MAX { At::MAX } else { self.clock.at((key.ends_ms + 1) * MS) }
     }
 
-    /// Returns `true` if the node behaves like Redis 8, which sends the pushes that a command causes
-    /// for its own connection after the reply. Redis 6 sends them first.
+    /// Returns `true` if the node behaves like Redis 8, which sends the pushes that a command
+    /// causes for its own connection after the reply. Redis 6 sends them first.
     fn is_modern(&self) -> bool {
         self.process % 3 != 0
     }

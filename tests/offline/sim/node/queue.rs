@@ -101,8 +101,8 @@ impl World {
         self.links[l].say(reply, Said::Deleted(sent.token));
     }
 
-    /// Runs the queue script for link `l`, sends its messages, and passes the changes to the oracle.
-    /// Returns the script's reply.
+    /// Runs the queue script for link `l`, sends its messages, and passes the changes to the
+    /// oracle. Returns the script's reply.
     fn call_queue(&mut self, l: usize, call: &QueueCall) -> Vec<u8> {
         let n = self.links[l].node;
         self.drop_closed_subscribers(n);
