@@ -26,6 +26,8 @@ pub(crate) struct Entry {
     pub(crate) retaken_since: Option<Time>,
     active: SmallVec<[RequestId; 2]>,
     company: Company,
+    /// The rank of the request that last became active while no other was.
+    first_rank: Time,
     /// `true` if an active request has been refused since the last grant.
     is_blocked: bool,
     /// The requests that are not active yet. There are none unless one is active.
@@ -66,7 +68,7 @@ impl Company {
 
 // The local queue.
 impl Entry {
-    /// Returns the request that has been active for longest.
+    /// Returns the first of the active requests.
     pub(crate) fn head(&self) -> Option<RequestId> {
         self.active.first().copied()
     }
@@ -77,9 +79,15 @@ impl Entry {
 
     /// Adds a request, and returns `true` if it is active.
     pub(crate) fn join(&mut self, id: RequestId, position: Position, company: Company) -> bool {
+        // A later request has taken the place of the one whose rank this one inherits. A loop of
+        // short timeouts would starve if it had to wait for that request each time.
+        if !self.active.is_empty() && position.rank < self.first_rank {
+            self.active.insert(0, id);
+            return true;
+        }
         let is_active = self.behind.is_empty() && self.has_room_for(company);
         if is_active {
-            self.activate(id, company);
+            self.activate(id, position, company);
         } else {
             self.behind.insert(position, (id, company));
         }
@@ -96,10 +104,10 @@ impl Entry {
 
     /// Activates the first request that is not active, if it can be.
     pub(crate) fn admit(&mut self) -> Option<RequestId> {
-        let (id, company) = *self.behind.first_key_value()?.1;
+        let (&position, &(id, company)) = self.behind.first_key_value()?;
         self.has_room_for(company).then(|| {
             self.behind.pop_first();
-            self.activate(id, company);
+            self.activate(id, position, company);
             id
         })
     }
@@ -114,7 +122,10 @@ impl Entry {
             || !self.is_blocked && company == self.company && self.active.len() < company.size
     }
 
-    fn activate(&mut self, id: RequestId, company: Company) {
+    fn activate(&mut self, id: RequestId, position: Position, company: Company) {
+        if self.active.is_empty() {
+            self.first_rank = position.rank;
+        }
         self.active.push(id);
         self.company = company;
     }
