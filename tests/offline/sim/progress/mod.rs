@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 11] = [
+const HAZARDS: [(u64, Scene); 14] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -124,6 +124,12 @@ const HAZARDS: [(u64, Scene); 11] = [
     (17, Scene::LongHold),
     // The names of keys that never exist stay in the tracking table.
     (9, Scene::ManyNames),
+    // One of two nodes has been full, and the other alone cannot report a free quorum.
+    (245, Scene::FullMemory),
+    // A waiter yields the grant of a nearby node before the distant ones can reply.
+    (988, Scene::Crowd),
+    // After each timeout, a later request on the same locker takes the first place.
+    (21_032, Scene::Crowd),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.

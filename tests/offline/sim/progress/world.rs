@@ -190,5 +190,5 @@ pub fn time(at: u64) -> Time {
     Time::from_nanos(1000 * SECOND + at)
 }
 
-/// The number of events within which a schedule must end. The longest take a tenth of this.
+/// The number of events after which a schedule counts as endless.
 const EVENTS_MAX: u64 = 500_000;

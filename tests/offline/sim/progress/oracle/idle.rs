@@ -96,7 +96,7 @@ impl World {
         bound + silent * (CALL + self.oracle.round_trip)
     }
 
-    /// Returns `true` if caller `c` may have an entry in the queues that only a lapsed call removes.
+    /// Returns `true` if caller `c` may have a queue entry that only a lapsed call removes.
     fn is_silent(&self, c: usize, free_since: u64, is_unserved: bool) -> bool {
         match self.processes[self.callers[c].habit.process].life {
             Life::Running { since } => since > free_since,

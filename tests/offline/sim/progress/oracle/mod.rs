@@ -55,7 +55,7 @@ pub struct Oracle {
     keys: [Key; KEYS_MAX],
     /// The process of each token, if that process stops at some time.
     owners: HashMap<Vec<u8>, usize>,
-    /// The latest time at which too many nodes were full for a quorum, or `u64::MAX` while they are.
+    /// The latest time at which too many nodes were full, or `u64::MAX` while they are.
     outage_until: Option<u64>,
     /// The time since which all callers are done.
     done_since: Option<u64>,

@@ -38,7 +38,7 @@ impl World {
         let Rates { ref aftermath, before, after, is_compared } = self.oracle.rates;
         match aftermath {
             None if !self.is_disturbed() => {
-                // The load resumes within the idle bound, and a locker remembers contention for 1 s.
+                // The load resumes within the idle bound, and contention is remembered for 1 s.
                 let start = self.now + self.idle_bound(0, self.now) + SECOND;
                 self.oracle.rates.aftermath = Some(start..start + baseline.end - baseline.start);
             }
