@@ -116,7 +116,7 @@ fn local_locker_with_tls_allocates_only_for_records() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let authority = test_support::authority::Authority::new();
     let servers = authority.servers(NODES);
-    let builder = test_support::unhurried().nodes(authority.trusted_urls(&servers));
+    let builder = unhurried().nodes(authority.trusted_urls(&servers));
     let locker = test_support::all_vote(builder.connect_local().unwrap(), &servers);
     assert_allocations(2 * 2 * NODES * PAIRS, "a record each for two commands and replies", || {
         locker.lock("x").try_acquire().unwrap().release().unwrap();
@@ -374,7 +374,7 @@ fn long_a_shared_locker_in_a_runtime_allocates_nothing() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(5).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let builder = test_support::unhurried().nodes(servers.tcp_urls());
+    let builder = unhurried().nodes(servers.tcp_urls());
     let locker = builder.runtime(runtime.handle().clone()).connect().unwrap();
     eventually("all are connected", || test_support::is_ready(&locker));
     let acquire = async || locker.lock("x").try_acquire_async().await.unwrap();
@@ -460,7 +460,7 @@ fn ran_traced(work: Work) -> bool {
 }
 
 fn local_pairs(urls: &[&str], pairs: usize) {
-    let locker = test_support::unhurried().nodes(urls).connect_local().unwrap();
+    let locker = unhurried().nodes(urls).connect_local().unwrap();
     let pair = || locker.lock("x").try_acquire().unwrap().release().unwrap();
     let before = locker.io_counts();
     pair();
@@ -481,7 +481,7 @@ fn shared_pairs(urls: &[&str], pairs: usize) {
 
 fn handoffs(urls: &[&str], count: usize) {
     const LONG: Duration = Duration::from_secs(3600);
-    let locker = test_support::unhurried().nodes(urls);
+    let locker = unhurried().nodes(urls);
     let locker = locker.retry(RetryPolicy::jittered(LONG, LONG)).hand_overs(u32::MAX);
     let locker = locker.ttl(LONG).connect().unwrap();
     eventually("all are connected", || test_support::is_ready(&locker));

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use test_support::{block_on, ms, on_all, secs, stalls::assert_order};
+use test_support::{block_on, on_all, secs, stalls::assert_order};
 
 use crate::queue::{
     client::{Kind, connect, request},

@@ -119,12 +119,7 @@ impl Pair {
                 self.write(LOCK, Some((&value, rng.pick(&[400, 2_000]))))
             }
             27..33 => self.toggle_subscriber(draw_locker(rng) as usize, rng),
-            33 | 34 => {
-                self.model.queue_markers.clear();
-                self.model.contention_markers.insert(LOCK.into());
-                self.set(MARKER, Some(("1", FOREVER_MS)));
-                "an older client sets the marker".into()
-            }
+            33 | 34 => self.mark(rng),
             35 => {
                 let counter = counters::meddle(&self.server, COUNTER, &self.run_id, rng);
                 self.model.counters.insert(COUNTER.into(), counter);
@@ -137,9 +132,10 @@ impl Pair {
                 rule.into()
             }
             37 | 38 => self.restart_queue(rng),
-            39 => self.queue_readers(rng),
+            39 => self.serve_readers(rng),
             40 if self.has_resp3 => self.toggle_pattern(rng),
-            41..54 => self.release(rng),
+            41..44 => self.serve_offers(rng),
+            44..52 => self.release(rng),
             _ => self.call(rng),
         }
     }
@@ -216,41 +212,84 @@ impl Pair {
             3 => (rng.between(242, 247), 1_000),
             _ => return "the queue is deleted".into(),
         };
-        self.fill_queue(
-            count,
-            label_len,
-            &['x', 'x', 'r'].map(|kind| Mode { kind, limit: 1 }),
-            rng,
-        );
+        let micros = self.waiters[rng.below(3) as usize].ticket.micros + 1;
+        let entry = |index| {
+            let mode = Mode { kind: rng.pick(&['x', 'x', 'r']), limit: 1 };
+            waiters::Entry { label: "l".repeat(label_len), ..self.entry(micros + index, mode, rng) }
+        };
+        let entries = (0..count).map(entry).collect();
+        self.set_queue(entries);
         format!("the queue has {count} other waiters")
     }
 
-    /// Puts readers in the queue of a lock that has just been downgraded.
-    fn queue_readers(&mut self, rng: &mut Random) -> String {
+    /// Serves a short queue of readers after a downgrade.
+    fn serve_readers(&mut self, rng: &mut Random) -> String {
         let (count, limit) = (rng.between(1, 4), rng.pick(&[3, 100]));
-        self.write(QUEUE, None);
-        self.fill_queue(count, 0, &[Mode { kind: 'r', limit }], rng);
+        let micros = (millis(self.now) - rng.pick(&[0, 749, 750])) * 1000;
+        let mode = Mode { kind: 'r', limit };
+        let entries = (0..count).map(|index| self.entry(micros + index, mode, rng)).collect();
+        self.set_queue(entries);
         let list = format!("shared:1\nr 0 2000 {}", draw_token(rng).as_str());
         self.write(LOCK, Some((&list, 2_000)));
-        format!("{count} readers wait for a shared lock with {limit} places")
+        format!("{count} readers wait for {limit} places; {}", self.serve())
     }
 
-    /// Stores a queue of `count` waiters that never respond.
-    fn fill_queue(&mut self, count: u64, label_len: usize, modes: &[Mode], rng: &mut Random) {
-        let micros = self.waiters[rng.below(3) as usize].ticket.micros + 1;
-        let entries = (0..count).map(|index| waiters::Entry {
-            ticket: Ticket::new(micros + index, draw_locker(rng), 0),
-            mode: rng.pick(modes),
+    /// Releases the lock while a few waiters have fresh offers, some of them fenced.
+    fn serve_offers(&mut self, rng: &mut Random) -> String {
+        let entry = |index| {
+            let (token, block) = (draw_token(rng), rng.pick(&[0, 1, 8]));
+            let (round, ttl_ms, fresh_ms, counter_ttl_ms) = (1, 300, 50, 600_000);
+            let offer = waiters::Offer { token, round, ttl_ms, fresh_ms, block, counter_ttl_ms };
+            let entry = self.entry(millis(self.now) * 1000 + index, WRITER, rng);
+            waiters::Entry { offer: Some(offer).filter(|_| entry.is_subscribed), ..entry }
+        };
+        let entries = (0..3).map(entry).collect();
+        self.set_queue(entries);
+        self.write(LOCK, None);
+        format!("three waiters have offers; {}", self.release(rng))
+    }
+
+    /// Sets the contention marker as an older client does. The lock may then be freed without a
+    /// queue.
+    fn mark(&mut self, rng: &mut Random) -> String {
+        self.model.queue_markers.clear();
+        self.model.contention_markers.insert(LOCK.into());
+        self.set(MARKER, Some(("1", FOREVER_MS)));
+        if rng.permille(600) {
+            return "an older client sets the marker".into();
+        }
+        self.model.queues.clear();
+        self.write(QUEUE, None);
+        let call = if rng.coin() { self.serve() } else { self.release(rng) };
+        format!("only an older client waits; {call}")
+    }
+
+    /// Returns the entry of a waiter that never responds.
+    fn entry(&self, micros: u64, mode: Mode, rng: &mut Random) -> waiters::Entry {
+        waiters::Entry {
+            ticket: Ticket::new(micros, draw_locker(rng), 0),
+            mode,
             is_subscribed: rng.permille(900),
             is_called: false,
             seen: millis(self.now),
             due: 0,
             offer: None,
-            label: "l".repeat(label_len),
-        });
-        let queue = Queue { entries: entries.collect(), ..Queue::default() };
+            label: String::new(),
+        }
+    }
+
+    fn set_queue(&mut self, entries: Vec<waiters::Entry>) {
+        let queue = Queue { entries, ..Queue::default() };
+        self.model.write(QUEUE.as_bytes(), None);
         self.set(QUEUE, Some((&queue.to_string(), 3_000)));
         self.model.queues.insert(QUEUE.into(), (queue, self.now.after(Duration::from_secs(3))));
+    }
+
+    /// Runs the call of the queue script that follows the end of a hold.
+    fn serve(&mut self) -> String {
+        let (source, ticket) = (Script::Queue.source(), Ticket::NONE.to_string());
+        let words = ["EVAL", source, "4", LOCK, QUEUE, MARKER, COUNTER, "leave", &ticket, ""];
+        self.run("reply", &words, Limit::None)
     }
 
     /// Runs a random call of the queue script.
@@ -543,7 +582,8 @@ fn compare(program: Option<PathBuf>, seed: u64, steps: usize) -> BTreeSet<String
 #[test]
 fn model_matches_the_queue_script() {
     let can_push = Pair::start(None).has_resp3;
-    let needs_pushes = |kind: &str| kind.starts_with("push") || kind.starts_with("asked");
+    let needs_pushes =
+        |kind: &str| ["push", "asked", "spare"].iter().any(|it| kind.starts_with(it));
     let seen = compare(None, 1, 3_000);
     let expected = COVERED.iter().filter(|kind| can_push || !needs_pushes(kind));
     let missing: Vec<_> = expected.filter(|kind| !seen.contains(**kind)).collect();
@@ -623,6 +663,7 @@ const QUEUE: &str = "lock:wait-queue";
 const MARKER: &str = "lock:somebody-waits";
 const COUNTER: &str = "lock:fencing-counter";
 const LABEL: &str = " me@here:1";
+const WRITER: Mode = Mode { kind: 'x', limit: 1 };
 const LOCKERS: usize = 4;
 /// A TTL that outlasts the test's clock.
 const FOREVER_MS: u64 = 1_000_000_000;

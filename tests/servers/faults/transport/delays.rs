@@ -105,13 +105,14 @@ fn t5_locks_work_when_bytes_arrive_one_at_a_time() {
         proxy.set(Plan { up: slow.clone(), down: slow.clone(), ..Plan::default() });
     }
     let builder = Builder::new().nodes(proxies.iter().map(Proxy::url));
-    // The handshake carries several kilobytes of scripts, and Redis 5 receives it twice.
-    let builder = builder.connect_timeout(secs(60)).node_timeout(secs(20));
+    // The handshake carries several kilobytes of scripts, and Redis 5 receives it twice. The
+    // first release carries more than that.
+    let builder = builder.connect_timeout(secs(60)).node_timeout(secs(60));
     let locker = builder.connect_local().unwrap();
-    let guard = locker.lock("r").try_acquire().unwrap();
-    guard.extend(secs(20)).unwrap();
+    let guard = locker.lock("r").ttl(secs(600)).try_acquire().unwrap();
+    guard.extend(secs(600)).unwrap();
     guard.release().unwrap();
-    assert_eq!(locker.flush(secs(10)), 0);
+    assert_eq!(locker.flush(secs(60)), 0);
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
