@@ -6,7 +6,9 @@ use quorlock::{Builder, LocalLocker, Vote, testing::Servers};
 use test_support::{
     all_vote,
     asked::{RELEASE, SET, asked},
-    behind_proxies, calls, connected_by, deletes, eventually, ms, no_quorum, proxies,
+    behind_proxies, calls, connected_by, deletes, eventually,
+    features::{REDIRECTION, can},
+    ms, no_quorum, proxies,
     proxy::{Cut, Flow, Plan, Proxy},
     pttl, releases, reset_calls, said, secs, size, unhurried, values,
 };
@@ -177,14 +179,15 @@ fn t6_rest_of_a_stalled_reply_is_not_matched_to_the_next_command() {
 /// node resumes, the write continues where it stopped.
 #[test]
 fn t8_partly_written_command_is_finished_before_the_next() {
-    const ROUNDS: u64 = 100;
     let servers = Servers::start(3).unwrap();
+    // A separate call of the queue script triples the bytes, which must fit into the send buffer.
+    let rounds = if can(&servers[0], REDIRECTION) { 100 } else { 33 };
     let builder = Builder::new().node_timeout(secs(30)).connect_timeout(secs(60));
     let locker = all_vote(builder.nodes(servers.unix_urls()).connect_local().unwrap(), &servers);
     reset_calls(&servers);
     servers[0].pause().unwrap();
     let long = "x".repeat(4000);
-    for round in 0..ROUNDS {
+    for round in 0..rounds {
         let guard = locker.lock(format!("{round}{long}")).try_acquire().unwrap();
         assert_eq!(said(guard.attempt()), ["not waited for", "granted", "granted"]);
         guard.release().unwrap();
@@ -195,7 +198,7 @@ fn t8_partly_written_command_is_finished_before_the_next() {
     let writes = locker.io_counts().writes - before;
     assert!(writes > 0, "all of it fitted into the socket");
     for server in servers.iter() {
-        assert_eq!((calls(server, "set"), releases(server)), (ROUNDS, ROUNDS));
+        assert_eq!((calls(server, "set"), releases(server)), (rounds, rounds));
         assert_eq!(size(server), 0);
     }
     assert_eq!(locker.reply_counts().1, 0);
