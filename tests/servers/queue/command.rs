@@ -207,7 +207,19 @@ fn assert_served_promptly(nodes: &Nodes, holder: Holder, live: &Waiters) {
     // One reservation for each dead waiter would take 30 s.
     assert!(start.elapsed() < secs(10), "{:?}", start.elapsed());
     expire_killed_pollers(nodes);
+    expire_killed_minority(nodes);
     nodes.assert_keys(&[]);
+}
+
+/// Deletes the token of a killed waiter from at most one node, where it would expire. A node that
+/// the holder lacks grants the lock to waiters, and one may be killed before it gives that back.
+fn expire_killed_minority(nodes: &Nodes) {
+    let is_killed =
+        |server: &&Server| server.get(KEY).unwrap().is_some_and(|value| value.ends_with(" doomed"));
+    if let Some(server) = nodes.servers().iter().find(is_killed) {
+        assert!(pttl(server, KEY) != -1, "the key never expires");
+        server.take_away(KEY).unwrap();
+    }
 }
 
 on_nodes!(killed_pollers_expire_on_a_node_that_sees_the_release_late: old_acl);

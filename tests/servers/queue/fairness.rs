@@ -47,8 +47,8 @@ fn overtakes(nodes: &Nodes, (looping, api): (Kind, Api), waiting: Kind) -> usize
     })
 }
 
-/// A loop serves the queue after 50 ms, which is ten turns. A slow machine makes them fewer.
-const OVERTAKES_MAX: usize = 25;
+/// The loop's first release serves the waiter, unless that has not yet joined on every node.
+const OVERTAKES_MAX: usize = 3;
 
 fn retaking_loop_starves_no_kind(nodes: &Nodes) {
     for (index, waiting) in Kind::ALL.into_iter().enumerate() {
