@@ -208,7 +208,7 @@ impl World {
     fn pause(&mut self, c: usize) {
         let caller = &mut self.callers[c];
         let Habit { rounds, pause, .. } = caller.habit;
-        if rounds.map_or(self.oracle.rates.is_compared(), |rounds| caller.rounds == rounds) {
+        if rounds == Some(caller.rounds) || rounds.is_none() && self.oracle.rates.is_compared() {
             caller.state = State::Done;
         } else {
             self.retry(c, pause);

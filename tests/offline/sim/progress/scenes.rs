@@ -365,7 +365,7 @@ impl<'a> Stage<'a> {
         let nodes = self.plan.nodes.len();
         let spare = (nodes - 1) / 2;
         let count = if self.random.permille(200) { nodes } else { spare.max(1) };
-        let end = end.or((count > spare).then_some(start + SECOND));
+        let end = end.or_else(|| (count > spare).then_some(start + SECOND));
         for n in nodes - count..nodes {
             self.plan.faults.push((start, Fault::Fill(n)));
             self.plan.faults.extend(end.map(|end| (end, Fault::Drain(n))));
