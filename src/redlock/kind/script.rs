@@ -57,6 +57,7 @@ macro_rules! queue_rules {
 const QUEUE: &str = compacted!(concat!(lua!("queue_start"), queue_rules!()));
 
 const BATCH: &str = compacted!(concat!(
+    lua!("serve_start"),
     "local function run_queue(KEYS, ARGV, stored)\n",
     queue_rules!(),
     "end\n",

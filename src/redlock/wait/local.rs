@@ -214,7 +214,7 @@ impl Waiting<'_> {
             }
             Release::Join => self.enter_queue(now, request),
             Release::Retake => {
-                entry.retaken_since.get_or_insert(lease.acquired_at());
+                entry.retaken_since.get_or_insert_with(|| lease.acquired_at());
                 (Step::Attempt, NodeSet::default())
             }
             Release::Pause => {

@@ -167,7 +167,7 @@ impl Waiting<'_> {
         // The slots that the attempt does not need go to the next waiter at once.
         let request = waiting(self.requests, id);
         let slot = request.slots().current();
-        self.occupy(now, id, slot.map_or(0..request.keys().count(), |slot| slot..slot + 1));
+        self.occupy(now, id, slot.map_or_else(|| 0..request.keys().count(), |slot| slot..slot + 1));
         let request = waiting(self.requests, id);
         let (overdue, (kind, keys)) = (overdue(now, request, self.settings), request.target());
         let operation = Operation::Claim(entry(now, request, self.settings), token);

@@ -47,7 +47,7 @@ impl Waiting<'_> {
         // A recheck must not replace a poll, because a TTL does not show room in a holder list.
         timers.set(Timer::Poll, (!outlook.is_notified).then_some(survey.poll_at));
         timers.set(Timer::Recheck, outlook.is_notified.then_some(survey.recheck_at));
-        timers.set(Timer::Deadline, request.latest_retry(now).or(request.spec().deadline));
+        timers.set(Timer::Deadline, request.latest_retry(now).or_else(|| request.spec().deadline));
         self.timers.set(id.slot(), timers.next().max(now));
     }
 

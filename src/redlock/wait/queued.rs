@@ -31,15 +31,19 @@ use crate::{
 pub(super) struct Queued {
     pub(super) survey: Survey,
     has_offer: bool,
+    /// `true` if a node has answered the previous check with a list of holders.
+    was_listed: bool,
     /// The position at the previous check, and the polling interval that was chosen for it.
     progress: Option<(u16, Duration)>,
 }
 
 impl Queued {
     pub(super) fn new(survey: Survey, has_offer: bool, previous: &State) -> Self {
-        let progress =
-            if let State::Queued(previous) = previous { previous.progress } else { None };
-        Self { survey, has_offer, progress }
+        let previous = if let State::Queued(previous) = previous { Some(previous) } else { None };
+        let mut places =
+            previous.iter().flat_map(|it| it.survey.views()).filter_map(View::last_place);
+        let was_listed = places.any(|place| place.state == queue::State::Listed);
+        Self { survey, has_offer, was_listed, progress: previous.and_then(|it| it.progress) }
     }
 
     /// Chooses when to poll from `place`, if no node would notify the waiter.
@@ -90,6 +94,7 @@ impl Waiting<'_> {
         }
         let can_track =
             ticket.is_some() && session.supports_tracking() && !waiter.distrusts_tracking();
+        let was_listed = matches!(waiter.state, State::Queued(Queued { was_listed: true, .. }));
         let Some(view) = waiter.survey().and_then(|survey| survey.view(index, node)) else {
             return;
         };
@@ -97,7 +102,7 @@ impl Waiting<'_> {
         if view.tracking != Tracking::On && can_track {
             view.tracking = Tracking::Off;
             // A waiter with a subscription is usually called before tracking would help.
-            if !session.is_subscribed() {
+            if was_listed || !session.is_subscribed() {
                 self.query_ttl(now, node, query);
             }
         }
@@ -112,10 +117,9 @@ impl Waiting<'_> {
                 let Some(place) = view.and_then(|view| view.watch_at().and(view.place())) else {
                     continue;
                 };
-                // A TTL does not show that a holder has left a list since the join. Without a
-                // subscription, no notice does either, and the next join includes the tracking.
-                let is_listed = place.state == queue::State::Listed;
-                if is_listed && !self.sessions[node.index()].is_subscribed() {
+                // A TTL does not show that a holder has left a list since the join. The next join
+                // includes the tracking.
+                if place.state == queue::State::Listed {
                     self.refresh_by(id, now);
                 } else {
                     self.query_ttl(now, node, query);

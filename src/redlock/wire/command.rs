@@ -83,7 +83,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     let (token, run) = (args.token.as_bytes(), args.run_id.as_bytes());
     let annotated = (script_args.stores_limit || !args.label.is_empty()).then(|| annotated(args));
     let value = annotated.as_deref().unwrap_or(token);
-    let ttl = || number(args.ttl.millis());
+    let (ttl, counter_ttl) = (|| number(args.ttl.millis()), || millis(args.counter_ttl));
     let Some(script) = Script::of(kind, verb) else {
         return encode_set_absent(out, key, value, ttl().as_bytes(), checks_key);
     };
@@ -100,7 +100,6 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     words.push(count_of_keys.as_bytes());
     words.extend(keys);
     let mut run_with = |arguments: &[&[u8]]| command_from_parts(out, &words, arguments);
-    let counter_ttl = || millis(args.counter_ttl);
     match script {
         Script::Acquire | Script::Repair if counter.is_empty() => {
             run_with(&[value, ttl().as_bytes()])
@@ -133,10 +132,10 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             run_with(&[token, ttl().as_bytes()]);
         }
         Script::ExtendPermit => run_with(&[token, ttl().as_bytes(), number(round).as_bytes()]),
-        Script::RepairListed if kind.has_admission_rule() => {
-            run_with(&[value, ttl().as_bytes(), number(max_holders).as_bytes()]);
+        Script::RepairListed => {
+            let len = 2 + usize::from(kind.has_admission_rule());
+            run_with(&[value, ttl().as_bytes(), number(max_holders).as_bytes()][..len]);
         }
-        Script::RepairListed => run_with(&[value, ttl().as_bytes()]),
         Script::ReleaseAny => run_with(&[token]),
         Script::Release | Script::ReleaseAll | Script::ReleaseListed => match keep_for.is_zero() {
             true => run_with(&[token]),

@@ -3,8 +3,6 @@
 /// A command that changes the `CLIENT TRACKING` state of a connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Track {
-    /// `CLIENT TRACKING ON`, which tracks every key that the connection reads.
-    All,
     /// `CLIENT TRACKING ON OPTIN`, which tracks only the keys of a command that follows
     /// `CLIENT CACHING YES`.
     OptIn,
@@ -20,7 +18,6 @@ impl Track {
         Some(match *args {
             [b"CLIENT", b"CACHING", b"YES"] => Self::Next,
             [b"CLIENT", b"TRACKING", b"OFF"] => Self::Off,
-            [b"CLIENT", b"TRACKING", b"ON", b"NOLOOP"] => Self::All,
             [b"CLIENT", b"TRACKING", b"ON", b"OPTIN"] => Self::OptIn,
             _ => return None,
         })
@@ -30,21 +27,18 @@ impl Track {
 /// The `CLIENT TRACKING` state of one connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tracking {
-    mode: Option<Track>,
+    is_on: bool,
     /// Whether the previous command was `CLIENT CACHING YES`.
     next: bool,
 }
 
 impl Tracking {
-    /// Applies `command` and returns the reply, which is an error if the current mode forbids it.
+    /// Applies `command` and returns the reply, which may be an error.
     pub fn apply(&mut self, command: Track) -> &'static [u8] {
         match command {
-            Track::Next if self.mode == Some(Track::OptIn) => self.next = true,
-            Track::Off => self.mode = None,
-            Track::All | Track::OptIn if self.mode.is_none_or(|mode| mode == command) => {
-                self.mode = Some(command);
-            }
-            _ => return b"-ERR not in this mode\r\n",
+            Track::Next if !self.is_on => return b"-ERR tracking is off\r\n",
+            Track::Next => self.next = true,
+            Track::OptIn | Track::Off => self.is_on = command == Track::OptIn,
         }
         b"+OK\r\n"
     }
@@ -52,6 +46,6 @@ impl Tracking {
     /// Returns `true` if the keys of the next command are tracked. Call this once before each
     /// command, because it consumes a pending `CLIENT CACHING YES`.
     pub fn tracks_next_command(&mut self) -> bool {
-        std::mem::take(&mut self.next) || self.mode == Some(Track::All)
+        std::mem::take(&mut self.next)
     }
 }

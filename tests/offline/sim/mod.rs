@@ -135,7 +135,7 @@ fn exclusive_locks() {
 
 #[test]
 fn all_lock_kinds() {
-    let tally = hold_all((COMPANY..).take(48).chain([RELEASE_BEFORE_TRACKING]));
+    let tally = hold_all((COMPANY..).take(48).chain(RELEASES_BEFORE_TRACKING));
     assert!(tally.permits > 0 && tally.several > 0 && tally.shared > 0, "{tally}");
     assert!(tally.claims > 0, "{tally}");
 }
@@ -211,5 +211,5 @@ const LATE_GRANT_OF_LOST_LOCK: u64 = 1_798_307_407_608_012_713;
 /// A schedule in which two clients alternate without a collision, so neither notices the waiter.
 const CLIENTS_ALTERNATE: u64 = 1_798_316_552_381_500_476;
 
-/// A schedule in which a permit is released between a waiter's join and the start of its tracking.
-const RELEASE_BEFORE_TRACKING: u64 = 6_410_058_859_127_925_496;
+/// Schedules in which a permit is released between a waiter's join and the start of its tracking.
+const RELEASES_BEFORE_TRACKING: [u64; 2] = [6_410_058_859_127_925_496, 6_410_059_844_394_931_091];

@@ -83,7 +83,7 @@ fn batch_has_the_effect_of_its_extensions_and_releases() {
 /// Also covers a key of another type under the queue's name, which the model does not know.
 #[test]
 fn serving_release_has_the_effect_of_a_release_if_there_is_no_queue() {
-    let without_mget = Script::Batch.source().replace("'MGET'", "'NO-MGET'");
+    let without_exists = Script::Batch.source().replace("'EXISTS'", "'NO-EXISTS'");
     let outcome = |reply| match reply {
         Answer::Error(text) => Err(text.contains("WRONGTYPE")),
         reply => Ok(reply),
@@ -93,7 +93,7 @@ fn serving_release_has_the_effect_of_a_release_if_there_is_no_queue() {
         for round in 0..60 {
             fill(&server, ["a", "A"], &mut random);
             fill(&server, ["a:wait-queue", "copy"], &mut random);
-            let source = if round % 2 == 0 { Script::Batch.source() } else { &without_mget };
+            let source = if round % 2 == 0 { Script::Batch.source() } else { &without_exists };
             let expected = outcome(eval(&server, Script::Release.source(), &["A"], &[TOKEN]));
             assert_eq!(outcome(eval(&server, source, &["a"], &[TOKEN])), expected, "round {round}");
             assert_eq!(state(&server, "a"), state(&server, "A"), "round {round}");

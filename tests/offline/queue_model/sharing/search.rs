@@ -27,7 +27,8 @@ pub fn search(model: &Model) -> Option<(Violation, Vec<Step>)> {
         .or_else(|| graph.deadlock(model).map(|at| (Violation::Deadlock, at)))
         .or_else(|| graph.starvation().map(|at| (Violation::Starved, at)))
         .map(|(violation, at)| (violation, graph.trace(at)));
-    let result = found.as_ref().map_or("holds".into(), |(it, steps)| format!("{it:?} {steps:?}"));
+    let result =
+        found.as_ref().map_or_else(|| "holds".into(), |(it, steps)| format!("{it:?} {steps:?}"));
     let roles: Vec<_> = model.clients.iter().map(|role| (role.kind, role.style)).collect();
     let (states, seconds) = (graph.states.len(), begun.elapsed().as_secs_f64());
     println!("{roles:?} {:?}: {result}; {states} states, {seconds:.2} s", model.flaw);
