@@ -73,7 +73,7 @@ soak:
 	scripts/soak.sh $(if $(SECONDS),SECONDS=$(SECONDS),SCHEDULES=$(or $(SCHEDULES),1000000)) \
 		TIMEOUTS=$(or $(TIMEOUTS),100000)
 
-# Replays one simulated schedule with a trace: SEED=…, or SLOTS=… for a cluster schedule.
+# Replays one simulated schedule with a trace: SEED=…, PROGRESS=… for a progress schedule, or SLOTS=… for a cluster.
 replay:
 	cargo test --config .cargo/optimized.toml --test offline sim::replay -- --ignored --nocapture
 

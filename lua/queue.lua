@@ -54,7 +54,7 @@ local is_listed = #list > 0
 local is_managed = is_held and string.sub(value, 1, 40) == queue.token or is_listed and queue.token ~= '-'
 
 -- The caller's own offer. It is stored only if a grant can be published.
-local own_offer, is_subscribed, is_offer_stored = '-', false, false
+local own_offer, is_notified, is_offer_stored = '-', false, false
 if (operation == 'join' or operation == 'claim') and not (is_held and string.sub(value, 1, 40) == ARGV[8]) then
   update_entry(queue, ticket, function(old, at)
     -- The client repeats an offer as new only if it knows that this node has neither stored nor granted it. Any other call can
@@ -62,7 +62,9 @@ if (operation == 'join' or operation == 'claim') and not (is_held and string.sub
     if ARGV[9] and (ARGV[10] == '1' or old and string.sub(old.offer, 1, 40) == ARGV[8]) then
       own_offer = ARGV[8] .. ',' .. ARGV[9]
     end
-    is_subscribed = ARGV[5] == 'push' and (old and old.is_subscribed or is_connected(ticket)) or false
+    local is_subscribed = ARGV[5] == 'push' and (old and old.is_subscribed or is_connected(ticket)) or false
+    -- A waiter ahead that cannot subscribe probably cannot publish either when it releases the lock.
+    is_notified = is_subscribed and (string.find(queue.entries, ' pull ', 1, true) or at) >= at
     is_offer_stored = own_offer ~= '-' and is_subscribed and at <= OFFER_BYTES_MAX
     return format_entry({
       ticket = ticket, kind = string.sub(ARGV[4], 1, 1), limit = tonumber(string.sub(ARGV[4], 2)), is_subscribed = is_subscribed,
@@ -111,7 +113,7 @@ local function place(position, is_turn, is_own)
   elseif not is_gap and not called[1] then
     state, ttl = 'listed', CALL
   end
-  local flags = ((is_managed or called[1]) and 1 or 0) + (is_own and is_subscribed and 2 or 0) + (is_own and is_offer_stored and 4 or 0)
+  local flags = ((is_managed or called[1]) and 1 or 0) + (is_own and is_notified and 2 or 0) + (is_own and is_offer_stored and 4 or 0)
   return string.format('%s %d %.0f %d', state, position, ttl, flags)
 end
 
@@ -209,8 +211,10 @@ while at <= #entries and not first do
   end
 end
 
--- A caller that had to drop a paused waiter is the first that responds, so it watches the queue as if it were next.
-local is_stalled = lapsed > 0 and not is_held
+-- A caller that finds paused waiters may be the only one that responds, so it watches the queue as if it were next. It knows
+-- of them if it has dropped some, or if the next entry has yet to respond.
+local behind = called[1] and parse_entry(entries, at)
+local is_stalled = not is_held and (lapsed > 0 or behind and behind.due > 0)
 local own_at = operation ~= 'leave' and not own_notice and not is_stalled and locate(entries, ticket) or 0
 -- The called waiters may be paused, and so may the ones behind them. The last waiter and those at doubling distances
 -- therefore learn their positions, from which they know when to check.

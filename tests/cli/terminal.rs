@@ -4,7 +4,9 @@
 //! `script` is missing.
 #![cfg(target_os = "linux")]
 
-use std::{io::Write, process::ChildStdin};
+use std::{io::Write, process::ChildStdin, thread};
+
+use test_support::ms;
 
 use crate::*;
 
@@ -253,9 +255,11 @@ fn a_waiter_is_suspended_and_continued() {
     eventually("it to listen", || listens(terminal.scratch.pid("us")));
     terminal.press("\u{1a}");
     terminal.see("Stopped");
+    // The release would grant the lock to an offer that is less than half a second old.
+    thread::sleep(ms(550));
     holder.signal(Signal::TERM);
     holder.output();
-    assert_eq!(servers[0].get("r").unwrap(), None);
+    eventually("its call to lapse", || servers[0].get("r").unwrap().is_none());
     terminal.enter("fg");
     terminal.see("got it");
     terminal.see_status(0);

@@ -218,7 +218,9 @@ impl Waiting<'_> {
             self.refresh_by(id, if can_offer { now } else { now.after(patience) });
         } else {
             let is_stored = view.last_place().is_none_or(|place| place.has_offer);
-            let place = Place { is_subscribed: true, has_offer: is_stored, ..place };
+            let is_subscribed =
+                place.position == 0 || view.last_place().is_none_or(|it| it.is_subscribed);
+            let place = Place { is_subscribed, has_offer: is_stored, ..place };
             view.status = Status::Taken { place, at: now };
             let needs_new_offer = *has_offer && place.position == 0 && (is_old || !is_stored);
             waiter.keep_entry(place);

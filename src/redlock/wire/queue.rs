@@ -289,7 +289,8 @@ pub struct Place {
     pub ttl: Option<Duration>,
     /// `true` if the holder came through the queue, so that it is known to serve the queue.
     pub is_managed: bool,
-    /// `true` if the node can publish notices to the waiter. Set only in a reply.
+    /// `true` if the node can publish notices to the waiter and to all waiters ahead of it, whose
+    /// releases send them. Set only in a reply.
     pub is_subscribed: bool,
     /// `true` if the node has stored the waiter's offer. Set only in a reply.
     pub has_offer: bool,

@@ -48,7 +48,9 @@ impl QueueCall {
         }
         run.open_gap();
         run.serve_front();
-        let is_stalled = run.lapsed > 0 && !run.is_held;
+        let is_asking =
+            !run.called.is_empty() && run.queue.entries.first().is_some_and(|it| it.due > 0);
+        let is_stalled = !run.is_held && (run.lapsed > 0 || is_asking);
         let position = if is_stalled { 0 } else { run.own_position() };
         if run.has_called {
             run.notify_backups();
@@ -93,7 +95,7 @@ struct Run<'a> {
     is_managed: bool,
     is_gap: bool,
     own_offer: Option<Offer>,
-    is_subscribed: bool,
+    is_notified: bool,
     is_offer_stored: bool,
     own_notice: Option<String>,
     /// The notices for other waiters, which are published after all probes.
@@ -151,7 +153,7 @@ impl<'a> Run<'a> {
             is_managed: false,
             is_gap: false,
             own_offer: None,
-            is_subscribed: false,
+            is_notified: false,
             is_offer_stored: false,
             own_notice: None,
             notices: Vec::new(),
@@ -184,16 +186,18 @@ impl<'a> Run<'a> {
         };
         let stored_token = old.as_ref().and_then(|old| old.offer).map(|offer| offer.token);
         self.own_offer = waiter.offer.filter(|_| waiter.is_new || stored_token == waiter.token);
-        self.is_subscribed = waiter.wants_pushes
+        let is_subscribed = waiter.wants_pushes
             && (old.is_some_and(|old| old.is_subscribed)
                 || self.is_connected(ticket) == Some(true));
+        self.is_notified =
+            is_subscribed && self.queue.entries[..index].iter().all(|it| it.is_subscribed);
         self.is_offer_stored = self.own_offer.is_some()
-            && self.is_subscribed
+            && is_subscribed
             && !self.queue.is_longer(index, OFFER_BYTES_MAX - 1);
         let entry = Entry {
             ticket,
             mode: waiter.mode,
-            is_subscribed: self.is_subscribed,
+            is_subscribed,
             is_called: false,
             seen: self.now,
             due: 0,
@@ -454,7 +458,7 @@ impl<'a> Run<'a> {
             None => ("listed", CALL),
         };
         let flags = u8::from(self.is_managed || first_due.is_some())
-            + 2 * u8::from(is_own && self.is_subscribed)
+            + 2 * u8::from(is_own && self.is_notified)
             + 4 * u8::from(is_own && self.is_offer_stored);
         format!("{state} {position} {ttl} {flags}")
     }

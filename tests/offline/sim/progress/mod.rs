@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 14] = [
+const HAZARDS: [(u64, Scene); 15] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -130,6 +130,8 @@ const HAZARDS: [(u64, Scene); 14] = [
     (988, Scene::Crowd),
     // After each timeout, a later request on the same locker takes the first place.
     (21_032, Scene::Crowd),
+    // A waiter that has found paused ones forgets that with its next join.
+    (1_798_374_788_404_778_971, Scene::Frozen),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.

@@ -130,12 +130,7 @@ impl World {
         let reply = match &command {
             Command::Hello if is_resp2 => b"-ERR unknown command `HELLO`\r\n".into(),
             Command::Subscribe { channel } => node.server.pubsub.subscribe(l, channel),
-            Command::Track(track) => {
-                if words.get(2).is_some_and(|word| *word == b"ON") {
-                    link.is_noloop = words.contains(&&b"NOLOOP"[..]);
-                }
-                link.tracking.apply(*track).into()
-            }
+            Command::Track(track) => link.tracking.apply(*track).into(),
             _ => node.execute(now, &command, keys),
         };
         let reply = if is_resp2 && reply == b"_\r\n" { b"$-1\r\n".into() } else { reply };
@@ -146,7 +141,7 @@ impl World {
             self.output(receiver, &push);
         }
         // The first letter of every key is the name of its lock.
-        self.invalidate(n, Some(l), |node, tracked| {
+        self.invalidate(n, |node, tracked| {
             keys.iter().any(|key| key[0] == tracked.name[0])
                 && node.state(now, &tracked.name, tracked.role) != tracked.state
         });
@@ -158,28 +153,20 @@ impl World {
 
     fn invalidate_expired(&mut self, n: usize) {
         let now = self.time();
-        self.invalidate(n, None, |_, it| it.state.as_ref().is_some_and(|(_, end)| *end < now));
+        self.invalidate(n, |_, it| it.state.as_ref().is_some_and(|(_, end)| *end < now));
     }
 
     /// Removes the changed keys from the tracking table of node `n`, and notifies their clients.
-    /// `by` is the link that has changed them.
-    fn invalidate(
-        &mut self,
-        n: usize,
-        by: Option<usize>,
-        is_changed: impl Fn(&Node, &Tracked) -> bool,
-    ) {
+    fn invalidate(&mut self, n: usize, is_changed: impl Fn(&Node, &Tracked) -> bool) {
         for index in (0..self.nodes[n].tracked.len()).rev() {
             if !is_changed(&self.nodes[n], &self.nodes[n].tracked[index]) {
                 continue;
             }
             let Tracked { name, links, .. } = self.nodes[n].tracked.swap_remove(index);
             for l in links {
-                if by != Some(l) || !self.links[l].is_noloop {
-                    let p = self.links[l].process;
-                    self.trace(|| format!("    to p{p}: n{n} invalidates {}", text(&name)));
-                    self.output(l, &invalidation(&name));
-                }
+                let p = self.links[l].process;
+                self.trace(|| format!("    to p{p}: n{n} invalidates {}", text(&name)));
+                self.output(l, &invalidation(&name));
             }
         }
     }

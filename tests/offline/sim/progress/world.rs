@@ -36,8 +36,6 @@ pub struct Link {
     pub process: usize,
     pub node: usize,
     pub tracking: Tracking,
-    /// Whether the client has asked not to be notified of its own changes.
-    pub is_noloop: bool,
     /// The bytes that the node sends when it has run the current pipeline.
     pub output: Vec<u8>,
     /// The arrival time of the latest message to the node, and of the latest to the process.

@@ -83,7 +83,8 @@ impl World {
 
     /// Returns the number of occasions on which later requests may overtake waiter `c`.
     fn occasions(&self, c: usize) -> u64 {
-        let habit = self.callers[c].habit;
+        let (habit, waited_from) =
+            (self.callers[c].habit, self.callers[c].wait.map_or(0, |it| it.since));
         let has_timeouts = |p: usize| {
             let mut callers = self.plan.callers.iter().filter(|it| it.process == p);
             callers.any(|it| {
@@ -99,7 +100,14 @@ impl World {
             LockKind::MultiResource => u64::from((self.plan.ttl / SECOND).ilog2()) + 2,
             _ => 0,
         };
+        // The reservation for a stopped waiter expires with its call, before any check can renew it.
+        let is_stopped = |it: &usize| {
+            let is_short_lived =
+                self.plan.processes[self.callers[*it].habit.process].is_short_lived;
+            self.running_since(*it).is_none_or(|since| since > waited_from && !is_short_lived)
+        };
+        let lapses = self.rivals(c).filter(is_stopped).count() as u64;
         // One request may take the lock when it expires, and one may pass the waiter's claim.
-        2 + excused + periods
+        2 + excused + periods + lapses
     }
 }
