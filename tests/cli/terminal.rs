@@ -53,7 +53,7 @@ impl Terminal {
         let deadline = Instant::now() + Duration::from_secs(20);
         while !self.seen().contains(text) {
             assert!(Instant::now() < deadline, "waited in vain for {text:?}:\n{}", self.seen());
-            std::thread::sleep(Duration::from_millis(5));
+            thread::sleep(Duration::from_millis(5));
         }
     }
 
