@@ -64,11 +64,6 @@ impl Timers {
         *self.slots.at(slot) = Slot::default();
     }
 
-    /// Returns the deadline of `slot`, if it has one.
-    pub fn get(&mut self, slot: u32) -> Option<Time> {
-        self.slots.at(slot).position.map(|position| self.heap[index(position)].0)
-    }
-
     /// Returns the earliest deadline.
     pub fn next(&self) -> Option<Time> {
         self.heap.first().map(|&(at, _)| at)

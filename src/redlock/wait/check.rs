@@ -226,8 +226,8 @@ impl Waiting<'_> {
             && self.waiter(query.request).pace.checks == query.check
     }
 
-    /// Records the `status` that `node` has replied to the current `query`. Returns `true` if a quorum
-    /// has replied with that.
+    /// Records the `status` that `node` has replied to the current `query`. Returns `true` if this
+    /// reply completes a quorum.
     pub(super) fn record_reply(
         &mut self,
         now: Time,

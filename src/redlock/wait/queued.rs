@@ -114,7 +114,9 @@ impl Waiting<'_> {
             for query in self.queries(id) {
                 let survey = self.waiter(id).survey();
                 let view = survey.and_then(|survey| survey.view(query.key_index.into(), node));
-                let Some(place) = view.and_then(|view| view.watch_at().and(view.place())) else {
+                let Some(place) =
+                    view.filter(|it| it.watch_at().is_some()).and_then(|it| it.place())
+                else {
                     continue;
                 };
                 // A TTL does not show that a holder has left a list since the join. The next join
