@@ -33,7 +33,7 @@ pub enum Act {
     Ignore,
     Reply(Vec<u8>),
     /// Forward the command over a new connection, like a proxy that shares connections among its
-    /// clients.
+    /// clients. The reply is an error while the server is down.
     Share,
 }
 
@@ -206,7 +206,10 @@ fn serve(
                 Act::Ignore => {}
                 Act::Reply(bytes) => client.write_all(&bytes)?,
                 Act::Share => {
-                    client.write_all(&forward(&mut TcpStream::connect(upstream)?, &words)?)?;
+                    let reply =
+                        TcpStream::connect(upstream).and_then(|mut it| forward(&mut it, &words));
+                    let reply = reply.ok().filter(|reply| !reply.is_empty());
+                    client.write_all(reply.as_deref().unwrap_or(b"-ERR the server is down\r\n"))?;
                 }
                 Act::Forward => client.write_all(&forward(&mut server, &words)?)?,
             }
