@@ -103,3 +103,33 @@ fn waiter_that_cannot_meet_its_minimum_validity_lets_others_pass() {
     let fit = world.acquire(patient(&world));
     assert!((0..300).any(|_| round_trip(&mut world) == [fit]));
 }
+
+/// In strict order, each request would reach the front with less than a round trip left.
+#[test]
+fn overload_with_equal_timeouts_keeps_the_lock_in_use() {
+    const HOLD: u32 = 10;
+    const ROUND_TRIP: u32 = 4;
+    in_both_modes(3, |mut world| {
+        let (mut held, mut grants) = (None, 0);
+        for tick in 0..2000 {
+            world.acquire(within(&world, ms(50)));
+            world.pass(ms(1));
+            if tick % ROUND_TRIP == 0 {
+                (0..3).for_each(|node| world.deliver(node));
+                (0..3).for_each(|node| world.serve(node));
+            }
+            for event in std::mem::take(&mut world.events) {
+                if let Event::Acquired { grant, .. } = event {
+                    held = Some((grant.lease, tick + HOLD));
+                    grants += u32::from(tick >= 1000);
+                }
+            }
+            if let Some((lease, _)) = held.take_if(|(_, until)| *until == tick) {
+                world.engine.release(world.now, lease, false);
+                world.carry();
+            }
+        }
+        // Without the queue, a locker pauses for up to half of the time.
+        assert!(grants >= 1000 / (HOLD + ROUND_TRIP) / 2, "{grants} grants in the last second");
+    });
+}
