@@ -9,7 +9,12 @@
 local function serve(key, run)
   local keys = {key, key .. ':wait-queue', key .. ':somebody-waits', key .. ':fencing-counter'}
   local stored = redis.pcall('GET', keys[2])
-  if type(stored) == 'string' then
+  if type(stored) ~= 'string' then
+    return stored
+  elseif string.find(stored, '^queue:1 [^\n]*$') then
+    -- The last waiter has been served, and only the heading is left.
+    redis.pcall('DEL', keys[2])
+  else
     pcall(run_queue, keys, {'leave', string.rep('0', 40), run}, stored)
   end
   return stored

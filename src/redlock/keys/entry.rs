@@ -4,7 +4,7 @@
 //! there is one, so a thousand local waiters cost the nodes no more than that. Once it is granted,
 //! the consecutive requests that can share the lock become active together.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cmp, collections::BTreeMap, time::Duration};
 
 use smallvec::SmallVec;
 
@@ -33,8 +33,8 @@ pub(crate) struct Entry {
     /// The requests that are not active yet. There are none unless one is active.
     behind: BTreeMap<Position, (RequestId, Company)>,
     contended_until: Time,
-    /// The rank of a request that gave up waiting, and the time until which another may inherit it.
-    vacated: Option<(Time, Time)>,
+    /// The standing of a request that gave up, and the time until which another may inherit it.
+    vacated: Option<(Standing, Time)>,
     /// `true` while the table has scheduled the entry's removal.
     pub(super) is_lingering: bool,
 }
@@ -46,6 +46,17 @@ pub(crate) struct Position {
     pub(crate) rank: Time,
     /// A number that orders requests of equal rank.
     pub(crate) serial: u64,
+}
+
+/// What a request has gained by waiting.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) struct Standing {
+    /// See [`Position::rank`].
+    pub(crate) rank: Time,
+    /// For a request that needs several keys: the latest period for which it has reserved them all,
+    /// and the end of that period if it is not over.
+    pub(crate) reserve_for: Duration,
+    pub(crate) reserved_until: Option<Time>,
 }
 
 /// The requests with which one request can hold a lock at the same time.
@@ -129,17 +140,13 @@ impl Entry {
         self.active.push(id);
         self.company = company;
     }
-
-    pub(super) fn is_unused(&self) -> bool {
-        self.holder.is_none() && self.active.is_empty()
-    }
 }
 
 // What the entry remembers of requests that have ended.
 impl Entry {
-    /// Records that another client holds or wants the lock.
-    pub(crate) fn record_contention(&mut self, now: Time) {
-        self.contended_until = now.after(MEMORY);
+    /// Records whether another client held or wanted the lock at this locker's latest request.
+    pub(crate) fn set_contended(&mut self, now: Time, is_contended: bool) {
+        self.contended_until = if is_contended { now.after(MEMORY) } else { Time::default() };
     }
 
     /// Returns `true` if a plain acquire would probably be refused. This only chooses a request's
@@ -148,15 +155,17 @@ impl Entry {
         now < self.contended_until
     }
 
-    /// Keeps the `rank` of a request that has stopped waiting, for a caller that asks again. A loop
-    /// of short timeouts would otherwise never reach the front.
-    pub(crate) fn vacate(&mut self, now: Time, rank: Time) {
-        self.vacated = Some((self.take_rank(now).min(rank), now.after(MEMORY)));
+    /// Keeps the `standing` of a request that has stopped waiting, for a caller that asks again. A
+    /// loop of short timeouts would otherwise never reach the front.
+    pub(crate) fn vacate(&mut self, now: Time, standing: Standing) {
+        let best = cmp::min_by_key(standing, self.take_standing(now), |it| it.rank);
+        self.vacated = Some((best, now.after(MEMORY)));
     }
 
-    /// Returns the rank of a request that starts at `now`.
-    pub(crate) fn take_rank(&mut self, now: Time) -> Time {
-        self.vacated.take().filter(|(_, until)| now < *until).map_or(now, |(rank, _)| rank)
+    /// Returns the standing of a request that starts at `now`.
+    pub(crate) fn take_standing(&mut self, now: Time) -> Standing {
+        let inherited = self.vacated.take().filter(|(_, until)| now < *until);
+        inherited.map_or(Standing { rank: now, ..Standing::default() }, |(standing, _)| standing)
     }
 
     pub(super) fn remembered_until(&self) -> Time {
@@ -164,7 +173,7 @@ impl Entry {
     }
 }
 
-/// How long an entry remembers contention and the rank of a request that gave up.
+/// How long an entry remembers contention and the standing of a request that gave up.
 pub(super) const MEMORY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -229,11 +238,15 @@ mod tests {
     #[test]
     fn oldest_vacated_rank_is_inherited_once_and_only_for_a_while() {
         let (mut entry, at) = (Entry::default(), Time::from_nanos);
-        entry.vacate(at(10), at(2));
-        entry.vacate(at(11), at(5));
-        assert_eq!([entry.take_rank(at(12)), entry.take_rank(at(13))], [at(2), at(13)]);
-        entry.vacate(at(20), at(2));
+        let since = |rank| Standing { rank, ..Standing::default() };
+        entry.vacate(at(10), since(at(2)));
+        entry.vacate(at(11), since(at(5)));
+        assert_eq!(
+            [entry.take_standing(at(12)).rank, entry.take_standing(at(13)).rank],
+            [at(2), at(13)]
+        );
+        entry.vacate(at(20), since(at(2)));
         let late = at(20).after(MEMORY);
-        assert_eq!(entry.take_rank(late), late);
+        assert_eq!(entry.take_standing(late).rank, late);
     }
 }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     redlock::{
-        keys::{Company, Position, Release},
+        keys::{Company, Position, Release, Standing},
         lease::Lease,
         request::Obstacle,
         util::{LeaseId, NodeSet, RequestId},
@@ -44,13 +44,17 @@ impl Waiting<'_> {
         };
         let entry = self.waiters.keys.open(request.kind(), request.key());
         self.waiters.serial += 1;
-        let position = Position { rank: entry.take_rank(now), serial: self.waiters.serial };
+        let standing = entry.take_standing(now);
+        let position = Position { rank: standing.rank, serial: self.waiters.serial };
         let is_active = entry.join(id, position, Company::of(request));
         // On a contended lock, a plain acquire would only be refused or split the votes.
         let may_offer = entry.is_contended(now) && entry.holder.is_none();
         let (delay, is_plain) = (request.spec().initial_delay, request.kind().is_plain());
         let state = if is_active { State::Resting } else { State::Behind };
-        *self.waiter(id) = Waiter { state, position, ..Waiter::default() };
+        let waiter = self.waiter(id);
+        *waiter = Waiter { state, position, ..Waiter::default() };
+        waiter.membership.reserve_for = standing.reserve_for;
+        waiter.timers.set(Timer::Reserve, standing.reserved_until);
         if !is_active {
             self.timers.set(id.slot(), deadline);
         } else if !delay.is_zero() {
@@ -83,10 +87,19 @@ impl Waiting<'_> {
             self.waiters.keys.open(lease.kind(), lease.key()).holder = granted;
         }
         if self.requests.get(id).is_none_or(|request| request.spec().deadline.is_none()) {
+            if let Some(lease) = held {
+                self.waiters.keys.close(now, lease.kind(), lease.key());
+            }
             return;
         }
-        let Waiter { membership, position, pace, .. } = self.waiters.by_request.at(id.slot());
+        let Waiter { membership, position, pace, timers, .. } =
+            self.waiters.by_request.at(id.slot());
         let (position, has_listened) = (*position, pace.checks > 0);
+        let standing = Standing {
+            rank: position.rank,
+            reserve_for: membership.reserve_for,
+            reserved_until: timers.running_until(Timer::Reserve, now),
+        };
         if let Some(joined_at) = membership.joined_at.filter(|_| lease.is_some()) {
             self.stats.queue_waits.add(now.since(joined_at));
         }
@@ -101,8 +114,12 @@ impl Waiting<'_> {
         let entry = self.waiters.keys.open(request.kind(), request.key());
         let was_active = entry.active().contains(&id);
         entry.leave(id, position);
-        if matches!(request.obstacle(), Obstacle::Holder(_)) {
-            entry.record_contention(now);
+        match request.obstacle() {
+            Obstacle::Holder(_) => entry.set_contended(now, true),
+            obstacle if lease.is_some() && !obstacle.is_contention() => {
+                entry.set_contended(now, false);
+            }
+            _ => {}
         }
         let admitted = match lease {
             Some(_) => {
@@ -112,7 +129,7 @@ impl Waiting<'_> {
             None => {
                 let admitted = entry.admit();
                 if request.obstacle().is_contention() || entry.head().is_some() || !was_active {
-                    entry.vacate(now, position.rank);
+                    entry.vacate(now, standing);
                 }
                 admitted
             }
@@ -188,8 +205,7 @@ impl Waiting<'_> {
 
     /// Returns `true` if this locker holds the exclusive lock that request `id` wants.
     pub(crate) fn is_held_here(&self, id: RequestId) -> bool {
-        let entry = self.requests.get(id).and_then(|it| self.waiters.keys.get(it.kind(), it.key()));
-        entry.is_some_and(|entry| entry.holder.is_some())
+        self.requests.get(id).and_then(|it| self.waiters.keys.holder(it.kind(), it.key())).is_some()
     }
 }
 

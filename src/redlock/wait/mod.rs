@@ -92,7 +92,7 @@ impl Waiters {
     /// Records that a client that does not know the wait queue waits for `key`. Only a queue can
     /// leave it a turn, so the next request joins one.
     pub(super) fn key_is_wanted(&mut self, now: Time, key: &[u8]) {
-        self.keys.open(LockKind::Exclusive, key).record_contention(now);
+        self.keys.open(LockKind::Exclusive, key).set_contended(now, true);
         self.keys.close(now, LockKind::Exclusive, key);
     }
 

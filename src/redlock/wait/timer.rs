@@ -80,7 +80,12 @@ impl TimerTable {
 
     /// Returns `true` if `timer` has been started for a time after `now`.
     pub(super) fn is_running(&self, timer: Timer, now: Time) -> bool {
-        !self.is_due(timer, now) && self.0[timer.index()] != Time::NEVER
+        self.running_until(timer, now).is_some()
+    }
+
+    /// Returns when `timer` fires, if it has been started for a time after `now`.
+    pub(super) fn running_until(&self, timer: Timer, now: Time) -> Option<Time> {
+        Some(self.0[timer.index()]).filter(|at| now < *at && *at != Time::NEVER)
     }
 
     pub(super) fn first_due(&self, now: Time) -> Option<Timer> {

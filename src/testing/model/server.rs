@@ -190,7 +190,13 @@ impl Server {
     /// Serves the wait queue of the lock `key`, which `lua/serve.lua` has released. Returns that
     /// script's reply.
     pub fn serve(&mut self, now: Time, key: &[u8]) -> i64 {
-        let is_wanted = QueueCall::serving(key).run(now, self).ends_with(b" wanted\r\n");
+        let call = QueueCall::serving(key);
+        let queue = self.queues.get(&call.queue);
+        if queue.is_some_and(|(queue, until)| now <= *until && queue.entries.is_empty()) {
+            self.queues.remove(&call.queue);
+            return 1;
+        }
+        let is_wanted = call.run(now, self).ends_with(b" wanted\r\n");
         if is_wanted { 5 } else { 1 }
     }
 

@@ -47,19 +47,43 @@ fn uncontended_locks_at_most_serve_the_queue(nodes: &Nodes) {
 }
 
 #[test]
-fn locker_stops_using_the_queue_after_the_contention_ends() {
+fn locker_stops_using_the_queue_after_a_second_or_one_free_lock() {
+    for is_idle in [true, false] {
+        let nodes = Nodes::single();
+        let Holder { guard, locker } = Holder::from_queue(&nodes);
+        let lock_once = || {
+            locker.lock(RESOURCE).acquire().unwrap().release().unwrap();
+            locker.flush(LIMIT);
+        };
+        guard.release().unwrap();
+        if is_idle {
+            thread::sleep(secs(1))
+        } else {
+            lock_once()
+        }
+        nodes.take_commands(0);
+        lock_once();
+        let commands = lock_commands(&nodes);
+        assert!(commands[0].contains("] \"SET\" "), "{commands:#?}");
+        let expected = if can(&nodes.servers()[0], REDIRECTION) { 2 } else { 3 };
+        assert_eq!(commands.len(), expected, "{commands:#?}");
+    }
+}
+
+/// The queue's rules cost several times as much as a release, and always read the clock.
+#[test]
+fn release_of_the_last_waiter_skips_the_queue_rules() {
     let nodes = Nodes::single();
-    let Holder { guard, locker } = Holder::from_queue(&nodes);
-    guard.release().unwrap();
-    // A locker remembers contention for this long.
-    thread::sleep(secs(1));
-    nodes.take_commands(0);
-    locker.lock(RESOURCE).acquire().unwrap().release().unwrap();
-    locker.flush(LIMIT);
-    let commands = lock_commands(&nodes);
-    assert!(commands[0].contains("] \"SET\" "), "{commands:#?}");
-    let expected = if can(&nodes.servers()[0], REDIRECTION) { 2 } else { 3 };
-    assert_eq!(commands.len(), expected, "{commands:#?}");
+    let server = &nodes.servers()[0];
+    if lacks(server, REDIRECTION) {
+        return;
+    }
+    let holder = Holder::from_queue(&nodes);
+    holder.locker.flush(LIMIT);
+    let before = calls(server, "time");
+    holder.release();
+    assert_eq!(calls(server, "time"), before);
+    nodes.assert_keys(&[]);
 }
 
 on_nodes!(waiters_are_silent_while_the_lock_is_unchanged: plain, cluster, old_acl);

@@ -1,5 +1,7 @@
 //! A request for several resources reserves the free ones only after it has missed a turn.
 
+use std::time::Duration;
+
 use quorlock::internal::{
     kind::LockKind,
     names,
@@ -31,12 +33,18 @@ fn free(world: &mut World, resource: &str) {
 
 /// Returns a world in which a request for "r" and "s" waits, because `taken` is held.
 fn waiting_for(taken: &str) -> World {
-    let (mut world, mut resource) = (World::new(3), Vec::new());
-    [b"r", b"s"].iter().for_each(|name| names::push(&mut resource, &[*name]));
+    let mut world = World::new(3);
     take(&mut world, taken);
-    world.acquire(Spec { kind: LockKind::MultiResource, resource: &resource, ..patient(&world) });
-    world.live(ms(1));
+    request_both(&mut world, secs(3600));
     world
+}
+
+fn request_both(world: &mut World, timeout: Duration) {
+    let (mut resource, deadline) = (Vec::new(), Some(world.now.after(timeout)));
+    [b"r", b"s"].iter().for_each(|name| names::push(&mut resource, &[*name]));
+    let kind = LockKind::MultiResource;
+    world.acquire(Spec { kind, resource: &resource, deadline, ..patient(world) });
+    world.live(ms(1));
 }
 
 /// Returns for how many tenths of a second `resource` is reserved during the next ten seconds.
@@ -82,6 +90,27 @@ fn reservation_ends_after_a_period_that_doubles_with_each_miss() {
         take(&mut world, taken);
         free(&mut world, freed);
         tenths_reserved(&mut world, freed) + 1
+    });
+    assert_eq!(periods, [10, 20, 40]);
+}
+
+/// A loop of short timeouts would otherwise forget each missed turn before it could use the next.
+#[test]
+fn request_that_follows_a_timeout_continues_the_reservation() {
+    let mut world = World::new(3);
+    take(&mut world, "r");
+    request_both(&mut world, ms(400));
+    let periods = [("r", "s"), ("s", "r"), ("r", "s")].map(|(freed, taken)| {
+        take(&mut world, taken);
+        free(&mut world, freed);
+        let is_reserved = |_: &u32| {
+            world.live(ms(100));
+            if !std::mem::take(&mut world.events).is_empty() {
+                request_both(&mut world, ms(400));
+            }
+            world.holders(freed)[0].is_some()
+        };
+        (0..100).filter(is_reserved).count() + 1
     });
     assert_eq!(periods, [10, 20, 40]);
 }
