@@ -39,32 +39,56 @@ impl Waiting<'_> {
     /// Adds a new request to the local queue for its key, and returns its first step.
     pub(crate) fn request_started(&mut self, now: Time, id: RequestId) -> Step {
         let request = waiting(self.requests, id);
-        let Some(deadline) = request.spec().deadline else {
-            return Step::Attempt;
-        };
-        let entry = self.waiters.keys.open(request.kind(), request.key());
-        self.waiters.serial += 1;
-        let standing = entry.take_standing(now);
-        let position = Position { rank: standing.rank, serial: self.waiters.serial };
-        let is_active = entry.join(id, position, Company::of(request));
-        // On a contended lock, a plain acquire would only be refused or split the votes.
-        let may_offer = entry.is_contended(now) && entry.holder.is_none();
-        let (delay, is_plain) = (request.spec().initial_delay, request.kind().is_plain());
-        let state = if is_active { State::Resting } else { State::Behind };
-        let waiter = self.waiter(id);
-        *waiter = Waiter { state, position, ..Waiter::default() };
-        waiter.membership.reserve_for = standing.reserve_for;
-        waiter.timers.set(Timer::Reserve, standing.reserved_until);
-        if !is_active {
-            self.timers.set(id.slot(), deadline);
-        } else if !delay.is_zero() {
-            self.rest(id, Timer::Start, now.after(delay));
-        } else if may_offer && is_plain {
-            return self.enter_queue(now, id).0;
-        } else {
+        if request.spec().deadline.is_none() {
             return Step::Attempt;
         }
-        Step::Wait
+        let (delay, is_plain) = (request.spec().initial_delay, request.kind().is_plain());
+        let waiter = self.waiters.by_request.at(id.slot());
+        *waiter = Waiter::default();
+        if !delay.is_zero() {
+            self.stay_away(now, id, delay);
+            return Step::Wait;
+        }
+        let entry = self.waiters.keys.open(request.kind(), request.key());
+        // On a contended lock, a plain acquire would only be refused or split the votes.
+        let may_offer = is_plain && entry.is_contended(now) && entry.holder.is_none();
+        let standing = entry.take_standing(now);
+        waiter.membership.reserve_for = standing.reserve_for;
+        waiter.timers.set(Timer::Reserve, standing.reserved_until);
+        match self.join_locally(id, standing.rank) {
+            false => Step::Wait,
+            true if may_offer => self.enter_queue(now, id).0,
+            true => Step::Attempt,
+        }
+    }
+
+    /// Adds request `id` to the local queue with `rank`, and returns `true` if it is active.
+    fn join_locally(&mut self, id: RequestId, rank: Time) -> bool {
+        self.waiters.serial += 1;
+        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        waiter.position = Position { rank, serial: self.waiters.serial };
+        let entry = self.waiters.keys.open(request.kind(), request.key());
+        let is_active = entry.join(id, waiter.position, Company::of(request));
+        waiter.state = if is_active { State::Resting } else { State::Behind };
+        if let Some(deadline) = request.spec().deadline.filter(|_| !is_active) {
+            self.timers.set(id.slot(), deadline);
+        }
+        is_active
+    }
+
+    /// Keeps request `id`, which is in no queue, out of them for `delay` or until its last attempt.
+    fn stay_away(&mut self, now: Time, id: RequestId, delay: Duration) {
+        let (request, waiter) = self.parts(id);
+        let at = now.after(delay).min(request.latest_retry(now).unwrap_or(now));
+        waiter.enter(State::Away);
+        self.timers.set(id.slot(), at);
+    }
+
+    /// Ends the delay of request `id`. If that makes it active, its start is due.
+    pub(super) fn join_at_the_back(&mut self, now: Time, id: RequestId) {
+        if self.join_locally(id, now) {
+            self.waiter(id).timers.set(Timer::Start, now);
+        }
     }
 
     /// Returns the step with which a resting request starts.
@@ -92,9 +116,10 @@ impl Waiting<'_> {
             }
             return;
         }
-        let Waiter { membership, position, pace, timers, .. } =
+        let Waiter { state, membership, position, pace, timers, .. } =
             self.waiters.by_request.at(id.slot());
         let (position, has_listened) = (*position, pace.checks > 0);
+        let is_away = matches!(state, State::Away);
         let standing = Standing {
             rank: position.rank,
             reserve_for: membership.reserve_for,
@@ -128,7 +153,9 @@ impl Waiting<'_> {
             }
             None => {
                 let admitted = entry.admit();
-                if request.obstacle().is_contention() || entry.head().is_some() || !was_active {
+                let was_blocked =
+                    request.obstacle().is_contention() || entry.head().is_some() || !was_active;
+                if was_blocked && !is_away {
                     entry.vacate(now, standing);
                 }
                 admitted
@@ -163,28 +190,20 @@ impl Waiting<'_> {
         }
     }
 
-    /// Moves request `id` to the back of all queues, because it could not use a lock that was
+    /// Takes request `id` out of all queues for a while, because it could not use a lock that was
     /// granted to it. It would otherwise keep the lock from every waiter behind it.
     pub(super) fn forfeit_turn(&mut self, now: Time, id: RequestId) {
         self.occupy(now, id, 0..0);
-        self.waiters.serial += 1;
-        let (position, retry_at) =
-            (Position { rank: now, serial: self.waiters.serial }, now.after(self.backoff(id)));
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
-        let entry = self.waiters.keys.open(request.kind(), request.key());
-        entry.leave(id, std::mem::replace(&mut waiter.position, position));
         waiter.membership.ticket = None;
-        let admitted = entry.admit();
-        if entry.join(id, position, Company::of(request)) {
-            let at = request.latest_retry(now).map_or(retry_at, |latest| latest.min(retry_at));
-            self.rest(id, Timer::Start, at);
-        } else {
-            waiter.enter(State::Behind);
-            self.timers.set(id.slot(), request.spec().deadline.unwrap_or(now));
+        let entry = self.waiters.keys.open(request.kind(), request.key());
+        entry.leave(id, waiter.position);
+        match entry.admit() {
+            Some(first) => self.admit(now, first, (id, false)),
+            None => self.waiters.keys.close(now, request.kind(), request.key()),
         }
-        if let Some(first) = admitted {
-            self.admit(now, first, (id, false));
-        }
+        let delay = self.backoff(id);
+        self.stay_away(now, id, delay);
     }
 
     /// Lets request `id` rest until [`hold_ended`](Self::hold_ended) wakes it. It may then get the

@@ -24,10 +24,14 @@ impl Waiting<'_> {
             return;
         };
         let (is_polling, ttl) = (waiter.is_polling(), request.spec().ttl.duration());
-        let Waiter { state, timers, pace, .. } = waiter;
+        let Waiter { state, timers, pace, membership, .. } = waiter;
         let Some(survey) = state.survey() else {
             return;
         };
+        if request.needs_several_keys() {
+            let last = survey.last_taken_key(self.quorum);
+            membership.awaited_key = last.unwrap_or(membership.awaited_key);
+        }
         let jitter = match outlook.due {
             Some(due) if is_polling => polling::max_jitter(pace, ttl, due > now),
             // A queued waiter that has not been called must catch the lock before an outsider does.
@@ -55,14 +59,20 @@ impl Waiting<'_> {
     ///
     /// The engine does not call this for a request that it has postponed because of congestion.
     pub(crate) fn timer_fired(&mut self, now: Time, id: RequestId) -> Step {
+        if matches!(self.waiter(id).state, State::Away) {
+            self.join_at_the_back(now, id);
+        }
         let (can_offer, quorum) = (self.can_offer(id), self.quorum);
         let (request, waiter) = self.parts(id);
         let timer = match waiter.state {
+            State::Behind if request.spec().deadline.is_some_and(|it| now < it) => {
+                return Step::Wait;
+            }
             State::Behind => return Step::TimeOut,
             // The last attempt is made in time, however long the nodes take to answer a check.
             _ if request.latest_retry(now).is_none() => return Step::Attempt,
             State::Resting if waiter.timers.is_due(Timer::Start, now) => Timer::Start,
-            State::Resting | State::Attempting(_) => Timer::Deadline,
+            State::Away | State::Resting | State::Attempting(_) => Timer::Deadline,
             _ => waiter.timers.first_due(now).unwrap_or(Timer::Refresh),
         };
         match timer {
@@ -82,15 +92,12 @@ impl Waiting<'_> {
                 self.watch(now, id);
                 Step::Wait
             }
-            Timer::Reserve => {
-                let outlooks = waiter.state.survey().map(|it| it.outlooks(quorum, Duration::ZERO));
-                let last = outlooks.and_then(|outlooks| outlooks.max_by_key(|(_, key)| key.rank()));
-                waiter.membership.awaited_key = last.map_or(0, |(index, _)| index);
-                Step::Check
-            }
-            Timer::Refresh | Timer::Renew | Timer::Watch | Timer::Poll | Timer::Recheck => {
-                Step::Check
-            }
+            Timer::Reserve
+            | Timer::Refresh
+            | Timer::Renew
+            | Timer::Watch
+            | Timer::Poll
+            | Timer::Recheck => Step::Check,
         }
     }
 }

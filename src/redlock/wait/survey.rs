@@ -105,6 +105,16 @@ impl Survey {
         places.min_by_key(|place| (is_held(place), place.position))
     }
 
+    /// Returns the index of the key that may stay taken for longest, among those that are known to
+    /// have no free quorum.
+    pub(super) fn last_taken_key(&self, quorum: Quorum) -> Option<usize> {
+        let is_taken =
+            |views: &[View]| views.iter().filter_map(View::place).count() > quorum.spare();
+        let keys = self.outlooks(quorum, Duration::ZERO).zip(self.views.chunks(self.nodes()));
+        let taken = keys.filter(|(_, views)| is_taken(views)).map(|(key, _)| key);
+        taken.max_by_key(|(_, outlook)| outlook.rank()).map(|(index, _)| index)
+    }
+
     /// Iterates over the index and the outlook of each checked key.
     pub(super) fn outlooks(
         &self,

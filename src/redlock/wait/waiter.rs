@@ -30,10 +30,12 @@ pub(super) struct Waiter {
 /// What a waiter is doing. ARCHITECTURE.md shows the transitions.
 #[derive(Debug, Default)]
 pub(super) enum State {
-    /// Other requests are ahead in the local queue.
+    /// The request is delayed, and stays out of the local queue so that it blocks no other.
     #[default]
+    Away,
+    /// Other requests are ahead in the local queue.
     Behind,
-    /// The request waits for its start, or for a holder on this locker. It ignores the nodes.
+    /// The request is about to start, or waits for a holder on this locker. It ignores the nodes.
     Resting,
     /// The nodes are voting on an acquire, or have granted the offer.
     Attempting(Cause),
@@ -115,7 +117,7 @@ impl State {
             Self::Ranking(survey) | Self::Queued(Queued { survey, .. }) | Self::Polling(survey) => {
                 Some(survey)
             }
-            Self::Behind | Self::Resting | Self::Attempting(_) => None,
+            Self::Away | Self::Behind | Self::Resting | Self::Attempting(_) => None,
         }
     }
 }

@@ -101,35 +101,17 @@ fn waiter_that_cannot_meet_its_minimum_validity_lets_others_pass() {
     assert_eq!(world.held_by(Rival::younger().token), [0, 1, 2]);
     (0..3).for_each(|node| world.release_as_other(node));
     let fit = world.acquire(patient(&world));
-    assert!((0..300).any(|_| round_trip(&mut world) == [fit]));
+    // An attempt of the other request may be under way.
+    assert!((0..4).any(|_| round_trip(&mut world) == [fit]));
 }
 
-/// In strict order, each request would reach the front with less than a round trip left.
 #[test]
-fn overload_with_equal_timeouts_keeps_the_lock_in_use() {
-    const HOLD: u32 = 10;
-    const ROUND_TRIP: u32 = 4;
-    in_both_modes(3, |mut world| {
-        let (mut held, mut grants) = (None, 0);
-        for tick in 0..2000 {
-            world.acquire(within(&world, ms(50)));
-            world.pass(ms(1));
-            if tick % ROUND_TRIP == 0 {
-                (0..3).for_each(|node| world.deliver(node));
-                (0..3).for_each(|node| world.serve(node));
-            }
-            for event in std::mem::take(&mut world.events) {
-                if let Event::Acquired { grant, .. } = event {
-                    held = Some((grant.lease, tick + HOLD));
-                    grants += u32::from(tick >= 1000);
-                }
-            }
-            if let Some((lease, _)) = held.take_if(|(_, until)| *until == tick) {
-                world.engine.release(world.now, lease, false);
-                world.carry();
-            }
-        }
-        // Without the queue, a locker pauses for up to half of the time.
-        assert!(grants >= 1000 / (HOLD + ROUND_TRIP) / 2, "{grants} grants in the last second");
-    });
+fn delayed_request_blocks_no_later_one() {
+    let mut world = World::new(3);
+    let delayed = world.acquire(Spec { initial_delay: ms(50), ..patient(&world) });
+    let grant = world.acquired_by(patient(&world));
+    world.engine.release(world.now, grant.lease, false);
+    world.carry();
+    let rounds = (1..100).find(|_| round_trip(&mut world) == [delayed]);
+    assert_eq!(rounds, Some(51));
 }

@@ -114,3 +114,14 @@ fn request_that_follows_a_timeout_continues_the_reservation() {
     });
     assert_eq!(periods, [10, 20, 40]);
 }
+
+/// The resource to wait for next must not be chosen from a check that has no replies yet.
+#[test]
+fn reservation_that_ends_during_a_check_is_not_repeated() {
+    let mut world = waiting_for("s");
+    take(&mut world, "r");
+    free(&mut world, "s");
+    world.live(ms(890));
+    world.pass(ms(120));
+    assert_eq!(tenths_reserved(&mut world, "s"), 0);
+}

@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 15] = [
+const HAZARDS: [(u64, Scene); 17] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -132,6 +132,10 @@ const HAZARDS: [(u64, Scene); 15] = [
     (21_032, Scene::Crowd),
     // A waiter that has found paused ones forgets that with its next join.
     (1_798_374_788_404_778_971, Scene::Frozen),
+    // An unfit request blocks the local queue while it backs off.
+    (1_798_377_528_126_560_424, Scene::Unfit),
+    // A reservation ends during a check, and the request then waits for a key that is free.
+    (1_798_377_674_767_873_746, Scene::LongHold),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.
