@@ -1,4 +1,14 @@
--- Starts the queue script. Most calls follow the release of a lock that has no queue, and end here.
+-- Starts the queue script.
+--
+-- A server tracks a key until its next write. The lock may have ended just before the waiter that is leaving began to track it.
+if ARGV[1] == 'leave' and tonumber(ARGV[2]) ~= 0 and redis.pcall('PTTL', KEYS[1]) == -2 then
+  local reply = redis.pcall('SET', KEYS[1], '', 'NX', 'PX', 1000)
+  if reply and reply.ok then
+    redis.call('DEL', KEYS[1])
+  end
+end
+
+-- Most calls follow the release of a lock that has no queue, and end here.
 local stored = redis.pcall('GET', KEYS[2])
 if not stored and ARGV[1] == 'leave' then
   local time, marker = redis.call('TIME'), KEYS[3] and redis.pcall('GET', KEYS[3])

@@ -190,7 +190,7 @@ impl Waiting<'_> {
         }
     }
 
-    /// Takes request `id` out of all queues for a while, because it could not use a lock that was
+    /// Moves request `id` to the back of all queues, because it could not use a lock that was
     /// granted to it. It would otherwise keep the lock from every waiter behind it.
     pub(super) fn forfeit_turn(&mut self, now: Time, id: RequestId) {
         self.occupy(now, id, 0..0);
@@ -202,7 +202,9 @@ impl Waiting<'_> {
             Some(first) => self.admit(now, first, (id, false)),
             None => self.waiters.keys.close(now, request.kind(), request.key()),
         }
-        let delay = self.backoff(id);
+        // One pause of the process is no reason to expect the same again.
+        let is_repeated = std::mem::replace(&mut self.waiter(id).has_forfeited, true);
+        let delay = if is_repeated { self.backoff(id) } else { Duration::ZERO };
         self.stay_away(now, id, delay);
     }
 

@@ -25,6 +25,8 @@ pub(super) struct Waiter {
     pub(super) failing: NodeSet,
     /// `true` if a node did not answer the latest attempt in time.
     pub(super) had_timeout: bool,
+    /// `true` if a lock has been granted with too little validity.
+    pub(super) has_forfeited: bool,
 }
 
 /// What a waiter is doing. ARCHITECTURE.md shows the transitions.

@@ -43,6 +43,8 @@ pub struct Server {
     /// Whether the memory is full, so that a script fails if its first write may need more. Only
     /// the model of the wait queue takes this into account.
     pub is_full: bool,
+    /// The latest key that a script has written without changing it, for a model of key tracking.
+    pub touched: Option<Vec<u8>>,
 }
 
 impl Server {
@@ -61,6 +63,7 @@ impl Server {
             clock: 0,
             has_compare_commands: false,
             is_full: false,
+            touched: None,
         }
     }
 

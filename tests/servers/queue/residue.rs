@@ -1,7 +1,12 @@
 //! Lockers that have finished leave nothing on the servers, and send them nothing.
 
-use std::thread;
+use std::{
+    io::Write,
+    net::{Ipv4Addr, TcpStream},
+    thread,
+};
 
+use quorlock::{internal::script::Script, testing::Server};
 use test_support::{
     all_have, block_on,
     features::{TRACKING, lacks},
@@ -14,6 +19,26 @@ use crate::queue::{
     waiters::{Holder, Waiters},
 };
 
+fn tracked_names(server: &Server) -> usize {
+    let stats = info(server, "stats");
+    let line = stats.lines().find_map(|line| line.strip_prefix("tracking_total_keys:"));
+    line.unwrap().parse().unwrap()
+}
+
+#[test]
+fn waiter_that_leaves_removes_the_name_of_an_absent_key_from_the_tracking_table() {
+    let server = Server::builder().start().unwrap();
+    if lacks(&server, TRACKING) {
+        return;
+    }
+    let mut watcher = TcpStream::connect((Ipv4Addr::LOCALHOST, server.port())).unwrap();
+    write!(watcher, "HELLO 3\r\nCLIENT TRACKING ON\r\nPTTL {KEY}\r\n").unwrap();
+    wait_until("the name is tracked", || tracked_names(&server) == 1);
+    let (script, ticket) = (Script::Queue.source(), "1".repeat(40));
+    server.command(&["EVAL", script, "2", KEY, QUEUE_KEY, "leave", &ticket, ""]).unwrap();
+    assert_eq!((tracked_names(&server), server.get(KEY).unwrap()), (0, None));
+}
+
 #[test]
 fn names_that_were_waited_for_leave_the_tracking_table() {
     const NAMES: usize = 40;
@@ -23,11 +48,7 @@ fn names_that_were_waited_for_leave_the_tracking_table() {
     if lacks(server, TRACKING) {
         return;
     }
-    let tracked = || -> usize {
-        let stats = info(server, "stats");
-        let line = stats.lines().find_map(|line| line.strip_prefix("tracking_total_keys:"));
-        line.unwrap().parse().unwrap()
-    };
+    let tracked = || tracked_names(server);
     for wait_queue in [true, false] {
         let [holder, waiter] = [(); 2].map(|()| connect(nodes.builder().wait_queue(wait_queue)));
         let names = || (0..NAMES).map(|index| format!("{wait_queue}/{index}"));

@@ -23,6 +23,10 @@ impl QueueCall {
     ///
     /// A value under the queue's key in `server.keys` counts as another application's.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let is_leaving = self.waiter().is_none() && self.ticket != Ticket::NONE;
+        if is_leaving && !server.is_full && server.live(now, &self.key).is_none() {
+            server.touched = Some(self.key.clone());
+        }
         if server.live(now, &self.queue).is_some() {
             return b"-QUEUE the key of the wait queue holds another value\r\n".into();
         }

@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 17] = [
+const HAZARDS: [(u64, Scene); 19] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -136,6 +136,10 @@ const HAZARDS: [(u64, Scene); 17] = [
     (1_798_377_528_126_560_424, Scene::Unfit),
     // A reservation ends during a check, and the request then waits for a key that is free.
     (1_798_377_674_767_873_746, Scene::LongHold),
+    // A request backs off because its process was paused during one attempt.
+    (1_798_377_679_969_855_331, Scene::Frozen),
+    // A key expires just before a waiter tracks it, and its name stays on that node.
+    (1_798_377_706_749_690_643, Scene::Killed),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.

@@ -141,9 +141,11 @@ impl World {
             self.output(receiver, &push);
         }
         // The first letter of every key is the name of its lock.
+        let touched = self.nodes[n].server.touched.take();
         self.invalidate(n, |node, tracked| {
-            keys.iter().any(|key| key[0] == tracked.name[0])
-                && node.state(now, &tracked.name, tracked.role) != tracked.state
+            touched.as_ref() == Some(&tracked.name)
+                || keys.iter().any(|key| key[0] == tracked.name[0])
+                    && node.state(now, &tracked.name, tracked.role) != tracked.state
         });
         // The queue script reads the lock's TTL last.
         if is_tracked && is_queue_call {
