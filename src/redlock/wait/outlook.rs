@@ -168,7 +168,11 @@ impl Outlook {
             _ => false,
         };
         let open = count(&|view| view.status == Status::Open);
-        let changed = count(&|view| matches!(view.status, Status::Changed { .. }));
+        let changed = count(&|view| match view.status {
+            // A reservation shows that the holder has gone.
+            Status::Taken { place, .. } => place.state == State::Reserved && view.is_notified(),
+            status => matches!(status, Status::Changed { .. }),
+        });
         let silent = count(&|view| view.place().is_some() && !view.is_notified());
         // The nodes that send no notifications may have seen the same change.
         let may_be_free_unseen =
@@ -264,6 +268,9 @@ mod tests {
         assert!(!outlook(&[changed, untracked]).is_notified);
         assert!(!outlook(&[changed, tracked, untracked]).is_notified);
         assert!(outlook(&[changed, tracked, tracked]).is_notified);
+        let place = Place { state: State::Reserved, ..Place::held(Some(CALL)) };
+        let reserved = View { status: Status::Taken { place, at: at(1) }, ..tracked };
+        assert!(!outlook(&[reserved, untracked]).is_notified);
         assert!(outlook(&[changed, changed, untracked]).is_notified, "the key is due already");
     }
 

@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 19] = [
+const HAZARDS: [(u64, Scene); 20] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -140,6 +140,8 @@ const HAZARDS: [(u64, Scene); 19] = [
     (1_798_377_679_969_855_331, Scene::Frozen),
     // A key expires just before a waiter tracks it, and its name stays on that node.
     (1_798_377_706_749_690_643, Scene::Killed),
+    // One of two nodes reports a reservation, and the other cannot report the release.
+    (1_798_378_128_014_634_851, Scene::Frozen),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.
