@@ -24,10 +24,9 @@ pub(crate) struct Entry {
     pub(crate) holder: Option<LeaseId>,
     /// When the locker first acquired the lock, if it has retaken it since without a wait queue.
     pub(crate) retaken_since: Option<Time>,
-    active: SmallVec<[RequestId; 2]>,
+    /// The active requests, in the order of their ranks.
+    active: SmallVec<[(Time, RequestId); 2]>,
     company: Company,
-    /// The rank of the request that last became active while no other was.
-    first_rank: Time,
     /// `true` if an active request has been refused since the last grant.
     is_blocked: bool,
     /// The requests that are not active yet. There are none unless one is active.
@@ -81,19 +80,20 @@ impl Company {
 impl Entry {
     /// Returns the first of the active requests.
     pub(crate) fn head(&self) -> Option<RequestId> {
-        self.active.first().copied()
+        self.active().next()
     }
 
-    pub(crate) fn active(&self) -> &[RequestId] {
-        &self.active
+    pub(crate) fn active(&self) -> impl Iterator<Item = RequestId> {
+        self.active.iter().map(|(_, id)| *id)
     }
 
     /// Adds a request, and returns `true` if it is active.
     pub(crate) fn join(&mut self, id: RequestId, position: Position, company: Company) -> bool {
         // A later request has taken the place of the one whose rank this one inherits. A loop of
         // short timeouts would starve if it had to wait for that request each time.
-        if !self.active.is_empty() && position.rank < self.first_rank {
-            self.active.insert(0, id);
+        let index = self.active.partition_point(|(rank, _)| *rank <= position.rank);
+        if index < self.active.len() {
+            self.active.insert(index, (position.rank, id));
             return true;
         }
         let is_active = self.behind.is_empty() && self.has_room_for(company);
@@ -108,7 +108,7 @@ impl Entry {
     /// Removes a request. The caller must then call [`admit`](Self::admit) until it returns `None`.
     pub(crate) fn leave(&mut self, id: RequestId, position: Position) {
         if self.behind.remove(&position).is_none() {
-            self.active.retain(|other| *other != id);
+            self.active.retain(|(_, other)| *other != id);
         }
         self.is_blocked &= !(self.active.is_empty() && self.behind.is_empty());
     }
@@ -134,10 +134,7 @@ impl Entry {
     }
 
     fn activate(&mut self, id: RequestId, position: Position, company: Company) {
-        if self.active.is_empty() {
-            self.first_rank = position.rank;
-        }
-        self.active.push(id);
+        self.active.push((position.rank, id));
         self.company = company;
     }
 }
@@ -233,6 +230,20 @@ mod tests {
         let (mut entry, ids) = queue(&[READERS; 4]);
         entry.leave(ids[0], position(0));
         assert_eq!(admitted(&mut entry), ids[1..2]);
+    }
+
+    #[test]
+    fn heir_does_not_wait_behind_a_later_request_that_was_active_with_it() {
+        let (mut slab, mut entry) = (Slab::<(), RequestTag>::new(), Entry::default());
+        let [first, later, heir] = [(); 3].map(|()| slab.claim().0);
+        let ranked = |rank, serial| Position { rank: Time::from_nanos(rank), serial };
+        assert!(
+            entry.join(first, ranked(1, 1), READERS) && entry.join(later, ranked(2, 2), READERS)
+        );
+        entry.set_blocked(true);
+        entry.leave(first, ranked(1, 1));
+        assert!(entry.join(heir, ranked(1, 3), READERS));
+        assert_eq!(entry.head(), Some(heir));
     }
 
     #[test]

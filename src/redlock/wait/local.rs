@@ -137,7 +137,7 @@ impl Waiting<'_> {
             self.waiters.set_listening(id, request, false);
         }
         let entry = self.waiters.keys.open(request.kind(), request.key());
-        let was_active = entry.active().contains(&id);
+        let was_active = entry.active().any(|other| other == id);
         entry.leave(id, position);
         match request.obstacle() {
             Obstacle::Holder(_) => entry.set_contended(now, true),
@@ -280,7 +280,7 @@ impl Waiting<'_> {
         };
         if let Some(entry) = self.waiters.keys.get_mut(lease.kind(), lease.key()) {
             entry.holder.take_if(|holder| *holder == id);
-            let active = smallvec::SmallVec::<[_; 2]>::from_slice(entry.active());
+            let active = entry.active().collect::<smallvec::SmallVec<[_; 2]>>();
             for id in active.into_iter().filter(|id| Some(*id) != successor) {
                 if matches!(self.waiter(id).state, State::Resting) {
                     self.wake(now, id);

@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 20] = [
+const HAZARDS: [(u64, Scene); 21] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -142,6 +142,8 @@ const HAZARDS: [(u64, Scene); 20] = [
     (1_798_377_706_749_690_643, Scene::Killed),
     // One of two nodes reports a reservation, and the other cannot report the release.
     (1_798_378_128_014_634_851, Scene::Frozen),
+    // After a timeout, a reader waits behind a later one that had become active with it.
+    (1_798_378_555_874_677_273, Scene::Crowd),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.

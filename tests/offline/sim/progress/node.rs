@@ -25,7 +25,7 @@ pub struct Node {
 pub struct Tracked {
     pub name: Vec<u8>,
     role: Role,
-    links: Vec<usize>,
+    pub links: Vec<usize>,
     /// The value and expiry of the key when it was first tracked.
     state: Option<(Value, Time)>,
 }

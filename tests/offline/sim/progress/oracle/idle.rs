@@ -15,7 +15,12 @@ impl World {
         let Caller { habit, wait: Some(wait), .. } = self.callers[c] else {
             return;
         };
-        let is_fit = !matches!(habit.patience, Patience::Unfit { .. });
+        let is_trying =
+            |c: usize| matches!(self.callers[c].habit.patience, Patience::Trying { .. });
+        // Attempts that do not wait can split the nodes every time, and nothing settles their tie.
+        let may_tie = is_trying(c)
+            && self.rivals(c).any(|it| is_trying(it) && self.callers[it].wait.is_some());
+        let is_fit = !matches!(habit.patience, Patience::Unfit { .. }) && !may_tie;
         let (Some(running_since), Some(free_since)) =
             (self.running_since(c).filter(|_| is_fit), self.free_since(habit.lock))
         else {

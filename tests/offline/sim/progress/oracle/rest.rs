@@ -54,6 +54,11 @@ impl World {
                 node.server.queues.iter().map(|(name, (_, until))| ("queue", name, *until));
             let markers = node.server.queue_markers.iter().map(|(name, it)| ("marker", name, *it));
             let names = node.tracked.iter().filter(|it| !(has_filled && it.name.len() == 1));
+            // Only its own leave removes the name of an absent key that a waiter has tracked.
+            let is_killed = |l: &usize| {
+                matches!(self.processes[self.links[*l].process].life, Life::Killed { .. })
+            };
+            let names = names.filter(|it| !(it.name.len() == 1 && it.links.iter().all(is_killed)));
             let names = names.map(|tracked| ("tracked name", &tracked.name, now));
             let left = keys.chain(queues).chain(markers).chain(names);
             if let Some((what, name, _)) = left.filter(|(_, _, until)| now <= *until).min() {
