@@ -101,10 +101,13 @@ impl Waiting<'_> {
         let refusals = |key: &[u8]| attempt.taken().filter(|it| *it.1 == key[prefix..]).count();
         let refused = request.keys().map(refusals).enumerate().filter(|(_, count)| *count > 0);
         let membership = &mut waiter.membership;
+        let has_missed_turn = is_miss && membership.has_entries();
         if let Some((index, _)) = refused.min_by_key(|(_, count)| Reverse(*count)) {
-            membership.awaited_key = index;
+            // A node names only the first key that is taken, so a later one may still be.
+            membership.awaited_key =
+                if has_missed_turn { index } else { index.max(membership.awaited_key) };
         }
-        if is_miss && membership.has_entries() && !waiter.timers.is_running(Timer::Reserve, now) {
+        if has_missed_turn && !waiter.timers.is_running(Timer::Reserve, now) {
             let longest = request.spec().ttl.duration().max(RESERVE_MIN);
             membership.reserve_for = (membership.reserve_for * 2).clamp(RESERVE_MIN, longest);
             waiter.timers.set(Timer::Reserve, now.after(membership.reserve_for));

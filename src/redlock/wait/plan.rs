@@ -29,8 +29,7 @@ impl Waiting<'_> {
             return;
         };
         if request.needs_several_keys() {
-            let last = survey.last_taken_key(self.quorum);
-            membership.awaited_key = last.unwrap_or(membership.awaited_key);
+            membership.awaited_key = survey.key_to_await(membership.awaited_key, self.quorum);
         }
         let jitter = match outlook.due {
             Some(due) if is_polling => polling::max_jitter(pace, ttl, due > now),

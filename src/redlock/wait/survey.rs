@@ -105,14 +105,17 @@ impl Survey {
         places.min_by_key(|place| (is_held(place), place.position))
     }
 
-    /// Returns the index of the key that may stay taken for longest, among those that are known to
-    /// have no free quorum.
-    pub(super) fn last_taken_key(&self, quorum: Quorum) -> Option<usize> {
+    /// Returns the index of the key that a request for all keys waits for next. That stays `current`
+    /// until it is free and another key is known to have no free quorum.
+    pub(super) fn key_to_await(&self, current: usize, quorum: Quorum) -> usize {
+        let is_free = |(index, key): (usize, Outlook)| index == current && key.is_open;
+        if !self.outlooks(quorum, Duration::ZERO).any(is_free) {
+            return current;
+        }
         let is_taken =
             |views: &[View]| views.iter().filter_map(View::place).count() > quorum.spare();
-        let keys = self.outlooks(quorum, Duration::ZERO).zip(self.views.chunks(self.nodes()));
-        let taken = keys.filter(|(_, views)| is_taken(views)).map(|(key, _)| key);
-        taken.max_by_key(|(_, outlook)| outlook.rank()).map(|(index, _)| index)
+        let taken = self.views.chunks(self.nodes()).position(is_taken);
+        taken.map_or(current, |offset| self.keys.start + offset)
     }
 
     /// Iterates over the index and the outlook of each checked key.

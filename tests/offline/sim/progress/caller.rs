@@ -28,7 +28,7 @@ pub struct Caller {
     pub state: State,
     /// The current wait, which lasts through the requests of one iteration.
     pub wait: Option<Wait>,
-    /// The time at which the latest request or hold ended.
+    /// The time at which the latest request or hold ended. A grant ends a request.
     pub rested_at: u64,
     rounds: u32,
     /// The number of requests that have failed in this iteration.

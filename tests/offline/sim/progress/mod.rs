@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 21] = [
+const HAZARDS: [(u64, Scene); 22] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -144,6 +144,8 @@ const HAZARDS: [(u64, Scene); 21] = [
     (1_798_378_128_014_634_851, Scene::Frozen),
     // After a timeout, a reader waits behind a later one that had become active with it.
     (1_798_378_555_874_677_273, Scene::Crowd),
+    // A refusal by its first key makes a request forget that another is held for long.
+    (1_798_378_778_843_693_388, Scene::Crowd),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.

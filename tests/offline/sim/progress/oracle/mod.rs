@@ -127,6 +127,7 @@ impl World {
 
     pub fn observe_grant(&mut self, c: usize, hold: &Hold) {
         self.oracle.grants += 1;
+        self.callers[c].rested_at = self.now;
         self.check_exclusion(c, hold.lock);
         self.check_order(c, hold);
         self.count_grant(c);
