@@ -1,6 +1,7 @@
 -- Starts the queue script.
 --
--- A server tracks a key until its next write. The lock may have ended just before the waiter that is leaving began to track it.
+-- A server tracks a key until its next write. The lock may have ended just before the waiter that
+-- is leaving began to track it.
 if ARGV[1] == 'leave' and tonumber(ARGV[2]) ~= 0 and redis.pcall('PTTL', KEYS[1]) == -2 then
   local reply = redis.pcall('SET', KEYS[1], '', 'NX', 'PX', 1000)
   if reply and reply.ok then

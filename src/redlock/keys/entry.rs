@@ -162,7 +162,8 @@ impl Entry {
     /// Returns the standing of a request that starts at `now`.
     pub(crate) fn take_standing(&mut self, now: Time) -> Standing {
         let inherited = self.vacated.take().filter(|(_, until)| now < *until);
-        inherited.map_or(Standing { rank: now, ..Standing::default() }, |(standing, _)| standing)
+        let fresh = Standing { rank: now, ..Standing::default() };
+        inherited.map_or(fresh, |(standing, _)| standing)
     }
 
     pub(super) fn remembered_until(&self) -> Time {

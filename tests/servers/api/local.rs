@@ -227,7 +227,7 @@ fn lock_expires_with_its_validity() {
     let token = theirs.token().to_string();
     // The new lock may have been granted before the last node's key expired.
     let values = values(&servers, "r");
-    assert!(values.iter().all(|value| value.as_ref().is_none_or(|value| *value == token)));
+    assert!(values.iter().flatten().all(|value| *value == token), "{values:?}");
     assert!(values.iter().flatten().count() >= 2, "{values:?}");
 }
 
