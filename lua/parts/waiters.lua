@@ -63,6 +63,9 @@ end
 
 -- Stores the queue with the text FRONT in place of the entries before offset AT.
 local function store_queue(queue, front, at, ttl)
-  local heading = string.format('queue:1 %.0f %s %s', queue.gap, queue.ticket, queue.token)
-  redis.call('SET', KEYS[2], heading .. front .. string.sub(queue.entries, at), 'PX', ttl)
+  local value = string.format('queue:1 %.0f %s %s', queue.gap, queue.ticket, queue.token) .. front .. string.sub(queue.entries, at)
+  -- A "leave" call, which has no fourth argument, rarely changes anything and has already set the expiry.
+  if value ~= stored or ARGV[4] then
+    redis.call('SET', KEYS[2], value, 'PX', ttl)
+  end
 end
