@@ -14,7 +14,7 @@ use test_support::{
     asked::{EXTEND, EXTEND_IN_FULL, RELEASE, RELEASE_IN_FULL, SET, asked},
     behind_proxies, calls, connected_by, connections_to, deletes, eventually,
     fake::{Act, Command, Fake, is_release},
-    features::own_release,
+    features::{REDIRECTION, can, own_release},
     model::NO_SCRIPT,
     ms, no_quorum,
     proxy::{Cut, Flow, Plan, Proxy},
@@ -44,7 +44,13 @@ fn r1_lost_reply_is_detected_and_never_causes_a_grant() {
         match locker.lock("r").try_acquire() {
             // The reply to the release arrives in place of the reply to the SET.
             Err(error) => assert_eq!(said(&no_quorum(error)), ["timed out after sending"]),
-            Ok(guard) => drop(guard.release().unwrap_err()),
+            Ok(guard) if can(&server, REDIRECTION) => drop(guard.release().unwrap_err()),
+            // Redis 5 gets a separate queue call after the release. Its reply exposes the loss at
+            // once, so the release is repeated in time.
+            Ok(guard) => {
+                guard.release().unwrap();
+                assert_eq!((locker.reply_counts().1, server.get("r").unwrap()), (1, None));
+            }
         }
         // The other lock is held, so any OK here would belong to another command.
         let holder = connected_alone(&server).lock("other").try_acquire().unwrap();
