@@ -6,11 +6,11 @@ use std::{
 };
 
 use quorlock::{
-    AcquireError, Drift, ExtendError, Fencing, InvalidRequest, ReleaseError, RetryPolicy,
+    AcquireError, Drift, ExtendError, Fencing, InvalidRequest, ReleaseError, RetryPolicy, Token,
     testing::Servers,
 };
 use test_support::{
-    all_have, connected, connected_by, eventually, ms, proxies,
+    all_have, connected, connected_by, eventually, features, ms, proxies,
     proxy::{Plan, Proxy},
     pttl, secs, unhurried, values,
 };
@@ -225,10 +225,16 @@ fn lock_expires_with_its_validity() {
     assert!(matches!(guard.release(), Err(ReleaseError::NotHeld(_))));
     locker.flush(secs(60));
     let token = theirs.token().to_string();
-    // The new lock may have been granted before the last node's key expired.
-    let values = values(&servers, "r");
-    assert!(values.iter().flatten().all(|value| *value == token), "{values:?}");
-    assert!(values.iter().flatten().count() >= 2, "{values:?}");
+    // The new lock may have been granted before the last node's key expired. Redis 5 stores no
+    // offer, so that node then reserves the lock for the holder instead of granting it.
+    let may_reserve = !features::can(&servers[0], features::HELLO);
+    let is_reservation = |value: &str| may_reserve && value.ends_with(Token::NONE.as_str());
+    let held = values(&servers, "r");
+    assert!(held.iter().flatten().all(|it| *it == token || is_reservation(it)), "{held:?}");
+    assert!(held.iter().flatten().filter(|it| **it == token).count() >= 2, "{held:?}");
+    theirs.release().unwrap();
+    locker.flush(secs(60));
+    assert_eq!(values(&servers, "r"), [None, None, None]);
 }
 
 #[test]
