@@ -1,4 +1,4 @@
-//! The local holder and the local queue of one key.
+//! The local queue of one key.
 //!
 //! Only the *active* requests at the front of the queue talk to the nodes. While the lock is taken
 //! there is one, so a thousand local waiters cost the nodes no more than that. Once it is granted,
@@ -9,19 +9,13 @@ use std::{cmp, collections::BTreeMap, time::Duration};
 use smallvec::SmallVec;
 
 use crate::{
-    redlock::{
-        kind::LockKind,
-        request::Request,
-        util::{LeaseId, RequestId},
-    },
+    redlock::{kind::LockKind, request::Request, util::RequestId},
     types::Time,
 };
 
 /// This locker's use of one key, or of one list of keys.
 #[derive(Debug, Default)]
 pub(crate) struct Entry {
-    /// The exclusive lock on the key, if the engine learns when it ends.
-    pub(crate) holder: Option<LeaseId>,
     /// When the locker first acquired the lock, if it has retaken it since without a wait queue.
     pub(crate) retaken_since: Option<Time>,
     /// The active requests, in the order of their ranks.

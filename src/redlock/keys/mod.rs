@@ -1,6 +1,7 @@
-//! The table of what this locker holds and wants, with one exact [`Entry`] per key.
+//! What this locker holds and wants, by key.
 //!
-//! An entry exists while it has a holder or a request, and for a second after contention.
+//! A key has an [`Entry`] while a request waits for it, and for a second after contention. A lock
+//! that is only held needs none, because a locker may hold very many.
 
 mod entry;
 mod release;
@@ -17,17 +18,21 @@ pub(super) use self::{
 use crate::{
     redlock::{
         kind::LockKind,
-        util::{LeaseId, names},
+        lease::Lease,
+        util::{LeaseId, LeaseTag, Slab, names},
     },
     types::Time,
 };
 
-/// The entries of one locker.
+/// The entries and the exclusive locks of one locker.
 #[derive(Debug)]
 pub(super) struct Keys {
     /// The same bytes can be one key, a list of keys that are all needed, or a list of which any one
     /// is enough. Each meaning has its own table.
-    tables: [HashMap<Vec<u8>, Stored, KeyHasher>; 3],
+    tables: [HashMap<Vec<u8>, Box<Entry>, KeyHasher>; 3],
+    /// The exclusive locks of which the engine learns when they end, by the hash of the key that each
+    /// lease stores. If two hashes collide, the waiters for the older lock ask the nodes instead.
+    holders: HashMap<u64, LeaseId, KeyHasher>,
     spare_buffers: Spares<Vec<u8>>,
     spare_entries: Spares<Box<Entry>>,
     /// The entries that were kept only for what they remember, each with the time to remove it.
@@ -39,27 +44,44 @@ impl Keys {
     pub(super) fn new(seed: u64) -> Self {
         let tables = [(); 3].map(|()| HashMap::with_hasher(KeyHasher(seed)));
         let (spare_buffers, spare_entries) = Default::default();
-        Self { tables, spare_buffers, spare_entries, lingering: VecDeque::new() }
+        let holders = HashMap::with_hasher(KeyHasher(seed));
+        Self { tables, holders, spare_buffers, spare_entries, lingering: VecDeque::new() }
     }
 
-    /// Returns the entry for `key`, unless it has nothing but a [`holder`](Self::holder).
+    /// Returns `true` if one of `leases` is recorded as the holder of `key`.
+    pub(super) fn is_held(
+        &self,
+        leases: &Slab<Lease, LeaseTag>,
+        kind: LockKind,
+        key: &[u8],
+    ) -> bool {
+        let holder = self.holders.get(&self.hash(kind, key)).and_then(|id| leases.get(*id));
+        holder.is_some_and(|lease| lease.key() == key)
+    }
+
+    /// Records `lease`, which has the ID `id`, as the holder of its key.
+    pub(super) fn add_holder(&mut self, id: LeaseId, lease: &Lease) {
+        self.holders.insert(self.hash(lease.kind(), lease.key()), id);
+    }
+
+    /// Forgets the holder of the key of `lease`, unless another lease has replaced `id`.
+    pub(super) fn remove_holder(&mut self, id: LeaseId, lease: &Lease) {
+        let hash = self.hash(lease.kind(), lease.key());
+        if self.holders.get(&hash) == Some(&id) {
+            self.holders.remove(&hash);
+        }
+    }
+
+    fn hash(&self, kind: LockKind, key: &[u8]) -> u64 {
+        self.holders.hasher().hash_one(key) ^ u64::try_from(table_of(kind)).unwrap_or(0)
+    }
+
     pub(super) fn get(&self, kind: LockKind, key: &[u8]) -> Option<&Entry> {
-        match self.tables[table_of(kind)].get(key)? {
-            Stored::Holder(_) => None,
-            Stored::Entry(entry) => Some(entry),
-        }
+        self.tables[table_of(kind)].get(key).map(Box::as_ref)
     }
 
-    pub(super) fn holder(&self, kind: LockKind, key: &[u8]) -> Option<LeaseId> {
-        match self.tables[table_of(kind)].get(key)? {
-            Stored::Holder(holder) => Some(*holder),
-            Stored::Entry(entry) => entry.holder,
-        }
-    }
-
-    /// Returns the entry for `key`, if there is one.
-    pub(super) fn get_mut(&mut self, kind: LockKind, key: &[u8]) -> Option<&mut Entry> {
-        Some(self.tables[table_of(kind)].get_mut(key)?.expand(&mut self.spare_entries))
+    fn get_mut(&mut self, kind: LockKind, key: &[u8]) -> Option<&mut Entry> {
+        self.tables[table_of(kind)].get_mut(key).map(Box::as_mut)
     }
 
     /// Returns the entry for `key`, and creates it if necessary.
@@ -68,27 +90,25 @@ impl Keys {
         if !table.contains_key(key) {
             let mut buffer = self.spare_buffers.take();
             buffer.extend_from_slice(key);
-            table.insert(buffer, Stored::Entry(self.spare_entries.take()));
+            table.insert(buffer, self.spare_entries.take());
         }
         self.get_mut(kind, key).expect("the table contains the key")
     }
 
-    /// Frees what the entry for `key` no longer needs, along with the entries that have lingered for
-    /// long enough. Call this after an entry's holder has changed, or a request has left it.
+    /// Removes the entry for `key` if it is unused, along with the entries that have lingered for
+    /// long enough. Call this after a hold or a request has ended.
     pub(super) fn close(&mut self, now: Time, kind: LockKind, key: &[u8]) {
-        self.shrink(now, kind, key);
+        self.remove_unused(now, kind, key);
         while self.lingering.front().is_some_and(|(until, ..)| *until <= now) {
             let (_, kind, key) = self.lingering.pop_front().expect("the queue has a front");
             self.get_mut(kind, &key).into_iter().for_each(|entry| entry.is_lingering = false);
-            self.shrink(now, kind, &key);
+            self.remove_unused(now, kind, &key);
         }
     }
 
-    /// Reduces the entry for `key` to its holder, or removes it if it has none, unless it still has a
-    /// request or something to remember.
-    fn shrink(&mut self, now: Time, kind: LockKind, key: &[u8]) {
-        let table = &mut self.tables[table_of(kind)];
-        let Some(Stored::Entry(entry)) = table.get_mut(key) else {
+    /// Removes the entry for `key`, unless it still has a request or something to remember.
+    fn remove_unused(&mut self, now: Time, kind: LockKind, key: &[u8]) {
+        let Some(entry) = self.tables[table_of(kind)].get_mut(key) else {
             return;
         };
         if entry.head().is_some() || entry.is_lingering {
@@ -98,44 +118,18 @@ impl Keys {
             entry.is_lingering = true;
             return self.lingering.push_back((entry.remembered_until(), kind, key.into()));
         }
-        let holder = entry.holder;
-        if holder.is_some() && entry.retaken_since.is_some() {
+        if entry.retaken_since.is_some() && self.holders.contains_key(&self.hash(kind, key)) {
             return;
         }
-        let (mut buffer, stored) = table.remove_entry(key).expect("the table contains the key");
-        if let Stored::Entry(mut entry) = stored {
-            *entry = Entry::default();
-            self.spare_entries.put(entry);
-        }
-        if let Some(holder) = holder {
-            table.insert(buffer, Stored::Holder(holder));
-            return;
-        }
+        let table = &mut self.tables[table_of(kind)];
+        let (mut buffer, mut entry) = table.remove_entry(key).expect("the table contains the key");
+        *entry = Entry::default();
+        self.spare_entries.put(entry);
         buffer.clear();
         self.spare_buffers.put(buffer);
         if table.capacity() / 8 > table.len().max(SPARE_MAX) {
             table.shrink_to(2 * table.len().max(SPARE_MAX));
         }
-    }
-}
-
-/// An entry in its table. A locker may hold very many locks that nobody waits for, so these take
-/// little memory.
-#[derive(Debug)]
-enum Stored {
-    Holder(LeaseId),
-    Entry(Box<Entry>),
-}
-
-impl Stored {
-    fn expand(&mut self, spares: &mut Spares<Box<Entry>>) -> &mut Entry {
-        if let Self::Holder(holder) = *self {
-            let mut entry = spares.take();
-            entry.holder = Some(holder);
-            *self = Self::Entry(entry);
-        }
-        let Self::Entry(entry) = self else { unreachable!("a holder has just been replaced") };
-        entry
     }
 }
 
@@ -178,6 +172,11 @@ impl BuildHasher for KeyHasher {
 impl Hasher for KeyHasher {
     fn write(&mut self, bytes: &[u8]) {
         self.0 = names::seeded_hash(self.0, bytes);
+    }
+
+    /// Takes the hash of a key as it is.
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
     }
 
     /// Ignores the length of a key, which the hash of its bytes includes.

@@ -39,6 +39,7 @@ impl Waiting<'_> {
     /// Records the failed `attempt` of a request that goes on waiting, and returns its next step.
     pub(crate) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
         self.record_failing_nodes(id, attempt);
+        let is_held_here = self.is_held_here(id);
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         debug_assert!(matches!(waiter.state, State::Attempting(_)), "{:?}", waiter.state);
         let cause =
@@ -52,7 +53,7 @@ impl Waiting<'_> {
         (pace.missed_at, pace.round_trip) = (now, attempt.elapsed);
         let entry = self.waiters.keys.open(request.kind(), request.key());
         entry.set_blocked(true);
-        entry.retaken_since.take_if(|_| entry.holder.is_none());
+        entry.retaken_since.take_if(|_| !is_held_here);
         let lacked_validity = attempt.granted() >= attempt.quorum() && !attempt.is_contended();
         match cause {
             // An offer ages while it waits, so an acquire may still leave enough validity.
@@ -61,7 +62,7 @@ impl Waiting<'_> {
                 self.forfeit_turn(now, id);
                 return Step::Wait;
             }
-            _ if entry.holder.is_some() => {
+            _ if is_held_here => {
                 self.await_holder(now, id);
                 return Step::Wait;
             }

@@ -51,13 +51,13 @@ impl Waiting<'_> {
         }
         let entry = self.waiters.keys.open(request.kind(), request.key());
         // On a contended lock, a plain acquire would only be refused or split the votes.
-        let may_offer = is_plain && entry.is_contended(now) && entry.holder.is_none();
+        let may_offer = is_plain && entry.is_contended(now);
         let standing = entry.take_standing(now);
         waiter.membership.reserve_for = standing.reserve_for;
         waiter.timers.set(Timer::Reserve, standing.reserved_until);
         match self.join_locally(id, standing.rank) {
             false => Step::Wait,
-            true if may_offer => self.enter_queue(now, id).0,
+            true if may_offer && !self.is_held_here(id) => self.enter_queue(now, id).0,
             true => Step::Attempt,
         }
     }
@@ -107,13 +107,10 @@ impl Waiting<'_> {
     pub(crate) fn request_ended(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         let lease = granted.and_then(|lease| self.leases.get(lease));
         let held = lease.filter(|lease| lease.is_supervised() && lease.kind().is_exclusive());
-        if let Some(lease) = held {
-            self.waiters.keys.open(lease.kind(), lease.key()).holder = granted;
+        if let Some((id, lease)) = granted.zip(held) {
+            self.waiters.keys.add_holder(id, lease);
         }
         if self.requests.get(id).is_none_or(|request| request.spec().deadline.is_none()) {
-            if let Some(lease) = held {
-                self.waiters.keys.close(now, lease.kind(), lease.key());
-            }
             return;
         }
         let Waiter { state, membership, position, pace, timers, .. } =
@@ -181,7 +178,7 @@ impl Waiting<'_> {
             };
             let entry = self.waiters.keys.open(request.kind(), request.key());
             next = entry.admit();
-            match is_granted && entry.holder.is_some() {
+            match is_granted && self.is_held_here(id) {
                 true => self.await_holder(now, id),
                 // The timer avoids recursion if the request fails at once.
                 false => self.rest(id, Timer::Start, now),
@@ -226,7 +223,8 @@ impl Waiting<'_> {
 
     /// Returns `true` if this locker holds the exclusive lock that request `id` wants.
     pub(crate) fn is_held_here(&self, id: RequestId) -> bool {
-        self.requests.get(id).and_then(|it| self.waiters.keys.holder(it.kind(), it.key())).is_some()
+        let request = self.requests.get(id);
+        request.is_some_and(|it| self.waiters.keys.is_held(self.leases, it.kind(), it.key()))
     }
 }
 
@@ -246,7 +244,7 @@ impl Waiting<'_> {
         let (step, joins) = match entry.on_release(now, lease, (next, can_queue), self.settings) {
             Release::Free => return Succession::None,
             Release::HandOff => {
-                entry.holder = None;
+                self.waiters.keys.remove_holder(id, lease);
                 return Succession::HandOff(request);
             }
             Release::Join => self.enter_queue(now, request),
@@ -278,16 +276,16 @@ impl Waiting<'_> {
         let Some(lease) = leases.get(id) else {
             return;
         };
-        if let Some(entry) = self.waiters.keys.get_mut(lease.kind(), lease.key()) {
-            entry.holder.take_if(|holder| *holder == id);
+        self.waiters.keys.remove_holder(id, lease);
+        if let Some(entry) = self.waiters.keys.get(lease.kind(), lease.key()) {
             let active = entry.active().collect::<smallvec::SmallVec<[_; 2]>>();
             for id in active.into_iter().filter(|id| Some(*id) != successor) {
                 if matches!(self.waiter(id).state, State::Resting) {
                     self.wake(now, id);
                 }
             }
-            self.waiters.keys.close(now, lease.kind(), lease.key());
         }
+        self.waiters.keys.close(now, lease.kind(), lease.key());
         if self.waiters.listeners.is_empty() {
             return;
         }
