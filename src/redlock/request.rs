@@ -100,8 +100,9 @@ pub enum Obstacle {
     /// Other clients have the lock or are ahead in its queue. Contains the request's latest refused
     /// attempt, if it has made one.
     Holder(Option<Box<Attempt>>),
-    /// At this time, a request ahead in the local queue got the lock or knew of a holder.
-    Reported(Time),
+    /// The lock was busy earlier in this request's wait. That is not passed on, or one holder would
+    /// explain every later timeout in a local queue that never empties.
+    EarlierHolder,
     /// The nodes failed this attempt, which may have been made by another request for the same key.
     Nodes(Box<Attempt>),
 }
@@ -113,37 +114,24 @@ impl Obstacle {
         if attempt.is_contended() { Self::Holder(Some(attempt)) } else { Self::Nodes(attempt) }
     }
 
-    /// Returns the part of this knowledge that applies to later requests for the same key.
-    pub fn for_successor(&self) -> Self {
+    /// Returns the part of this knowledge that applies to other requests for the same key.
+    pub fn for_others(&self) -> Option<Self> {
         match self {
-            Self::Holder(_) | Self::Reported(_) => Self::Holder(None),
-            Self::Nodes(attempt) if !attempt.is_cut_short() => self.clone(),
-            Self::Nodes(_) | Self::Unknown => Self::Unknown,
-        }
-    }
-
-    /// Returns what a request that ends at `now` passes on to the next, which began at `since`.
-    ///
-    /// A report is not passed on to a request that began after it. Otherwise one holder would
-    /// explain every later timeout in a queue that never empties.
-    pub fn pass_on(&self, now: Time, since: Time) -> Self {
-        match *self {
-            Self::Holder(_) => Self::Reported(now),
-            Self::Reported(at) if at >= since => Self::Reported(at),
-            Self::Reported(_) => Self::Unknown,
-            Self::Nodes(_) | Self::Unknown => self.for_successor(),
+            Self::Holder(_) => Some(Self::Holder(None)),
+            Self::Nodes(attempt) if !attempt.is_cut_short() => Some(self.clone()),
+            Self::Nodes(_) | Self::EarlierHolder | Self::Unknown => None,
         }
     }
 
     /// Returns `true` if the obstacle is another holder or waiter.
     pub fn is_contention(&self) -> bool {
-        matches!(self, Self::Holder(_) | Self::Reported(_))
+        matches!(self, Self::Holder(_) | Self::EarlierHolder)
     }
 
     /// Replaces this obstacle with the more recent `news`, unless that reveals less.
     pub fn update(&mut self, news: Self) {
         match (&*self, &news) {
-            (_, Self::Unknown) | (Self::Holder(_), Self::Holder(None) | Self::Reported(_)) => {}
+            (_, Self::Unknown) | (Self::Holder(_), Self::Holder(None) | Self::EarlierHolder) => {}
             (Self::Unknown, _) => *self = news,
             (_, Self::Nodes(attempt)) if attempt.is_cut_short() => {}
             _ => *self = news,
@@ -321,7 +309,7 @@ impl Request {
         let mut attempt = match self.obstacle.clone() {
             Obstacle::Unknown => return None,
             Obstacle::Holder(attempt) => attempt,
-            Obstacle::Reported(_) => None,
+            Obstacle::EarlierHolder => None,
             Obstacle::Nodes(attempt) => Some(attempt),
         };
         attempt.iter_mut().for_each(|attempt| attempt.number = self.attempts);

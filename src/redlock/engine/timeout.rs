@@ -2,9 +2,9 @@
 //! unavailable.
 //!
 //! Contention needs evidence, because callers take it to mean that another client does the work.
-//! The evidence is a refusal, a reply to a check, or a holder on this locker. A request in the local
-//! queue shares the evidence of the one at the front. A node that the deadline left too little time
-//! to reply is no evidence against that.
+//! The evidence is a refusal, a reply to a check, or a holder on this locker. The requests for
+//! one key share it. A node that the deadline left too little time to reply is no evidence against
+//! that.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::{
     redlock::{
         kind::LockKind,
         quorum::Verdict,
-        request::{Obstacle, Request},
+        request::Request,
         util::{NodeId, RequestId},
     },
     types::Time,
@@ -84,7 +84,7 @@ impl Engine {
             return Verdict::Contended;
         }
         attempt.ending = Ending::CutShort;
-        self.share_obstacle(id);
+        self.waiting().share_obstacle(id);
         if !self.requests.get(id).is_some_and(|request| request.obstacle().is_contention()) {
             return verdict;
         }
@@ -96,7 +96,7 @@ impl Engine {
     fn timeout_error(&mut self, now: Time, id: RequestId) -> Option<AcquireError> {
         let mut states = self.node_states(now, self.requests.get(id)?);
         if !states.lacks_quorum() {
-            self.share_obstacle(id);
+            self.waiting().share_obstacle(id);
             let request = self.requests.get(id)?;
             if let Some(error) = request.timeout_error() {
                 return Some(error);
@@ -115,18 +115,6 @@ impl Engine {
             }
         }
         Some(AcquireError::DeadlineExceeded(Some(Box::new(states))))
-    }
-
-    /// Updates the obstacle of request `id` from this locker's other requests and locks.
-    fn share_obstacle(&mut self, id: RequestId) {
-        let head = self.requests.get(id).and_then(|it| self.waiters.head(it.kind(), it.key()));
-        let news = match head.filter(|head| *head != id) {
-            _ if self.waiting().is_held_here(id) => Some(Obstacle::Holder(None)),
-            head => head.and_then(|head| Some(self.requests.get(head)?.obstacle().for_successor())),
-        };
-        if let Some((request, news)) = self.requests.get_mut(id).zip(news) {
-            request.obstacle_mut().update(news);
-        }
     }
 
     /// Returns a record with an error for each node that could not vote on `request` now. The other

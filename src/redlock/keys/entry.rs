@@ -9,7 +9,11 @@ use std::{cmp, collections::BTreeMap, time::Duration};
 use smallvec::SmallVec;
 
 use crate::{
-    redlock::{kind::LockKind, request::Request, util::RequestId},
+    redlock::{
+        kind::LockKind,
+        request::{Obstacle, Request},
+        util::RequestId,
+    },
     types::Time,
 };
 
@@ -26,6 +30,8 @@ pub(crate) struct Entry {
     /// The requests that are not active yet. There are none unless one is active.
     behind: BTreeMap<Position, (RequestId, Company)>,
     contended_until: Time,
+    /// The latest obstacle known from a request or a hold that has ended, and when it ended.
+    obstacle: (Obstacle, Time),
     /// The standing of a request that gave up, and the time until which another may inherit it.
     vacated: Option<(Standing, Time)>,
     /// `true` while the table has scheduled the entry's removal.
@@ -79,6 +85,11 @@ impl Entry {
 
     pub(crate) fn active(&self) -> impl Iterator<Item = RequestId> {
         self.active.iter().map(|(_, id)| *id)
+    }
+
+    /// Returns `true` if a request waits for the active ones.
+    pub(crate) fn has_inactive(&self) -> bool {
+        !self.behind.is_empty()
     }
 
     /// Adds a request, and returns `true` if it is active.
@@ -144,6 +155,18 @@ impl Entry {
     /// first command, so a wrong answer costs at most a round trip.
     pub(crate) fn is_contended(&self, now: Time) -> bool {
         now < self.contended_until
+    }
+
+    /// Keeps the `obstacle` known from a request or a hold that ends at `now`.
+    pub(crate) fn record_obstacle(&mut self, now: Time, obstacle: Obstacle) {
+        self.obstacle =
+            (if obstacle.is_contention() { Obstacle::EarlierHolder } else { obstacle }, now);
+    }
+
+    /// Returns the recorded obstacle, if it applies to a request that began at `since`.
+    pub(crate) fn obstacle_since(&self, since: Time) -> Option<&Obstacle> {
+        let (obstacle, at) = &self.obstacle;
+        (since <= *at).then_some(obstacle)
     }
 
     /// Keeps the `standing` of a request that has stopped waiting, for a caller that asks again. A

@@ -64,12 +64,10 @@ impl Keys {
         self.holders.insert(self.hash(lease.kind(), lease.key()), id);
     }
 
-    /// Forgets the holder of the key of `lease`, unless another lease has replaced `id`.
-    pub(super) fn remove_holder(&mut self, id: LeaseId, lease: &Lease) {
+    /// Forgets the holder of the key of `lease` and returns `true`, if that holder is `id`.
+    pub(super) fn remove_holder(&mut self, id: LeaseId, lease: &Lease) -> bool {
         let hash = self.hash(lease.kind(), lease.key());
-        if self.holders.get(&hash) == Some(&id) {
-            self.holders.remove(&hash);
-        }
+        self.holders.get(&hash) == Some(&id) && self.holders.remove(&hash).is_some()
     }
 
     fn hash(&self, kind: LockKind, key: &[u8]) -> u64 {
@@ -80,7 +78,7 @@ impl Keys {
         self.tables[table_of(kind)].get(key).map(Box::as_ref)
     }
 
-    fn get_mut(&mut self, kind: LockKind, key: &[u8]) -> Option<&mut Entry> {
+    pub(super) fn get_mut(&mut self, kind: LockKind, key: &[u8]) -> Option<&mut Entry> {
         self.tables[table_of(kind)].get_mut(key).map(Box::as_mut)
     }
 

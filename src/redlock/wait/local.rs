@@ -136,55 +136,62 @@ impl Waiting<'_> {
         let entry = self.waiters.keys.open(request.kind(), request.key());
         let was_active = entry.active().any(|other| other == id);
         entry.leave(id, position);
-        match request.obstacle() {
-            Obstacle::Holder(_) => entry.set_contended(now, true),
-            obstacle if lease.is_some() && !obstacle.is_contention() => {
-                entry.set_contended(now, false);
-            }
-            _ => {}
+        let was_busy = request.obstacle().is_contention()
+            || entry.obstacle_since(request.requested_at()).is_some_and(Obstacle::is_contention);
+        if let Obstacle::Holder(_) = request.obstacle() {
+            entry.set_contended(now, true);
+        } else if lease.is_some() && !was_busy {
+            entry.set_contended(now, false);
         }
-        let admitted = match lease {
-            Some(_) => {
-                entry.set_blocked(false);
-                entry.admit()
-            }
-            None => {
-                let admitted = entry.admit();
-                let was_blocked =
-                    request.obstacle().is_contention() || entry.head().is_some() || !was_active;
-                if was_blocked && !is_away {
-                    entry.vacate(now, standing);
-                }
-                admitted
-            }
-        };
-        match admitted {
-            Some(first) => self.admit(now, first, (id, lease.is_some())),
-            None => self.waiters.keys.close(now, request.kind(), request.key()),
+        if lease.is_some() {
+            entry.set_blocked(false);
+        } else if !is_away
+            && (was_busy || !was_active || entry.head().is_some() || entry.has_inactive())
+        {
+            entry.vacate(now, standing);
         }
+        self.advance_queue(now, id, lease.is_some());
     }
 
-    /// Starts the request `first`, which has become active, and all that can become active with it.
-    /// They learn what request `ahead` knew, which may have been granted.
-    fn admit(&mut self, now: Time, first: RequestId, (ahead, is_granted): (RequestId, bool)) {
-        let mut next = Some(first);
+    /// Starts the requests that become active because request `left` has left the local queue, with
+    /// the lock if `is_granted` is set.
+    fn advance_queue(&mut self, now: Time, left: RequestId, is_granted: bool) {
+        let request = waiting(self.requests, left);
+        let entry = self.waiters.keys.open(request.kind(), request.key());
+        // The others may have too little time left to learn anything from the nodes.
+        let news = match is_granted {
+            true => entry.has_inactive().then_some(Obstacle::Holder(None)),
+            false => request.obstacle().for_others(),
+        };
+        news.into_iter().for_each(|news| entry.record_obstacle(now, news));
+        let mut next = entry.admit();
+        self.waiters.keys.close(now, request.kind(), request.key());
         while let Some(id) = next {
-            let (request, obstacle) =
-                (waiting(self.requests, id), waiting(self.requests, ahead).obstacle());
-            // The request may have too little time left to learn anything from the nodes.
-            let news = match is_granted {
-                true => Obstacle::Reported(now),
-                false => obstacle.pass_on(now, request.requested_at()),
-            };
-            let entry = self.waiters.keys.open(request.kind(), request.key());
-            next = entry.admit();
+            let request = waiting(self.requests, id);
+            next = self.waiters.keys.open(request.kind(), request.key()).admit();
             match is_granted && self.is_held_here(id) {
                 true => self.await_holder(now, id),
                 // The timer avoids recursion if the request fails at once.
                 false => self.rest(id, Timer::Start, now),
             }
-            self.record_obstacle(id, news);
         }
+    }
+
+    /// Updates the obstacle of request `id` from this locker's other requests and locks.
+    pub(crate) fn share_obstacle(&mut self, id: RequestId) {
+        let request = waiting(self.requests, id);
+        let entry = self.waiters.keys.get(request.kind(), request.key());
+        let known = |id| waiting(self.requests, id).obstacle().for_others();
+        let news = match self.is_held_here(id) {
+            true => Some(Obstacle::Holder(None)),
+            false => entry.and_then(|entry| {
+                let current = entry.active().find_map(known);
+                let earlier =
+                    entry.obstacle_since(request.requested_at()).filter(|_| known(id).is_none());
+                current.or_else(|| earlier.cloned())
+            }),
+        };
+        news.into_iter().for_each(|news| self.record_obstacle(id, news));
     }
 
     /// Moves request `id` to the back of all queues, because it could not use a lock that was
@@ -193,12 +200,8 @@ impl Waiting<'_> {
         self.occupy(now, id, 0..0);
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         waiter.membership.ticket = None;
-        let entry = self.waiters.keys.open(request.kind(), request.key());
-        entry.leave(id, waiter.position);
-        match entry.admit() {
-            Some(first) => self.admit(now, first, (id, false)),
-            None => self.waiters.keys.close(now, request.kind(), request.key()),
-        }
+        self.waiters.keys.open(request.kind(), request.key()).leave(id, waiter.position);
+        self.advance_queue(now, id, false);
         // One pause of the process is no reason to expect the same again.
         let is_repeated = std::mem::replace(&mut self.waiter(id).has_forfeited, true);
         let delay = if is_repeated { self.backoff(id) } else { Duration::ZERO };
@@ -222,7 +225,7 @@ impl Waiting<'_> {
     }
 
     /// Returns `true` if this locker holds the exclusive lock that request `id` wants.
-    pub(crate) fn is_held_here(&self, id: RequestId) -> bool {
+    pub(super) fn is_held_here(&self, id: RequestId) -> bool {
         let request = self.requests.get(id);
         request.is_some_and(|it| self.waiters.keys.is_held(self.leases, it.kind(), it.key()))
     }
@@ -276,8 +279,11 @@ impl Waiting<'_> {
         let Some(lease) = leases.get(id) else {
             return;
         };
-        self.waiters.keys.remove_holder(id, lease);
-        if let Some(entry) = self.waiters.keys.get(lease.kind(), lease.key()) {
+        let was_holder = self.waiters.keys.remove_holder(id, lease);
+        if let Some(entry) = self.waiters.keys.get_mut(lease.kind(), lease.key()) {
+            if was_holder && entry.head().is_some() {
+                entry.record_obstacle(now, Obstacle::Holder(None));
+            }
             let active = entry.active().collect::<smallvec::SmallVec<[_; 2]>>();
             for id in active.into_iter().filter(|id| Some(*id) != successor) {
                 if matches!(self.waiter(id).state, State::Resting) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorlock::{
     AcquireError,
     internal::{engine::Event, kind::LockKind, request::Spec},
+    testing::random::Random,
 };
 use test_support::world::{World, ms, secs, spec, votes, watched};
 
@@ -267,4 +268,66 @@ fn holder_that_left_before_a_request_began_does_not_explain_its_timeout() {
     }
     let Some(Event::NotAcquired { error, .. }) = last else { panic!("{last:?}") };
     assert!(error.is_unavailable(), "{error}");
+}
+
+/// The request that knew of the holder has just ended, and the next has had no reply yet.
+#[test]
+fn holder_is_remembered_while_the_front_of_the_local_queue_changes() {
+    for kind in [LockKind::Exclusive, LockKind::Shared, LockKind::Permit] {
+        for mut world in busy_worlds() {
+            let request =
+                |world: &World, timeout| Spec { kind, max_holders: 2, ..waiter(world, timeout) };
+            let first = world.acquire(request(&world, secs(60)));
+            world.live(ms(10));
+            world.acquire(request(&world, secs(60)));
+            world.acquire(request(&world, ms(500)));
+            world.live(ms(499));
+            world.engine.cancel(world.now, first);
+            world.acquire(request(&world, secs(60)));
+            world.pass(ms(1));
+            assert_contended(&mut world, 1);
+        }
+    }
+}
+
+/// The first waiter has not heard from the nodes since this locker released the lock.
+#[test]
+fn local_hold_that_has_just_ended_is_contention() {
+    let mut world = World::with_settings(World::greetings(3), |it| it.max_handoffs = 0).connected();
+    world.acquire(waiter(&world, secs(60)));
+    let next = world.acquire(waiter(&world, secs(60)));
+    world.settle();
+    let grant = world.granted();
+    world.live(ms(10));
+    world.acquire(waiter(&world, secs(60)));
+    world.acquire(waiter(&world, ms(500)));
+    world.live(ms(499));
+    world.engine.release(world.now, grant.lease, false);
+    world.engine.cancel(world.now, next);
+    world.pass(ms(1));
+    assert_contended(&mut world, 1);
+}
+
+#[test]
+fn every_timeout_of_many_loops_on_a_busy_lock_is_contended() {
+    for seed in 0..6 {
+        println!("seed {seed}");
+        let mut random = Random(seed);
+        for mut world in busy_worlds() {
+            let (mut resting, mut timeouts) = (12, 0);
+            while timeouts < 150 {
+                for _ in 0..random.between(0, resting) {
+                    let kind =
+                        random.pick(&[LockKind::Exclusive, LockKind::Shared, LockKind::Permit]);
+                    let timeout = ms(random.pick(&[60, 63, 100, 250]));
+                    world.acquire(Spec { kind, max_holders: 2, ..waiter(&world, timeout) });
+                    resting -= 1;
+                }
+                live_slowly(&mut world, ms(4), ms(4));
+                let count = world.events.len();
+                assert_contended(&mut world, count);
+                (resting, timeouts) = (resting + count as u64, timeouts + count);
+            }
+        }
+    }
 }
