@@ -4,7 +4,11 @@
 //! there is one, so a thousand local waiters cost the nodes no more than that. Once it is granted,
 //! the consecutive requests that can share the lock become active together.
 
-use std::{cmp, collections::BTreeMap, time::Duration};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+    time::Duration,
+};
 
 use smallvec::SmallVec;
 
@@ -32,8 +36,11 @@ pub(crate) struct Entry {
     contended_until: Time,
     /// The latest obstacle known from a request or a hold that has ended, and when it ended.
     obstacle: (Obstacle, Time),
-    /// The standing of a request that gave up, and the time until which another may inherit it.
-    vacated: Option<(Standing, Time)>,
+    /// The standings of requests that gave up, oldest first, each with the time until which another
+    /// may inherit it. Every request removes one, so they never outnumber the concurrent requests.
+    vacated: BinaryHeap<Reverse<(Standing, Time)>>,
+    /// The latest of those times.
+    vacated_until: Time,
     /// `true` while the table has scheduled the entry's removal.
     pub(super) is_lingering: bool,
 }
@@ -48,7 +55,7 @@ pub(crate) struct Position {
 }
 
 /// What a request has gained by waiting.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Standing {
     /// See [`Position::rank`].
     pub(crate) rank: Time,
@@ -94,14 +101,8 @@ impl Entry {
 
     /// Adds a request, and returns `true` if it is active.
     pub(crate) fn join(&mut self, id: RequestId, position: Position, company: Company) -> bool {
-        // A later request has taken the place of the one whose rank this one inherits. A loop of
-        // short timeouts would starve if it had to wait for that request each time.
-        let index = self.active.partition_point(|(rank, _)| *rank <= position.rank);
-        if index < self.active.len() {
-            self.active.insert(index, (position.rank, id));
-            return true;
-        }
-        let is_active = self.behind.is_empty() && self.has_room_for(company);
+        let is_active =
+            self.precedes_head(position) || self.behind.is_empty() && self.has_room_for(company);
         if is_active {
             self.activate(id, position, company);
         } else {
@@ -121,7 +122,7 @@ impl Entry {
     /// Activates the first request that is not active, if it can be.
     pub(crate) fn admit(&mut self) -> Option<RequestId> {
         let (&position, &(id, company)) = self.behind.first_key_value()?;
-        self.has_room_for(company).then(|| {
+        (self.precedes_head(position) || self.has_room_for(company)).then(|| {
             self.behind.pop_first();
             self.activate(id, position, company);
             id
@@ -133,14 +134,23 @@ impl Entry {
         self.is_blocked = is_blocked;
     }
 
+    /// Returns `true` if `position` has an inherited rank that is older than all active ones. A loop of
+    /// short timeouts would starve if it had to wait for a later request each time.
+    fn precedes_head(&self, position: Position) -> bool {
+        self.active.first().is_some_and(|(rank, _)| position.rank < *rank)
+    }
+
     fn has_room_for(&self, company: Company) -> bool {
         self.active.is_empty()
             || !self.is_blocked && company == self.company && self.active.len() < company.size
     }
 
     fn activate(&mut self, id: RequestId, position: Position, company: Company) {
-        self.active.push((position.rank, id));
-        self.company = company;
+        if self.active.is_empty() {
+            self.company = company;
+        }
+        let index = self.active.partition_point(|(rank, _)| *rank <= position.rank);
+        self.active.insert(index, (position.rank, id));
     }
 }
 
@@ -172,19 +182,20 @@ impl Entry {
     /// Keeps the `standing` of a request that has stopped waiting, for a caller that asks again. A
     /// loop of short timeouts would otherwise never reach the front.
     pub(crate) fn vacate(&mut self, now: Time, standing: Standing) {
-        let best = cmp::min_by_key(standing, self.take_standing(now), |it| it.rank);
-        self.vacated = Some((best, now.after(MEMORY)));
+        self.vacated_until = now.after(MEMORY);
+        self.vacated.push(Reverse((standing, self.vacated_until)));
     }
 
     /// Returns the standing of a request that starts at `now`.
     pub(crate) fn take_standing(&mut self, now: Time) -> Standing {
-        let inherited = self.vacated.take().filter(|(_, until)| now < *until);
+        let inherited =
+            std::iter::from_fn(|| self.vacated.pop()).find(|Reverse((_, until))| now < *until);
         let fresh = Standing { rank: now, ..Standing::default() };
-        inherited.map_or(fresh, |(standing, _)| standing)
+        inherited.map_or(fresh, |Reverse((standing, _))| standing)
     }
 
     pub(super) fn remembered_until(&self) -> Time {
-        self.vacated.map_or(self.contended_until, |(_, until)| until.max(self.contended_until))
+        self.vacated_until.max(self.contended_until)
     }
 }
 
@@ -265,15 +276,12 @@ mod tests {
     }
 
     #[test]
-    fn oldest_vacated_rank_is_inherited_once_and_only_for_a_while() {
+    fn vacated_ranks_are_inherited_in_order_once_and_only_for_a_while() {
         let (mut entry, at) = (Entry::default(), Time::from_nanos);
         let since = |rank| Standing { rank, ..Standing::default() };
-        entry.vacate(at(10), since(at(2)));
-        entry.vacate(at(11), since(at(5)));
-        assert_eq!(
-            [entry.take_standing(at(12)).rank, entry.take_standing(at(13)).rank],
-            [at(2), at(13)]
-        );
+        entry.vacate(at(10), since(at(5)));
+        entry.vacate(at(11), since(at(2)));
+        assert_eq!([12, 13, 14].map(|now| entry.take_standing(at(now)).rank), [2, 5, 14].map(at));
         entry.vacate(at(20), since(at(2)));
         let late = at(20).after(MEMORY);
         assert_eq!(entry.take_standing(late).rank, late);

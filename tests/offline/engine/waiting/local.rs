@@ -67,6 +67,41 @@ fn request_right_after_a_timeout_or_cancellation_keeps_the_ticket_time() {
     }
 }
 
+#[test]
+fn loops_that_time_out_together_all_keep_their_places() {
+    const LOOPS: usize = 50;
+    for kind in [LockKind::Exclusive, LockKind::Shared, LockKind::Permit] {
+        let mut world = World::new(3);
+        world.taken_until(world.now.after(secs(600)));
+        let ask = |world: &mut World| {
+            [(); LOOPS]
+                .map(|()| world.acquire(Spec { kind, max_holders: 2, ..within(world, secs(1)) }))
+        };
+        let mut loops = ask(&mut world);
+        world.live(ms(10));
+        let later = world.acquire(patient(&world));
+        for _ in 0..3 {
+            world.live(secs(1));
+            assert_eq!(world.events.drain(..).count(), LOOPS);
+            loops = ask(&mut world);
+            world.settle();
+            assert_eq!(world.entries(0).len(), 2, "one loop joins ahead of the later request");
+        }
+        (0..3).for_each(|node| world.release_as_other(node));
+        let mut order = Vec::new();
+        while !order.contains(&later) {
+            world.live(ms(1));
+            for event in std::mem::take(&mut world.events) {
+                let Event::Acquired { request, grant } = event else { panic!("{event:?}") };
+                order.push(request);
+                world.engine.release(world.now, grant.lease, false);
+                world.carry();
+            }
+        }
+        assert_eq!(order, [&loops[..], &[later]].concat(), "{kind:?}");
+    }
+}
+
 /// In strict order, each request would reach the front with less than a round trip left.
 #[test]
 fn lock_is_still_granted_if_requests_arrive_faster_than_they_are_served() {
