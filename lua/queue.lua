@@ -192,7 +192,7 @@ while at <= #entries and not first do
   local is_own = entry and entry.ticket == ticket
   if not entry or not entry.is_subscribed and entry.seen < silent_before then
     is_changed = true
-  elseif entry.due > 0 and entry.due < now and not is_held then
+  elseif entry.due > 0 and entry.due < now then
     is_changed, lapsed = true, lapsed + 1
     silent_before = math.max(silent_before, entry.due - (entry.is_called and CALL or BLOCK))
     if entry.is_subscribed then

@@ -2,11 +2,11 @@
 
 use std::thread;
 
-use test_support::{block_on, ms, on_all};
+use test_support::{all_have, block_on, ms, on_all};
 
 use crate::queue::{
     client::{Api, Client, Kind, connect, request},
-    nodes::{KEY, LIMIT, Nodes, RESOURCE, TTL, wait_until},
+    nodes::{KEY, LIMIT, Nodes, QUEUE_KEY, RESOURCE, TTL, wait_until},
     waiters::{Holder, Waiters},
 };
 
@@ -96,6 +96,23 @@ fn waiter_that_cancels_during_its_grant_passes_the_lock_on(nodes: &Nodes) {
         drop(guard);
         thread::sleep(ms(round) / 10);
         drop(cancelled);
+        waiters.assert_served_in_order();
+        nodes.assert_keys(&[]);
+    }
+}
+
+on_nodes!(lapsed_waiter_is_dropped_although_a_newcomer_holds_the_lock: plain, old_acl);
+
+/// If it stayed, each release would call it again, and a newcomer would win after each lapse.
+fn lapsed_waiter_is_dropped_although_a_newcomer_holds_the_lock(nodes: &Nodes) {
+    for kind in [Kind::Exclusive, Kind::Shared, Kind::Permit(1), Kind::Multi] {
+        let holder = Holder::uncontended(nodes);
+        all_have(nodes.servers(), KEY);
+        let lapsed = format!("queue:1 0 - -\n{:040} x1 pull called 1000 1300 - stopped", 1);
+        on_all(nodes.servers(), &["SET", QUEUE_KEY, &lapsed, "PX", "600000"]);
+        let waiters = Waiters::queued(nodes, &[kind]);
+        assert_eq!(nodes.queues(RESOURCE), vec![waiters.labels(); 3], "{kind:?}");
+        holder.release();
         waiters.assert_served_in_order();
         nodes.assert_keys(&[]);
     }

@@ -238,7 +238,7 @@ impl<'a> Run<'a> {
             let is_own = entry.ticket == self.call.ticket;
             if !entry.is_subscribed && entry.seen < silent_before {
                 self.is_changed = true;
-            } else if entry.due > 0 && entry.due < self.now && !self.is_held {
+            } else if entry.due > 0 && entry.due < self.now {
                 (self.is_changed, self.lapsed) = (true, self.lapsed + 1);
                 let period = if entry.is_called { CALL } else { BLOCK };
                 silent_before = silent_before.max(entry.due.saturating_sub(period));

@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 22] = [
+const HAZARDS: [(u64, Scene); 23] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -146,6 +146,8 @@ const HAZARDS: [(u64, Scene); 22] = [
     (1_798_378_555_874_677_273, Scene::Crowd),
     // A refusal by its first key makes a request forget that another is held for long.
     (1_798_378_778_843_693_388, Scene::Crowd),
+    // A stopped waiter is called again and again, because a newcomer wins after each lapse.
+    (1_798_422_640_765_179_672, Scene::Crowd),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.

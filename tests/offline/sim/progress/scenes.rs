@@ -18,6 +18,8 @@ pub enum Scene {
     Frozen,
     /// Waiters are killed in the queue, usually while a client subscribes to all channels.
     Killed,
+    /// A loop of attempts takes the lock whenever the turn of a stopped waiter lapses.
+    Barging,
     /// Some holders cannot publish to the waiters behind them.
     MixedUsers,
     /// Nodes run out of memory while waiters are queued.
@@ -46,6 +48,7 @@ impl Scene {
         ];
         match (seed % Self::CYCLE) as usize {
             0 => Steady,
+            39 => Barging,
             index => arranged.repeat(3).get(index - 1).copied().unwrap_or(Crowd),
         }
     }
@@ -58,6 +61,7 @@ pub fn draw(scene: Scene, random: &mut Random) -> Plan {
         Scene::Retaking => stage.retaking(),
         Scene::Frozen => stage.stopped_waiters(false),
         Scene::Killed => stage.stopped_waiters(true),
+        Scene::Barging => stage.barging(),
         Scene::MixedUsers => stage.mixed_users(),
         Scene::FullMemory => stage.full_memory(),
         Scene::Unfit => stage.unfit(),
@@ -157,6 +161,17 @@ impl Stage<'_> {
         }
         let count = self.random.between(1, 2);
         self.waiters(count, stop - 50 * MS..stop + 500 * MS);
+    }
+
+    fn barging(&mut self) {
+        let are_killed = self.random.coin();
+        self.stopped_waiters(are_killed);
+        // The loop would run for long if a stopped waiter were granted a long TTL.
+        self.plan.ttl = 3 * SECOND;
+        let (p, lock) = (self.process_at(MS / 10), self.lock(1));
+        let (gap, hold) = (self.random.between(10, 40) * MS, self.random.between(50, 500) * MS);
+        let patience = Patience::Trying { gap };
+        self.add(Habit { patience, start: SECOND, hold, rounds: Some(12), ..once(p, lock) });
     }
 
     fn mixed_users(&mut self) {
