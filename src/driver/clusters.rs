@@ -65,6 +65,9 @@ impl Clusters {
     /// and writes commands as that node's `router` requests. Never blocks.
     pub(super) fn flush(&mut self, now: Time, network: &mut Network) {
         for cluster in &mut self.0 {
+            for (server, link) in cluster.router.servers().zip(&cluster.links) {
+                cluster.router.set_pending_lookup(server, network.pending_lookup(*link));
+            }
             cluster.router.handle_timeout(now);
             cluster.apply_actions(network);
             cluster.write(network);

@@ -328,6 +328,11 @@ impl Cluster {
         self.advance(now);
     }
 
+    /// Sets the error to report for `server` while its connection attempt waits for a DNS lookup.
+    pub fn set_pending_lookup(&mut self, server: ServerId, error: Option<NodeError>) {
+        self.servers[server.index()].lookup = error;
+    }
+
     /// Processes bytes that were read from `server`.
     pub fn handle_input(&mut self, now: Time, server: ServerId, bytes: &[u8]) {
         let from = &mut self.servers[server.index()];

@@ -423,8 +423,9 @@ impl Cluster {
 
     /// Returns the error for a server that is not ready, with its endpoint and last failure.
     pub(super) fn unavailable_error(&self, id: ServerId) -> NodeError {
-        let Server { endpoint, error, .. } = &self.servers[id.index()];
-        let reason = error.as_ref().map_or_else(|| "still connecting".into(), ToString::to_string);
+        let Server { endpoint, error, lookup, .. } = &self.servers[id.index()];
+        let error = lookup.as_ref().or(error.as_ref());
+        let reason = error.map_or_else(|| "still connecting".into(), ToString::to_string);
         unavailable(format!("{endpoint}: {reason}"))
     }
 

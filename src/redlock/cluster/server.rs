@@ -50,6 +50,8 @@ pub(super) struct Server {
     /// The error with which a connection or connection attempt last failed. Cleared by a successful
     /// handshake and at the start of discovery.
     pub(super) error: Option<NodeError>,
+    /// The error that names the DNS lookup for which the connection attempt waits, if any.
+    pub(super) lookup: Option<NodeError>,
     /// Whether the server is presumed down, because it has timed out, stayed silent for long or
     /// failed twice in a row.
     ///
@@ -128,6 +130,7 @@ impl Server {
             witnessed_at: None,
             has_master_handshake: false,
             error: None,
+            lookup: None,
             is_unreachable: false,
             is_stalled: false,
             history: History::default(),
@@ -300,9 +303,10 @@ impl Server {
         let is_in_doubt = self.purposes().any(|it| matches!(it, Purpose::Command(_)));
         self.reset(now);
         let backoff = self.connection.backoff_mut();
-        self.is_unreachable |= backoff.has_failed() || matches!(error, NodeError::Timeout);
+        let is_timeout = matches!(error, NodeError::Timeout);
+        self.is_unreachable |= backoff.has_failed() || is_timeout;
         backoff.record_failure();
-        self.error = Some(error);
+        self.error = Some(self.lookup.take().filter(|_| is_timeout).unwrap_or(error));
         is_in_doubt
     }
 

@@ -9,11 +9,12 @@ use std::{
 
 use quorlock::{
     ConnectError, KeyState, LocalLocker, RestartGuard, Vote,
-    testing::{Server, Servers},
+    testing::{Answer, Server, Servers},
 };
 use test_support::{
     calls,
     child::{black_hole, in_namespace, ip, overlay},
+    cluster::Cluster,
     eventually, ms, said, secs, unhurried,
 };
 
@@ -185,6 +186,34 @@ fn t16_slow_lookup_is_named_for_every_node_type() {
                 assert!(!error.contains("slow or distant"), "{url}: {error}");
             }
         }
+    });
+}
+
+#[test]
+fn t16_slow_lookup_of_one_master_of_a_cluster_is_named() {
+    in_namespace(|| {
+        name_server(secs(600));
+        overlay("/etc/resolv.conf", "nameserver 127.0.0.1\noptions timeout:30 attempts:1\n");
+        node_test(&["127.0.0.1"]);
+        let cluster = Cluster::start(3, &[]);
+        let resource = cluster.name_at(2);
+        for (server, name) in cluster.servers.iter().zip(["node.test", "node.test", "slow.test"]) {
+            let answer = server.command(&["CONFIG", "SET", "cluster-announce-hostname", name]);
+            if answer.unwrap() != Answer::Text("OK".into()) {
+                return println!("skipped: the server does not support hostnames in a cluster");
+            }
+        }
+        cluster.configure("cluster-preferred-endpoint-type", "hostname");
+        for server in &cluster.servers {
+            eventually("the names have spread", || {
+                let map = format!("{:?}", server.command(&["CLUSTER", "SLOTS"]).unwrap());
+                map.matches(".test").count() == 3
+            });
+        }
+        let builder = unhurried().node(cluster.url_by(&[0])).connect_timeout(secs(2));
+        let locker = builder.connect().unwrap();
+        let error = locker.lock(&resource).try_acquire().unwrap_err().to_string();
+        assert!(error.contains("the DNS lookup of slow.test"), "{error}");
     });
 }
 
