@@ -167,14 +167,25 @@ impl Engine {
         self.lookups[node.index()] = error;
     }
 
-    /// Names the DNS lookup in each vote that was not sent because the node still waits for one.
-    pub(super) fn name_lookups(&self, attempt: &mut Attempt) {
-        let explain = |(vote, lookup): (&Vote, &Option<NodeError>)| match (vote, lookup) {
-            (Vote::NotSent(NodeError::Connecting), Some(error)) => Vote::NotSent(error.clone()),
-            _ => vote.clone(),
+    /// Explains each vote whose command still waits for a connection. The reason is a DNS lookup or,
+    /// if the other nodes have already failed the `attempt`, the node's last error.
+    pub(super) fn explain_unconnected(&self, attempt: &mut Attempt) {
+        let is_outage = attempt.lacks_quorum();
+        let explain = |(node, vote): (NodeId, &Vote)| {
+            let (session, lookup) =
+                (&self.sessions[node.index()], self.lookups[node.index()].as_ref());
+            let error = match vote {
+                Vote::NotSent(NodeError::Connecting) => lookup,
+                // A permanent error would end the request, although the reconnect may cure it.
+                Vote::Pending if is_outage && !session.is_ready() => {
+                    session.disconnect_reason().filter(|error| !error.is_permanent())
+                }
+                _ => None,
+            };
+            error.cloned().map_or_else(|| vote.clone(), Vote::NotSent)
         };
-        if self.lookups.iter().any(Option::is_some) {
-            attempt.votes = attempt.votes.iter().zip(&self.lookups).map(explain).collect();
+        if is_outage || self.lookups.iter().any(Option::is_some) {
+            attempt.votes = self.nodes().zip(attempt.votes.iter()).map(explain).collect();
         }
     }
 

@@ -63,7 +63,7 @@ impl Engine {
             attempt.ending = Ending::NoPermit;
             return verdict;
         }
-        self.name_lookups(attempt);
+        self.explain_unconnected(attempt);
         let Some(request) = self.requests.get(id).filter(|request| request.is_over(now)) else {
             return verdict;
         };
@@ -139,7 +139,7 @@ impl Engine {
             taken: None,
             votes: self.nodes().zip(self.connections().1).map(state).collect(),
         };
-        self.name_lookups(&mut states);
+        self.explain_unconnected(&mut states);
         states
     }
 

@@ -6,7 +6,7 @@ use quorlock::{
     NodeError, Vote,
     internal::{engine::Event, keep_alive::Supervision, request::Spec},
 };
-use test_support::world::{CONNECT_TIMEOUT, World, ms, queue_call, secs, spec};
+use test_support::world::{CONNECT_TIMEOUT, World, ms, queue_call, secs, spec, votes};
 
 /// The engine reconnects at once after an idle disconnect or a restart, so a request made at that
 /// moment must not fail.
@@ -26,6 +26,17 @@ fn request_waits_for_an_imminent_reconnection() {
     world.pass(Duration::ZERO);
     world.settle();
     assert!(matches!(world.events[..], [Event::Acquired { .. }]), "{:?}", world.events);
+}
+
+/// The nodes in backoff decide the attempt, while its command waits for the third to reconnect.
+#[test]
+fn outage_names_the_error_of_a_node_that_is_reconnecting() {
+    let mut world = World::unconnected(3);
+    world.nodes.iter_mut().for_each(|node| node.up = false);
+    world.pass(secs(1));
+    world.now = world.engine.poll_timeout().unwrap();
+    world.acquire(spec("r"));
+    assert_eq!(votes(&world.no_quorum()), ["not sent: connection refused"; 3]);
 }
 
 #[test]
