@@ -134,7 +134,6 @@ impl Waiting<'_> {
             self.waiters.set_listening(id, request, false);
         }
         let entry = self.waiters.keys.open(request.kind(), request.key());
-        let was_active = entry.active().any(|other| other == id);
         entry.leave(id, position);
         let was_busy = request.obstacle().is_contention()
             || entry.obstacle_since(request.requested_at()).is_some_and(Obstacle::is_contention);
@@ -143,11 +142,11 @@ impl Waiting<'_> {
         } else if lease.is_some() && !was_busy {
             entry.set_contended(now, false);
         }
+        // A delayed request inherits no standing, so it leaves none.
+        let has_standing = !is_away && request.spec().initial_delay.is_zero();
         if lease.is_some() {
             entry.set_blocked(false);
-        } else if !is_away
-            && (was_busy || !was_active || entry.head().is_some() || entry.has_inactive())
-        {
+        } else if has_standing && (was_busy || entry.head().is_some() || entry.has_inactive()) {
             entry.vacate(now, standing);
         }
         self.advance_queue(now, id, lease.is_some());

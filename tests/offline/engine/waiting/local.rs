@@ -140,6 +140,20 @@ fn waiter_that_cannot_meet_its_minimum_validity_lets_others_pass() {
     assert!((0..4).any(|_| round_trip(&mut world) == [fit]));
 }
 
+/// Delayed requests take no rank, so the ranks that they left would pile up.
+#[test]
+fn delayed_request_leaves_no_rank() {
+    let mut world = World::new(3);
+    world.taken_until(world.now.after(secs(600)));
+    world.acquire(Spec { initial_delay: ms(50), ..within(&world, secs(1)) });
+    world.live(ms(500));
+    let first = world.entries(0)[0].0;
+    world.live(ms(500));
+    world.acquire(patient(&world));
+    world.live(ms(1));
+    assert_eq!(world.entries(0)[0].0.micros, first.micros + 950_000);
+}
+
 #[test]
 fn delayed_request_blocks_no_later_one() {
     let mut world = World::new(3);
