@@ -93,8 +93,13 @@ impl Waiting<'_> {
 
     /// Returns the step with which a resting request starts.
     pub(super) fn start(&mut self, now: Time, id: RequestId) -> Step {
-        let has_ticket = self.waiter(id).membership.ticket.is_some();
         let request = waiting(self.requests, id);
+        let membership = &self.waiters.by_request.at(id.slot()).membership;
+        // A refusal counts as a missed turn only if the nodes have reported that turn.
+        if request.needs_several_keys() && membership.has_entries() {
+            return Step::Check;
+        }
+        let has_ticket = membership.ticket.is_some();
         let entry = self.waiters.keys.get(request.kind(), request.key());
         match has_ticket || entry.is_some_and(|entry| entry.is_contended(now)) {
             true => self.enter_queue(now, id).0,

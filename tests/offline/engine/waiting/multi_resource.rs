@@ -8,7 +8,7 @@ use quorlock::internal::{
     queue::{Call, Operation, Ticket},
     request::Spec,
 };
-use test_support::world::{World, ms, secs};
+use test_support::world::{World, ms, secs, watched};
 
 use super::patient;
 
@@ -124,4 +124,20 @@ fn reservation_that_ends_during_a_check_is_not_repeated() {
     world.live(ms(890));
     world.pass(ms(120));
     assert_eq!(tenths_reserved(&mut world, "s"), 0);
+}
+
+/// Without pub/sub, the locker itself wakes the request when it releases the awaited resource.
+#[test]
+fn turn_that_follows_a_local_release_counts_as_missed() {
+    for (own, other) in [("r", "s"), ("s", "r")] {
+        let mut world = World::new(3);
+        world.nodes.iter_mut().for_each(|node| node.pubsub.is_denied = true);
+        let grant = world.acquired_by(watched(own));
+        request_both(&mut world, secs(3600));
+        take(&mut world, other);
+        world.engine.release(world.now, grant.lease, false);
+        world.pass(Duration::ZERO);
+        world.live(ms(1));
+        assert_eq!(tenths_reserved(&mut world, own) + 1, 10, "{own}");
+    }
 }

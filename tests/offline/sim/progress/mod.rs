@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 23] = [
+const HAZARDS: [(u64, Scene); 24] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -148,6 +148,8 @@ const HAZARDS: [(u64, Scene); 23] = [
     (1_798_378_778_843_693_388, Scene::Crowd),
     // A stopped waiter is called again and again, because a newcomer wins after each lapse.
     (1_798_422_640_765_179_672, Scene::Crowd),
+    // A request for several keys that a local release wakes never notices its missed turns.
+    (1_798_424_402_309_627_197, Scene::Crowd),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.
