@@ -31,8 +31,8 @@ use crate::{
 pub(super) struct Queued {
     pub(super) survey: Survey,
     has_offer: bool,
-    /// `true` if a node has answered the previous check with a list of holders.
-    was_listed: bool,
+    /// `true` if a reply to the previous check [needs a tracked join](needs_tracked_join).
+    tracks_at_once: bool,
     /// The position at the previous check, and the polling interval that was chosen for it.
     progress: Option<(u16, Duration)>,
 }
@@ -42,8 +42,8 @@ impl Queued {
         let previous = if let State::Queued(previous) = previous { Some(previous) } else { None };
         let mut places =
             previous.iter().flat_map(|it| it.survey.views()).filter_map(View::last_place);
-        let was_listed = places.any(|place| place.state == queue::State::Listed);
-        Self { survey, has_offer, was_listed, progress: previous.and_then(|it| it.progress) }
+        let tracks_at_once = places.any(needs_tracked_join);
+        Self { survey, has_offer, tracks_at_once, progress: previous.and_then(|it| it.progress) }
     }
 
     /// Chooses when to poll from `place`, if no node would notify the waiter.
@@ -94,7 +94,8 @@ impl Waiting<'_> {
         }
         let can_track =
             ticket.is_some() && session.supports_tracking() && !waiter.distrusts_tracking();
-        let was_listed = matches!(waiter.state, State::Queued(Queued { was_listed: true, .. }));
+        let tracks_at_once =
+            matches!(waiter.state, State::Queued(Queued { tracks_at_once: true, .. }));
         let Some(view) = waiter.survey().and_then(|survey| survey.view(index, node)) else {
             return;
         };
@@ -102,7 +103,7 @@ impl Waiting<'_> {
         if view.tracking != Tracking::On && can_track {
             view.tracking = Tracking::Off;
             // A waiter with a subscription is usually called before tracking would help.
-            if was_listed || !session.is_subscribed() {
+            if tracks_at_once || !session.is_subscribed() {
                 self.query_ttl(now, node, query);
             }
         }
@@ -119,9 +120,7 @@ impl Waiting<'_> {
                 else {
                     continue;
                 };
-                // A TTL does not show that a holder has left a list since the join. The next join
-                // includes the tracking.
-                if place.state == queue::State::Listed {
+                if needs_tracked_join(place) {
                     self.refresh_by(id, now);
                 } else {
                     self.query_ttl(now, node, query);
@@ -280,6 +279,15 @@ impl View {
             self.status = Status::Changed { place, at };
         }
     }
+}
+
+/// Returns `true` if a waiter at `place` must start to track the key in the same write as a join.
+///
+/// A TTL that is read later does not show that a holder has left a list, or that a reservation has
+/// passed to the next waiter. Only a subscribed waiter is told of the latter.
+fn needs_tracked_join(place: Place) -> bool {
+    place.state == queue::State::Listed
+        || place.state == queue::State::Reserved && !place.is_subscribed
 }
 
 /// Returns the longest random delay before a called waiter's attempt. It must respond before its
