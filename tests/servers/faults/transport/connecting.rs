@@ -73,19 +73,26 @@ fn long_t2_unanswered_connect_is_not_duplicated_and_blocks_no_acquire() {
     let urls = [full.url(), servers[0].tcp_url(), servers[1].tcp_url()];
     let builder = unhurried().nodes(&urls).node_timeout(secs(30)).connect_timeout(secs(60));
     let locker = builder.connect_local().unwrap();
+    let first = full.knocking();
+    assert_eq!(first.len(), 1);
     for _ in 0..50 {
         let attempt = pair(&locker);
         assert_eq!(said(&attempt), ["not waited for", "granted", "granted"]);
         assert!(attempt.elapsed() < secs(3), "a tenth of what a node is given: {attempt}");
-        assert_eq!(full.knocking(), 1, "over all attempts");
     }
+    assert_eq!(full.knocking(), first, "all attempts use the same connect");
     drop(locker);
 
-    // A connect that times out is replaced, so there is still at most one.
+    // A vote shows the timeout only during the backoff, which can be shorter than `knocking` takes.
     let locker = unhurried().nodes(&urls).connect_timeout(ms(500)).connect_local().unwrap();
-    eventually("it is given up", || {
-        assert!(full.knocking() <= 1);
-        said(&pair(&locker))[0] == "not sent: timed out"
+    let mut seen = full.knocking();
+    eventually("it is given up", || said(&pair(&locker))[0] == "not sent: timed out");
+    eventually("it is replaced twice", || {
+        pair(&locker);
+        let pending = full.knocking();
+        assert!(pending.len() <= 1, "{pending:?}");
+        seen.extend(pending);
+        seen.len() >= 3
     });
     assert_eq!(locker.flush(secs(5)), 0);
 }

@@ -6,7 +6,10 @@ mod disconnects;
 mod dns;
 mod signals;
 
-use std::net::{TcpListener, TcpStream};
+use std::{
+    collections::HashSet,
+    net::{TcpListener, TcpStream},
+};
 
 use quorlock::{Attempt, LocalLocker, NodeError, Vote, testing::Servers};
 use test_support::{connections_to, eventually, ms, said, values};
@@ -76,10 +79,10 @@ impl Full {
         format!("redis://127.0.0.1:{}", self.port())
     }
 
-    /// Returns the number of pending connects. Counts only those in two consecutive reads, because
-    /// the kernel's table is not an atomic snapshot.
-    fn knocking(&self) -> usize {
+    /// Returns the local addresses of the pending connects. Includes only those in two consecutive
+    /// reads, because the kernel's table is not an atomic snapshot. A read can take half a second.
+    fn knocking(&self) -> HashSet<String> {
         let [earlier, later] = [(); 2].map(|()| connections_to(self.port(), "02"));
-        earlier.intersection(&later).count()
+        &earlier & &later
     }
 }
