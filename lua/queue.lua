@@ -259,7 +259,8 @@ if not is_held and not is_gap then
     if list.own then
       write(what, list)
     end
-  elseif ends < (is_listed and now + BLOCK / 2 or last_due) then
+  elseif has_called or ends < (is_listed and now + BLOCK / 2 or last_due) then
+    -- Every call writes the key, because only that tells a waiter without a subscription of its turn.
     local since = string.sub(front.ticket, 1, 13)
     add(list, 'w', is_listed and BLOCK or last_due - now, since .. ' ' .. RESERVATION)
     write(what, list)

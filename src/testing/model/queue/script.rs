@@ -408,7 +408,7 @@ impl<'a> Run<'a> {
         let needed = if self.is_listed { self.now + BLOCK / 2 } else { last_due };
         let ends = self.list.own.as_ref().map(|reservation| reservation.ends);
         match self.front().filter(|_| claimed.is_none() && !self.has_spare_room()) {
-            Some(front) if ends.unwrap_or(0) < needed => {
+            Some(front) if self.has_called || ends.unwrap_or(0) < needed => {
                 let rest = format!("{:013} {RESERVATION}", front.ticket.micros / 1000);
                 let left = if self.is_listed { BLOCK } else { last_due - self.now };
                 self.list.add(self.time, 'w', left, &rest);
