@@ -122,7 +122,8 @@ fn exclusive_clients_get_even_shares(nodes: &Nodes) {
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_saturation_keeps_exclusion_and_even_shares() {
-    let nodes = Nodes::independent(5);
+    let mut nodes = Nodes::independent(5);
+    nodes.stop_monitors();
     for kinds in [Kind::ALL, [Kind::Exclusive; 8], [Kind::Confirmed; 8], [Kind::Permit(1); 8]] {
         assert_even_shares(&nodes, &kinds, 150);
     }
