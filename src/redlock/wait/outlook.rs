@@ -168,15 +168,16 @@ impl Outlook {
             _ => false,
         };
         let open = count(&|view| view.status == Status::Open);
-        let changed = count(&|view| match view.status {
-            // A reservation shows that the holder has gone.
-            Status::Taken { place, .. } => place.state == State::Reserved && view.is_notified(),
-            status => matches!(status, Status::Changed { .. }),
+        let changed = count(&|view| matches!(view.status, Status::Changed { .. }));
+        let reserved = count(&|view| {
+            view.is_notified() && view.place().is_some_and(|it| it.state == State::Reserved)
         });
         let silent = count(&|view| view.place().is_some() && !view.is_notified());
-        // The nodes that send no notifications may have seen the same change.
-        let may_be_free_unseen =
-            changed > 0 && (open + changed + 1..=open + changed + silent).contains(&needed);
+        // The nodes that send no notifications may have seen the same change. A reservation also
+        // shows that the holder has gone, but its node may never become due.
+        let may_be_free_unseen = [changed, changed + reserved]
+            .into_iter()
+            .any(|seen| seen > 0 && (open + seen + 1..=open + seen + silent).contains(&needed));
         let can_become_due = count(&|view| view.status != Status::Unknown) >= needed;
         Self {
             is_open: open >= needed,
@@ -271,6 +272,7 @@ mod tests {
         let place = Place { state: State::Reserved, ..Place::held(Some(CALL)) };
         let reserved = View { status: Status::Taken { place, at: at(1) }, ..tracked };
         assert!(!outlook(&[reserved, untracked]).is_notified);
+        assert!(!outlook(&[changed, reserved, untracked]).is_notified);
         assert!(outlook(&[changed, changed, untracked]).is_notified, "the key is due already");
     }
 
