@@ -21,6 +21,8 @@ local GAP = 50
 local RESERVATION = string.rep('0', 40)
 -- The notice that makes a waiter refresh its entry at once.
 local REJOIN = 'reserved 0 0 0'
+-- The `seen` time of a waiter that was called by a client that may not publish. The next client that may will tell it.
+local UNTOLD = 0
 -- Entries further back than this many bytes store no offer, because it would be stale before their turn.
 local OFFER_BYTES_MAX = 12288
 
@@ -144,6 +146,10 @@ local lapsed = 0
 -- Serves a waiter whose turn it is. Returns true if it stays in the queue.
 local function serve(entry, is_own)
   if not is_own and entry.is_called then
+    if entry.seen == UNTOLD and is_connected(entry.ticket) then
+      entry.seen, entry.offer = now, '-'
+      notify(entry.ticket, place(0, true))
+    end
     return true
   end
   local is_reachable = is_own or nil
@@ -158,6 +164,8 @@ local function serve(entry, is_own)
     own_notice = notice
   elseif is_reachable and not is_own then
     notify(entry.ticket, notice or place(0, true))
+  elseif not is_own and entry.is_subscribed then
+    entry.seen = UNTOLD
   end
   if notice then
     has_granted = true
@@ -260,7 +268,7 @@ if not is_held and not is_gap then
       write(what, list)
     end
   elseif has_called or ends < (is_listed and now + BLOCK / 2 or last_due) then
-    -- Every call writes the key, because only that tells a waiter without a subscription of its turn.
+    -- Calling a waiter always writes the key, because only that tells a waiter without a subscription of its turn.
     local since = string.sub(front.ticket, 1, 13)
     add(list, 'w', is_listed and BLOCK or last_due - now, since .. ' ' .. RESERVATION)
     write(what, list)

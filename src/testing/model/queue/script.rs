@@ -281,6 +281,10 @@ impl<'a> Run<'a> {
     /// Serves a waiter whose turn it is. Returns `true` if it stays in the queue.
     fn serve(&mut self, entry: &mut Entry, is_own: bool) -> bool {
         if !is_own && entry.is_called {
+            if entry.seen == UNTOLD && self.is_connected(entry.ticket) == Some(true) {
+                (entry.seen, entry.offer) = (self.now, None);
+                self.notify(entry.ticket, &self.place(0, true, false));
+            }
             return true;
         }
         let is_reachable = match is_own {
@@ -300,6 +304,8 @@ impl<'a> Run<'a> {
         } else if is_reachable.is_some() && !is_own {
             let notice = grant.clone().unwrap_or_else(|| self.place(0, true, false));
             self.notify(entry.ticket, &notice);
+        } else if !is_own && entry.is_subscribed {
+            entry.seen = UNTOLD;
         }
         if grant.is_none() {
             (entry.is_called, entry.due, self.queue.gap) = (true, self.now + CALL, 0);
@@ -498,6 +504,7 @@ const SHARED: &str = "shared:1";
 const PERMITS: &str = "permits:1";
 const RESERVATION: &str = "0000000000000000000000000000000000000000";
 const REJOIN: &str = "reserved 0 0 0";
+const UNTOLD: u64 = 0;
 const CALL: u64 = 300;
 const BLOCK: u64 = 750;
 const GAP: u64 = 50;
