@@ -1,10 +1,11 @@
 -- Updates the caller's entry in a lock's wait queue, and then serves the waiters at the front.
 --
 -- KEYS: lock, queue, and if the server allows them the contention marker and the fencing counter.
--- ARGV: operation, ticket, run, and unless the operation is "leave": mode, wake, the queue's ttl, label, token, offer, is_new.
+-- ARGV: operation, ticket, run, and for "join" and "claim": mode, wake, the queue's ttl, label, token, offer, is_new.
 --   join   Adds or refreshes the entry. With an offer, the lock may be granted to the token, now or by a later call.
 --   claim  Also lifts the reservation if it is the caller's turn, so that the acquire that follows can succeed.
 --   leave  Removes the entry, if there is one.
+--   time   Replies as "leave" does for a lock without a queue, and changes nothing.
 -- `stored` is the value of the queue's key.
 -- Replies "MICROSECONDS NOTICE". src/redlock/wire/queue.rs lists the notices.
 --
@@ -42,11 +43,17 @@ if operation == 'leave' then
   -- An entry must be removable when the memory is full. A server then refuses only a script's first write, and never PEXPIRE.
   redis.call('PEXPIRE', KEYS[2], queue_ttl)
   update_entry(queue, ticket, function() return '' end)
-elseif #queue.entries > QUEUE_BYTES_MAX and not string.find(queue.entries, ticket, 1, true) then
-  operation = 'full'
 end
 
 local value = redis.call('GET', KEYS[1])
+queue.tail_len, queue.has_tail = open_tail(queue, ticket)
+balance(queue)
+-- A waiter that does not fit is told that it is last and will not be notified, so it asks again later.
+local is_full = #queue.entries > QUEUE_BYTES_MAX or queue.tail_len >= TAIL_LEN_MAX
+if is_full and operation ~= 'leave' and not string.find(queue.entries, ticket, 1, true) then
+  operation = 'full'
+end
+
 local heading = value and (string.match(value, '^(shared:1)\n') or string.match(value, '^(permits:1)\n'))
 local list = read(heading and value or '', RESERVATION)
 -- True if one client holds the whole lock.
@@ -70,9 +77,11 @@ if (operation == 'join' or operation == 'claim') and not (is_held and string.sub
     is_offer_stored = own_offer ~= '-' and is_subscribed and at <= OFFER_BYTES_MAX
     return format_entry({
       ticket = ticket, kind = string.sub(ARGV[4], 1, 1), limit = tonumber(string.sub(ARGV[4], 2)), is_subscribed = is_subscribed,
-      seen = now, due = 0, offer = is_offer_stored and own_offer or '-', label = ARGV[7],
+      is_movable = queue.has_tail, seen = now, due = 0, offer = is_offer_stored and own_offer or '-', label = ARGV[7],
     })
   end)
+  balance(queue)
+  is_offer_stored = is_offer_stored and string.find(queue.entries, ticket, 1, true)
   -- Two waiters may each have been granted some of the nodes. The younger one gives way unless it has a quorum.
   if is_held and is_managed and ticket < queue.ticket then
     notify(queue.ticket, 'yield ' .. queue.token)
@@ -116,7 +125,7 @@ local function place(position, is_turn, is_own)
     state, ttl = 'listed', CALL
   end
   local flags = ((is_managed or called[1]) and 1 or 0) + (is_own and is_notified and 2 or 0) + (is_own and is_offer_stored and 4 or 0)
-  return string.format('%s %d %.0f %d', state, position, ttl, flags)
+  return string.format('%s %d %.0f %d', state, math.min(position, 65535), ttl, flags)
 end
 
 -- Writes the offered token to the lock, as a delayed acquire would. Returns the notice, or nothing if the offer cannot be used.
@@ -217,28 +226,40 @@ while at <= #entries and not first do
     end
     is_changed = is_changed or has_granted
   end
+  if not first and queue.tail_len > 0 then
+    queue.entries = string.sub(entries, at)
+    balance(queue)
+    entries, at = queue.entries, 1
+  end
 end
 
 -- A caller that finds paused waiters may be the only one that responds, so it watches the queue as if it were next. It knows
 -- of them if it has dropped some, or if the next entry has yet to respond.
 local behind = called[1] and parse_entry(entries, at)
 local is_stalled = not is_held and (lapsed > 0 or behind and behind.due > 0)
-local own_at = operation ~= 'leave' and not own_notice and not is_stalled and locate(entries, ticket) or 0
+local rank = operation == 'full' and string.rep('9', 40) or ticket
+local own_at = operation ~= 'leave' and not own_notice and not is_stalled and locate(entries, rank) or 0
+local lines, line, own_position = {}, at, 0
+while line <= #entries and #lines < 128 and (line <= own_at or has_called) do
+  lines[#lines + 1] = line
+  own_position = line <= own_at and #lines or own_position
+  line = next_line(entries, line)
+end
+-- Further lines are estimated from their size.
+own_position = own_position + math.floor(math.max(own_at - line, 0) / 80)
+if own_at > 0 and queue.tail_len > 0 then
+  own_position = own_position + redis.pcall('ZLEXCOUNT', TAIL, '-', '(\n' .. rank .. '~')
+end
+
 -- The called waiters may be paused, and so may the ones behind them. The last waiter and those at doubling distances
 -- therefore learn their positions, from which they know when to check.
-local line, position, distance, own_position = at, 0, 1, 0
-while line <= #entries and position < 128 and (line <= own_at or has_called) do
-  position = position + 1
-  own_position = line <= own_at and position or own_position
-  local following = next_line(entries, line)
-  if has_called and (position == distance or following > #entries) then
-    local entry = parse_entry(entries, line)
-    distance = distance * 2
-    if entry and entry.is_subscribed and entry.ticket ~= ticket then
-      notify(entry.ticket, place(position))
-    end
+local position, last = 0, math.min(#lines + queue.tail_len, 128)
+while has_called and position < last do
+  position = math.min(math.max(position * 2, 1), last)
+  local entry = parse_entry(lines[position] and entries or read_tail(position - #lines - 1, 1)[1], lines[position] or 1)
+  if entry and entry.is_subscribed and entry.ticket ~= ticket then
+    notify(entry.ticket, place(position))
   end
-  line = following
 end
 
 -- Waiters are often paused together. Twice as many as have lapsed must now respond at the same time, instead of one by one.
@@ -297,9 +318,9 @@ elseif has_granted then
 else
   redis.call('DEL', KEYS[2])
 end
+if queue.tail_len > 0 then
+  redis.call('PEXPIRE', TAIL, queue_ttl)
+end
 send_notices()
 
-if operation == 'full' then
-  return redis.error_reply('QUEUE the wait queue is full')
-end
 return reply(operation == 'leave' and 'left' or own_notice or place(own_position, false, true))

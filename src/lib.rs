@@ -123,11 +123,12 @@ pub mod internal {
             lease, quorum, request,
             rules::{
                 fence, handoff_streak, keep_alive, master, min_holds, offer, quarantine, restart,
+                tie,
             },
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
                 acl, ballot, batch, command, compare_commands, failover, handshake, notification,
-                queue, resp, server_error,
+                occupants, queue, resp, server_error,
             },
         },
         telemetry::Nodes,

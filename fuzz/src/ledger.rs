@@ -174,7 +174,8 @@ impl Ledger {
         let highest_before = self.fencing_history.borrow().highest(&key.key);
         let claim = TokenHistory { highest_before, ..TokenHistory::default() };
         let on = &mut self.by_key.entry(key.clone()).or_insert(claim).on[node];
-        assert!(on.set_at.is_none(), "a token is set twice on one node");
+        let was_refused = std::mem::take(&mut on.denied) && on.granted_at.is_none();
+        assert!(on.set_at.is_none() || was_refused, "a token is set twice on one node");
         assert!(!on.releasing, "an acquire was sent after its release");
         on.set_at = Some(at);
         on.setting = true;

@@ -191,7 +191,9 @@ impl Wire {
             let is_lock = is_lock_command(&front.asked);
             let is_queue = matches!(front.asked, Command::Queue(_));
             self.stale |= (is_lock || is_queue) && is_stale(&front.asked, reply);
-            let counts = is_lock || is_queue || matches!(front.asked, Command::Remaining { .. });
+            let counts = is_lock
+                || is_queue
+                || matches!(front.asked, Command::Read { .. } | Command::Remaining { .. });
             self.answered += usize::from(counts);
             on_input(Input::Reply(front, meaning));
             self.sent.pop_front();

@@ -38,13 +38,14 @@ local function parse_entry(entries, at)
     string.match(entries, '^\n(%d+) ([xrp])(%d+) (%l+) (%l+) (%d+) (%d+) (%S+) ([^\n]*)', at)
   return ticket and {
     ticket = ticket, kind = kind, limit = tonumber(limit), is_subscribed = wake == 'push', is_called = state == 'called',
-    seen = tonumber(seen), due = tonumber(due), offer = offer, label = label,
+    is_movable = state == 'movable', seen = tonumber(seen), due = tonumber(due), offer = offer, label = label,
   }
 end
 
 local function format_entry(entry)
   return string.format('\n%s %s%d %s %s %.0f %.0f %s %s', entry.ticket, entry.kind, entry.limit,
-    entry.is_subscribed and 'push' or 'pull', entry.is_called and 'called' or 'waits', entry.seen, entry.due, entry.offer, entry.label)
+    entry.is_subscribed and 'push' or 'pull', entry.is_called and 'called' or entry.is_movable and 'movable' or 'waits',
+    entry.seen, entry.due, entry.offer, entry.label)
 end
 
 -- Replaces the entry of TICKET with the text that REPLACE returns. REPLACE receives the old entry, if any, and its offset.

@@ -238,6 +238,9 @@ impl Builder {
     /// of its addresses, and the handshake. If a DNS lookup finishes too late, the next connection
     /// attempt uses its result.
     ///
+    /// A connection that stays silent for this long is replaced. A server that has proved slow gets
+    /// up to eight times as long for its replies, so that reconnects do not add to its load.
+    ///
     /// The default is 1 s, and the valid range is 1 ms to 60 s. The default is longer than that of
     /// [`node_timeout`](Self::node_timeout) because a connection is still useful after the lock
     /// attempt that started it has ended.

@@ -99,6 +99,11 @@ impl Votes {
         grant != 0
     }
 
+    /// Makes the nodes that have refused pending again.
+    pub(crate) fn take_refusals(&mut self) {
+        self.pending |= std::mem::take(&mut self.refused);
+    }
+
     /// Returns a copy that shares no empty list, which would keep this record from reusing it.
     pub(crate) fn snapshot(&self) -> Self {
         Self { errors: self.errors.as_ref().filter(|_| self.failed != 0).cloned(), ..*self }

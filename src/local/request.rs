@@ -13,10 +13,9 @@ use crate::{
 impl LockRequest<'_, LocalLocker> {
     /// Makes a single attempt to acquire the lock.
     ///
-    /// Sends the request to all nodes, and returns as soon as a quorum has granted the lock or a
-    /// quorum has become impossible. It does not retry or wait for the current holder. A request
-    /// for one of several numbered locks (slots) may try each of them once. If the attempt fails,
-    /// any keys that it set are released.
+    /// Sends the request to all nodes, and does not wait for the current holder. If several clients
+    /// try a free lock at the same time, one of them gets it. A request from `slots` may try each of
+    /// its numbered locks once. If the attempt fails, any keys that it set are released.
     ///
     /// # Errors
     ///

@@ -24,10 +24,9 @@ impl LockRequest<'_, Locker> {
 
     /// Makes a single attempt to acquire the lock.
     ///
-    /// Sends the request to all nodes, and returns as soon as a quorum has granted the lock or a
-    /// quorum has become impossible. It does not retry or wait for the current holder. However, a
-    /// request from `Locker::slots` may try each of its numbered locks once. If the attempt fails,
-    /// any keys that it set are released.
+    /// Sends the request to all nodes, and does not wait for the current holder. If several clients
+    /// try a free lock at the same time, one of them gets it. A request from `slots` may try each of
+    /// its numbered locks once. If the attempt fails, any keys that it set are released.
     ///
     /// # Errors
     ///

@@ -215,6 +215,11 @@ impl Request {
         self.final_deadline.is_some_and(|deadline| deadline <= now)
     }
 
+    /// Returns `true` if the request is for a new lock and has no time to wait for it.
+    pub fn is_try(&self) -> bool {
+        self.spec.token.is_none() && self.latest_retry(self.requested_at).is_none()
+    }
+
     /// Returns `true` if the request has no attempt in progress, and none that the engine has
     /// postponed because the nodes are congested.
     pub fn is_idle(&self) -> bool {

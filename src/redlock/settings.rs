@@ -61,6 +61,6 @@ pub struct SendWindow {
 
 impl Default for SendWindow {
     fn default() -> Self {
-        Self { bytes_per_ms: 1280, bytes_min: 1 << 14, bytes_max: 1 << 19 }
+        Self { bytes_per_ms: 1280, bytes_min: 20 << 10, bytes_max: 1 << 19 }
     }
 }

@@ -187,9 +187,9 @@ fn acl_line_of_the_previous_release_causes_only_remarks() {
     );
     let urls = [server.tcp_url().replace("//", "//ann:pw@")];
     let command = || check(&urls, &["--key-prefix", "locks/"]);
-    // One remark is for the wait queue, and one for `+hincrby`.
+    // Two remarks are for the wait queue, and one for `+hincrby`.
     let remark = format!("remark rights {}", name(&urls[0]));
-    assert_eq!(found(&mut command()), (0, vec![remark.clone(); 2]));
+    assert_eq!(found(&mut command()), (0, vec![remark.clone(); 3]));
     assert_eq!(found(command().env("QUORLOCK_WAIT_QUEUE", "false")), (0, vec![remark]));
 
     // The suggested rules are sufficient.

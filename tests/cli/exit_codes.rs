@@ -98,7 +98,9 @@ fn held_lock_exits_with_the_conflict_code() {
         assert_code(&refused, expected);
         let message = stderr(&refused);
         assert!(message.starts_with("quorlock: cannot lock \"r\""), "{message}");
-        assert!(message.contains("0 of 3 nodes granted, 2 refused (need 2)"), "{message}");
+        // A try also counts the third refusal if it has waited for that node as the arbiter.
+        let votes = [2, 3].map(|count| format!("0 of 3 nodes granted, {count} refused (need 2)"));
+        assert!(votes.iter().any(|votes| message.contains(votes)), "{message}");
         assert_eq!(message.lines().count(), 1, "{message}");
     }
     let allowed = output(&mut run(&servers, &["-E", "0", "-n", "r", "--", "true"]));

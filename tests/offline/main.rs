@@ -9,3 +9,4 @@ mod fencing_model;
 mod holders_model;
 mod queue_model;
 mod sim;
+mod tie_model;

@@ -67,8 +67,9 @@ impl World {
         let Spec { min_validity, fencing, node_timeout, .. } = spec;
         let deadline = spec.final_deadline(self.now);
         let id = self.clients[c].engine.acquire(self.now, spec);
-        let settled_by =
-            self.deadline_in(node_timeout * if fencing == Fencing::Off { 1 } else { 2 });
+        // A tie adds four retries, and at most half a node timeout of pauses that they do not cover.
+        let rounds = 6 + u32::from(fencing != Fencing::Off);
+        let settled_by = self.deadline_in(node_timeout * rounds);
         self.clients[c].requests.push(TrackedRequest {
             id,
             key: resource,

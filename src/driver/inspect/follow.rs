@@ -180,6 +180,8 @@ impl Follower {
                     Err(error) => return Ok(Stop::QueueFailed(error)),
                 },
             };
+            let waiters = queue.as_ref().map_or(0, |it| it.len().try_into().unwrap_or(u32::MAX));
+            let interval = READ_INTERVAL_MIN.max(READ_INTERVAL_PER_WAITER * waiters);
             let status = KeyStatus::new(state, queue, node, &connection);
             let delay = if is_tracked { self.recheck_delay(&status) } else { POLL_INTERVAL };
             let sends_notifications = Some(is_tracked);
@@ -191,7 +193,7 @@ impl Follower {
             connection.set_deadline(read_at + delay);
             was_notified = connection.wait_for_notification()? == Some(Notification::Lock);
             // Limit the read rate for a lock that changes owners constantly.
-            thread::sleep(READ_INTERVAL_MIN.saturating_sub(read_at.elapsed()));
+            thread::sleep(interval.saturating_sub(read_at.elapsed()));
         }
     }
 
@@ -243,3 +245,7 @@ const QUEUE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The shortest interval between two reads of the key.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(50);
+
+/// The shortest interval for each waiter, so that watching a long queue costs a node no more than a
+/// short one.
+const READ_INTERVAL_PER_WAITER: Duration = Duration::from_micros(200);

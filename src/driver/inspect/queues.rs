@@ -8,7 +8,12 @@ use std::time::{Duration, SystemTime};
 use super::{KEYS_PER_BATCH, blocking::BlockingConnection};
 use crate::{
     error::NodeError,
-    redlock::wire::{node_query, queue::queue_key, queue_query},
+    redlock::wire::{
+        node_query,
+        notification::{self, RemainingTtl},
+        queue::{TAIL_SUFFIX, queue_key},
+        queue_query::{self, Entry},
+    },
     types::Waiter,
 };
 
@@ -32,19 +37,64 @@ pub(super) fn read(
         let names: Vec<_> = keys.iter().map(|key| key_on(connection, key)).collect();
         connection
             .send(|out| names.iter().flatten().for_each(|name| queue_query::encode(out, name)))?;
-        for name in names {
+        let first = queues.len();
+        for name in &names {
             queues.push(match name {
                 Some(_) => connection.reply(queue_query::parse)?,
                 None => Ok(Vec::new()),
             });
         }
+        let tails = names.iter().zip(&mut queues[first..]).filter_map(|(name, queue)| {
+            let name = name.as_ref().filter(|_| queue.as_ref().is_ok_and(|it| !it.is_empty()))?;
+            Some(([name, TAIL_SUFFIX].concat(), queue))
+        });
+        add_tails(connection, tails.collect())?;
     }
     let has_waiters = queues.iter().flatten().any(|entries| !entries.is_empty());
     let now = if has_waiters { server_time(connection)? } else { Duration::ZERO };
-    let waiters = |entries: Vec<queue_query::Entry>| {
-        entries.into_iter().map(|entry| entry.into_waiter(now)).collect()
-    };
+    let waiters =
+        |entries: Vec<Entry>| entries.into_iter().map(|entry| entry.into_waiter(now)).collect();
     Ok(queues.into_iter().map(|queue| queue.map(waiters)).collect())
+}
+
+/// The entries of one queue, or the error that prevented reading them.
+type Entries = Result<Vec<Entry>, NodeError>;
+
+/// Completes each of `queues` with the entries in its tail, whose key is given.
+fn add_tails(
+    connection: &mut BlockingConnection,
+    queues: Vec<(Vec<u8>, &mut Entries)>,
+) -> Result<(), NodeError> {
+    // Few queues have a tail, and only reading one needs a further permission.
+    connection
+        .send(|out| queues.iter().for_each(|(key, _)| notification::encode_pttl(out, key)))?;
+    let mut long = Vec::new();
+    for queue in queues {
+        if let RemainingTtl::ExpiresIn(_) = connection.reply(notification::parse_pttl)?? {
+            long.push(queue);
+        }
+    }
+    for (key, queue) in long {
+        match (read_tail(connection, &key)?, queue) {
+            (Ok(tail), Ok(entries)) => {
+                entries.extend(tail);
+                queue_query::order(entries);
+            }
+            (error, queue) => *queue = error,
+        }
+    }
+    Ok(())
+}
+
+fn read_tail(connection: &mut BlockingConnection, key: &[u8]) -> Result<Entries, NodeError> {
+    let mut entries = Vec::new();
+    loop {
+        connection.send(|out| queue_query::encode_tail(out, key, entries.last()))?;
+        match connection.reply(queue_query::parse_tail)? {
+            Ok(page) if !page.is_empty() => entries.extend(page),
+            last => return Ok(last.map(|_| entries)),
+        }
+    }
 }
 
 /// Returns the server's time since the Unix epoch, or the local time if the server rejects `TIME`.

@@ -27,7 +27,7 @@ use crate::{
     redlock::{
         rules::{Restarts, STALE_MASTER_WINDOW},
         wire::{
-            acl::{Permission, WAIT_QUEUE},
+            acl::{LONG_QUEUES, Permission, WAIT_QUEUE},
             atomicity_query,
             handshake::{Handshake, HandshakeConfig, Identity},
             node_query, pubsub_query,
@@ -122,6 +122,10 @@ fn examine(config: &Config, master: &Master<'_>, report: &mut NodeReport) -> Res
     connection.handshake().unusable_reason().map_or(Ok(()), Err)?;
     if config.wait_queue {
         report.fast_handoff = test_fast_handoff(&mut connection, report);
+    } else {
+        report
+            .missing_rights
+            .retain(|rule| LONG_QUEUES.needs.iter().all(|it| it.rule() != &**rule));
     }
     // Redis and Valkey, which run one script at a time, count as direct from version 6 on.
     if let Some(key) = key.filter(|_| !connection.handshake().is_direct()) {

@@ -274,6 +274,7 @@ impl Cluster {
         for id in self.servers() {
             let server = &self.servers[id.index()];
             if self.deadline(server).is_some_and(|deadline| deadline <= now) {
+                self.servers[id.index()].record_timeout(now, self.settings.connect_timeout);
                 self.failed(now, id, NodeError::Timeout);
             } else if server.is_master() && is_due(server, now) && self.stage != Stage::Closed {
                 self.connect(now, id);
@@ -299,7 +300,8 @@ impl Cluster {
     /// node's `Session` times out all other commands.
     fn deadline(&self, server: &Server) -> Option<Time> {
         let since = server.connecting_since().or_else(|| server.awaited_since())?;
-        Some(since.after(self.settings.connect_timeout))
+        let deadline = since.after(self.settings.connect_timeout);
+        Some(if server.awaits_transport() { deadline } else { server.patience.extend(deadline) })
     }
 
     /// Does any work that has become possible, such as returning held-back replies and starting

@@ -3,6 +3,7 @@
 use std::{
     io,
     ops::{Range, RangeInclusive},
+    time::Duration,
 };
 
 use bytes::BytesMut;
@@ -15,7 +16,7 @@ use super::{
 use crate::{
     error::NodeError,
     redlock::{
-        connection::{Connection, Pending, State},
+        connection::{Connection, Patience, Pending, State},
         util::hash_slot::key_in_slots,
         wire::{
             cluster::{
@@ -38,6 +39,7 @@ pub(super) struct Server {
     /// redirection target that is not known to be a master.
     pub(super) slots: Vec<RangeInclusive<u16>>,
     pub(super) connection: Connection<Expected>,
+    pub(super) patience: Patience,
     /// When the last connection ended.
     pub(super) disconnected_at: Time,
     /// When another server last confirmed that this one is a master. This is the send time of the
@@ -126,6 +128,7 @@ impl Server {
             endpoint,
             slots: Vec::new(),
             connection: Connection::new(handshake, LIMITS, Time::from_nanos(0)),
+            patience: Patience::default(),
             disconnected_at: Time::from_nanos(0),
             witnessed_at: None,
             has_master_handshake: false,
@@ -231,6 +234,18 @@ impl Server {
         match self.connection.state() {
             State::Connecting { since } | State::Handshaking { since } => Some(since),
             State::Disconnected { .. } | State::Ready => None,
+        }
+    }
+
+    /// Returns `true` while the transport is being opened.
+    pub(super) fn awaits_transport(&self) -> bool {
+        matches!(self.connection.state(), State::Connecting { .. })
+    }
+
+    /// Records that the connection is about to be closed because the server has exceeded `timeout`.
+    pub(super) fn record_timeout(&mut self, now: Time, timeout: Duration) {
+        if !self.awaits_transport() {
+            self.patience.record_timeout(now, timeout);
         }
     }
 

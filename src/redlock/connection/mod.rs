@@ -11,6 +11,7 @@
 
 mod backoff;
 mod outbox;
+mod patience;
 mod round_trip;
 pub mod session;
 
@@ -18,6 +19,7 @@ use std::{collections::VecDeque, convert::Infallible, ops::Range};
 
 use bytes::BytesMut;
 
+pub(crate) use self::patience::Patience;
 use self::{backoff::Backoff, outbox::Outbox, round_trip::RoundTripTimer};
 use crate::{
     error::NodeError,

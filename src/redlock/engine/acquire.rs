@@ -6,7 +6,7 @@ use crate::{
     redlock::{
         kind::{LockKind, Verb},
         quorum::Verdict,
-        request::{Obstacle, Spec},
+        request::{Obstacle, Request, Spec},
         util::{LeaseId, NodeSet, RequestId},
         wait::Step,
     },
@@ -88,7 +88,8 @@ impl Engine {
             return self.time_out(now, id);
         }
         self.withdraw_offer(now, id, self.nodes().collect());
-        let (slot, nodes) = (self.waiting().attempt_started(now, id), self.nodes());
+        let (slot, nodes) =
+            (self.waiting().attempt_started(now, id), NodeSet::first_n(self.sessions.len()));
         let Some(request) = self.requests.get_mut(id) else {
             return;
         };
@@ -96,22 +97,40 @@ impl Engine {
         request.begin_attempt(lease_id, slot, || self.random.number());
         lease.begin(now, (id, request), self.random.token(), &self.settings);
         self.stats.attempts += 1;
-        let (command, mut targets) =
-            (lease.command(lease_id, lease.claim_verb()), NodeSet::default());
-        for node in nodes {
-            // All slots of a request count, so that it does not keep choosing a quarantined one.
-            match self.quarantines.error(now, node, request.keys()) {
-                None => targets.insert(node),
-                Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
-            }
-        }
-        if request.spec().deadline.is_some() {
-            let (token, was_queued) = (*lease.token(), self.waiters.has_joined(id));
+        let (verb, token) = (lease.claim_verb(), *lease.token());
+        let has_deadline = request.spec().deadline.is_some();
+        let targets = self.exclude_quarantined(now, lease_id, id, nodes);
+        if has_deadline {
+            let was_queued = self.waiters.has_joined(id);
             self.waiting().claim(now, id, token, targets);
             self.report_joining(id, was_queued);
         }
-        self.broadcast(now, lease_id, command.verb, targets);
+        self.broadcast(now, lease_id, verb, targets);
         self.settle(now, lease_id);
+    }
+
+    /// Fails the votes of the quarantined ones among `nodes` on the attempt `id` of request `by`.
+    /// Returns the others.
+    #[inline]
+    pub(super) fn exclude_quarantined(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        by: RequestId,
+        nodes: NodeSet,
+    ) -> NodeSet {
+        let mut targets = NodeSet::default();
+        if let Some((lease, request)) = self.leases.get_mut(id).zip(self.requests.get(by)) {
+            let command = lease.command(id, lease.claim_verb());
+            for node in nodes {
+                // All slots of a request count, so that it does not keep choosing a quarantined one.
+                match self.quarantines.error(now, node, request.keys()) {
+                    None => targets.insert(node),
+                    Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
+                }
+            }
+        }
+        targets
     }
 
     /// Starts a second round of voting, in which the nodes confirm a fencing token or a semaphore
@@ -138,7 +157,9 @@ impl Engine {
             return;
         };
         let is_complete = verdict == Verdict::Won && lease.try_complete(self.quorum);
-        let needs_round = !is_complete && (verdict == Verdict::Won || lease.retries_admission(now));
+        let retries =
+            || lease.retries_admission(now) && !self.requests.get(by).is_some_and(Request::is_try);
+        let needs_round = !is_complete && (verdict == Verdict::Won || retries());
         if needs_round && self.begin_confirmation(now, id, by) {
             return;
         }
@@ -154,6 +175,7 @@ impl Engine {
         if is_complete && is_valid {
             let is_queue_grant = lease.is_offer();
             lease.acquired(now, attempt.elapsed);
+            self.end_tie(now, id);
             self.count_votes(&attempt);
             return self.grant(now, id, by, attempt, is_queue_grant);
         }
@@ -170,7 +192,11 @@ impl Engine {
         }
         // A grant has removed the request's entries. Its next join or its leave serves the queues.
         let is_offer = self.leases.get(id).is_some_and(|lease| lease.is_offer());
-        self.begin_release(now, id, false, self.nodes().filter(|_| is_offer).collect());
+        let joined = match is_offer {
+            true => self.nodes().collect(),
+            false => self.waiting().joins_after(now, by, &attempt),
+        };
+        self.begin_release(now, id, false, joined);
         self.retry_or_fail(now, by, verdict, attempt);
     }
 

@@ -280,6 +280,7 @@ impl Engine {
         }
         if !self.session(node).is_disconnected() {
             let error = self.lookups[node.index()].take().unwrap_or(NodeError::Timeout);
+            self.session(node).record_timeout(now);
             self.disconnect(now, node, error);
         }
         // A connection that has worked is reopened without backoff.
@@ -330,6 +331,9 @@ impl Engine {
                 }
                 Some(Output::Queue { caller: Caller::Lease(id), .. }) => {
                     self.offer_withdrawn(now, node, id);
+                }
+                Some(Output::Occupants { lease, occupants }) => {
+                    self.handle_occupants(now, node, lease, &occupants);
                 }
                 Some(Output::Wanted(key)) => self.waiters.key_is_wanted(now, &key),
                 Some(Output::Tracking { is_refused: true }) => {

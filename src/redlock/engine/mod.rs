@@ -28,6 +28,7 @@ mod flush;
 mod queue;
 mod release;
 mod settle;
+mod tie;
 mod timeout;
 
 use std::collections::VecDeque;

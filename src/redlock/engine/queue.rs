@@ -211,6 +211,8 @@ impl Engine {
                     self.replace_offer(now, request);
                 }
             }
+            // A try keeps to its own schedule.
+            Notice::Place(_) if self.is_leading_tie(ticket) => {}
             // An entry without a waiter was left behind by a winner or by a lost command.
             Notice::Place(place) => {
                 if !self.waiting().place_received(now, node, (key, ticket), place)

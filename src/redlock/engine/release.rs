@@ -214,6 +214,9 @@ impl Engine {
                 self.leave_queue(now, id);
             }
         }
+        if !was_held {
+            self.end_tie(now, id);
+        }
         self.send_or_defer_release(now, id, reported, joined);
         self.releasing += 1;
         self.stats.released += u64::from(was_held);

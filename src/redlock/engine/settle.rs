@@ -4,7 +4,7 @@ use super::Engine;
 use crate::{
     error::LostReason,
     redlock::{
-        lease::{Lease, Phase},
+        lease::{Lease, Phase, TieStep},
         quorum::Verdict,
         util::{LeaseId, NodeId, NodeSet, RequestId},
     },
@@ -29,6 +29,14 @@ impl Engine {
         }
         while let Some(lease) = self.leases.get(id) {
             match (lease.phase(), lease.verdict(self.quorum)) {
+                (
+                    Phase::Claiming { request } | Phase::Confirming { request },
+                    Some(Verdict::Contended),
+                ) => match self.settle_tie(now, id, request) {
+                    TieStep::Fail => self.settle_claim(now, id, request, Verdict::Contended),
+                    TieStep::Wait(_) => break,
+                    TieStep::Acquire(_) | TieStep::Confirm(_) => {}
+                },
                 (Phase::Claiming { request } | Phase::Confirming { request }, Some(verdict)) => {
                     self.settle_claim(now, id, request, verdict);
                 }
@@ -78,7 +86,8 @@ impl Engine {
             }
             _ => None,
         };
-        let is_excused = lease.excuse(now, request_deadline);
+        let is_excused =
+            lease.tie_resumes_at(self.quorum).is_some() || lease.excuse(now, request_deadline);
         match lease.phase() {
             _ if is_excused => {}
             Phase::Held if lease.valid_until() <= now => self.lose(now, id, LostReason::Expired),

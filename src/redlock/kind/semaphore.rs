@@ -3,6 +3,7 @@
 //! `permit.lua` adds the client to each node's list. If a quorum lists no other client, the client
 //! has a permit. Otherwise a confirmation round runs `extend_permit.lua` on the nodes that list it.
 //! If that round does not admit it either, the longest waiter repeats it and the others withdraw.
+//! A try follows `rules/tie.rs` instead.
 //!
 //! Each node lists the clients that hold or want one of the k permits. A limit per node is not
 //! enough, because every holder may use a different quorum. So each reply names the other entries,
@@ -186,8 +187,12 @@ impl Admission {
     pub fn yields(&self, limit: u32, waited: u64, token: &Token) -> bool {
         let ours = (waited, token.as_bytes());
         let is_before = |other: &&Rival| (other.waited, other.token.as_bytes()) > ours;
-        let others = self.answers.iter().flat_map(|(_, entry)| &entry.others);
-        !are_fewer_than(limit, others.filter(is_before))
+        !are_fewer_than(limit, self.others().filter(is_before))
+    }
+
+    /// Iterates over the other clients in the replies to the current round, with repetitions.
+    pub fn others(&self) -> impl Iterator<Item = &Rival> + Clone {
+        self.answers.iter().flat_map(|(_, entry)| &entry.others)
     }
 
     fn alone(&self) -> NodeSet {

@@ -107,6 +107,9 @@ impl KindState {
     /// For a semaphore, the code is another client's different number of permits. For a
     /// multi-resource lock, it identifies the resource that is taken.
     pub fn record_conflict(&mut self, node: NodeId, code: u16) {
+        if let Some(details) = self.details.get_mut() {
+            details.conflicts.retain(|(other, _)| *other != node);
+        }
         match code {
             0 => {}
             _ if self.kind.has_admission_rule() => {
@@ -126,6 +129,7 @@ impl KindState {
         let conflict = self
             .details
             .get()
+            .filter(|_| self.kind.has_many_keys())
             .into_iter()
             .flat_map(|it| &it.conflicts)
             .find(|(other, _)| *other == node);
@@ -202,11 +206,28 @@ impl KindState {
     ///   withdraw.
     /// - It is taking over an existing permit (`adopts`).
     pub fn retries_admission(&self, now: Time, round: u32, token: &Token, adopts: bool) -> bool {
-        let Some(details) = self.details.get() else {
-            return false;
-        };
-        let waited = now.since(details.requested_at).as_millis().try_into().unwrap_or(u64::MAX);
-        let yields = || !adopts && details.admission.yields(details.max_holders, waited, token);
-        self.kind.has_admission_rule() && round < semaphore::max_rounds(adopts) && !yields()
+        self.kind.has_admission_rule()
+            && round < semaphore::max_rounds(adopts)
+            && (adopts || !self.yields(now, token))
+    }
+
+    /// Returns `true` if no permit is left beside the clients that have waited longer than this one
+    /// has at `now`.
+    pub fn yields(&self, now: Time, token: &Token) -> bool {
+        self.details.read(|it| {
+            let waited = now.since(it.requested_at).as_millis().try_into().unwrap_or(u64::MAX);
+            it.admission.yields(it.max_holders, waited, token)
+        })
+    }
+
+    /// Iterates over the other clients in the latest replies about a semaphore, with repetitions.
+    pub fn other_applicants(&self) -> impl Iterator<Item = &Token> {
+        let details = self.details.get().filter(|_| self.kind.has_admission_rule());
+        details.into_iter().flat_map(|it| it.admission.others()).map(|other| &other.token)
+    }
+
+    /// Returns `true` if `holders` readers or permit holders leave no room for this client.
+    pub fn is_filled_by(&self, holders: usize) -> bool {
+        u32::try_from(holders).unwrap_or(u32::MAX) >= self.details.read(|it| it.max_holders)
     }
 }

@@ -136,7 +136,7 @@ impl Lease {
         match vote {
             Vote::Granted => self.nodes.claim_granted(node, is_late),
             Vote::Refused => self.nodes.deny(node),
-            Vote::NotSent(_) if !self.is_adopted() => {
+            Vote::NotSent(_) if !self.is_adopted() && !self.has_retried(node) => {
                 self.nodes.set_reached(self.nodes.reached().without(node.into()));
             }
             Vote::Failed(_) | Vote::NotSent(_) | Vote::Pending | Vote::Unknown(_) => {}
@@ -311,7 +311,7 @@ impl Lease {
         let refused =
             self.nodes.all().filter(|node| matches!(self.claim.vote(*node), Vote::Refused));
         let name = |node: NodeId| {
-            let key = self.keys().nth(self.kind.conflict_index(node))?;
+            let key = self.refused_key(node)?;
             Some((node.index(), key.get(settings.key_prefix.len()..)?.into()))
         };
         let names = || Arc::new(refused.filter_map(name).collect());

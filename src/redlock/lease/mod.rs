@@ -23,6 +23,7 @@ mod offer;
 mod repair;
 mod round;
 mod stray;
+mod tie;
 
 use std::{mem, time::Duration};
 
@@ -30,9 +31,9 @@ use smallvec::SmallVec;
 
 use self::{
     acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, offer::Offered,
-    repair::Repairs, round::Round, stray::Strays,
+    repair::Repairs, round::Round, stray::Strays, tie::Tie,
 };
-pub use self::{extend::Extension, hold::Ownership, nodes::Membership};
+pub use self::{extend::Extension, hold::Ownership, nodes::Membership, tie::TieStep};
 pub use super::kind::COUNTER_SUFFIX;
 use crate::{
     redlock::{
@@ -181,6 +182,7 @@ struct Delays {
     deferred: Option<DeferredSend>,
     /// When to resend the releases that an ACL has rejected.
     release_retry_at: Option<Time>,
+    tie: Tie,
 }
 
 impl Lease {
@@ -370,9 +372,12 @@ impl Lease {
         let earliest =
             |time: Time, other: Option<Time>| other.map_or(time, |other| other.min(time));
         match (self.phase, self.deferred()) {
-            (Phase::Claiming { .. }, _) => Some(self.claim.deadline()),
+            (Phase::Claiming { .. }, _) => {
+                self.tie_resumes_at(quorum).or_else(|| Some(self.claim.deadline()))
+            }
             (Phase::Confirming { .. }, _) => {
-                Some(earliest(self.change.deadline(), self.reconfirm_at(quorum)))
+                let repeat_at = self.tie_resumes_at(quorum).or_else(|| self.reconfirm_at(quorum));
+                Some(earliest(self.change.deadline(), repeat_at))
             }
             (Phase::Held, Some(send)) => Some(earliest(self.valid_until, send.recheck_at)),
             (Phase::Held, None) => {

@@ -8,6 +8,7 @@
 //! | next round begins | `Late` | `Joining` |
 //! | that extension succeeds | `Joining` | `Voting` |
 //! | refusal | any | `Denied` |
+//! | acquire sent again in a tie | `Denied` | `Absent` |
 //!
 //! A node that gets the lock late cannot vote at once, because another client may have held it
 //! there in the meantime. It votes after an extension by the other nodes, started after its grant,
@@ -215,6 +216,12 @@ impl NodeStates {
     pub(super) fn deny(&mut self, node: NodeId) {
         self.refused.insert(node);
         self.set_membership(node.into(), Membership::Denied);
+    }
+
+    /// Forgets that `nodes` have refused an attempt that is still undecided.
+    pub(super) fn forget_refusals(&mut self, nodes: NodeSet) {
+        self.refused = self.refused.without(nodes);
+        self.set_membership(nodes, Membership::Absent);
     }
 
     /// Records that a repair command has written the lock to `node`. `is_quarantined` is `true` if

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The nodes' votes on one command, and the deadline for those votes. Only the first vote of each
-/// node is recorded, but a grant can be revoked later.
+/// node is recorded, but a grant can be revoked and a refusal taken back.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     started: Time,
@@ -94,6 +94,12 @@ impl Round {
             self.tally.granted -= 1;
             self.cast(node, vote);
         }
+    }
+
+    /// Lets the nodes that have refused vote again.
+    pub(super) fn take_refusals(&mut self) {
+        self.votes.take_refusals();
+        self.tally.refused = 0;
     }
 
     /// Returns the nodes that have voted `Granted`.

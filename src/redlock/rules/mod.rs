@@ -8,6 +8,7 @@ pub mod min_holds;
 pub mod offer;
 pub mod quarantine;
 pub mod restart;
+pub mod tie;
 
 pub(crate) use self::{
     fence::{Fence, TokenBlock},

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     error::{Attempt, NodeError, Vote},
-    redlock::util::{NodeId, RequestId},
+    redlock::util::{NodeId, NodeSet, RequestId},
     types::Time,
 };
 
@@ -34,6 +34,17 @@ impl Waiting<'_> {
     /// Records that a quorum has granted the offer of request `id`, which now counts as an attempt.
     pub(crate) fn offer_accepted(&mut self, id: RequestId) {
         self.waiter(id).enter(State::Attempting(Cause::Offer));
+    }
+
+    /// Returns the nodes whose queues the release of the failed `attempt` need not serve: they have
+    /// probably refused it, and request `id` is about to join them.
+    pub(crate) fn joins_after(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> NodeSet {
+        let request = waiting(self.requests, id);
+        let joins = request.latest_retry(now).is_some()
+            && !request.kind().has_many_keys()
+            && attempt.granted() == 0
+            && !self.is_held_here(id);
+        joins.then(|| self.usable_nodes(now, id)).flatten().unwrap_or_default()
     }
 
     /// Records the failed `attempt` of a request that goes on waiting, and returns its next step.

@@ -239,6 +239,7 @@ impl Waiting<'_> {
         let Some(survey) = waiter.state.survey() else {
             return false;
         };
+        self.sessions[node.index()].record_reply_time(now, now.since(survey.sent_at));
         if status == Status::Open && survey.unchanged.contains(node) {
             self.sessions[node.index()].record_missed_notification();
         }
@@ -250,6 +251,13 @@ impl Waiting<'_> {
         let pace = &mut waiter.pace;
         pace.round_trip = now.since(survey.sent_at);
         if let Some(place) = survey.best_place(self.quorum) {
+            // The longer the queue and the slower the nodes, the fewer rechecks they get.
+            let pause = pace.round_trip * place.position.into();
+            let pause = pause.min(self.settings.recheck * RECHECK_GROWTH);
+            if now.after(pause) > survey.recheck_at {
+                survey.recheck_at =
+                    survey.recheck_at.max(now.after(self.random.delay(pause / 2, pause)));
+            }
             let expiry = place.ttl.map(|ttl| now.after(ttl));
             match place.state == queue::State::Held && is_near(pace.expiry, expiry, pace.round_trip)
             {

@@ -229,7 +229,8 @@ pub(super) fn overdue(now: Time, request: &Request, settings: &Settings) -> Time
     now.after(settings.connect_timeout.max(request.spec().node_timeout))
 }
 
-pub(super) fn entry<'a>(now: Time, request: &Request, settings: &'a Settings) -> Entry<'a> {
+/// Returns the entry that `request` has in a wait queue.
+pub(crate) fn entry<'a>(now: Time, request: &Request, settings: &'a Settings) -> Entry<'a> {
     let longest = request.spec().deadline.unwrap_or(now).since(now);
     Entry {
         sharing: request.kind().sharing(),

@@ -33,7 +33,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use smallvec::SmallVec;
 
-pub(super) use self::{local::Succession, queued::fresh_for};
+pub(super) use self::{local::Succession, membership::entry as queue_entry, queued::fresh_for};
 use self::{timer::Timer, waiter::Waiter};
 use super::{
     connection::session::Session,
@@ -82,6 +82,11 @@ impl Waiters {
             locker: id % Ticket::LOCKERS,
             serial: 0,
         }
+    }
+
+    /// Returns the locker's ID in tickets.
+    pub(super) fn locker(&self) -> u64 {
+        self.locker
     }
 
     /// Returns the first request in the local queue for `key`.

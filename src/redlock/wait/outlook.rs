@@ -98,7 +98,10 @@ impl View {
         // Only a check tells a waiter without a subscription that it has moved up.
         let delay = |place: Place| match place.is_subscribed {
             true => backup_delay(place),
-            false => (round_trip * place.position.into()).min(CALL / 3),
+            false => {
+                let position = u32::from(place.position);
+                (round_trip * position).min((TURN_MIN * position).max(CALL / 3))
+            }
         };
         match self.status {
             Status::Open => Some(Time::from_nanos(0)),
@@ -217,6 +220,10 @@ const EXPIRY_SLACK: Duration = Duration::from_millis(1);
 /// The delay for each waiter ahead before a waiter checks that the queue still moves. A queue of
 /// any length then causes only a few dozen such checks per second.
 const BACKUP_STEP: Duration = Duration::from_millis(150);
+
+/// The least time that a turn is assumed to take in a long queue without pub/sub. A waiter far back
+/// skips that time for each one ahead, or a crowd's checks would crowd out its handoffs.
+const TURN_MIN: Duration = Duration::from_millis(5);
 
 #[cfg(test)]
 mod tests {

@@ -51,7 +51,12 @@ impl Waiting<'_> {
         timers.set(Timer::Poll, (!outlook.is_notified).then_some(survey.poll_at));
         timers.set(Timer::Recheck, outlook.is_notified.then_some(survey.recheck_at));
         timers.set(Timer::Deadline, request.latest_retry(now).or_else(|| request.spec().deadline));
-        self.timers.set(id.slot(), timers.next().max(now));
+        // Slow nodes get no further check before they have answered the last one.
+        let next = match survey.is_in_flight(self.quorum) {
+            true => timers.get(Timer::Deadline).min(timers.get(Timer::Yield)),
+            false => timers.next(),
+        };
+        self.timers.set(id.slot(), next.max(now));
     }
 
     /// Returns the step to take for a request whose timer has fired.

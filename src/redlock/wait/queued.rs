@@ -84,7 +84,7 @@ impl Waiting<'_> {
             ticket: ticket.unwrap_or(Ticket::NONE),
             operation: match ticket {
                 Some(_) => Operation::Join(entry(now, request, self.settings), offer),
-                None => Operation::Leave,
+                None => Operation::Time,
             },
         };
         let overdue = overdue(now, request, self.settings);

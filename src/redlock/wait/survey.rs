@@ -91,6 +91,12 @@ impl Survey {
         })
     }
 
+    /// Returns `true` if every quorum includes a node that has yet to answer the check.
+    pub(super) fn is_in_flight(&self, quorum: Quorum) -> bool {
+        let last_key = self.views.iter().rev().take(self.nodes());
+        last_key.filter(|view| view.status == Status::Asked).count() > quorum.spare()
+    }
+
     /// Returns the waiter's most promising place for any key. While a key may be held on so many nodes
     /// that no quorum is left, movement on its other nodes is ignored.
     pub(super) fn best_place(&self, quorum: Quorum) -> Option<Place> {

@@ -74,6 +74,10 @@ impl TimerTable {
         stopped.for_each(|timer| self.set(timer, None));
     }
 
+    pub(super) fn get(&self, timer: Timer) -> Time {
+        self.0[timer.index()]
+    }
+
     pub(super) fn is_due(&self, timer: Timer, now: Time) -> bool {
         self.0[timer.index()] <= now
     }

@@ -101,6 +101,14 @@ pub const FAST_HANDOFF: Feature = Feature {
     without: "A lock takes longer to reach the next waiter, and a dead waiter delays the queue.",
 };
 
+/// The permissions for the sorted set that holds the back of a long wait queue.
+pub const LONG_QUEUES: Feature = Feature {
+    name: "long wait queues",
+    scope: Scope::All,
+    needs: &[P::Zadd, P::Zlexcount, P::Zrangebylex, P::Zremrangebylex],
+    without: "A wait queue slows down as it grows, and holds only about 3,000 waiters.",
+};
+
 /// The queue script advances the fencing counter as the user that calls it, which is usually the
 /// previous holder and not the waiter.
 const FENCED_HANDOFF: Feature = Feature {
@@ -162,6 +170,7 @@ pub const FEATURES: &[Feature] = &[
         without: "Waiters poll.",
     },
     WAIT_QUEUE,
+    LONG_QUEUES,
     FAST_HANDOFF,
     FENCED_HANDOFF,
     Feature {
@@ -187,6 +196,12 @@ pub const FEATURES: &[Feature] = &[
         scope: Scope::All,
         needs: &[P::Mget],
         without: "Multi-resource locks read their keys one at a time.",
+    },
+    Feature {
+        name: "prompt refusals",
+        scope: Scope::All,
+        needs: &[P::Getrange],
+        without: "A try takes up to three node timeouts beside a holder that lacks some nodes.",
     },
     Feature {
         name: "lock status",
@@ -303,6 +318,10 @@ pub enum Permission {
     Time,
     /// The ACL channel pattern that covers every locker's channel.
     WakeChannels,
+    Zadd,
+    Zlexcount,
+    Zrangebylex,
+    Zremrangebylex,
 }
 
 /// Assigns each [`Permission`] its ACL rule and the command, if any, that tests whether the user
@@ -348,6 +367,11 @@ permissions! {
     Pttl "+pttl" ["PTTL", KEY],
     Mget "+mget" ["MGET", KEY],
     Getrange "+getrange" ["GETRANGE", KEY, "0", "0"],
+    // The server rejects the score after its ACL check, so no key is created.
+    Zadd "+zadd" ["ZADD", KEY, "x", ""],
+    Zlexcount "+zlexcount" ["ZLEXCOUNT", KEY, "-", "+"],
+    Zrangebylex "+zrangebylex" ["ZRANGEBYLEX", KEY, "-", "+"],
+    Zremrangebylex "+zremrangebylex" ["ZREMRANGEBYLEX", KEY, "-", "+"],
     Time "+time" ["TIME"],
     Info "+info" ["INFO", "server"],
     ClientCaching "+client|caching" ["CLIENT", "CACHING", "YES"],
@@ -602,7 +626,7 @@ mod tests {
         let (start, rest) = source.split_once("local function run_of(").unwrap();
         let required = [start, rest.split_once("local function clock(").unwrap().1].concat();
         assert_eq!(&calls(&required, "redis.call") - &rules_of([&LOCKS]), rules_of([&WAIT_QUEUE]));
-        let all = rules_of([&LOCKS, &WAIT_QUEUE, &FAST_HANDOFF, &FENCED_HANDOFF]);
+        let all = rules_of([&LOCKS, &WAIT_QUEUE, &LONG_QUEUES, &FAST_HANDOFF, &FENCED_HANDOFF]);
         let unlisted = &(&calls(source, "redis.call") | &calls(source, "redis.pcall")) - &all;
         assert!(unlisted.is_empty(), "{unlisted:?}");
         assert_eq!(P::WakeChannels.rule(), format!("&{CHANNEL_PREFIX}*"));

@@ -12,6 +12,7 @@ pub mod compare_commands;
 pub mod failover;
 pub mod handshake;
 pub mod notification;
+pub mod occupants;
 mod queries;
 pub mod queue;
 pub mod resp;

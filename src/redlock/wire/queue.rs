@@ -37,6 +37,9 @@ use crate::{
 /// The suffix that turns a lock's key into the key of its wait queue.
 pub const QUEUE_SUFFIX: &[u8] = b":wait-queue";
 
+/// The suffix that turns a wait queue's key into the key of its tail (`lua/parts/tail.lua`).
+pub const TAIL_SUFFIX: &[u8] = b":tail";
+
 /// The suffix that turns a lock's key into the key of its contention marker, by which the queue and
 /// clients that do not know it ask each other for a turn.
 pub const CONTENTION_SUFFIX: &[u8] = b":somebody-waits";
@@ -94,6 +97,15 @@ impl Ticket {
         Self { micros: micros.min(Self::MICROS - 1), locker, serial }
     }
 
+    /// Creates the ticket of a try that leads a tie. It ranks behind every waiter.
+    pub fn of_try(locker: u64, serial: u64) -> Self {
+        Self::new(u64::MAX, locker, serial)
+    }
+
+    pub fn is_of_try(self) -> bool {
+        self.micros == Self::MICROS - 1
+    }
+
     pub fn parse(text: &str) -> Option<Self> {
         let (micros, rest) = text.split_at_checked(16).filter(|_| text.len() == Self::LEN)?;
         let (locker, serial) = rest.split_at_checked(18)?;
@@ -143,6 +155,8 @@ pub enum Operation<'a> {
     Claim(Entry<'a>, Token),
     /// Removes the entry, if there is one.
     Leave,
+    /// Only reads the node's clock, and does not serve the queue.
+    Time,
 }
 
 /// One call of the queue script.
@@ -184,6 +198,7 @@ pub fn encode(out: &mut impl BufMut, call: Call<'_>, queue: &[u8], peer: Peer<'_
     let (ticket, run) = (text(format_args!("{}", call.ticket)), peer.run_id.as_bytes());
     let (name, entry, token, offer): (&[u8], _, _, _) = match call.operation {
         Operation::Leave => return command_from_parts(out, head, &[b"leave", &ticket, run]),
+        Operation::Time => return command_from_parts(out, head, &[b"time", &ticket, run]),
         Operation::Claim(entry, token) => (b"claim", entry, Some(token), None),
         Operation::Join(entry, offer) => (b"join", entry, offer.map(|it| it.token), offer),
     };
@@ -283,7 +298,7 @@ pub enum Notice {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Place {
     pub state: State,
-    /// The number of waiters ahead that have not been called yet, up to 128.
+    /// The number of waiters ahead that have not been called yet. Above 128 it may be an estimate.
     pub position: u16,
     /// How long the state lasts unless a client changes it, or `None` if it has no end.
     pub ttl: Option<Duration>,
@@ -333,7 +348,7 @@ pub enum Answer {
     Notice { micros: u64, notice: Notice },
     /// The server does not have the script.
     NoScript,
-    /// The call failed, for example because the queue is full or the ACL does not allow it.
+    /// The call failed, for example because the memory is full or the ACL does not allow it.
     Failed,
 }
 

@@ -135,7 +135,7 @@ impl EventLoop {
     /// and the [`Core`]'s mutex is free. Returns the message if it must be queued instead.
     fn try_inline(&self, message: Message) -> Option<Message> {
         let is_candidate = match &message {
-            // A request without a deadline makes a single attempt and never joins a wait queue.
+            // A request without a deadline makes a single attempt and never joins a local queue.
             Message::Acquire { spec, .. } => spec.deadline.is_some(),
             // The release of a multi-resource lock must not overtake a queued `ReleaseOne`.
             Message::Release { kind, .. } => !kind.has_many_keys(),

@@ -69,7 +69,7 @@ pub enum Command {
     PermissionProbe,
     /// The script `queue.lua`, which updates and serves a lock's wait queue.
     Queue(Box<QueueCall>),
-    /// `GET`.
+    /// `GET`, or a `GETRANGE` that covers a whole lock.
     Read {
         key: Vec<u8>,
     },
@@ -130,7 +130,7 @@ impl Command {
             [b"DELEX", key, b"IFEQ", value] | [b"DELIFEQ", key, value] => {
                 Self::DeleteIf(KeyAndToken::new(key, value))
             }
-            [b"GET", key] => Self::Read { key: key.into() },
+            [b"GET", key] | [b"GETRANGE", key, b"0", b"32767"] => Self::Read { key: key.into() },
             [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::PermissionProbe,
             // Permission probes, whose values the client ignores.
             [b"EXISTS" | b"GETRANGE" | b"HGET" | b"HINCRBY" | b"HMGET" | b"HSET", ..]

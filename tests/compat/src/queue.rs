@@ -48,6 +48,47 @@ fn release_of_a_lock_grants_it_to_the_other_version() {
     for_each_pair(Deployment::sentinel, grant_reaches_a_paused_waiter);
 }
 
+/// Older clients see only the front of a long queue. Forty of them in a row must neither pass the
+/// waiters in its tail nor strand them.
+#[test]
+fn mixed_queue_with_a_tail_is_served_in_arrival_order() {
+    for release in Build::releases(3).filter(|release| release.format == 3) {
+        let deployment = Deployment::independent(Build::current(), 1);
+        let is_old = |index: usize| (1..=40).contains(&index) || index > 75 && index % 2 == 0;
+        let start = |index| {
+            Probe::start(if is_old(index) { release } else { Build::current() }, &deployment.urls)
+        };
+        let mut probes: Vec<_> = (0..90).map(start).collect();
+        let mut old_observer = Probe::start(release, &deployment.urls);
+        repeat_if_stalled(|| {
+            let resource = resource(false);
+            let listed = |probe: &mut Probe| {
+                probe.request(&format!("waiters {resource}")).matches("label").count()
+            };
+            probes[0].acquire(&lock("exclusive", &resource));
+            for index in 1..probes.len() {
+                probes[index].send(&format!("wait {}", lock("exclusive", &resource)));
+                eventually(|| {
+                    (listed(&mut probes[0]) == index)
+                        .then_some(())
+                        .ok_or(format!("{index} is not listed"))
+                });
+            }
+            assert_eq!(listed(&mut old_observer), 47 + 32, "all older waiters, and the front");
+            probes[0].release();
+            let serve_next = |_| {
+                let next = eventually(|| {
+                    probes.iter_mut().position(Probe::poll_held).ok_or("nobody is served".into())
+                });
+                probes[next].release();
+                next
+            };
+            let order: Vec<_> = (1..90).map(serve_next).collect();
+            assert_order(order.is_sorted(), order);
+        });
+    }
+}
+
 fn for_each_pair(deploy: impl Fn(&Build) -> Deployment, check: impl Fn(&Deployment, [&Build; 2])) {
     for release in Build::releases(3) {
         let deployment = deploy(release);

@@ -21,7 +21,9 @@ mod permits;
 mod release;
 mod repair;
 mod replies;
+mod slow_nodes;
 mod survival;
+mod ties;
 mod timeouts;
 mod waiting;
 #[allow(dead_code, unreachable_pub)]

@@ -28,6 +28,10 @@ pub enum Command {
     /// `CLIENT GETREDIR`, which checks that no proxy shares the connection.
     Redirection,
     Load(Script),
+    /// The `GETRANGE` of an attempt in a tie.
+    Occupants {
+        key: u8,
+    },
     Pttl {
         key: u8,
     },
@@ -99,7 +103,14 @@ impl Command {
 
     /// Returns `true` if the command reads or changes a lock's key.
     pub fn is_about_a_key(self) -> bool {
-        matches!(self, Self::Pttl { .. } | Self::Queue { .. } | Self::Run { .. } | Self::Set { .. })
+        matches!(
+            self,
+            Self::Occupants { .. }
+                | Self::Pttl { .. }
+                | Self::Queue { .. }
+                | Self::Run { .. }
+                | Self::Set { .. }
+        )
     }
 
     /// Returns `true` if the command is a call of the queue script that can add or remove an entry.
@@ -163,6 +174,7 @@ fn read(words: &[&[u8]]) -> Command {
             call.map_or_else(|| run(script, by_source, rest), |call| together(&call, rest))
         }
         [b"SUBSCRIBE", channel] => Command::Subscribe(number(&channel[CHANNEL_PREFIX.len()..])),
+        [b"GETRANGE", key, ..] => Command::Occupants { key: key_of(key) },
         [b"PTTL", key] => Command::Pttl { key: key_of(key) },
         [b"CLIENT", b"CACHING" | b"TRACKING", ..] => {
             Command::Track(Track::try_parse(words).unwrap())
@@ -198,7 +210,7 @@ fn queue(words: &[&[u8]]) -> Command {
         }
         Operation::Join(_) => Step::Join,
         Operation::Claim(_) => Step::Claim,
-        Operation::Leave => Step::Leave,
+        Operation::Leave | Operation::Time => Step::Leave,
     };
     // The run ID follows the keys, the operation and the ticket.
     let process = process_of(words[5 + number(words[2]) as usize]);

@@ -46,6 +46,7 @@ fn rules_of_the_previous_release_keep_working_with_a_warning() {
         let findings: Vec<_> = findings.map(|it| (it.severity, &*it.what)).collect();
         let expected = [
             (Severity::Warning, "the user lacks +asking"),
+            (Severity::Remark, "the user lacks +zadd +zlexcount +zrangebylex +zremrangebylex"),
             (Severity::Remark, "the user lacks ~{locks/*"),
         ];
         assert_eq!(findings, expected);

@@ -136,12 +136,9 @@ fn l8_split_votes_leave_no_keys_and_resolve_quickly() {
     eventually("the votes are split", || {
         let tried = together(&|locker| locker.lock("r").try_acquire().map(|_| 1));
         eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
-        tried.iter().all(|result| match result {
-            Err(AcquireError::Contended(attempt)) => {
-                (attempt.granted(), attempt.refused()) == (1, 2)
-            }
-            _ => false,
-        })
+        assert!(tried.iter().any(Result::is_ok), "{tried:?}");
+        let is_split = |result: &&Result<_, _>| matches!(result, Err(AcquireError::Contended(attempt)) if attempt.granted() == 1);
+        tried.iter().filter(is_split).count() == 2
     });
     let occupancy = Occupancy::default();
     let attempts = together(&|locker| {

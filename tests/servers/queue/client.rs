@@ -111,6 +111,13 @@ impl Client {
         }
     }
 
+    pub(crate) fn try_acquire(&self, kind: Kind) -> Result<Guard, AcquireError> {
+        match self {
+            Self::Locker(it) => request(it, kind).try_acquire().map(Guard::Locker),
+            Self::LocalLocker(it) => request!(it, kind).try_acquire().map(Guard::LocalLocker),
+        }
+    }
+
     pub(crate) fn wait(&self, kind: Kind, timeout: Duration) -> Result<Guard, AcquireError> {
         match self {
             Self::Locker(locker) if kind == Kind::Leader => {

@@ -31,6 +31,7 @@ macro_rules! on_nodes {
 mod client;
 #[cfg(feature = "cli")]
 mod command;
+mod crowd;
 mod departure;
 mod fairness;
 mod fallback;
@@ -44,6 +45,7 @@ mod passive;
 mod readers;
 mod residue;
 mod serving;
+mod ties;
 mod traffic;
 mod validity;
 mod waiters;

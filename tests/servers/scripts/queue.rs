@@ -210,12 +210,20 @@ impl Pair {
             // About `OFFER_BYTES_MAX` before the last waiters, and about `QUEUE_BYTES_MAX` in all.
             2 => (rng.between(68, 76), 100),
             3 => (rng.between(242, 247), 1_000),
+            // Around the length at which a tail begins, and far beyond it.
+            4 | 5 => (rng.between(29, 36), 1),
+            6 | 7 => (rng.pick(&[60, 200]), 1),
             _ => return "the queue is deleted".into(),
         };
         let micros = self.waiters[rng.below(3) as usize].ticket.micros + 1;
         let entry = |index| {
             let mode = Mode { kind: rng.pick(&['x', 'x', 'r']), limit: 1 };
-            waiters::Entry { label: "l".repeat(label_len), ..self.entry(micros + index, mode, rng) }
+            let is_movable = label_len == 1 && rng.permille(950);
+            waiters::Entry {
+                label: "l".repeat(label_len),
+                is_movable,
+                ..self.entry(micros + index, mode, rng)
+            }
         };
         let entries = (0..count).map(entry).collect();
         self.set_queue(entries);
@@ -271,6 +279,7 @@ impl Pair {
             mode,
             is_subscribed: rng.permille(900),
             is_called: false,
+            is_movable: false,
             seen: millis(self.now),
             due: 0,
             offer: None,
@@ -279,9 +288,17 @@ impl Pair {
     }
 
     fn set_queue(&mut self, entries: Vec<waiters::Entry>) {
-        let queue = Queue { entries, ..Queue::default() };
+        let mut movable = 0;
+        let (tail, entries) = entries.into_iter().partition(|entry: &waiters::Entry| {
+            movable += usize::from(entry.is_movable);
+            entry.is_movable && movable > 32
+        });
+        let queue = Queue { entries, tail, ..Queue::default() };
         self.model.write(QUEUE.as_bytes(), None);
         self.set(QUEUE, Some((&queue.to_string(), 3_000)));
+        for entry in &queue.tail {
+            self.ask(&["ZADD", TAIL, "0", &entry.to_string()]);
+        }
         self.model.queues.insert(QUEUE.into(), (queue, self.now.after(Duration::from_secs(3))));
     }
 
@@ -371,6 +388,8 @@ impl Pair {
         self.patterns.iter_mut().for_each(|stream| drop(exchange(stream, "")));
         if !matches!(&command, Command::Queue(call) if call.waiter().is_some()) {
             self.seen.extend(self.has_spare_room().then(|| "spare room".into()));
+        } else if self.stored(QUEUE).is_some_and(|(value, _)| value.len() > 263_000) {
+            self.seen.insert("full".into());
         }
         format!("{what}: {reply:?}")
     }
@@ -421,6 +440,10 @@ impl Pair {
         let is_asked = |entry: &waiters::Entry| !entry.is_called && entry.due > 0;
         let has_asked =
             queue.is_some_and(|(it, _)| it.entries.iter().filter(|it| is_asked(it)).count() > 1);
+        let tail = queue.iter().flat_map(|(queue, _)| &queue.tail);
+        let tail: Vec<_> = tail.map(|entry| Reply::Text(entry.to_string())).collect();
+        let has_tail = !tail.is_empty();
+        assert_eq!(self.ask(&["ZRANGE", TAIL, "0", "-1"]), Reply::Array(tail), "the tail");
         let queue = queue.map(|(queue, until)| (queue.to_string(), millis(*until)));
         assert_eq!(self.stored(QUEUE), live(QUEUE).or(queue), "the queue");
 
@@ -434,6 +457,7 @@ impl Pair {
         let counter = self.model.counters.get(COUNTER.as_bytes()).copied().unwrap_or(Counter::NONE);
         assert_eq!(counters::read(&self.server, COUNTER, &self.run_id), counter);
 
+        self.seen.extend(has_tail.then(|| "tail".into()));
         self.seen.extend(has_gap.then(|| "gap".into()));
         self.seen.extend(has_asked.then(|| "asked to respond".into()));
         self.seen.extend(marker.map(|_| "marker".into()));
@@ -453,6 +477,9 @@ impl Pair {
 
     /// Sets a key on the server to a value with a TTL in milliseconds, or deletes it.
     fn set(&self, key: &str, value: Option<(&str, u64)>) {
+        if key == QUEUE {
+            self.ask(&["DEL", TAIL]);
+        }
         let Some((value, ttl_ms)) = value else {
             self.ask(&["DEL", key]);
             return;
@@ -550,6 +577,7 @@ fn encode(waiter: Waiter, has_resp3: bool, run_id: &str, rng: &mut Random) -> Ve
     let operation = match rng.below(10) {
         0 | 1 => Operation::Leave,
         2 | 3 => Operation::Claim(entry, token),
+        4 if rng.permille(200) => Operation::Time,
         4 => Operation::Join(entry, None),
         _ => Operation::Join(entry, Some(offer).filter(|_| sharing == Sharing::None)),
     };
@@ -620,6 +648,8 @@ const COVERED: &[&str] = &[
     "reply wanted",
     "spare room",
     "gap",
+    "full",
+    "tail",
     "marker",
     "push grant",
     "push held",
@@ -628,7 +658,6 @@ const COVERED: &[&str] = &[
     "push turn",
     "push yield",
     "reply another value",
-    "reply full",
     "reply grant",
     "reply held",
     "reply left",
@@ -660,6 +689,7 @@ end";
 const LOCK: &str = "lock";
 const SECOND: &str = "second";
 const QUEUE: &str = "lock:wait-queue";
+const TAIL: &str = "lock:wait-queue:tail";
 const MARKER: &str = "lock:somebody-waits";
 const COUNTER: &str = "lock:fencing-counter";
 const LABEL: &str = " me@here:1";

@@ -18,6 +18,7 @@ use crate::{
             command::Invocation,
             handshake::parse_auth_reply,
             notification::{self, RemainingTtl},
+            occupants::{self, Occupants},
             queue::{self, Answer, Message},
             resp::decode::{Reply, ReplyKind},
             server_error::{ServerError, sanitize, strip_script_wrapper},
@@ -52,6 +53,8 @@ pub enum Purpose {
     Permission(Permission),
     /// `PTTL` for the key of a lock that a caller is waiting for.
     Ttl(WaitQuery),
+    /// A read of the key because of which the node has refused this attempt.
+    Occupants(LeaseId),
     /// A call of the wait queue script.
     Queue,
     /// A command that sets or deletes a lock's contention marker.
@@ -133,6 +136,9 @@ impl Expected {
             Purpose::Ttl(query) => {
                 Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
+            Purpose::Occupants(lease) => {
+                Output::Occupants { lease, occupants: occupants::parse(reply)? }
+            }
             Purpose::Queue => {
                 Output::Queue { caller: Caller::None, answer: queue::parse_answer(reply)? }
             }
@@ -171,6 +177,8 @@ pub enum Output {
     Message(Message),
     /// A reply that requires no action.
     Nothing,
+    /// The clients because of which the node has refused an attempt.
+    Occupants { lease: LeaseId, occupants: Occupants },
     /// The reply to a call of the wait queue script.
     Queue { caller: Caller, answer: Answer },
     /// The handshake has completed.

@@ -24,7 +24,7 @@ pub use self::{
     expected::{Caller, Command, Expected, Output, Purpose, WaitQuery},
     parked::Delivery,
 };
-use super::{Connection, Input, State};
+use super::{Connection, Input, Patience, State};
 use crate::{
     error::NodeError,
     redlock::{
@@ -53,6 +53,7 @@ pub struct Session {
     connect_timeout: Duration,
     /// When the current connection attempt times out. It covers the handshake too.
     connect_deadline: Time,
+    patience: Patience,
     /// The start of the node's current silence: when the last reply arrived, or when a lock command
     /// was submitted while no reply was outstanding.
     silent_since: Time,
@@ -108,6 +109,7 @@ impl Session {
             parked: Parked::default(),
             connect_timeout,
             connect_deadline: now,
+            patience: Patience::default(),
             silent_since: now,
             last_error: NodeError::Timeout,
             has_disconnected: false,
@@ -268,7 +270,29 @@ impl Session {
         match self.connection.state() {
             State::Ready => self.reply_deadline().min(self.parked.retry_at.unwrap_or(Time::NEVER)),
             State::Disconnected { retry_at } => retry_at,
-            State::Connecting { .. } | State::Handshaking { .. } => self.connect_deadline,
+            _ if self.awaits_transport() => self.connect_deadline,
+            _ => self.patience.extend(self.connect_deadline),
+        }
+    }
+
+    /// Returns `true` while the transport is being opened. A cluster's router times that itself.
+    fn awaits_transport(&self) -> bool {
+        matches!(self.connection.state(), State::Connecting { .. }) && !self.is_cluster
+    }
+
+    /// Records that a reply has taken `elapsed`, during which the event loop ran.
+    pub fn record_reply_time(&mut self, now: Time, elapsed: Duration) {
+        self.patience.record_delay(
+            now,
+            elapsed.saturating_sub(self.distance()),
+            self.connect_timeout,
+        );
+    }
+
+    /// Records that the connection is about to be closed because of a timeout.
+    pub fn record_timeout(&mut self, now: Time) {
+        if !self.awaits_transport() {
+            self.patience.record_timeout(now, self.connect_timeout);
         }
     }
 
@@ -294,7 +318,9 @@ impl Session {
         else {
             return;
         };
-        if let Some(until) = first.deadline.grace_deadline(now, self.connect_timeout) {
+        if let Some(until) =
+            self.patience.extend(first.deadline).grace_deadline(now, self.connect_timeout)
+        {
             first.deadline = until;
             self.current.is_deadline_extended = true;
         }
@@ -329,7 +355,8 @@ impl Session {
     /// Returns the time at which the connection is closed unless a reply arrives first.
     fn reply_deadline(&self) -> Time {
         let replace_at = self.current.replace_at.unwrap_or(Time::NEVER);
-        self.oldest().map_or(Time::NEVER, |oldest| oldest.deadline.min(replace_at))
+        self.oldest()
+            .map_or(Time::NEVER, |oldest| self.patience.extend(oldest.deadline).min(replace_at))
     }
 }
 
@@ -367,10 +394,11 @@ impl Session {
         }
     }
 
-    /// Forgets which handshake commands the server supports, because the next connection goes to a
-    /// different server.
+    /// Forgets which handshake commands the server supports and how slow it is, because the next
+    /// connection goes to a different server.
     pub fn forget_server(&mut self) {
         self.connection.handshake_mut().forget_server();
+        self.patience = Patience::default();
     }
 
     /// Sets how long the server has been the master according to the sentinels. The next handshake

@@ -47,6 +47,8 @@ struct PendingCall {
 enum FollowUp {
     /// Repeat this `leave` if the server lacks the script, because no waiter would.
     Leave(Ticket),
+    /// Repeat this read of the clock if the server lacks the script.
+    Time,
     /// Update the contention marker after this claim, because the script cannot.
     Marker,
 }
@@ -112,8 +114,12 @@ impl Session {
         if !self.has_pending_replies() {
             self.silent_since = now;
         }
-        if !matches!(call.operation, Operation::Leave) {
+        if matches!(call.operation, Operation::Join(..) | Operation::Claim(..)) {
             self.subscribe(call.ticket.locker, deadline);
+        }
+        // A crowd's first calls would otherwise all carry the script, which the server usually has.
+        if matches!(call.operation, Operation::Time) {
+            self.current.queue.is_cached_from.get_or_insert(now);
         }
         let (by, has_source) = self.queue_invocation(now, deadline);
         let is_subscribed = self.is_subscribed();
@@ -126,6 +132,7 @@ impl Session {
             (Operation::Leave, Caller::None | Caller::Lease(_)) => {
                 Some(FollowUp::Leave(call.ticket))
             }
+            (Operation::Time, _) => Some(FollowUp::Time),
             (Operation::Claim(..), _) if is_cluster_mode && queue::has_remote_marker(call.key) => {
                 Some(FollowUp::Marker)
             }
@@ -209,6 +216,14 @@ impl Session {
             }
             Answer::NoScript => {
                 self.current.queue.is_cached_from = Some(now.after(SOURCE_PERIOD));
+                if let Some((key, FollowUp::Time)) = &follow_up {
+                    let call = Call { key, ticket: Ticket::NONE, operation: Operation::Time };
+                    if self.call_queue(now, call, caller, deadline) {
+                        // A server that has never had the script is no sign of a faulty peer.
+                        self.current.queue.is_cached_from = Some(now);
+                        return None;
+                    }
+                }
                 if let Some((key, FollowUp::Leave(ticket))) = follow_up {
                     self.leave_queues(now, [&*key], ticket, caller, deadline);
                     return None;

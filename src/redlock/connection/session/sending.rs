@@ -15,7 +15,8 @@ use crate::{
     error::NodeError,
     redlock::{
         kind::{LockKind, Verb, script::Script},
-        wire::{acl::Permission, cluster::CLAIM, command::Invocation, resp::encode},
+        util::LeaseId,
+        wire::{acl::Permission, cluster::CLAIM, command::Invocation, occupants, resp::encode},
     },
     types::Time,
 };
@@ -117,6 +118,17 @@ impl Session {
         let purpose = Purpose::Command(command);
         self.connection.expect(Expected { purpose, by, role, start, end, deadline });
         Ok(end)
+    }
+
+    /// Asks who is in `key`, because of which the node has refused the attempt `lease`.
+    pub fn query_occupants(&mut self, now: Time, lease: LeaseId, key: &[u8], deadline: Time) {
+        if self.accepts_optional_commands() {
+            if !self.has_pending_replies() {
+                self.silent_since = now;
+            }
+            let write = |out: &mut BytesMut| occupants::encode(out, key);
+            self.expect(Purpose::Occupants(lease), Invocation::Digest, deadline, write);
+        }
     }
 
     /// Replaces the credentials. A ready connection stays open and, if there is a password, sends

@@ -1,7 +1,7 @@
 //! Queries that inspect nodes and keys for status listings and health checks.
 
 pub(crate) mod atomicity_query;
-mod key_list;
+pub(super) mod key_list;
 pub(crate) mod key_query;
 pub(crate) mod key_search;
 pub(crate) mod node_query;

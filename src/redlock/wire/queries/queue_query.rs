@@ -60,6 +60,33 @@ pub(crate) fn parse(reply: Reply<'_>) -> Result<Vec<Entry>, NodeError> {
     entries.ok_or_else(|| NodeError::Server("the key of the wait queue holds another value".into()))
 }
 
+/// Appends the command that reads the next page of the sorted set `tail`, behind the entry `after`.
+pub(crate) fn encode_tail(out: &mut impl BufMut, tail: &[u8], after: Option<&Entry>) {
+    let from = after.map_or_else(|| "-".into(), |entry| format!("(\n{}~", entry.ticket));
+    command(out, &[b"ZRANGEBYLEX", tail, from.as_bytes(), b"+", b"LIMIT", b"0", b"5000"]);
+}
+
+/// Parses the reply to [`encode_tail`]. The script ignores other data under that name too.
+pub(crate) fn parse_tail(reply: Reply<'_>) -> Result<Vec<Entry>, NodeError> {
+    let entry = |member: Reply<'_>| match member.kind() {
+        ReplyKind::Bulk([b'\n', line @ ..]) => Entry::parse(line),
+        _ => None,
+    };
+    match reply.kind() {
+        ReplyKind::Array(_) => Ok(reply.children().filter_map(entry).collect()),
+        ReplyKind::Error(text) if ServerError::classify(text) == ServerError::NotALock => {
+            Ok(Vec::new())
+        }
+        kind => Err(to_error(kind)),
+    }
+}
+
+/// Puts `entries` in the order in which they are served, and removes repeated ones.
+pub(crate) fn order(entries: &mut Vec<Entry>) {
+    entries.sort_by_key(|entry| entry.ticket);
+    entries.dedup_by_key(|entry| entry.ticket);
+}
+
 /// Returns `None` if `value` is neither empty nor a wait queue.
 fn parse_value(value: &[u8]) -> Option<Vec<Entry>> {
     if !value.is_empty() && !value.starts_with(HEADING) {
@@ -67,8 +94,7 @@ fn parse_value(value: &[u8]) -> Option<Vec<Entry>> {
     }
     let lines = value.split(|byte| *byte == b'\n').skip(1);
     let mut entries: Vec<_> = lines.filter_map(Entry::parse).collect();
-    entries.sort_by_key(|entry| entry.ticket);
-    entries.dedup_by_key(|entry| entry.ticket);
+    order(&mut entries);
     Some(entries)
 }
 

@@ -38,6 +38,7 @@ pub enum Operation {
     Join(Waiter),
     Claim(Waiter),
     Leave,
+    Time,
 }
 
 /// The arguments of `join` and `claim`.
@@ -78,6 +79,7 @@ impl QueueCall {
             b"join" => Operation::Join(Waiter::parse(rest)),
             b"claim" => Operation::Claim(Waiter::parse(rest)),
             b"leave" => Operation::Leave,
+            b"time" => Operation::Time,
             _ => panic!("an unknown queue operation: {}", operation.escape_ascii()),
         };
         Self {
@@ -91,11 +93,11 @@ impl QueueCall {
         }
     }
 
-    /// Returns the caller's entry, or `None` if the caller leaves the queue.
+    /// Returns the caller's entry, or `None` if it does not join the queue.
     pub fn waiter(&self) -> Option<&Waiter> {
         match &self.operation {
             Operation::Join(waiter) | Operation::Claim(waiter) => Some(waiter),
-            Operation::Leave => None,
+            Operation::Leave | Operation::Time => None,
         }
     }
 }

@@ -23,6 +23,14 @@ impl QueueCall {
     ///
     /// A value under the queue's key in `server.keys` counts as another application's.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let reply = |notice: &str| bulk(&format!("{} {notice}", now.as_nanos() / 1000));
+        let without_queue = |server: &Server| {
+            let is_wanted = self.has_marker && server.contention_markers.contains(&self.key);
+            reply(if is_wanted { "wanted" } else { "left" })
+        };
+        if self.operation == Operation::Time {
+            return without_queue(server);
+        }
         let is_leaving = self.waiter().is_none() && self.ticket != Ticket::NONE;
         if is_leaving && !server.is_full && server.live(now, &self.key).is_none() {
             server.touched = Some(self.key.clone());
@@ -33,29 +41,30 @@ impl QueueCall {
         if server.is_full && self.waiter().is_some() {
             return b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".into();
         }
-        let reply = |notice: &str| bulk(&format!("{} {notice}", now.as_nanos() / 1000));
         let stored = server.queues.remove(&self.queue).filter(|(_, until)| now <= *until);
         if stored.is_none() && self.waiter().is_none() {
-            let is_wanted = self.has_marker && server.contention_markers.contains(&self.key);
-            return reply(if is_wanted { "wanted" } else { "left" });
+            return without_queue(server);
         }
-        let (queue, until) = stored.unwrap_or_else(|| (Queue::default(), now));
-        let is_full = self.waiter().is_some()
-            && queue.locate(self.ticket).is_err()
-            && queue.is_longer(queue.entries.len(), QUEUE_BYTES_MAX);
+        let (mut queue, until) = stored.unwrap_or_else(|| (Queue::default(), now));
+        if self.waiter().is_none() {
+            queue.entries.retain(|entry| entry.ticket != self.ticket);
+        }
+        queue.tail.retain(|entry| entry.ticket != self.ticket);
+        queue.balance();
+        let is_full = queue.locate(self.ticket).is_err()
+            && (queue.is_longer(queue.entries.len(), QUEUE_BYTES_MAX)
+                || queue.tail.len() >= TAIL_LEN_MAX);
 
         let mut run = Run::new(self, now, server, queue);
-        match self.waiter() {
-            None => run.queue.entries.retain(|entry| entry.ticket != self.ticket),
-            Some(waiter) if !is_full => run.update_entry(waiter),
-            Some(_) => {}
+        if let Some(waiter) = self.waiter().filter(|_| !is_full) {
+            run.update_entry(waiter);
         }
         run.open_gap();
         run.serve_front();
         let is_asking =
             !run.called.is_empty() && run.queue.entries.first().is_some_and(|it| it.due > 0);
         let is_stalled = !run.is_held && (run.lapsed > 0 || is_asking);
-        let position = if is_stalled { 0 } else { run.own_position() };
+        let position = if is_stalled { 0 } else { run.own_position(is_full) };
         if run.has_called {
             run.notify_backups();
         }
@@ -70,9 +79,6 @@ impl QueueCall {
         };
         run.send_notices();
         run.store(until);
-        if is_full {
-            return b"-QUEUE the wait queue is full\r\n".into();
-        }
         reply(&notice)
     }
 }
@@ -203,12 +209,15 @@ impl<'a> Run<'a> {
             mode: waiter.mode,
             is_subscribed,
             is_called: false,
+            is_movable: true,
             seen: self.now,
             due: 0,
             offer: self.own_offer.filter(|_| self.is_offer_stored),
             label: waiter.label.clone(),
         };
         self.queue.entries.insert(index, entry);
+        self.queue.balance();
+        self.is_offer_stored &= self.queue.locate(ticket).is_ok();
         let younger = self.queue.admitted.filter(|(admitted, _)| ticket < *admitted);
         if let Some((admitted, token)) = younger.filter(|_| self.is_held && self.is_managed) {
             self.notify(admitted, &format!("yield {}", token.as_str()));
@@ -232,9 +241,9 @@ impl<'a> Run<'a> {
 
     /// Visits entries from the front, up to and including the first that must go on waiting.
     fn serve_front(&mut self) {
-        let mut entries = std::mem::take(&mut self.queue.entries).into_iter();
         let mut silent_before = 0;
-        for mut entry in entries.by_ref() {
+        while !self.queue.entries.is_empty() {
+            let mut entry = self.queue.entries.remove(0);
             let is_own = entry.ticket == self.call.ticket;
             if !entry.is_subscribed && entry.seen < silent_before {
                 self.is_changed = true;
@@ -261,8 +270,10 @@ impl<'a> Run<'a> {
                 }
                 self.is_changed |= self.has_granted;
             }
+            if !self.queue.tail.is_empty() {
+                self.queue.balance();
+            }
         }
-        self.queue.entries = entries.collect();
     }
 
     fn has_room_for(&self, entry: &Entry) -> bool {
@@ -309,6 +320,7 @@ impl<'a> Run<'a> {
         }
         if grant.is_none() {
             (entry.is_called, entry.due, self.queue.gap) = (true, self.now + CALL, 0);
+            entry.is_movable = false;
             self.has_called |= !is_own;
         }
         grant.is_none()
@@ -352,21 +364,27 @@ impl<'a> Run<'a> {
         is_reachable != Some(false)
     }
 
-    /// Returns the number of waiters between the caller and the front, or 0 if it has left.
-    fn own_position(&self) -> usize {
-        let is_behind = self.first.as_ref().is_some_and(|first| first.ticket < self.call.ticket);
-        if !is_behind || self.call.operation == Operation::Leave {
+    /// Returns the number of waiters between the caller and the front. A caller that has found the
+    /// queue full counts as last.
+    fn own_position(&self, is_full: bool) -> usize {
+        let Queue { entries, tail, .. } = &self.queue;
+        let is_ahead = |entry: &Entry| is_full || entry.ticket < self.call.ticket;
+        if !self.first.as_ref().is_some_and(is_ahead) {
             return 0;
         }
-        let (Ok(index) | Err(index)) = self.queue.locate(self.call.ticket);
-        (index + 1).min(self.queue.entries.len()).min(POSITION_MAX)
+        let index = entries.partition_point(is_ahead);
+        let uncounted = entries[..index].iter().skip(POSITION_MAX).map(|it| it.to_string().len());
+        (index + 1).min(entries.len()).min(POSITION_MAX)
+            + uncounted.sum::<usize>() / 80
+            + tail.partition_point(|entry| is_full || entry.ticket <= self.call.ticket)
     }
 
     /// Tells the last waiter and those at doubling distances their positions.
     fn notify_backups(&mut self) {
-        let len = self.queue.entries.len();
+        let len = self.queue.entries.len() + self.queue.tail.len();
         for distance in (1..=POSITION_MAX).filter(|it| it.is_power_of_two() || *it == len) {
-            let entry = self.queue.entries.get(distance - 1).filter(|entry| entry.is_subscribed);
+            let entry = self.queue.entries.iter().chain(&self.queue.tail).nth(distance - 1);
+            let entry = entry.filter(|entry| entry.is_subscribed);
             if let Some(ticket) = entry.map(|it| it.ticket).filter(|it| *it != self.call.ticket) {
                 self.notify(ticket, &self.place(distance, false, false));
             }
@@ -511,4 +529,5 @@ const GAP: u64 = 50;
 const MARKER_TTL: Duration = Duration::from_secs(10);
 const OFFER_BYTES_MAX: usize = 12_288;
 const QUEUE_BYTES_MAX: usize = 262_144;
+const TAIL_LEN_MAX: usize = 50_000;
 const POSITION_MAX: usize = 128;

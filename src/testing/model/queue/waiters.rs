@@ -11,8 +11,10 @@ pub struct Queue {
     pub gap: u64,
     /// The ticket and lock token of the last waiter that the queue let in.
     pub admitted: Option<(Ticket, Token)>,
-    /// The waiters, sorted by ticket.
+    /// The waiters in the queue's string, sorted by ticket.
     pub entries: Vec<Entry>,
+    /// The waiters in the sorted set of `lua/parts/tail.lua`, sorted by ticket.
+    pub tail: Vec<Entry>,
 }
 
 /// One waiter in a [`Queue`]. Times are in milliseconds of the server's clock.
@@ -24,6 +26,8 @@ pub struct Entry {
     pub is_subscribed: bool,
     /// Whether it is the waiter's turn.
     pub is_called: bool,
+    /// Whether the entry may move to the tail.
+    pub is_movable: bool,
     /// The time at which the waiter last refreshed the entry.
     pub seen: u64,
     /// The time at which the entry is dropped unless the waiter responds, or 0.
@@ -60,6 +64,23 @@ impl Queue {
         self.entries.binary_search_by_key(&ticket, |entry| entry.ticket)
     }
 
+    /// Moves one surplus entry to the tail, or refills the string from the tail.
+    pub(super) fn balance(&mut self) {
+        let movable = || (0..self.entries.len()).filter(|index| self.entries[*index].is_movable);
+        if let Some(index) = movable().nth(FRONT_LEN) {
+            let entry = Entry { offer: None, ..self.entries.remove(index) };
+            return self
+                .tail
+                .insert(self.tail.partition_point(|it| it.ticket < entry.ticket), entry);
+        }
+        let count = (FRONT_LEN - movable().count()).min(self.tail.len());
+        for entry in self.tail.drain(..count).collect::<Vec<_>>() {
+            if let Err(index) = self.locate(entry.ticket) {
+                self.entries.insert(index, entry);
+            }
+        }
+    }
+
     /// Returns `true` if the stored text of the first `count` entries is longer than `limit` bytes.
     pub(super) fn is_longer(&self, count: usize, limit: usize) -> bool {
         let entries = &self.entries[..count];
@@ -84,7 +105,11 @@ impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ticket, mode: Mode { kind, limit }, seen, due, label, .. } = self;
         let wake = if self.is_subscribed { "push" } else { "pull" };
-        let state = if self.is_called { "called" } else { "waits" };
+        let state = match self {
+            Self { is_called: true, .. } => "called",
+            Self { is_movable: true, .. } => "movable",
+            _ => "waits",
+        };
         write!(f, "\n{ticket} {kind}{limit} {wake} {state} {seen} {due} ")?;
         let Some(Offer { token, round, ttl_ms, fresh_ms, block, counter_ttl_ms }) = self.offer
         else {
@@ -93,6 +118,8 @@ impl fmt::Display for Entry {
         write!(f, "{},{round},{ttl_ms},{fresh_ms},{block},{counter_ttl_ms} {label}", token.as_str())
     }
 }
+
+const FRONT_LEN: usize = 32;
 
 /// An upper bound on the stored length of an entry without its label.
 const ENTRY_BYTES_MAX: usize = 300;

@@ -126,7 +126,7 @@ fn waiter_retries_a_failing_queue_at_doubling_intervals() {
         for node in &mut world.nodes {
             node.instead = Some(Box::new(move |command| {
                 queue_call(command).filter(|_| fails)?.waiter()?;
-                Some(b"-QUEUE the wait queue is full\r\n".into())
+                Some(b"-QUEUE the key of the wait queue holds another value\r\n".into())
             }));
         }
     };
@@ -152,7 +152,7 @@ fn waiter_sends_nothing_more_while_slow_nodes_owe_replies() {
     world.pass(ms(900));
     let before = world.nodes[0].commands;
     world.serve(0);
-    assert_eq!(world.nodes[0].commands - before, 4, "SET, a script, the release, the clock query");
+    assert_eq!(world.nodes[0].commands - before, 3, "SET, the release, the clock query");
     world.live(ms(1));
     assert_eq!(world.engine.counts().queued, 1);
 }

@@ -202,13 +202,22 @@ impl World {
             Supervision::Engine { keep_alive: Some(KeepAliveParams { max_hold: None, .. }) }
         );
         let waits = deadline.is_some();
+        // A permit can tie in its second round, without any refusal.
+        let may_tie = lock.kind == LockKind::Permit;
         let mut pending =
-            Pending { id, lock, watched, kept_alive, waits, settled_by: now, fencing };
-        let rounds = if pending.has_one_round() { 1 } else { 2 };
-        let one_attempt = self.takes(now, node_timeout * rounds);
+            Pending { id, lock, watched, kept_alive, waits, may_tie, settled_by: now, fencing };
+        let one_attempt = self.takes(now, node_timeout * pending.timeouts());
         pending.settled_by = spec.final_deadline(now).unwrap_or(one_attempt);
         self.clients[c].pending.push(pending);
         self.carry(c);
+    }
+
+    /// Gives the tries of client `c`, which has just been refused, the time to settle a tie.
+    pub fn allow_for_tie(&mut self, c: usize) {
+        let tie = self.plan.node_timeout * Pending::TIE_TIMEOUTS;
+        for pending in self.clients[c].pending.iter_mut().filter(|it| !it.waits && !it.may_tie) {
+            (pending.may_tie, pending.settled_by) = (true, pending.settled_by.after(tie));
+        }
     }
 
     /// Changes the credentials of the first node, which queues `AUTH` after the command just sent.

@@ -148,11 +148,11 @@ impl World {
             }
         }
         self.clients[c].asleep_until = 0;
-        // After a pause the engine waits one more node timeout, and a second round may follow that.
-        let later = self.clients[c].time(self.now).after(self.plan.node_timeout);
-        let latest = later.after(self.plan.node_timeout);
+        // After a pause the engine waits one more node timeout, and further rounds may follow that.
+        let now = self.clients[c].time(self.now);
+        let later = now.after(self.plan.node_timeout);
         for pending in self.clients[c].pending.iter_mut().filter(|pending| !pending.waits) {
-            let later = if pending.has_one_round() { later } else { latest };
+            let later = now.after(self.plan.node_timeout * pending.timeouts());
             pending.settled_by = pending.settled_by.max(later);
         }
         // Releases also get one more node timeout.

@@ -75,12 +75,21 @@ pub struct Pending {
     kept_alive: bool,
     /// Whether the request retries until a deadline.
     waits: bool,
+    may_tie: bool,
     /// The time by which the request must complete if the client is not suspended.
     settled_by: Time,
     fencing: Fencing,
 }
 
 impl Pending {
+    /// A tie has four retries, and pauses that add less than one more node timeout.
+    const TIE_TIMEOUTS: u32 = 5;
+
+    /// Returns the number of node timeouts that one attempt may take.
+    fn timeouts(&self) -> u32 {
+        2 - u32::from(self.has_one_round()) + if self.may_tie { Self::TIE_TIMEOUTS } else { 0 }
+    }
+
     fn has_one_round(&self) -> bool {
         self.fencing == Fencing::Off && self.lock.kind != LockKind::Permit
     }

@@ -209,6 +209,15 @@ impl World {
         }
     }
 
+    /// Replies with the value of `key`. A token's number stands for the token.
+    fn say_value(&mut self, l: usize, key: u8) {
+        let node = &self.nodes[self.links[l].node];
+        let held = node.keys[usize::from(key)].map(|found| found.token.to_string());
+        let listed = node.server.live(node.time(self.now), name(key));
+        let value = held.or_else(|| Some(String::from_utf8_lossy(&listed?.0).into()));
+        self.links[l].say(&bulk(&value.unwrap_or_default()), Said::Courtesy);
+    }
+
     fn execute(&mut self, l: usize, sent: Sent) {
         let n = self.links[l].node;
         if let Some(call) = sent.call {
@@ -235,6 +244,7 @@ impl World {
                 self.nodes[n].scripts |= script.bit();
                 self.links[l].say(&bulk("sha"), Said::Courtesy);
             }
+            Command::Occupants { key } => self.say_value(l, key),
             Command::Pttl { key } => self.say_remaining(l, key),
             Command::Queue { .. } => unreachable!("the model runs the queue script"),
             Command::Subscribe(locker) => self.subscribe(l, locker),

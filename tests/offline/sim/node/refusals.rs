@@ -67,7 +67,9 @@ impl Refusal {
             C::Probe | C::Unknown | C::Load(_) => {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
-            C::Pttl { .. } => !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly),
+            C::Occupants { .. } | C::Pttl { .. } => {
+                !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly)
+            }
             // A `leave` begins with a write that a full server accepts.
             C::Queue { step: Step::Leave, .. } if self == Self::Oom => false,
             C::Queue { .. } if self == Self::ReadOnly => does != Does::Nothing,

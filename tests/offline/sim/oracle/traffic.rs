@@ -83,7 +83,10 @@ impl World {
             token.floor = taken.iter().copied().max().unwrap_or(0);
             token.links = self.clients[c].links;
         }
-        if token.written & bit != 0 {
+        // The leader of a tie may repeat an acquire once for each refusal.
+        let is_in_use = token.written & !token.heard_refused & bit != 0;
+        token.heard_refused &= !bit;
+        if is_in_use {
             self.violated(Check::Token, format!("c{c} uses t{t} a second time"));
         } else {
             token.written |= bit;
@@ -128,6 +131,9 @@ impl World {
                 // A batch among those commands may be preceded by its script.
                 let end = link.written + queued + Script::Batch.source().len() as u64 + 64;
                 link.queued_before_denial.extend((queued > 0).then_some((t, end)));
+            }
+            if let Said::Refused(_) = reply.said {
+                self.allow_for_tie(self.links[l].client);
             }
             let tokens = &mut self.oracle.tokens;
             match reply.said {

@@ -19,7 +19,7 @@ use quorlock::{
 
 use super::{
     oracle::{Check, Wait},
-    plan::{Habit, Lock, MS, Patience, SECOND, TRIES_MAX},
+    plan::{Habit, Lock, MS, Patience, SECOND},
     world::{Event, World},
 };
 
@@ -179,12 +179,13 @@ impl World {
 
     fn failed(&mut self, c: usize, error: &AcquireError) {
         self.trace(|| format!("c{c} fails: {error}"));
+        self.observe_failed_try(c);
         let caller = &mut self.callers[c];
         caller.failures += 1;
         let is_timeout = matches!(error, AcquireError::DeadlineExceeded(_));
         match caller.habit.patience {
             Patience::Impatient { gap, .. } if is_timeout => self.retry(c, gap),
-            Patience::Trying { gap } if caller.failures < TRIES_MAX => self.retry(c, gap),
+            Patience::Trying { gap } if caller.failures < self.plan.tries_max => self.retry(c, gap),
             Patience::Trying { .. } | Patience::Unfit { .. } => self.end_round(c),
             _ => self.violated(Check::Termination, format!("c{c} fails: {error}")),
         }

@@ -14,6 +14,10 @@ pub struct Plan {
     /// The number of permits of every semaphore.
     pub permits: u32,
     pub hand_overs: u32,
+    pub has_queue: bool,
+    pub tries_max: u32,
+    /// Whether no caller waits or stops, so that every refusal needs a winner.
+    pub has_only_tries: bool,
     /// The time in which the undisturbed grant rate is measured, if the schedule compares rates.
     pub baseline: Option<Range<u64>>,
 }
@@ -62,7 +66,7 @@ pub enum Patience {
     Patient,
     /// Waits for `timeout`, and asks again after `gap`.
     Impatient { timeout: u64, gap: u64 },
-    /// Makes single attempts, `gap` apart, and gives up the iteration after [`TRIES_MAX`].
+    /// Makes single attempts, `gap` apart, and gives up the iteration after [`Plan::tries_max`].
     Trying { gap: u64 },
     /// Waits for `timeout`, and needs more validity than its round trip leaves.
     Unfit { timeout: u64 },
@@ -153,8 +157,6 @@ pub fn name(k: usize) -> u8 {
 }
 
 pub const KEYS_MAX: usize = 16;
-
-pub const TRIES_MAX: u32 = 40;
 
 /// A message takes up to this fraction of its delay longer.
 pub const JITTER_SHARE: u64 = 8;

@@ -73,7 +73,7 @@ impl World {
             failover_window: Duration::ZERO,
             longest_ttl: self.ttl(),
             repair: true,
-            wait_queue: true,
+            wait_queue: self.plan.has_queue,
             send_window: SendWindow::default(),
         };
         let handshake = HandshakeConfig { tracking: true, ..HandshakeConfig::default() };

@@ -32,6 +32,8 @@ pub enum Scene {
     LongHold,
     /// Each of many keys is waited for once.
     ManyNames,
+    /// Clients in different zones try at the same moment, once or in a loop.
+    Tie,
     /// Callers of all kinds and faults of all kinds, at random times.
     Crowd,
 }
@@ -48,6 +50,7 @@ impl Scene {
         ];
         match (seed % Self::CYCLE) as usize {
             0 => Steady,
+            30 | 34 | 35 => Tie,
             39 => Barging,
             index => arranged.repeat(3).get(index - 1).copied().unwrap_or(Crowd),
         }
@@ -68,9 +71,10 @@ pub fn draw(scene: Scene, random: &mut Random) -> Plan {
         Scene::Impatient => stage.impatient(),
         Scene::LongHold => stage.long_hold(),
         Scene::ManyNames => stage.many_names(),
+        Scene::Tie => stage.tie(),
         Scene::Crowd => stage.crowd(),
     }
-    if scene != Scene::Steady && stage.random.permille(250) {
+    if !matches!(scene, Scene::Steady | Scene::Tie) && stage.random.permille(250) {
         let p = stage.any_process();
         stage.bystander(p, 3);
     }
@@ -237,6 +241,35 @@ impl Stage<'_> {
         }
     }
 
+    fn tie(&mut self) {
+        let nodes = self.random.pick(&[2, 3, 3, 4, 5, 5]);
+        self.plan.nodes.resize(nodes, Service::Complete);
+        // A rival must get its replies within the leader's node timeout.
+        self.reach = self.reach.min(10 * MS);
+        (self.plan.has_only_tries, self.plan.has_queue) = (true, self.random.permille(700));
+        // Only the queue keeps a loop from taking back the nodes that it has yielded.
+        self.plan.tries_max = if self.plan.has_queue { self.random.pick(&[1, 40]) } else { 1 };
+        let failing = self.random.below((nodes as u64).div_ceil(2)) as usize;
+        let first = self.random.below(nodes as u64) as usize;
+        self.plan.faults.extend((0..failing).map(|n| (0, Fault::Fill((first + n) % nodes))));
+        let (keys, is_mixed) = (self.random.pick(&[1, 1, 2]), self.random.permille(300));
+        let usual = self.lock(keys);
+        for zone in 0..self.random.pick(&[2, 3, 3, 5, 8]) {
+            let p = if self.random.permille(700) {
+                self.process_at(self.reach)
+            } else {
+                self.process()
+            };
+            self.plan.processes[p].delays[zone % nodes] = MS / 10;
+            let lock = if is_mixed { self.lock(keys) } else { usual };
+            // A process connects at its start, which takes three round trips.
+            let connecting = 6 * self.plan.processes[p].delays.iter().max().unwrap();
+            let start = 100 * MS - connecting + self.random.below(self.reach / 2);
+            let patience = Patience::Trying { gap: self.random.pick(&[0, MS]) };
+            self.add(Habit { patience, start, hold: 20 * MS, ..once(p, lock) });
+        }
+    }
+
     fn crowd(&mut self) {
         let (processes, keys) = (self.random.between(1, 5), self.random.pick(&[1, 1, 2, 3, 6]));
         for _ in 0..processes {
@@ -277,6 +310,8 @@ impl<'a> Stage<'a> {
             ttl: random.pick(&[3, 10, 30]) * SECOND,
             permits: random.between(1, 3) as u32,
             hand_overs: random.pick(&[0, 2, 7, 7]),
+            has_queue: true,
+            tries_max: 40,
             ..Plan::default()
         };
         let reach = random.pick(&[MS / 5, MS / 5, 2 * MS, 2 * MS, 10 * MS, 30 * MS]);

@@ -15,12 +15,7 @@ impl World {
         let Caller { habit, wait: Some(wait), .. } = self.callers[c] else {
             return;
         };
-        let is_trying =
-            |c: usize| matches!(self.callers[c].habit.patience, Patience::Trying { .. });
-        // Attempts that do not wait can split the nodes every time, and nothing settles their tie.
-        let may_tie = is_trying(c)
-            && self.rivals(c).any(|it| is_trying(it) && self.callers[it].wait.is_some());
-        let is_fit = !matches!(habit.patience, Patience::Unfit { .. }) && !may_tie;
+        let is_fit = !matches!(habit.patience, Patience::Unfit { .. });
         let (Some(running_since), Some(free_since)) =
             (self.running_since(c).filter(|_| is_fit), self.free_since(habit.lock))
         else {
@@ -80,6 +75,12 @@ impl World {
         bound += self.rivals(c).filter(wastes_turn).count() as u64 * step;
         if let Patience::Impatient { gap, .. } | Patience::Trying { gap } = habit.patience {
             bound += gap + step;
+        }
+        // Two tries can tie. The leader keeps its nodes until it wins.
+        let is_trying =
+            |it: &usize| matches!(self.callers[*it].habit.patience, Patience::Trying { .. });
+        if self.rivals(c).chain([c]).filter(is_trying).count() > 1 {
+            bound += self.tie();
         }
         // One poll finds the lock free, and a second follows if the pollers split the nodes.
         if self.plan.may_poll() {

@@ -7,8 +7,12 @@ mod idle;
 mod order;
 mod rates;
 mod rest;
+mod ties;
 
-use std::{collections::HashMap, fmt};
+use std::{
+    collections::{HashMap, VecDeque},
+    fmt,
+};
 
 use quorlock::internal::{kind::LockKind, token::Token};
 
@@ -26,6 +30,8 @@ pub enum Check {
     Exclusion,
     /// A free lock that a live, fit waiter wants stays idle for a bounded time.
     Idle,
+    /// One of any number of simultaneous tries gets a free lock.
+    Tie,
     /// Later requests overtake a waiter a bounded number of times.
     Overtaking,
     /// A locker without requests or locks sends nothing.
@@ -59,6 +65,8 @@ pub struct Oracle {
     outage_until: Option<u64>,
     /// The time since which all callers are done.
     done_since: Option<u64>,
+    /// The tries that have yet to be judged, each with its caller, start and end.
+    failed_tries: VecDeque<(usize, u64, u64)>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -105,6 +113,7 @@ impl World {
     pub fn audit(&mut self) {
         self.find_stranded_keys();
         (0..self.callers.len()).for_each(|c| self.check_idle_time(c));
+        self.check_failed_tries();
         self.compare_rates();
         self.check_residue();
     }

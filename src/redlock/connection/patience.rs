@@ -1,0 +1,60 @@
+//! The extra time that a slow server gets before its connection is replaced.
+//!
+//! A silent connection is replaced after the connect timeout, because it may be dead. On an
+//! overloaded server, that only adds a handshake and repeats the commands. Two facts show that a
+//! server is slow instead of dead: it replies late, or it accepts a new connection. Both lengthen
+//! the time for replies. The time to open a transport stays the same, so the end of a network outage
+//! is noticed as quickly.
+
+use std::time::Duration;
+
+use crate::types::Time;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Patience {
+    extra: Duration,
+    /// When the extra time lapses.
+    until: Time,
+}
+
+impl Patience {
+    /// Records that a server has not replied on an open transport within `timeout` and the extra time.
+    pub(crate) fn record_timeout(&mut self, now: Time, timeout: Duration) {
+        let previous = timeout.saturating_add(self.extend(now).since(now));
+        self.allow(now, previous.saturating_mul(2), timeout);
+    }
+
+    /// Records that a server has taken `delay` longer to reply than its distance explains.
+    pub(crate) fn record_delay(&mut self, now: Time, delay: Duration, timeout: Duration) {
+        self.allow(now, delay.saturating_mul(DELAY_GROWTH), timeout);
+    }
+
+    /// Raises the time for a reply to about `wanted`.
+    fn allow(&mut self, now: Time, wanted: Duration, timeout: Duration) {
+        let longest = wanted.min(timeout.saturating_mul(GROWTH_MAX));
+        if longest > timeout {
+            // The jitter keeps a crowd from reconnecting at once. The clock's low digits suffice.
+            let jitter = longest / 8000 * u32::try_from(now.as_nanos() % 1000).unwrap_or(0);
+            self.extra =
+                self.extend(now).since(now).max((longest - jitter).saturating_sub(timeout));
+            self.until = self.until.max(now.after(longest.saturating_mul(MEMORY)));
+        }
+    }
+
+    /// Adds the extra time to the `deadline` of a reply.
+    #[inline]
+    pub(crate) fn extend(&self, deadline: Time) -> Time {
+        if deadline < self.until { deadline.after(self.extra) } else { deadline }
+    }
+}
+
+/// The longest time for a reply, in connect timeouts. It also bounds the recovery from a proxy that
+/// accepts a connection and never serves it.
+const GROWTH_MAX: u32 = 8;
+
+/// How much slower than the last reply the next may be. A crowd's joins cost a server many times as
+/// much as the commands before them.
+const DELAY_GROWTH: u32 = 32;
+
+/// For how many times its own length a longer timeout applies.
+const MEMORY: u32 = 4;

@@ -1,0 +1,127 @@
+//! Settles a split vote for a request that cannot wait, by the rule in `rules/tie.rs`.
+
+use super::Engine;
+use crate::{
+    redlock::{
+        connection::session::Caller,
+        kind::Sharing,
+        lease::{Lease, Phase, TieStep},
+        util::{LeaseId, NodeId, NodeSet, RequestId},
+        wait::queue_entry,
+        wire::{
+            occupants::Occupants,
+            queue::{Call, Entry, Operation, Ticket},
+        },
+    },
+    types::Time,
+};
+
+impl Engine {
+    /// Takes the next step of the contended attempt `id` of request `by`, unless that is to fail.
+    /// Returns the step.
+    pub(super) fn settle_tie(&mut self, now: Time, id: LeaseId, by: RequestId) -> TieStep {
+        let (distance, nodes, sessions) = (self.distance(), self.nodes(), &self.sessions);
+        let request = self.requests.get(by).filter(|request| request.is_try());
+        let Some((lease, request)) = self.leases.get_mut(id).zip(request) else {
+            return TieStep::Fail;
+        };
+        let is_responsive =
+            |node: &NodeId| !sessions[node.index()].is_unresponsive(now, lease.node_timeout());
+        // Clients may list the nodes in any order and under any names. Only nodes without a run ID
+        // depend on their place in the list, so they come last.
+        let order = |node: NodeId| {
+            let run_id = sessions[node.index()].identity().run_id.as_deref();
+            (run_id.is_none(), run_id)
+        };
+        let role = lease.role(now, nodes.filter(is_responsive).collect(), order);
+        let step = lease.next_tie_step(now, request, role, distance, self.quorum);
+        match step {
+            TieStep::Fail => {}
+            TieStep::Wait(nodes) => self.query_occupants(now, id, nodes),
+            TieStep::Acquire(nodes) => {
+                let verb = lease.claim_verb();
+                let targets = self.exclude_quarantined(now, id, by, nodes);
+                self.claim_for_tie(now, id, by, targets);
+                // The occupants are known by the time that the refusals arrive.
+                self.query_occupants(now, id, targets);
+                self.broadcast(now, id, verb, targets);
+            }
+            TieStep::Confirm(nodes) => {
+                self.claim_for_tie(now, id, by, nodes);
+                if !self.begin_confirmation(now, id, by) {
+                    return TieStep::Fail;
+                }
+            }
+        }
+        step
+    }
+
+    /// Joins the wait queues of `nodes`, or claims the turn there, ahead of a retry. A rival's release
+    /// then reserves the node, which a loop of tries would otherwise take back at once.
+    fn claim_for_tie(&mut self, now: Time, id: LeaseId, by: RequestId, nodes: NodeSet) {
+        let request = self.requests.get(by).filter(|_| self.settings.wait_queue);
+        let Some((lease, request)) = self.leases.get_mut(id).zip(request) else {
+            return;
+        };
+        let ticket = Ticket::of_try(self.waiters.locker(), id.slot().into());
+        let entry = queue_entry(now, request, &self.settings);
+        let operation = match lease.phase() {
+            // The nodes already list the permit. A waiter for the whole key keeps newcomers out.
+            Phase::Confirming { .. } => {
+                Operation::Join(Entry { sharing: Sharing::None, ..entry }, None)
+            }
+            _ => Operation::Claim(entry, *lease.token()),
+        };
+        let overdue = lease.overdue(now, self.settings.connect_timeout);
+        for node in lease.join_for_tie(nodes) {
+            for key in lease.keys() {
+                let call = Call { key, ticket, operation };
+                self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
+            }
+        }
+    }
+
+    /// Leaves the wait queues that the attempt `id` has joined in a tie.
+    #[inline]
+    pub(super) fn end_tie(&mut self, now: Time, id: LeaseId) {
+        if let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.is_queued_for_tie()) {
+            let ticket = Ticket::of_try(self.waiters.locker(), id.slot().into());
+            let overdue = lease.overdue(now, self.settings.connect_timeout);
+            for node in lease.take_tie_queues() {
+                let session = &mut self.sessions[node.index()];
+                session.leave_queues(now, lease.keys(), ticket, Caller::None, overdue);
+            }
+        }
+    }
+
+    /// Returns `true` if `ticket` belongs to an attempt that is still in a tie.
+    pub(super) fn is_leading_tie(&self, ticket: Ticket) -> bool {
+        let slot = u32::try_from(ticket.serial).ok().filter(|_| ticket.is_of_try());
+        let lease = slot.and_then(|slot| self.leases.get(self.leases.id_at(slot)?));
+        lease.is_some_and(Lease::is_queued_for_tie)
+    }
+
+    fn query_occupants(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
+        let Some(lease) = self.leases.get(id) else {
+            return;
+        };
+        let overdue = lease.overdue(now, self.settings.connect_timeout);
+        for (node, key) in nodes.filter_map(|node| Some((node, lease.refused_key(node)?))) {
+            self.sessions[node.index()].query_occupants(now, id, key, overdue);
+        }
+    }
+
+    pub(super) fn handle_occupants(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        id: LeaseId,
+        occupants: &Occupants,
+    ) {
+        let lease = self.leases.get_mut(id);
+        if let Some(lease) = lease.filter(|it| matches!(it.phase(), Phase::Claiming { .. })) {
+            lease.record_occupants(node, occupants);
+            self.settle(now, id);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The query by which a refused attempt finds out who is in the lock's key.
+
+use bytes::BufMut;
+use smallvec::SmallVec;
+
+use super::{
+    queries::key_list::HolderList,
+    resp::{
+        decode::{Reply, ReplyKind},
+        encode::command,
+    },
+    server_error::ServerError,
+};
+use crate::{error::ProtocolError, redlock::kind::Sharing, types::KeyState};
+
+/// The clients in a lock's key on one node.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Occupants {
+    pub sharing: Sharing,
+    /// Empty if the key is absent, could not be read, or lists permits that may all be withdrawn.
+    /// Other data counts as one client.
+    pub ids: SmallVec<[RivalId; 2]>,
+    /// `true` if the key has a reservation for a waiter.
+    pub is_reserved: bool,
+}
+
+/// The start of a client's token, which identifies that client on all nodes.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct RivalId(u64);
+
+impl RivalId {
+    pub fn of(value: &[u8]) -> Self {
+        Self(value.iter().take(8).fold(0, |id, byte| (id << 8) | u64::from(*byte)))
+    }
+
+    /// Returns one ID for `members`, which fill a holder list only together.
+    pub fn of_group(members: impl IntoIterator<Item = Self>) -> Self {
+        Self(members.into_iter().fold(0, |id, member| id.wrapping_add(member.0)))
+    }
+}
+
+/// Appends the query. It reads enough for the longest holder list, but not all of a foreign value.
+pub fn encode(out: &mut impl BufMut, key: &[u8]) {
+    command(out, &[b"GETRANGE", key, b"0", b"32767"]);
+}
+
+/// Parses the reply to [`encode`].
+pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
+    let value: &[u8] = match reply.kind() {
+        ReplyKind::Bulk(value) => value,
+        ReplyKind::Error(text) if ServerError::classify(text) == ServerError::NotALock => b"?",
+        ReplyKind::Null | ReplyKind::Error(_) | ReplyKind::BulkError(_) => b"",
+        _ => return Err(ProtocolError::UnexpectedReply),
+    };
+    let (sharing, holders, waiting) = match HolderList::parse(value).map(|list| list.state(None)) {
+        Some(KeyState::Shared { holders, waiting }) => (Sharing::Readers, holders, waiting),
+        Some(KeyState::Permits { holders, waiting }) => (Sharing::Permits, holders, waiting),
+        _ => {
+            let ids = value.first().map(|_| RivalId::of(value)).into_iter().collect();
+            return Ok(Occupants { sharing: Sharing::None, ids, is_reserved: false });
+        }
+    };
+    let ids = holders.iter().map(|holder| RivalId::of(holder.token.as_bytes()));
+    // An applicant for a permit can be on a quorum and still withdraw. It does not if it has been
+    // alone there, and not all do if the same ones fill each list.
+    let limit = holders.iter().filter_map(|holder| holder.permits).min().unwrap_or(1);
+    let is_full = u32::try_from(holders.len()).unwrap_or(u32::MAX) >= limit;
+    let ids = match sharing {
+        Sharing::Permits if !is_full && !value.starts_with(b"permits:1\np 0 ") => SmallVec::new(),
+        _ => ids.collect(),
+    };
+    Ok(Occupants { sharing, ids, is_reserved: !waiting.is_empty() })
+}

@@ -1,0 +1,148 @@
+//! Tries whose votes are split. Node 0 has the lowest run ID, so it is the arbiter.
+
+use std::time::Duration;
+
+use quorlock::internal::{kind::LockKind, request::Spec};
+use test_support::world::{KEY, NODE_TIMEOUT, World, ms, secs, spec, votes};
+
+/// Returns a world whose nodes have `values` in the lock's key. An empty value is a free node.
+fn occupied(values: &[&str]) -> World {
+    occupy(World::new(values.len()), values)
+}
+
+fn occupy(mut world: World, values: &[&str]) -> World {
+    let end = world.now.after(secs(600));
+    for (node, value) in world.nodes.iter_mut().zip(values).filter(|it| !it.1.is_empty()) {
+        node.keys.insert(KEY.into(), (value.as_bytes().into(), end));
+    }
+    world
+}
+
+/// Lets `nodes` answer once, a millisecond later. Returns `true` if they had any commands.
+fn round_trip(world: &mut World, nodes: &[usize]) -> bool {
+    let is_used = nodes.iter().any(|node| !world.nodes[*node].inbox.is_empty());
+    nodes.iter().for_each(|node| world.serve(*node));
+    world.pass(ms(1));
+    nodes.iter().for_each(|node| world.deliver(*node));
+    is_used
+}
+
+/// Runs until the request ends, and returns its further round trips and their time.
+fn finish(world: &mut World, nodes: &[usize]) -> (usize, Duration) {
+    let (start, mut count) = (world.now, 0);
+    while world.events.is_empty() {
+        count += usize::from(round_trip(world, nodes));
+        assert!(world.now.since(start) < secs(5), "the request does not end");
+    }
+    (count, world.now.since(start))
+}
+
+#[test]
+fn leader_keeps_its_node_and_wins_with_the_validity_of_its_first_round() {
+    let mut world = occupied(&["", "b", "c"]);
+    let untied = world.acquired("other").valid_until;
+    world.acquire(spec("r"));
+    round_trip(&mut world, &[0, 1, 2]);
+    world.release_as_other(1);
+    assert_eq!(finish(&mut world, &[0, 1, 2]).0, 1);
+    let grant = world.granted();
+    assert_eq!((world.held_by(grant.token), grant.valid_until), (vec![0, 1], untied));
+    assert_eq!(world.engine.counts().contended, 0);
+    world.extended_by_all(grant.lease).unwrap();
+}
+
+#[test]
+fn try_that_the_arbiter_refuses_fails_in_one_round_trip() {
+    for values in [["a", "", "c"], ["a", "b", "c"], ["a", "a", ""]] {
+        let mut world = occupied(&values);
+        world.acquire(spec("r"));
+        assert_eq!(finish(&mut world, &[0, 1, 2]), (1, ms(1)));
+        assert!(world.not_acquired().is_contended());
+    }
+}
+
+#[test]
+fn arbiter_follows_from_the_run_ids_and_not_from_the_list() {
+    let mut world = World::unconnected(3);
+    world.nodes.swap(0, 2);
+    let mut world = occupy(world.connected(), &["a", "b", ""]);
+    world.acquire(spec("r"));
+    round_trip(&mut world, &[0, 1, 2]);
+    world.release_as_other(0);
+    finish(&mut world, &[0, 1, 2]);
+    let token = world.granted().token;
+    assert_eq!(world.held_by(token), [0, 2]);
+}
+
+#[test]
+fn holder_on_a_bare_quorum_costs_two_round_trips_even_if_the_arbiter_is_silent() {
+    let token = "a".repeat(40);
+    let list = |heading: &str, rest: &str| format!("{heading} 900000 1 {token}{rest}");
+    for (kind, value) in [
+        (LockKind::Exclusive, token.clone()),
+        (LockKind::Exclusive, "another library's value".into()),
+        (LockKind::Exclusive, list("shared:1\nr", "")),
+        (LockKind::Exclusive, list("shared:1\nw", "")),
+        (LockKind::Exclusive, format!("permits:1\np 0 600000 {token} limit 5")),
+        (LockKind::Shared, token.clone()),
+        (LockKind::Permit, list("permits:1\np", " limit 1")),
+    ] {
+        for nodes in [&[0, 1, 2][..], &[1, 2]] {
+            let mut world = occupied(&["", &value, &value]);
+            world.acquire(Spec { kind, max_holders: 1, ..spec("r") });
+            assert_eq!(finish(&mut world, nodes), (2, ms(2)), "{kind:?} beside {value}");
+            assert!(world.not_acquired().is_contended());
+            world.settle();
+            assert_eq!(world.holders("r")[0], None);
+        }
+    }
+}
+
+/// The leader's token sorts after the first pair of values, and before the second.
+#[test]
+fn keys_of_crashed_rivals_cost_five_round_trips_and_a_lower_token_outlasts_the_other() {
+    for (values, timeouts) in [(["", "!", "#"], 2), (["", "yyyyyyyy", "zzzzzzzz"], 3)] {
+        let mut world = occupied(&values);
+        world.acquire(spec("r"));
+        assert_eq!(finish(&mut world, &[0, 1, 2]), (5, NODE_TIMEOUT * timeouts + ms(2)));
+        assert_eq!(
+            votes(world.not_acquired().attempt().unwrap()),
+            ["granted", "refused", "refused"]
+        );
+        world.settle();
+        assert_eq!((world.holders("r")[0].clone(), world.entries(1)), (None, vec![]));
+    }
+}
+
+#[test]
+fn released_node_is_reserved_for_the_leader_until_it_wins_or_is_cancelled() {
+    for is_cancelled in [false, true] {
+        let mut world = occupied(&["", "b", "c"]);
+        let id = world.acquire(spec("r"));
+        world.live(ms(5));
+        world.release_as_other(1);
+        world.settle();
+        assert!(world.holders("r")[1].as_ref().unwrap().starts_with("shared:1\nw "));
+        if is_cancelled {
+            world.engine.cancel(world.now, id);
+            world.carry();
+        }
+        world.live(ms(20));
+        let token = (!is_cancelled).then(|| world.granted().token.to_string());
+        assert_eq!(world.holders("r"), [token.clone(), token, Some("c".into())]);
+        assert_eq!([1, 2].map(|node| world.entries(node).len()), [0, 0]);
+    }
+}
+
+#[test]
+fn node_that_restarts_during_a_tie_grants_no_retry() {
+    let mut world = occupied(&["", "b", "c"]);
+    world.acquire(spec("r"));
+    world.live(ms(20));
+    world.nodes[1].wipe(0);
+    let info = test_support::model::bulk("run_id:new\r\nuptime_in_seconds:0\r\n");
+    world.nodes[1].instead = Some(Box::new(move |it| (it[0] == b"INFO").then(|| info.clone())));
+    world.cut(1);
+    world.live(ms(200));
+    assert_eq!(world.not_acquired().attempt().unwrap().granted(), 1);
+}

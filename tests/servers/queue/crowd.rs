@@ -1,0 +1,120 @@
+//! Queues that are longer than the front in their string.
+
+use quorlock::{
+    internal::{queue::Ticket, script::Script},
+    testing::{Answer, Server},
+};
+use test_support::{
+    features::{ACL, lacks},
+    unhurried,
+};
+
+use crate::queue::{
+    client::Kind,
+    nodes::Nodes,
+    waiters::{Holder, Waiters},
+};
+
+on_nodes!(crowd_is_served_in_order_and_leaves_nothing: single; long: plain, old_acl, cluster);
+fn crowd_is_served_in_order_and_leaves_nothing(nodes: &mut Nodes) {
+    nodes.stop_monitors();
+    let holder = Holder::uncontended(nodes);
+    let waiters =
+        Waiters::queued(nodes, &[Kind::Exclusive, Kind::Shared, Kind::Permit(1)].repeat(13));
+    holder.release();
+    waiters.assert_served_in_order();
+    waiters.finish();
+    nodes.assert_keys(&[]);
+}
+
+const TAIL: &str = "r:wait-queue:tail";
+
+/// Starts a server on which "r" is held.
+fn held() -> Server {
+    let server = Server::start().unwrap();
+    server.command(&["SET", "r", "holder"]).unwrap();
+    server.command(&["SCRIPT", "LOAD", Script::Queue.source()]).unwrap();
+    server
+}
+
+/// Lets a waiter with the given `rank` join the queue of "r", and returns its position.
+fn join(server: &Server, rank: u64) -> u64 {
+    let (digest, ticket) =
+        (Script::Queue.digest().escape_ascii().to_string(), Ticket::new(rank, 1, 0).to_string());
+    let call = [
+        "EVALSHA",
+        &digest,
+        "2",
+        "r",
+        "r:wait-queue",
+        "join",
+        &ticket,
+        "",
+        "x1",
+        "pull",
+        "600000",
+        "",
+        "-",
+    ];
+    let reply = server.command(&call).unwrap();
+    let Answer::Text(notice) = &reply else { panic!("{reply:?}") };
+    notice.split(' ').nth(2).unwrap().parse().unwrap()
+}
+
+fn number(server: &Server, command: &[&str]) -> i64 {
+    let Answer::Integer(number) = server.command(command).unwrap() else { panic!("{command:?}") };
+    number
+}
+
+fn listed(server: &Server) -> usize {
+    unhurried().node(server.tcp_url()).status("r").unwrap()[0].queue().unwrap().len()
+}
+
+/// A call costs as much as the string is long.
+#[test]
+fn string_stays_short_in_any_order_of_arrival() {
+    for rank in [|index| index, |index| 499 - index, |index| index * 137 % 500] {
+        let server = held();
+        (0..500).for_each(|index: u64| _ = join(&server, rank(index)));
+        assert_eq!((number(&server, &["ZCARD", TAIL]), listed(&server)), (500 - 32, 500));
+        assert!(number(&server, &["STRLEN", "r:wait-queue"]) < 2600);
+        assert!(number(&server, &["PTTL", TAIL]) > 0);
+        assert_eq!([0, 31, 32, 499].map(|rank| join(&server, rank)), [0, 31, 32, 499]);
+    }
+}
+
+#[test]
+fn waiter_beyond_the_limit_is_told_that_it_is_last() {
+    let server = held();
+    (0..33).for_each(|rank| _ = join(&server, rank));
+    let fill = "for rank = 33, 50030 do \
+        redis.call('ZADD', KEYS[1], 0, string.format('\\n%016d%024d x1 pull movable 1 0 - ', rank, 0)) end";
+    server.command(&["EVAL", fill, "1", TAIL]).unwrap();
+    assert_eq!([60_000, 60_001, 5].map(|rank| join(&server, rank)), [50_031, 50_031, 5]);
+    assert_eq!(listed(&server), 50_032);
+}
+
+#[test]
+fn other_data_under_the_name_of_the_tail_is_left_alone() {
+    for write in [&["SET", TAIL, "x"][..], &["ZADD", TAIL, "0", "x"]] {
+        let server = held();
+        server.command(write).unwrap();
+        let before = server.command(&["DUMP", TAIL]).unwrap();
+        (0..40).for_each(|rank| assert_eq!(join(&server, rank), rank));
+        assert_eq!(server.command(&["DUMP", TAIL]).unwrap(), before);
+        assert_eq!((number(&server, &["PTTL", TAIL]), listed(&server)), (-1, 40));
+    }
+}
+
+#[test]
+fn no_waiter_is_lost_if_a_permission_for_the_tail_is_missing() {
+    for rule in ["-zadd", "-zlexcount", "-zrangebylex", "-zremrangebylex"] {
+        let server = held();
+        if lacks(&server, ACL) {
+            return;
+        }
+        server.command(&["ACL", "SETUSER", "default", rule]).unwrap();
+        (0..40).for_each(|rank| assert_eq!(join(&server, rank), rank));
+        assert_eq!((number(&server, &["EXISTS", TAIL]), listed(&server)), (0, 40), "{rule}");
+    }
+}
