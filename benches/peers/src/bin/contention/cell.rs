@@ -8,6 +8,10 @@ pub enum Cell {
     Load(Load),
     /// The comparison of few and many waiting lockers in [`crate::crowd`].
     Crowd,
+    /// The simultaneous waiters in [`crate::burst`].
+    Burst,
+    /// The simultaneous tries in [`crate::ties`].
+    Ties,
     /// The rates before and after a write in [`crate::recovery`].
     Recovery,
     /// The idle time behind frozen waiters in [`crate::frozen`].
@@ -18,12 +22,14 @@ pub enum Cell {
 
 impl Cell {
     /// All cells, with their names on the command line.
-    pub const ALL: [(&str, Self); 8] = [
+    pub const ALL: [(&str, Self); 10] = [
         ("half", Self::Load(Load::Half)),
         ("8", Self::Load(Load::Saturated(8))),
         ("32", Self::Load(Load::Saturated(32))),
         ("keys", Self::Load(Load::MANY_KEYS)),
         ("crowd", Self::Crowd),
+        ("burst", Self::Burst),
+        ("ties", Self::Ties),
         ("recovery", Self::Recovery),
         ("frozen", Self::Frozen),
         ("release", Self::Release),

@@ -6,18 +6,19 @@
 //!
 //! | Argument | Values | Default |
 //! | --- | --- | --- |
-//! | `cells=` | `half`, `8`, `32`, `keys`, `crowd`, `recovery`, `frozen`, `release` | all |
+//! | `cells=` | `half`, `8`, `32`, `keys`, `crowd`, `burst`, `ties`, `recovery`, `frozen`, `release` | all |
 //! | `contenders=` | `ideal`, `postgres`, `etcd`, `rslock`, `quorlock`, `confirmed`, `stopped`, `confirmed-stopped` | all |
 //! | `seconds=` | the measured time per cell and contender | 12 |
 //! | `topology=` | `zones`, `uniform` | `zones` |
 //!
-//! Lists are separated by commas. The last four cells always measure plain quorlock. In `recovery`
-//! and `release`, `seconds=` sets the number of rounds, and `frozen` ignores it. Of the four,
-//! only `frozen` uses the topology. Plots are drawn only with the default contenders and topology,
+//! Lists are separated by commas. The cells from `crowd` on always measure plain quorlock. In
+//! `recovery` and `release`, `seconds=` sets the number of rounds. `burst`, `ties` and `frozen` ignore
+//! it, and only `frozen` uses the topology. Plots are drawn only with the default contenders and topology,
 //! so that a partial run does not replace them.
 //!
 //! The run fails if two clients hold a lock at the same time, or if an acquire fails.
 
+mod burst;
 mod calibration;
 mod cell;
 mod command_log;
@@ -36,6 +37,7 @@ mod report;
 #[path = "../../../../support/mod.rs"]
 mod support;
 mod targets;
+mod ties;
 mod workload;
 mod zipf;
 
@@ -75,6 +77,8 @@ fn run() -> Result<()> {
                     [crowd::measure(crowd::FEW, time)?, crowd::measure(crowd::MANY, time)?];
                 report.crowds(results.crowds.insert(crowds));
             }
+            Cell::Burst => report.bursts(results.bursts.insert(burst::measure()?)),
+            Cell::Ties => report.ties(results.ties.insert(ties::measure()?)),
             Cell::Recovery => {
                 let measure = |holders| recovery::measure(holders, time);
                 results.recoveries =

@@ -2,6 +2,7 @@
 
 use crate::{
     Result,
+    burst::{self, Bursts},
     calibration::RoundTrips,
     contender::Contender,
     crowd::Crowd,
@@ -17,6 +18,7 @@ use crate::{
         samples::{millis, ratio},
     },
     targets,
+    ties::{self, Ties},
     workload::Outcome,
     zipf,
 };
@@ -152,6 +154,45 @@ impl Report {
              begins after each has held the lock once. `SLOWLOG` counts the commands.",
         );
         self.section.table(&["lockers", "locks", "locks/s", "commands"], &rows);
+    }
+
+    pub fn bursts(&mut self, bursts: &Bursts) {
+        let row = |(scene, it): (&burst::Scene, &burst::Burst)| {
+            vec![
+                scene.title.into(),
+                it.grants.len().to_string(),
+                format!("{:.2}", it.time.as_secs_f64()),
+                it.cpu_per_waiter.as_micros().to_string(),
+                it.unrelated_failures.to_string(),
+            ]
+        };
+        let rows: Vec<_> = burst::SCENES.iter().zip(&bursts.scenes).map(row).collect();
+        self.section.paragraph(format!(
+            "Connected lockers ask for one lock at the same moment over loopback, and each holds it once \
+             for 1 ms. Another locker keeps taking an unrelated lock, with a timeout of 2 s. One server \
+             passes a `BLPOP` baton through 1,000 clients in {:.2} s. The baton and the first two rows \
+             are the median of three runs, with the failures of all three. Recovery is the time from \
+             the end of the pause until 100 consecutive grants have had 90 % of the undisturbed rate.",
+            bursts.baton.as_secs_f64()
+        ));
+        let columns =
+            ["burst", "served", "time (s)", "node CPU per waiter (µs)", "unrelated failures"];
+        self.section.table(&columns, &rows);
+    }
+
+    pub fn ties(&mut self, ties: &[Ties]) {
+        let row = |it: &Ties| {
+            let times = [it.median, it.longest].map(|time| format!("{:.1}", millis(time)));
+            [[it.running.to_string(), it.without_winner.to_string()], times].concat()
+        };
+        self.section.paragraph(format!(
+            "A client beside each running node of three tries a free lock at the same moment, {} times. \
+             A round trip to any other node takes {} ms.",
+            ties::ROUNDS,
+            ties::ROUND_TRIP.as_millis()
+        ));
+        let columns = ["running nodes", "rounds without one winner", "slowest try (ms)", "max"];
+        self.section.table(&columns, &ties.iter().map(row).collect::<Vec<_>>());
     }
 
     pub fn recoveries(&mut self, recoveries: &[Recovery], rounds: usize) {

@@ -1,12 +1,14 @@
 //! The table that compares quorlock's results with its targets.
 
 use crate::{
+    burst::{Bursts, SCENES},
     contender::Contender,
     crowd::Crowd,
     frozen::{self, Frozen},
     load::Load,
     recovery::Recovery,
     release::{self, Comparison},
+    ties::Ties,
     workload::Outcome,
 };
 
@@ -17,6 +19,8 @@ pub struct Results {
     pub loads: Vec<(Load, Vec<(Contender, Outcome)>)>,
     /// The results with few and with many lockers.
     pub crowds: Option<[Crowd; 2]>,
+    pub bursts: Option<Bursts>,
+    pub ties: Option<[Ties; 2]>,
     pub recoveries: Vec<Recovery>,
     pub frozen: Option<Frozen>,
     pub release: Option<Comparison>,
@@ -77,6 +81,11 @@ pub fn rows(results: &Results) -> Vec<Vec<String>> {
         let title = format!("commands: {}/{} lockers", many.lockers, few.lockers);
         rows.push(at_most(title, many.commands / few.commands, CROWD_LIMIT));
     }
+    rows.extend(results.bursts.iter().flat_map(burst_rows));
+    if let Some(ties) = &results.ties {
+        let count: usize = ties.iter().map(|it| it.without_winner).sum();
+        rows.push(at_most("ties without one winner".into(), count as f64, 0.0));
+    }
     let (figure, load, ours) = (Figure::P99Wait, Load::MANY_KEYS, Contender::PLAIN);
     if let Some(ratio) = results.ratio(figure, load, ours, Contender::Postgres) {
         let title = format!("{}: quorlock/PostgreSQL", title(figure, load, ours));
@@ -92,6 +101,24 @@ pub fn rows(results: &Results) -> Vec<Vec<String>> {
     }
     rows.extend(results.release.iter().flat_map(release_rows));
     rows
+}
+
+fn burst_rows(bursts: &Bursts) -> [Vec<String>; 5] {
+    let [few, many, ..] = &bursts.scenes;
+    let unserved: usize =
+        SCENES.iter().zip(&bursts.scenes).map(|(scene, it)| scene.lockers - it.grants.len()).sum();
+    [
+        ("bursts: lockers not served", unserved as f64, 0.0),
+        ("burst of 1,000: time/baton", many.time.div_duration_f64(bursts.baton), 3.5),
+        (
+            "node CPU per waiter: burst of 1,000/100",
+            many.cpu_per_waiter.div_duration_f64(few.cpu_per_waiter),
+            1.5,
+        ),
+        ("burst of 1,000: unrelated failures", many.unrelated_failures as f64, 0.0),
+        ("burst of 1,000: recovery from a pause (s)", bursts.recovery(), 3.0),
+    ]
+    .map(|(title, result, limit)| at_most(title.into(), result, limit))
 }
 
 fn release_rows(comparison: &Comparison) -> impl Iterator<Item = Vec<String>> {
