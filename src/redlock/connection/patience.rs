@@ -34,7 +34,7 @@ impl Patience {
         let longest = wanted.min(timeout.saturating_mul(GROWTH_MAX));
         if longest > timeout {
             // The jitter keeps a crowd from reconnecting at once. The clock's low digits suffice.
-            let jitter = longest / 8000 * u32::try_from(now.as_nanos() % 1000).unwrap_or(0);
+            let jitter = longest / 8000 * u32::try_from(now.as_nanos() % 997).unwrap_or(0);
             self.extra =
                 self.extend(now).since(now).max((longest - jitter).saturating_sub(timeout));
             self.until = self.until.max(now.after(longest.saturating_mul(MEMORY)));

@@ -86,18 +86,6 @@ fn fresh_seeds() {
     hold_all((COMPANY + first..).take(COMPANIES));
 }
 
-/// In these schedules, a reservation passes to a waiter just before it starts to track the key.
-#[test]
-fn turn_that_precedes_tracking_is_noticed() {
-    hold_all([6_410_112_604_889_807_806, 1_798_429_777_864_086_706].into_iter());
-}
-
-/// In this schedule, a reservation passes to the next waiter within one millisecond.
-#[test]
-fn turn_that_leaves_the_expiry_unchanged_is_noticed() {
-    hold_all([1_798_432_821_215_988_185].into_iter());
-}
-
 /// Reruns each schedule once per step, cancelling all pending requests at that step.
 ///
 /// Covers fault P15.

@@ -175,7 +175,8 @@ impl Session {
     }
 
     /// Chooses between `EVAL` and `EVALSHA`, and returns whether the source is sent. The first call
-    /// on a connection uses `EVAL`, which also works behind a proxy that lacks `SCRIPT LOAD`.
+    /// on a connection, unless it only reads the clock, uses `EVAL`. That also works behind a proxy
+    /// that lacks `SCRIPT LOAD`.
     fn queue_invocation(&mut self, now: Time, deadline: Time) -> (Invocation, bool) {
         let denied = &self.connection.capabilities().denied;
         let is_cached_from = &mut self.current.queue.is_cached_from;

@@ -3,8 +3,11 @@
 
 use std::time::Duration;
 
-use quorlock::internal::engine::Event;
-use test_support::world::{KEY, RECHECK, World, kept, ms, secs, watched};
+use quorlock::internal::{
+    engine::Event,
+    queue::{Call, Operation},
+};
+use test_support::world::{KEY, RECHECK, Rival, World, kept, ms, secs, watched};
 
 use super::{in_both_modes, patient, world_with};
 
@@ -294,4 +297,30 @@ fn wait_fails_when_a_late_permanent_error_completes_a_majority() {
         world.live(secs(20));
         assert_eq!(world.no_quorum().failed(), 2);
     });
+}
+
+/// Without pub/sub, only a write of the key announces a turn. Here the reservation passes on within
+/// a millisecond, so its expiry stays the same, either before or after the waiter tracks the key.
+#[test]
+fn turn_that_passes_on_at_once_is_noticed() {
+    for is_tracked in [false, true] {
+        let (mut world, rival) = (World::new(1), Rival::older());
+        world.nodes[0].pubsub.is_denied = true;
+        world.taken_until(world.now.after(secs(600)));
+        world.join_as(rival, 0);
+        world.release_as_other(0);
+        world.acquire(patient(&world));
+        while world.entries(0).len() < 2 {
+            world.pass(Duration::from_micros(1));
+            world.answer(0);
+        }
+        if is_tracked {
+            world.live(Duration::from_micros(100));
+        }
+        assert_eq!(world.nodes[0].watched.contains(KEY), is_tracked);
+        let leave = Call { key: KEY, ticket: rival.ticket, operation: Operation::Leave };
+        world.nodes[0].call_as_other(world.now, leave);
+        world.live(ms(10));
+        assert!(matches!(world.events[..], [Event::Acquired { .. }]), "tracked: {is_tracked}");
+    }
 }
