@@ -113,6 +113,7 @@ impl Waiting<'_> {
         let mut survey = Survey::new(now, keys, self.sessions.len(), now.after(poll), recheck_at);
         if let Some(previous) = waiter.state.survey() {
             self.stats.looks += 1;
+            survey.turn = previous.turn;
             if previous.keys == survey.keys {
                 let is_unchanged = |node: &NodeId| previous.is_watched(*node, now.after(timeout));
                 survey.keep_tracking(nodes.filter(is_unchanged).collect());
@@ -250,6 +251,8 @@ impl Waiting<'_> {
         }
         let pace = &mut waiter.pace;
         pace.round_trip = now.since(survey.sent_at);
+        // A turn takes a round trip. One slow reply must not make the waiter sleep through its own.
+        survey.turn = pace.round_trip.min(survey.turn * 2 + TURN_STEP);
         if let Some(place) = survey.best_place(self.quorum) {
             // The longer the queue and the slower the nodes, the fewer rechecks they get.
             let pause = pace.round_trip * place.position.into();
@@ -283,6 +286,9 @@ pub(super) fn is_near(one: Option<Time>, other: Option<Time>, delay: Duration) -
         one.since(other).max(other.since(one)) <= EXPIRY_PRECISION + delay
     })
 }
+
+/// The first estimate of a turn on slow nodes. Each further slow reply doubles it and adds this.
+const TURN_STEP: Duration = Duration::from_millis(3);
 
 /// The tolerance for comparing expiry times, which servers report in whole milliseconds.
 const EXPIRY_PRECISION: Duration = Duration::from_millis(2);

@@ -94,13 +94,13 @@ impl View {
     /// Returns when the node is worth asking again, if that is known.
     ///
     /// Waiters further back ask later, because one waiter at the front is enough to move the queue.
-    fn due(&self, round_trip: Duration) -> Option<Time> {
+    fn due(&self, round_trip: Duration, turn: Duration) -> Option<Time> {
         // Only a check tells a waiter without a subscription that it has moved up.
         let delay = |place: Place| match place.is_subscribed {
             true => backup_delay(place),
             false => {
-                let position = u32::from(place.position);
-                (round_trip * position).min((TURN_MIN * position).max(CALL / 3))
+                let skipped = turn * place.position.saturating_sub(ATTENTIVE).into();
+                (round_trip * place.position.into()).min(CALL / 3 + skipped)
             }
         };
         match self.status {
@@ -156,11 +156,11 @@ pub(super) struct Outlook {
 }
 
 impl Outlook {
-    pub(super) fn of(views: &[View], quorum: Quorum, round_trip: Duration) -> Self {
+    pub(super) fn of(views: &[View], quorum: Quorum, round_trip: Duration, turn: Duration) -> Self {
         let needed = usize::from(quorum.needed());
         let count = |is: &dyn Fn(&View) -> bool| views.iter().filter(|view| is(view)).count();
         let mut dues: SmallVec<[Time; 7]> =
-            views.iter().filter_map(|view| view.due(round_trip)).collect();
+            views.iter().filter_map(|view| view.due(round_trip, turn)).collect();
         dues.sort_unstable();
         let is_next = |view: &View| match view.status {
             Status::Open => true,
@@ -221,9 +221,9 @@ const EXPIRY_SLACK: Duration = Duration::from_millis(1);
 /// any length then causes only a few dozen such checks per second.
 const BACKUP_STEP: Duration = Duration::from_millis(150);
 
-/// The least time that a turn is assumed to take in a long queue without pub/sub. A waiter far back
-/// skips that time for each one ahead, or a crowd's checks would crowd out its handoffs.
-const TURN_MIN: Duration = Duration::from_millis(5);
+/// The number of waiters without a subscription that respond to every change within a call's time.
+/// Those further back skip a turn for each other one ahead, or their checks would overload the nodes.
+const ATTENTIVE: u16 = 20;
 
 #[cfg(test)]
 mod tests {
@@ -244,7 +244,8 @@ mod tests {
     }
 
     fn outlook(views: &[View]) -> Outlook {
-        Outlook::of(views, Quorum::of(views.len().try_into().unwrap()), Duration::from_millis(2))
+        let quorum = Quorum::of(views.len().try_into().unwrap());
+        Outlook::of(views, quorum, Duration::from_millis(2), Duration::from_millis(1))
     }
 
     #[test]
@@ -257,6 +258,7 @@ mod tests {
         assert_eq!(outlook(&[late, early, quarantined, open, open]).due, Some(at(11)));
         assert!(outlook(&[open, early, quarantined, open, open]).is_open);
         assert_eq!(outlook(&[held(10, 3, true)]).due, Some(at(17)), "three round trips later");
+        assert_eq!(outlook(&[held(10, 1020, true)]).due, Some(at(1111)), "a thousand turns later");
     }
 
     #[test]

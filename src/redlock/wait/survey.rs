@@ -26,6 +26,8 @@ pub(super) struct Survey {
     pub(super) unchanged: NodeSet,
     /// The number of nodes that have replied.
     pub(super) replies: u8,
+    /// The least time that one waiter's turn is expected to take.
+    pub(super) turn: Duration,
     /// When to ask again if the waiter cannot rely on notifications, and if it can.
     pub(super) poll_at: Time,
     pub(super) recheck_at: Time,
@@ -46,6 +48,7 @@ impl Survey {
             views,
             unchanged: NodeSet::default(),
             replies: 0,
+            turn: Duration::ZERO,
             poll_at,
             recheck_at,
         }
@@ -130,7 +133,7 @@ impl Survey {
         quorum: Quorum,
         round_trip: Duration,
     ) -> impl Iterator<Item = (usize, Outlook)> {
-        let outlook = move |views| Outlook::of(views, quorum, round_trip);
+        let outlook = move |views| Outlook::of(views, quorum, round_trip, self.turn);
         self.keys.clone().zip(self.views.chunks(self.nodes()).map(outlook))
     }
 }

@@ -54,7 +54,7 @@ fn release_of_a_lock_grants_it_to_the_other_version() {
 fn mixed_queue_with_a_tail_is_served_in_arrival_order() {
     for release in Build::releases(3).filter(|release| release.format == 3) {
         let deployment = Deployment::independent(Build::current(), 1);
-        let is_old = |index: usize| (1..=40).contains(&index) || index > 75 && index % 2 == 0;
+        let is_old = |index: usize| (1..=40).contains(&index) || index > 75 && index % 2 == 1;
         let start = |index| {
             Probe::start(if is_old(index) { release } else { Build::current() }, &deployment.urls)
         };
