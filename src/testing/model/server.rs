@@ -43,7 +43,7 @@ pub struct Server {
     /// Whether the memory is full, so that a script fails if its first write may need more. Only
     /// the model of the wait queue takes this into account.
     pub is_full: bool,
-    /// The latest key that a script has written without changing it, for a model of key tracking.
+    /// The latest key that a script has written, even without changing it, for a model of key tracking.
     pub touched: Option<Vec<u8>>,
 }
 
@@ -223,7 +223,10 @@ impl Server {
     /// Sets the value and expiry time of `key`, or deletes the key if `value` is `None`.
     pub fn write(&mut self, key: &[u8], value: Option<(Vec<u8>, Time)>) {
         match value {
-            Some(value) => drop(self.keys.insert(key.into(), value)),
+            Some(value) => {
+                self.keys.insert(key.into(), value);
+                self.touched = Some(key.into());
+            }
             None => drop(self.keys.remove(key)),
         }
     }

@@ -111,9 +111,12 @@ impl World {
         let (value, holders) = (node.server.keys.get(&call.key).cloned(), node.holders(self.now));
         let (now, queues) = (node.time(self.now), node.server.queues.clone());
         self.nodes[n].server.clock = self.wall_clock(n);
+        self.nodes[n].server.touched = None;
         let reply = call.run(now, &mut self.nodes[n].server);
         let reply = self.with_exact_time(n, reply);
-        let is_changed = self.nodes[n].server.keys.get(&call.key) != value.as_ref();
+        // A server also reports a write that leaves the value as it was.
+        let server = &self.nodes[n].server;
+        let is_changed = server.touched.is_some() || server.keys.get(&call.key) != value.as_ref();
 
         let pushes = self.nodes[n].server.pubsub.take_pushes();
         let pushed = pushes.iter().find_map(|(_, push)| self.grant_in(push));
