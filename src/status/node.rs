@@ -52,7 +52,13 @@ impl NodeStatus {
     /// `+getrange` or the queue's key holds another value. This does not affect
     /// [`state`](Self::state).
     pub fn queue(&self) -> Result<&[Waiter], &NodeError> {
-        self.queue.as_deref()
+        self.queue.as_ref().map(|queue| &*queue.entries)
+    }
+
+    /// Returns the error if [`queue`](Self::queue) lacks the back of a long queue, for example
+    /// because the ACL user lacks `+zrangebylex`.
+    pub fn queue_tail_error(&self) -> Option<&NodeError> {
+        self.queue.as_ref().ok()?.tail_error.as_ref()
     }
 
     /// Returns `true` if the wait queue has reserved the resource on this node, which keeps clients
@@ -213,7 +219,7 @@ mod tests {
     use super::*;
 
     fn node_in(state: KeyState) -> NodeStatus {
-        let queue = Ok(Vec::new());
+        let queue = Ok(Vec::new().into());
         let status = KeyStatus { state, is_reserved: false, queue, unfit: None, master: None };
         NodeStatus::new("".into(), status, None)
     }
@@ -227,7 +233,8 @@ mod tests {
             waited: Duration::from_secs(*secs),
         };
         let with = |queue| NodeStatus { queue, ..node_in(KeyState::Free) };
-        let node = |queue: &[(&str, u64)]| with(Ok(queue.iter().map(waiter).collect()));
+        let node =
+            |queue: &[(&str, u64)]| with(Ok(queue.iter().map(waiter).collect::<Vec<_>>().into()));
         let nodes = [
             node(&[("2", 90), ("3", 1)]),
             with(Err(NodeError::Timeout)),

@@ -135,7 +135,7 @@ impl Watch {
 }
 
 fn tickets(queue: &Queue) -> impl Iterator<Item = &str> {
-    queue.iter().flatten().map(|waiter| &*waiter.ticket)
+    queue.iter().flat_map(|queue| &queue.entries).map(|waiter| &*waiter.ticket)
 }
 
 /// Returns `true` if the two states differ by more than the normal countdown of the TTL.

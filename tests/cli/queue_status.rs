@@ -1,6 +1,7 @@
 //! `quorlock status`: showing the wait queue.
 
 use serde_json::{Value, json};
+use test_support::features::{ACL, lacks};
 
 use crate::{
     json_examples::{example, is_like, lines},
@@ -95,6 +96,27 @@ fn unreadable_queue_does_not_change_the_outcome() {
     let node = &json(&servers)["nodes"][0];
     assert!(node["queue_error"].is_string() && node["error"].is_null(), "{node}");
     assert!(node["queued"].is_null(), "{node}");
+}
+
+#[test]
+fn front_is_listed_if_the_tail_cannot_be_read() {
+    let servers = servers(1);
+    if lacks(&servers[0], ACL) {
+        return;
+    }
+    set(&servers, "r", &"0a".repeat(20));
+    set(&servers, "r:wait-queue", &format!("queue:1 0 - -{}", entry(1, "x1", "front")));
+    servers[0].command(&["ZADD", "r:wait-queue:tail", "0", &entry(2, "x1", "back")]).unwrap();
+    servers[0].command(&["PEXPIRE", "r:wait-queue:tail", "600000"]).unwrap();
+    assert!(stdout(&status(&servers, &["--all"])).contains("; 2 queued: "));
+
+    servers[0].command(&["ACL", "SETUSER", "default", "-zrangebylex"]).unwrap();
+    assert!(stdout(&status(&servers, &["--all"])).contains("; at least 1 queued: "));
+    let shown = status(&servers, &["r"]);
+    assert!(stdout(&shown).contains("; further waiters unknown: "), "{shown:?}");
+    assert!(stdout(&shown).contains("waiter 1: exclusive (front)"), "{shown:?}");
+    let node = &json(&servers)["nodes"][0];
+    assert!(node["queue_error"].is_string() && node["queued"].is_null(), "{node}");
 }
 
 #[test]

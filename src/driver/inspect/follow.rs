@@ -180,7 +180,8 @@ impl Follower {
                     Err(error) => return Ok(Stop::QueueFailed(error)),
                 },
             };
-            let waiters = queue.as_ref().map_or(0, |it| it.len().try_into().unwrap_or(u32::MAX));
+            let waiters =
+                queue.as_ref().map_or(0, |it| it.entries.len().try_into().unwrap_or(u32::MAX));
             let interval = READ_INTERVAL_MIN.max(READ_INTERVAL_PER_WAITER * waiters);
             let status = KeyStatus::new(state, queue, node, &connection);
             let delay = if is_tracked { self.recheck_delay(&status) } else { POLL_INTERVAL };

@@ -83,7 +83,7 @@ impl KeyStatus {
     /// Creates the status for a key and its queue that were read from `node` over `connection`.
     fn new(key: Reading, queue: Queue, node: &NodeConfig, connection: &BlockingConnection) -> Self {
         let is_reserved = key.reservation.is_some();
-        let state = key.into_state(queue.as_ref().ok().and_then(|queue| queue.first()));
+        let state = key.into_state(queue.as_ref().ok().and_then(|queue| queue.entries.first()));
         let unfit = connection.handshake().unusable_reason();
         Self { state, is_reserved, queue, unfit, master: node.master() }
     }

@@ -18,7 +18,21 @@ use crate::{
 };
 
 /// The waiters for one lock on one node, or the error that prevented reading them.
-pub(crate) type Queue = Result<Vec<Waiter>, NodeError>;
+pub(crate) type Queue = Result<Listing<Waiter>, NodeError>;
+
+/// The readable part of a wait queue.
+#[derive(Clone, Debug)]
+pub(crate) struct Listing<T> {
+    pub(crate) entries: Vec<T>,
+    /// The reason why the entries in the queue's tail are missing, if they are.
+    pub(crate) tail_error: Option<NodeError>,
+}
+
+impl<T> From<Vec<T>> for Listing<T> {
+    fn from(entries: Vec<T>) -> Self {
+        Self { entries, tail_error: None }
+    }
+}
 
 /// Returns the key of the wait queue for the lock `key` on this server, or `None` if the lock
 /// cannot have a queue.
@@ -40,30 +54,32 @@ pub(super) fn read(
         let first = queues.len();
         for name in &names {
             queues.push(match name {
-                Some(_) => connection.reply(queue_query::parse)?,
-                None => Ok(Vec::new()),
+                Some(_) => connection.reply(queue_query::parse)?.map(Listing::from),
+                None => Ok(Vec::new().into()),
             });
         }
         let tails = names.iter().zip(&mut queues[first..]).filter_map(|(name, queue)| {
-            let name = name.as_ref().filter(|_| queue.as_ref().is_ok_and(|it| !it.is_empty()))?;
-            Some(([name, TAIL_SUFFIX].concat(), queue))
+            let queue = queue.as_mut().ok().filter(|it| !it.entries.is_empty())?;
+            Some(([name.as_deref()?, TAIL_SUFFIX].concat(), queue))
         });
         add_tails(connection, tails.collect())?;
     }
-    let has_waiters = queues.iter().flatten().any(|entries| !entries.is_empty());
+    let has_waiters = queues.iter().flatten().any(|queue| !queue.entries.is_empty());
     let now = if has_waiters { server_time(connection)? } else { Duration::ZERO };
-    let waiters =
-        |entries: Vec<Entry>| entries.into_iter().map(|entry| entry.into_waiter(now)).collect();
+    let waiters = |queue: Listing<Entry>| Listing {
+        entries: queue.entries.into_iter().map(|entry| entry.into_waiter(now)).collect(),
+        tail_error: queue.tail_error,
+    };
     Ok(queues.into_iter().map(|queue| queue.map(waiters)).collect())
 }
 
-/// The entries of one queue, or the error that prevented reading them.
+/// The entries of one tail, or the error that prevented reading them.
 type Entries = Result<Vec<Entry>, NodeError>;
 
 /// Completes each of `queues` with the entries in its tail, whose key is given.
 fn add_tails(
     connection: &mut BlockingConnection,
-    queues: Vec<(Vec<u8>, &mut Entries)>,
+    queues: Vec<(Vec<u8>, &mut Listing<Entry>)>,
 ) -> Result<(), NodeError> {
     // Few queues have a tail, and only reading one needs a further permission.
     connection
@@ -75,13 +91,11 @@ fn add_tails(
         }
     }
     for (key, queue) in long {
-        match (read_tail(connection, &key)?, queue) {
-            (Ok(tail), Ok(entries)) => {
-                entries.extend(tail);
-                queue_query::order(entries);
-            }
-            (error, queue) => *queue = error,
+        match read_tail(connection, &key)? {
+            Ok(tail) => queue.entries.extend(tail),
+            Err(error) => queue.tail_error = Some(error),
         }
+        queue_query::order(&mut queue.entries);
     }
     Ok(())
 }

@@ -130,7 +130,7 @@ fn convert_node(node: &NodeStatus, full_token: bool) -> Node<'_> {
         error: error.or_else(|| node.unfit()).map(ToString::to_string),
         tells: node.tells(),
         reserved: node.is_reserved(),
-        queued: node.queue().ok().map(<[_]>::len),
+        queued: node.queue().ok().filter(|_| queue_error(node).is_none()).map(<[_]>::len),
         queue_error: queue_error(node).map(ToString::to_string),
     }
 }

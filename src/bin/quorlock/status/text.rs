@@ -70,7 +70,10 @@ impl Renderer {
         if waiters.is_empty() {
             return String::new();
         }
-        format!("; {} queued: {}", waiters.len(), front(waiters.iter().map(|it| self.waiter(it))))
+        let is_partial = nodes.iter().any(|node| node.queue_tail_error().is_some());
+        let bound = if is_partial { "at least " } else { "" };
+        let front = front(waiters.iter().map(|it| self.waiter(it)));
+        format!("; {bound}{} queued: {front}", waiters.len())
     }
 
     /// Describes each waiter in the queue, in the order in which they are served.
@@ -128,7 +131,8 @@ impl Renderer {
     /// Describes the lock's state on one node.
     pub(crate) fn node(self, node: &NodeStatus) -> String {
         let unfit = node.unfit().map(|error| format!("; has no vote: {error}"));
-        let queue = queue_error(node).map(|error| format!("; waiters unknown: {error}"));
+        let which = if node.queue().is_ok() { "further " } else { "" };
+        let queue = queue_error(node).map(|error| format!("; {which}waiters unknown: {error}"));
         let state = match node.state() {
             state if !node.is_reserved() => self.state(state, ""),
             state if state.holders().is_empty() => RESERVED.into(),
