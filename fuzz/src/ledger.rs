@@ -38,6 +38,8 @@ pub struct Ledger {
     by_key: HashMap<KeyAndToken, TokenHistory>,
     /// Each round of each offer to the wait queues, in the order in which they were first written.
     pub offers: Vec<OfferRound>,
+    /// When a node last refused an acquire.
+    pub refused_at: Option<Time>,
     /// The fencing tokens issued so far, shared by all clients.
     fencing_history: Rc<RefCell<FencingHistory>>,
 }
@@ -118,7 +120,15 @@ impl Ledger {
         repair: bool,
         fencing_history: Rc<RefCell<FencingHistory>>,
     ) -> Self {
-        Self { nodes, drift, repair, by_key: HashMap::new(), offers: Vec::new(), fencing_history }
+        Self {
+            nodes,
+            drift,
+            repair,
+            by_key: HashMap::new(),
+            offers: Vec::new(),
+            refused_at: None,
+            fencing_history,
+        }
     }
 
     pub fn quorum(&self) -> usize {
@@ -271,7 +281,7 @@ impl Ledger {
                     on.granted(now, (sent.at, *ttl_ms), meaning);
                     on.joined_at = late.then_some(now);
                 }
-                Meaning::Refused => on.denied = true,
+                Meaning::Refused => (on.denied, self.refused_at) = (true, Some(now)),
                 Meaning::NoScript => on.set_at = None,
                 _ => on.never_set = true,
             },

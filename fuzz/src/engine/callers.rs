@@ -67,15 +67,18 @@ impl World {
         let Spec { min_validity, fencing, node_timeout, .. } = spec;
         let deadline = spec.final_deadline(self.now);
         let id = self.clients[c].engine.acquire(self.now, spec);
-        // A tie adds four retries, and at most half a node timeout of pauses that they do not cover.
-        let rounds = 6 + u32::from(fencing != Fencing::Off);
+        let rounds = if fencing == Fencing::Off { 1 } else { 2 };
         let settled_by = self.deadline_in(node_timeout * rounds);
+        // A tie adds four retries, and at most half a node timeout of pauses that they do not cover.
+        let tie_settled_by = self.deadline_in(node_timeout * (rounds + 5));
         self.clients[c].requests.push(TrackedRequest {
             id,
             key: resource,
             ttl_ms: ttl.millis(),
             deadline,
+            started_at: self.now,
             settled_by,
+            tie_settled_by,
             min_validity,
             watched,
             fencing,

@@ -57,10 +57,13 @@ impl World {
     /// Asserts that no operation of client `c` is past its deadline. Called after its engine has
     /// handled all due timeouts.
     fn assert_settled(&self, c: usize) {
-        let Client { requests, locks, .. } = &self.clients[c];
+        let Client { requests, locks, ledger, .. } = &self.clients[c];
         for request in requests.iter().filter(|request| !request.finished) {
             let late = match request.deadline {
                 Some(deadline) => deadline <= self.now,
+                None if ledger.refused_at >= Some(request.started_at) => {
+                    self.has_passed(request.tie_settled_by)
+                }
                 None => self.has_passed(request.settled_by),
             };
             assert!(!late, "a request outlives its deadline");

@@ -134,7 +134,10 @@ struct TrackedRequest {
     key: Vec<u8>,
     ttl_ms: u64,
     deadline: Option<Time>,
+    started_at: Time,
     settled_by: Deadline,
+    /// Replaces `settled_by` once a node has refused an acquire.
+    tie_settled_by: Deadline,
     min_validity: Duration,
     watched: bool,
     fencing: Fencing,
