@@ -21,11 +21,10 @@ impl Waiting<'_> {
     pub(crate) fn attempt_started(&mut self, now: Time, id: RequestId) -> Option<usize> {
         let request = self.requests.get(id).filter(|request| request.spec().deadline.is_some())?;
         let waiter = self.waiters.by_request.at(id.slot());
-        let (is_chance, round_trip) =
-            (waiter.timers.is_due(Timer::Chance, now), waiter.pace.round_trip);
-        let survey = waiter.survey().filter(|_| is_chance && request.needs_any_key());
-        let best =
-            survey.and_then(|it| it.outlooks(self.quorum, round_trip).min_by_key(|it| it.1.rank()));
+        let is_chance = waiter.timers.is_due(Timer::Chance, now);
+        let survey = waiter.state.survey().filter(|_| is_chance && request.needs_any_key());
+        let best = survey
+            .and_then(|it| it.outlooks(self.quorum, &waiter.pace).min_by_key(|it| it.1.rank()));
         self.stats.told += u64::from(is_chance);
         waiter.enter(State::Attempting(if is_chance { Cause::Chance } else { Cause::Schedule }));
         best.map(|(index, _)| index)
@@ -50,6 +49,7 @@ impl Waiting<'_> {
     /// Records the failed `attempt` of a request that goes on waiting, and returns its next step.
     pub(crate) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
         self.record_failing_nodes(id, attempt);
+        self.record_distance(id);
         let is_held_here = self.is_held_here(id);
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         debug_assert!(matches!(waiter.state, State::Attempting(_)), "{:?}", waiter.state);

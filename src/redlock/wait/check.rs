@@ -113,7 +113,6 @@ impl Waiting<'_> {
         let mut survey = Survey::new(now, keys, self.sessions.len(), now.after(poll), recheck_at);
         if let Some(previous) = waiter.state.survey() {
             self.stats.looks += 1;
-            survey.turn = previous.turn;
             if previous.keys == survey.keys {
                 let is_unchanged = |node: &NodeId| previous.is_watched(*node, now.after(timeout));
                 survey.keep_tracking(nodes.filter(is_unchanged).collect());
@@ -251,9 +250,11 @@ impl Waiting<'_> {
         }
         let pace = &mut waiter.pace;
         pace.round_trip = now.since(survey.sent_at);
-        // A turn takes a round trip. One slow reply must not make the waiter sleep through its own.
-        survey.turn = pace.round_trip.min(survey.turn * 2 + TURN_STEP);
+        pace.turn = pace.round_trip.min(pace.turn * 2 + TURN_STEP);
         if let Some(place) = survey.best_place(self.quorum) {
+            // The waiters ahead may all be gone, so the turns to skip grow only with the time waited.
+            let waited = now.since(waiter.position.rank);
+            pace.turn = pace.turn.min(waited * 2 / u32::from(place.position.max(1)));
             // The longer the queue and the slower the nodes, the fewer rechecks they get.
             let pause = pace.round_trip * place.position.into();
             let pause = pause.min(self.settings.recheck * RECHECK_GROWTH);

@@ -98,10 +98,7 @@ impl View {
         // Only a check tells a waiter without a subscription that it has moved up.
         let delay = |place: Place| match place.is_subscribed {
             true => backup_delay(place),
-            false => {
-                let skipped = turn * place.position.saturating_sub(ATTENTIVE).into();
-                (round_trip * place.position.into()).min(CALL / 3 + skipped)
-            }
+            false => (round_trip * place.position.into()).min(CALL / 3 + skipped(place, turn)),
         };
         match self.status {
             Status::Open => Some(Time::from_nanos(0)),
@@ -139,6 +136,11 @@ fn will_be_called(place: Place) -> bool {
 /// Returns how long a waiter leaves it to those ahead of it to move the queue.
 fn backup_delay(place: Place) -> Duration {
     BACKUP_STEP * place.position.into()
+}
+
+/// Returns the time for which a waiter at `place` need not ask whether it is its turn.
+pub(super) fn skipped(place: Place, turn: Duration) -> Duration {
+    turn * place.position.saturating_sub(ATTENTIVE).into()
 }
 
 /// The prospects of one key across all nodes.

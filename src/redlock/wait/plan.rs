@@ -44,7 +44,7 @@ impl Waiting<'_> {
         }
         let has_some = !is_polling
             && !outlook.is_open
-            && survey.outlooks(self.quorum, pace.round_trip).any(|(_, key)| key.is_open);
+            && survey.outlooks(self.quorum, pace).any(|(_, key)| key.is_open);
         timers.set(Timer::Renew, has_some.then(|| survey.sent_at.after(CALL / 3)));
         timers.set(Timer::Watch, survey.views().filter_map(View::watch_at).min());
         // A recheck must not replace a poll, because a TTL does not show room in a holder list.
@@ -52,10 +52,10 @@ impl Waiting<'_> {
         timers.set(Timer::Recheck, outlook.is_notified.then_some(survey.recheck_at));
         timers.set(Timer::Deadline, request.latest_retry(now).or_else(|| request.spec().deadline));
         // Slow nodes get no further check before they have answered the last one.
-        let next = match survey.is_in_flight(self.quorum) {
-            true => timers.get(Timer::Deadline).min(timers.get(Timer::Yield)),
-            false => timers.next(),
-        };
+        let earliest =
+            if survey.is_in_flight(self.quorum) { Time::NEVER } else { survey.quiet_until };
+        let urgent = timers.get(Timer::Deadline).min(timers.get(Timer::Yield));
+        let next = timers.next().max(earliest).min(urgent);
         self.timers.set(id.slot(), next.max(now));
     }
 
@@ -110,7 +110,7 @@ impl Waiter {
     /// Returns the combined outlook of the checked keys, if the waiter is listening.
     fn outlook(&mut self, request: &Request, quorum: Quorum) -> Option<Outlook> {
         let combine = if request.needs_any_key() { Outlook::or } else { Outlook::and };
-        let outlooks = self.state.survey()?.outlooks(quorum, self.pace.round_trip);
+        let outlooks = self.state.survey()?.outlooks(quorum, &self.pace);
         outlooks.map(|(_, outlook)| outlook).reduce(combine)
     }
 }

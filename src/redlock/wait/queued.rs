@@ -6,7 +6,7 @@ use super::{
     Waiting,
     check::is_near,
     membership::{Offers, entry, overdue},
-    outlook::{Status, Tracking, View},
+    outlook::{Status, Tracking, View, skipped},
     survey::Survey,
     timer::Timer,
     waiter::{Pace, State, Waiter},
@@ -50,11 +50,11 @@ impl Queued {
     ///
     /// The lock is idle while the queue waits for a polling waiter, so that waiter polls faster
     /// while the queue moves. `longest` is the delay of its retry policy.
-    fn adjust_polling(&mut self, now: Time, place: Place, round_trip: Duration, longest: Duration) {
+    fn adjust_polling(&mut self, now: Time, place: Place, pace: &Pace, longest: Duration) {
         let (previous, last) = self.progress.unwrap_or((0, longest));
         let (position, moved) =
             (u32::from(place.position), previous.saturating_sub(place.position));
-        let shortest = round_trip.max(POLL_MIN) * (position + 1);
+        let shortest = pace.round_trip.max(POLL_MIN) * (position + 1);
         let is_moving = previous != place.position || place.state == queue::State::Reserved;
         let interval = match moved {
             _ if is_moving && position < NEAR_FRONT => shortest,
@@ -63,7 +63,8 @@ impl Queued {
             moved => shortest.max(last * position / u32::from(moved) / 2),
         };
         self.progress = Some((place.position, interval.min(longest)));
-        self.survey.poll_at = now.after(interval.min(longest));
+        self.survey.poll_at =
+            now.after(interval.min(longest).max(skipped(place, pace.turn).min(pace.recheck)));
     }
 }
 
@@ -177,7 +178,7 @@ impl Waiting<'_> {
             }
             State::Queued(queued) if has_quorum => {
                 if let Some(place) = queued.survey.best_place(self.quorum) {
-                    queued.adjust_polling(now, place, waiter.pace.round_trip, longest);
+                    queued.adjust_polling(now, place, &waiter.pace, longest);
                 }
             }
             _ => {}

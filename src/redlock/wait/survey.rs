@@ -1,10 +1,13 @@
 //! The nodes' reports on a waiter's keys since its latest check.
 
-use std::{ops::Range, time::Duration};
+use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::outlook::{Outlook, Status, Tracking, View};
+use super::{
+    outlook::{Outlook, Status, Tracking, View},
+    waiter::Pace,
+};
 use crate::{
     redlock::{
         quorum::Quorum,
@@ -26,8 +29,8 @@ pub(super) struct Survey {
     pub(super) unchanged: NodeSet,
     /// The number of nodes that have replied.
     pub(super) replies: u8,
-    /// The least time that one waiter's turn is expected to take.
-    pub(super) turn: Duration,
+    /// Until when a polling waiter leaves overloaded nodes alone.
+    pub(super) quiet_until: Time,
     /// When to ask again if the waiter cannot rely on notifications, and if it can.
     pub(super) poll_at: Time,
     pub(super) recheck_at: Time,
@@ -48,7 +51,7 @@ impl Survey {
             views,
             unchanged: NodeSet::default(),
             replies: 0,
-            turn: Duration::ZERO,
+            quiet_until: now,
             poll_at,
             recheck_at,
         }
@@ -118,7 +121,7 @@ impl Survey {
     /// until it is free and another key is known to have no free quorum.
     pub(super) fn key_to_await(&self, current: usize, quorum: Quorum) -> usize {
         let is_free = |(index, key): (usize, Outlook)| index == current && key.is_open;
-        if !self.outlooks(quorum, Duration::ZERO).any(is_free) {
+        if !self.outlooks(quorum, &Pace::default()).any(is_free) {
             return current;
         }
         let is_taken =
@@ -131,9 +134,9 @@ impl Survey {
     pub(super) fn outlooks(
         &self,
         quorum: Quorum,
-        round_trip: Duration,
+        pace: &Pace,
     ) -> impl Iterator<Item = (usize, Outlook)> {
-        let outlook = move |views| Outlook::of(views, quorum, round_trip, self.turn);
+        let outlook = move |views| Outlook::of(views, quorum, pace.round_trip, pace.turn);
         self.keys.clone().zip(self.views.chunks(self.nodes()).map(outlook))
     }
 }

@@ -65,6 +65,13 @@ pub(super) enum Cause {
 pub(super) struct Pace {
     /// How long a quorum of nodes takes to reply.
     pub(super) round_trip: Duration,
+    /// The least time that one waiter's turn is expected to take. It is the round trip, but rises
+    /// only if several replies in a row are slow.
+    pub(super) turn: Duration,
+    /// The round trip to the farthest node when the request began to wait.
+    pub(super) distance_ms: Option<u16>,
+    /// The longest pause of a polling waiter after a check, which is zero unless the nodes are slow.
+    pub(super) pause_ms: u16,
     /// The number of checks so far. It identifies the replies to the latest one.
     pub(super) checks: u32,
     /// The current interval of [`Timer::Recheck`].

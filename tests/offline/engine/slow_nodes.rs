@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use quorlock::internal::request::Spec;
-use test_support::world::{CONNECT_TIMEOUT, World, ms, secs, spec};
+use quorlock::internal::{queue::Ticket, request::Spec};
+use test_support::world::{CONNECT_TIMEOUT, Rival, World, ms, secs, spec};
 
 /// Lets `time` pass without replies, and returns the number of handshakes that node 0 was sent.
 fn handshakes_during(world: &mut World, time: Duration) -> usize {
@@ -54,4 +54,69 @@ fn waiter_has_one_check_in_flight_while_nodes_reconnect() {
     assert_eq!(joins, 1);
     world.live(ms(1));
     assert_eq!([0, 4].map(|node| world.entries(node).len()), [1, 1]);
+}
+
+/// Runs for `time` with replies that take `delay`, and returns the number of round trips.
+fn round_trips_during(world: &mut World, time: Duration, delay: Duration) -> usize {
+    let (end, mut count) = (world.now.after(time), 0);
+    while world.now < end {
+        if world.nodes[0].inbox.is_empty() {
+            world.pass(ms(1));
+        } else {
+            world.pass(delay);
+            world.answer(0);
+            count += 1;
+        }
+    }
+    count
+}
+
+/// Returns a world whose node sends no notifications, and whose distance is known.
+fn polled(wait_queue: bool) -> World {
+    let mut world =
+        World::with_settings(World::greetings(1), |settings| settings.wait_queue = wait_queue)
+            .connected();
+    world.nodes[0].pubsub.is_denied = true;
+    world.nodes[0].instead =
+        Some(Box::new(|it| (it[0] == b"CLIENT").then(|| b"-NOPERM denied\r\n".to_vec())));
+    world.acquired("other");
+    world
+}
+
+#[test]
+fn racing_waiter_pauses_while_the_node_is_slow_and_then_recovers() {
+    let mut world = polled(false);
+    start_waiter(&mut world);
+    let before = round_trips_during(&mut world, secs(4), Duration::ZERO);
+    let slow = round_trips_during(&mut world, secs(4), ms(30));
+    round_trips_during(&mut world, secs(20), Duration::ZERO);
+    let after = round_trips_during(&mut world, secs(4), Duration::ZERO);
+    assert!(slow <= 16 && after * 10 >= before * 8, "{before}, {slow} and {after}");
+}
+
+/// Returns a world in which a polling waiter starts behind `count` others that never respond.
+fn behind_a_crowd(count: u64) -> World {
+    let mut world = polled(true);
+    world.taken_until(world.now.after(secs(600)));
+    for serial in 0..count {
+        world.join_as(Rival { ticket: Ticket::new(0, 1, serial), ..Rival::older() }, 0);
+    }
+    start_waiter(&mut world);
+    world
+}
+
+#[test]
+fn waiter_far_back_polls_a_slow_node_rarely() {
+    let mut world = behind_a_crowd(200);
+    let count = round_trips_during(&mut world, secs(8), ms(30));
+    assert!((3..=10).contains(&count), "{count}");
+}
+
+#[test]
+fn one_slow_reply_does_not_make_a_waiter_sleep_behind_a_dead_crowd() {
+    let mut world = behind_a_crowd(2000);
+    round_trips_during(&mut world, ms(100), ms(30));
+    world.release_as_other(0);
+    round_trips_during(&mut world, secs(2), Duration::ZERO);
+    assert_eq!(world.engine.counts().queue_grants, 1);
 }

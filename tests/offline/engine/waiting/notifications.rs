@@ -324,3 +324,23 @@ fn turn_that_passes_on_at_once_is_noticed() {
         assert!(matches!(world.events[..], [Event::Acquired { .. }]), "tracked: {is_tracked}");
     }
 }
+
+/// The waiter takes itself to be second, so it would check only after 150 ms.
+#[test]
+fn call_that_could_not_be_published_is_delivered_by_the_next_client() {
+    let (mut world, rival) = (World::new(1), Rival::older());
+    world.taken_until(world.now.after(secs(600)));
+    world.join_as(rival, 0);
+    world.acquire(patient(&world));
+    world.live(secs(1));
+    world.nodes[0].pubsub.is_denied = true;
+    let leave = Call { key: KEY, ticket: rival.ticket, operation: Operation::Leave };
+    world.nodes[0].call_as_other(world.now, leave);
+    world.release_as_other(0);
+    world.nodes[0].pubsub.is_denied = false;
+    world.live(ms(10));
+    assert!(world.events.is_empty());
+    world.join_as(Rival::younger(), 0);
+    world.live(ms(10));
+    assert!(matches!(world.events[..], [Event::Acquired { .. }]));
+}
