@@ -298,7 +298,7 @@ impl Lease {
         assert!(validity <= self.ttl.duration(), "more validity than was requested");
         self.phase = Phase::Held;
         if !self.is_offer() {
-            self.hold.set_round_trip(elapsed);
+            self.hold.set_round_trip(self.round_trip_before_tie().unwrap_or(elapsed));
         }
         if self.is_adopted() {
             self.nodes.set_reached(self.nodes.all());

@@ -103,6 +103,9 @@ impl Lease {
         if let Some(repairs) = self.repairs.get_mut().filter(|_| !has_work) {
             repairs.timer.cancel();
         }
+        if has_work && self.may_have_beaten_leader(now) {
+            self.repairs.force().timer.limit_delay();
+        }
         let round_trip = self.round_trip();
         let is_due = has_work && self.repairs.force().timer.fire(now, round_trip);
         let extends_early = is_valid && can_join || is_due && can_admit;

@@ -78,9 +78,12 @@ impl Lease {
         if role == Role::Yields || is_lost || left.is_zero() {
             return TieStep::Fail;
         }
+        let is_second = is_confirming
+            && matches!(role, Role::Leads(arbiter)
+            if self.kind.admission().follows_closely(arbiter, patience));
         let (own, refused) = (RivalId::of(self.token().as_bytes()), self.claim.refused());
         let Tie { rivals, asked, retries, retried, resume_at, .. } = &mut self.delays.force().tie;
-        if rivals.has_winner(quorum) {
+        if rivals.has_winner(quorum) || is_second && retries.is_some_and(|it| it.are_slow()) {
             return TieStep::Fail;
         }
         let (at, unasked) = if role == Role::Undecided {
@@ -138,6 +141,18 @@ impl Lease {
         self.delays.read(|it| it.tie.retried.contains(node))
     }
 
+    /// Returns how long the votes took before the attempt began to lead a tie, if it did.
+    pub(super) fn round_trip_before_tie(&self) -> Option<Duration> {
+        self.delays.get()?.tie.retries.map(|it| it.round_trip())
+    }
+
+    /// Returns `true` if this lock may have been won against a leader that is still retrying. A
+    /// leader recognizes any other winner, but a new permit looks like a request for one.
+    pub(super) fn may_have_beaten_leader(&self, now: Time) -> bool {
+        let patience = tie::patience(self.node_timeout, self.round_trip(), Duration::MAX);
+        self.kind().has_admission_rule() && now.since(self.claim.started()) < patience * 4
+    }
+
     pub fn is_queued_for_tie(&self) -> bool {
         self.delays.read(|it| !it.tie.queued.is_empty())
     }
@@ -156,11 +171,13 @@ impl Lease {
     pub fn record_occupants(&mut self, node: NodeId, occupants: &Occupants) {
         let ids = occupants.ids.iter().copied();
         let can_share = !self.kind().is_exclusive() && occupants.sharing == self.kind().sharing();
-        let Tie { rivals, queued, .. } = &mut self.delays.force().tie;
+        let Tie { rivals, queued, retries, .. } = &mut self.delays.force().tie;
         let has_waiter = occupants.is_reserved && !queued.contains(node);
         if can_share || occupants.sharing == Sharing::Permits {
             let blocks = if can_share { self.kind.is_filled_by(ids.len()) } else { ids.len() > 0 };
-            let group = blocks.then(|| RivalId::of_group(ids));
+            // Permits that outlast the quick retries count as held.
+            let is_held = !occupants.is_tentative || retries.is_some_and(|it| it.are_slow());
+            let group = (blocks && is_held).then(|| RivalId::of_group(ids));
             rivals.record(node, group.into_iter(), has_waiter);
         } else {
             rivals.record(node, ids, has_waiter);

@@ -175,6 +175,11 @@ impl RepairTimer {
         is_due
     }
 
+    /// Keeps the next delay from growing beyond two round trips.
+    pub fn limit_delay(&mut self) {
+        self.tries = self.tries.min(2);
+    }
+
     /// Cancels the planned try to restore the lock, without resetting the growing delay between
     /// tries.
     pub fn cancel(&mut self) {

@@ -5,6 +5,9 @@
 //! arbiter has granted therefore *leads*: it keeps its grants and asks the other nodes again. Every
 //! other attempt releases its grants.
 //!
+//! Several permit requests can lead, and each counts against the others. Only the one that reached
+//! the arbiter first goes on after the quick retries.
+//!
 //! A refused acquire has no effect, so repeating it is as safe as a delay in the network.
 //!
 //! A refusal does not show whether it is due to a holder. An undecided attempt therefore reads the
@@ -27,7 +30,8 @@ use crate::{
 /// The part of an attempt that cannot reach a quorum with its votes so far.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Role {
-    Leads,
+    /// The given arbiter has granted the attempt.
+    Leads(NodeId),
     Yields,
     /// A reply that decides the role is outstanding.
     Undecided,
@@ -43,7 +47,7 @@ impl Role {
         order: impl Fn(NodeId) -> K,
     ) -> Self {
         match (granted | refused | awaited).min_by_key(|node| order(*node)) {
-            Some(arbiter) if granted.contains(arbiter) => Self::Leads,
+            Some(arbiter) if granted.contains(arbiter) => Self::Leads(arbiter),
             Some(arbiter) if awaited.contains(arbiter) => Self::Undecided,
             _ => Self::Yields,
         }
@@ -122,9 +126,18 @@ impl Retries {
         Some(self.since.after(delay).max(self.last_at.after(pause)))
     }
 
+    pub fn round_trip(&self) -> Duration {
+        self.round_trip
+    }
+
     /// Returns the number of retries so far.
     pub fn count(&self) -> u8 {
         self.count
+    }
+
+    /// Returns `true` if the remaining retries wait for distant or slow rivals.
+    pub fn are_slow(&self) -> bool {
+        self.count >= 2
     }
 
     pub fn record(&mut self, now: Time) {

@@ -17,9 +17,10 @@ use crate::{error::ProtocolError, redlock::kind::Sharing, types::KeyState};
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Occupants {
     pub sharing: Sharing,
-    /// Empty if the key is absent, could not be read, or lists permits that may all be withdrawn.
-    /// Other data counts as one client.
+    /// Empty if the key is absent or could not be read. Other data counts as one client.
     pub ids: SmallVec<[RivalId; 2]>,
+    /// `true` if the key lists permits that may all be withdrawn, even if a quorum lists them.
+    pub is_tentative: bool,
     /// `true` if the key has a reservation for a waiter.
     pub is_reserved: bool,
 }
@@ -57,7 +58,12 @@ pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
         Some(KeyState::Permits { holders, waiting }) => (Sharing::Permits, holders, waiting),
         _ => {
             let ids = value.first().map(|_| RivalId::of(value)).into_iter().collect();
-            return Ok(Occupants { sharing: Sharing::None, ids, is_reserved: false });
+            return Ok(Occupants {
+                sharing: Sharing::None,
+                ids,
+                is_tentative: false,
+                is_reserved: false,
+            });
         }
     };
     let ids = holders.iter().map(|holder| RivalId::of(holder.token.as_bytes()));
@@ -65,9 +71,7 @@ pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     // alone there, and not all do if the same ones fill each list.
     let limit = holders.iter().filter_map(|holder| holder.permits).min().unwrap_or(1);
     let is_full = u32::try_from(holders.len()).unwrap_or(u32::MAX) >= limit;
-    let ids = match sharing {
-        Sharing::Permits if !is_full && !value.starts_with(b"permits:1\np 0 ") => SmallVec::new(),
-        _ => ids.collect(),
-    };
-    Ok(Occupants { sharing, ids, is_reserved: !waiting.is_empty() })
+    let is_tentative =
+        sharing == Sharing::Permits && !is_full && !value.starts_with(b"permits:1\np 0 ");
+    Ok(Occupants { sharing, ids: ids.collect(), is_tentative, is_reserved: !waiting.is_empty() })
 }

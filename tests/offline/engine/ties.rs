@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::internal::{kind::LockKind, request::Spec};
-use test_support::world::{KEY, NODE_TIMEOUT, World, ms, secs, spec, votes};
+use test_support::world::{KEY, NODE_TIMEOUT, World, kept, ms, secs, spec, votes};
 
 /// Returns a world whose nodes have `values` in the lock's key. An empty value is a free node.
 fn occupied(values: &[&str]) -> World {
@@ -145,4 +145,60 @@ fn node_that_restarts_during_a_tie_grants_no_retry() {
     world.cut(1);
     world.live(ms(200));
     assert_eq!(world.not_acquired().attempt().unwrap().granted(), 1);
+}
+
+/// Two other clients are listed, so a permit is free only if one of them withdraws.
+#[test]
+fn permit_leader_waits_for_slow_rivals_unless_it_follows_one_on_the_arbiter() {
+    for (waited, is_patient) in [(1, false), (900, true)] {
+        let mut world = World::new(3);
+        world.live(secs(1));
+        let now = world.now.as_nanos() / 1_000_000;
+        let list = |token: &str, waited: u64| {
+            format!("permits:1\np 900000 {} {} limit 2", now - waited, token.repeat(40))
+        };
+        let mut world = occupy(world, &[&list("a", waited), &list("b", 1), "c"]);
+        world.acquire(Spec { kind: LockKind::Permit, max_holders: 2, ..spec("r") });
+        let (_, took) = finish(&mut world, &[0, 1, 2]);
+        assert!(if is_patient { took >= NODE_TIMEOUT * 2 } else { took <= ms(10) }, "{took:?}");
+        assert!(world.not_acquired().is_contended());
+    }
+}
+
+#[test]
+fn exclusive_try_does_not_wait_for_a_permit_that_leaves_others_free() {
+    let list = format!("permits:1\np 900000 1 {} limit 5", "a".repeat(40));
+    let mut world = occupied(&["", &list, &list]);
+    world.acquire(spec("r"));
+    assert_eq!(finish(&mut world, &[0, 1, 2]), (3, ms(4)));
+    assert!(world.not_acquired().is_contended());
+}
+
+fn repairing() -> World {
+    World::with_settings(World::greetings(3), |settings| settings.repair = true).connected()
+}
+
+/// A doubling backoff would next repair after 128 ms.
+#[test]
+fn permit_takes_the_arbiter_soon_after_a_beaten_leader_has_left() {
+    let mut world = occupy(repairing(), &["a", "", ""]);
+    world.acquire(Spec { kind: LockKind::Permit, max_holders: 2, ..kept("r", None) });
+    world.live(ms(70));
+    world.release_as_other(0);
+    world.live(ms(5));
+    assert!(world.holders("r")[0].as_ref().is_some_and(|it| it.starts_with("permits:1")));
+}
+
+#[test]
+fn time_in_a_tie_does_not_slow_the_repairs_of_its_winner() {
+    let mut world = occupy(repairing(), &["", "b", "c"]);
+    world.acquire(kept("r", None));
+    world.live(ms(30));
+    world.release_as_other(1);
+    finish(&mut world, &[0, 1, 2]);
+    let token = world.granted().token;
+    world.live(ms(1));
+    world.release_as_other(2);
+    world.live(ms(5));
+    assert_eq!(world.held_by(token), [0, 1, 2]);
 }
