@@ -58,4 +58,4 @@ fn report_first_violation() {
 
 /// The number of progress schedules in a search. Each of their scenes is aimed at a fault, so more
 /// would only slow the search for the other mutants.
-const PROGRESS_SCHEDULES: u64 = 1000;
+const PROGRESS_SCHEDULES: u64 = 2000;
