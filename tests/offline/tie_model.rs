@@ -90,10 +90,7 @@ impl Model {
         let is_quiet = next.is_empty();
         for (c, client) in state.clients.iter().enumerate() {
             let is_due = is_quiet || client.retries + 1 < self.retries;
-            if is_due
-                && client.has_won.is_none()
-                && matches!(self.judge(client, c), Err(Role::Leads(_)))
-            {
+            if is_due && client.has_won.is_none() && self.judge(client, c) == Err(Role::Leads) {
                 next.push(retry(state.clone(), c));
             }
         }

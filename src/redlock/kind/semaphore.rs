@@ -34,8 +34,6 @@
 //! If a quorum is all nodes (N ≤ 2), entries need not precede the round: the last holder to reach
 //! the first node sees all the others. `tests/offline/holders_model` checks the rule exhaustively.
 
-use std::time::Duration;
-
 use smallvec::SmallVec;
 
 use super::{Profile, Script, Sharing, rwlock};
@@ -116,8 +114,6 @@ pub struct Admission {
     /// Each node's reply to the current round of commands, which lists the semaphore's other
     /// clients.
     answers: Vec<(NodeId, Listing)>,
-    /// For each node, the latest client that it had listed before this one.
-    predecessors: Vec<(NodeId, Rival)>,
     admitted: NodeSet,
 }
 
@@ -125,7 +121,6 @@ impl Admission {
     /// Forgets what all nodes have replied, to start a new attempt to get a permit.
     pub fn begin(&mut self) {
         self.entries.clear();
-        self.predecessors.clear();
         self.answers.clear();
         (self.prior, self.admitted) = Default::default();
     }
@@ -152,22 +147,6 @@ impl Admission {
                 self.entries.push((node, until));
             }
         }
-    }
-
-    /// Records the reply with which `node` has added this client to its list.
-    pub fn record_arrival(&mut self, node: NodeId, entry: &Listing) {
-        let latest = entry.others.iter().min_by_key(|other| other.waited);
-        self.predecessors.extend(latest.map(|other| (node, *other)));
-    }
-
-    /// Returns `true` if `node` still lists a client that got there before this one, and had asked at
-    /// most `within` earlier.
-    pub fn follows_closely(&self, node: NodeId, within: Duration) -> bool {
-        let Some((_, ahead)) = self.predecessors.iter().find(|(of, _)| *of == node) else {
-            return false;
-        };
-        let mut listed = self.answers.iter().filter(|it| it.0 == node).flat_map(|it| &it.1.others);
-        Duration::from_millis(ahead.waited) <= within && listed.any(|it| it.token == ahead.token)
     }
 
     /// Records that `node` no longer has this client on the semaphore's list.

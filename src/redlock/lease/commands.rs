@@ -286,8 +286,6 @@ impl Lease {
     pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
         if self.is_adopted() {
             self.kind.infer_max_holders(&entry);
-        } else if entry.round == 0 {
-            self.kind.admission().record_arrival(node, &entry);
         }
         let is_late = matches!(self.nodes.membership(node), Membership::Late | Membership::Joining);
         if entry.round == self.round && !is_late {

@@ -78,12 +78,9 @@ impl Lease {
         if role == Role::Yields || is_lost || left.is_zero() {
             return TieStep::Fail;
         }
-        let is_second = is_confirming
-            && matches!(role, Role::Leads(arbiter)
-            if self.kind.admission().follows_closely(arbiter, patience));
         let (own, refused) = (RivalId::of(self.token().as_bytes()), self.claim.refused());
         let Tie { rivals, asked, retries, retried, resume_at, .. } = &mut self.delays.force().tie;
-        if rivals.has_winner(quorum) || is_second && retries.is_some_and(|it| it.are_slow()) {
+        if rivals.has_winner(quorum) {
             return TieStep::Fail;
         }
         let (at, unasked) = if role == Role::Undecided {

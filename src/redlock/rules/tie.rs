@@ -5,9 +5,6 @@
 //! arbiter has granted therefore *leads*: it keeps its grants and asks the other nodes again. Every
 //! other attempt releases its grants.
 //!
-//! Several permit requests can lead, and each counts against the others. Only the one that reached
-//! the arbiter first goes on after the quick retries.
-//!
 //! A refused acquire has no effect, so repeating it is as safe as a delay in the network.
 //!
 //! A refusal does not show whether it is due to a holder. An undecided attempt therefore reads the
@@ -30,8 +27,7 @@ use crate::{
 /// The part of an attempt that cannot reach a quorum with its votes so far.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Role {
-    /// The given arbiter has granted the attempt.
-    Leads(NodeId),
+    Leads,
     Yields,
     /// A reply that decides the role is outstanding.
     Undecided,
@@ -47,7 +43,7 @@ impl Role {
         order: impl Fn(NodeId) -> K,
     ) -> Self {
         match (granted | refused | awaited).min_by_key(|node| order(*node)) {
-            Some(arbiter) if granted.contains(arbiter) => Self::Leads(arbiter),
+            Some(arbiter) if granted.contains(arbiter) => Self::Leads,
             Some(arbiter) if awaited.contains(arbiter) => Self::Undecided,
             _ => Self::Yields,
         }

@@ -46,13 +46,14 @@ impl Waiting<'_> {
         }
     }
 
-    /// Remembers the distance of the nodes for request `id`, once a quorum is connected. Later
-    /// estimates would include a lasting overload.
+    /// Remembers the lowest distance of the nodes that request `id` has seen. A connection's own
+    /// estimate rises with a lasting overload.
     pub(super) fn record_distance(&mut self, id: RequestId) {
         let ready = self.sessions.iter().filter(|session| session.is_ready());
         if ready.clone().count() >= self.quorum.needed().into() {
             let farthest = ready.map(|session| session.distance().as_millis()).max().unwrap_or(0);
-            self.waiter(id).pace.distance_ms.get_or_insert(farthest.try_into().unwrap_or(u16::MAX));
+            let known = self.waiter(id).pace.distance_ms.get_or_insert(u16::MAX);
+            *known = farthest.try_into().unwrap_or(u16::MAX).min(*known);
         }
     }
 

@@ -68,7 +68,7 @@ pub(super) struct Pace {
     /// The least time that one waiter's turn is expected to take. It is the round trip, but rises
     /// only if several replies in a row are slow.
     pub(super) turn: Duration,
-    /// The round trip to the farthest node when the request began to wait.
+    /// The shortest round trip to the farthest node since the request began to wait.
     pub(super) distance_ms: Option<u16>,
     /// The longest pause of a polling waiter after a check, which is zero unless the nodes are slow.
     pub(super) pause_ms: u16,

@@ -147,22 +147,21 @@ fn node_that_restarts_during_a_tie_grants_no_retry() {
     assert_eq!(world.not_acquired().attempt().unwrap().granted(), 1);
 }
 
-/// Two other clients are listed, so a permit is free only if one of them withdraws.
+/// The arbiter lists a new holder, and the rival on the other node is slow to withdraw.
 #[test]
-fn permit_leader_waits_for_slow_rivals_unless_it_follows_one_on_the_arbiter() {
-    for (waited, is_patient) in [(1, false), (900, true)] {
-        let mut world = World::new(3);
-        world.live(secs(1));
-        let now = world.now.as_nanos() / 1_000_000;
-        let list = |token: &str, waited: u64| {
-            format!("permits:1\np 900000 {} {} limit 2", now - waited, token.repeat(40))
-        };
-        let mut world = occupy(world, &[&list("a", waited), &list("b", 1), "c"]);
-        world.acquire(Spec { kind: LockKind::Permit, max_holders: 2, ..spec("r") });
-        let (_, took) = finish(&mut world, &[0, 1, 2]);
-        assert!(if is_patient { took >= NODE_TIMEOUT * 2 } else { took <= ms(10) }, "{took:?}");
-        assert!(world.not_acquired().is_contended());
-    }
+fn permit_leader_outlasts_a_slow_rival_beside_a_new_holder() {
+    let mut world = World::new(3);
+    world.live(secs(1));
+    let since = world.now.as_nanos() / 1_000_000;
+    let list = |token: &str| format!("permits:1\np 900000 {since} {} limit 2", token.repeat(40));
+    let mut world = occupy(world, &[&list("a"), &list("b"), "c"]);
+    world.acquire(Spec { kind: LockKind::Permit, max_holders: 2, ..spec("r") });
+    world.live(ms(30));
+    let (value, _) = world.nodes[1].keys.get_mut(KEY).unwrap();
+    let lines = value.split(|byte| *byte == b'\n').filter(|it| !it.ends_with(b"bbbbbbbb limit 2"));
+    *value = lines.collect::<Vec<_>>().join(&b'\n');
+    finish(&mut world, &[0, 1, 2]);
+    assert_eq!(world.granted().kind, LockKind::Permit);
 }
 
 #[test]
