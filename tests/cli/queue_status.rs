@@ -120,6 +120,17 @@ fn front_is_listed_if_the_tail_cannot_be_read() {
 }
 
 #[test]
+fn requests_beyond_the_limit_are_not_reported_as_taken_permits() {
+    let servers = servers(3);
+    let entry = |token: &str| format!("\np 9000000000000 1 {} limit 2", token.repeat(40));
+    for (node, tokens) in [["a", "b"], ["b", "c"], ["a", "c"]].into_iter().enumerate() {
+        set(&servers[node..=node], "r", &format!("permits:1{}", tokens.map(entry).concat()));
+    }
+    let shown = status(&servers, &["r"]);
+    assert!(stdout(&shown).contains("3 clients hold or request its 2 permits"), "{shown:?}");
+}
+
+#[test]
 fn resource_named_like_a_queue_is_an_ordinary_lock() {
     let servers = servers(3);
     let _holder = start(&mut run(&servers, &["r:wait-queue", "sleep", "600"]));

@@ -117,7 +117,19 @@ impl Renderer {
                 self.state(state, &format!(" on {votes} of {total} nodes"))
             }
             Outcome::Shared(holders) => shared(holders),
-            Outcome::Permits(holders) => permits(holders),
+            // A request is listed like a holder until it withdraws.
+            Outcome::Permits(listed) => {
+                match NodeStatus::holders(nodes)
+                    .iter()
+                    .map(|it| it.permits.unwrap_or(u32::MAX))
+                    .max()
+                {
+                    Some(limit) if u32::try_from(listed).is_ok_and(|it| it > limit) => {
+                        format!("{listed} clients hold or request its {limit} permits")
+                    }
+                    _ => permits(listed),
+                }
+            }
             Outcome::Free(free) => format!("free on {free} of {total} nodes"),
             Outcome::Split => blocked(nodes).unwrap_or_else(|| {
                 format!("split: no client holds it on a quorum ({quorum} of {total} nodes)")
