@@ -217,6 +217,8 @@ fn long_paused_node_causes_no_allocation_per_lock() {
         // Each connection has a queue that doubles until it covers the connect timeout.
         let most = 7 * waiting + 10 * SECONDS;
         assert!(allocations <= most, "{allocations}, which is more than {most}");
+        // The node resumes, and reads the handshake that has been waiting for it.
+        world.carry();
         world.live(Duration::from_secs(3));
         world.events.clear();
         assert_eq!(world.ready(), 5, "it is back");

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use super::round_trip::RoundTripTimer;
 use crate::types::Time;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,6 +28,15 @@ impl Patience {
     /// Records that a server has taken `delay` longer to reply than its distance explains.
     pub(crate) fn record_delay(&mut self, now: Time, delay: Duration, timeout: Duration) {
         self.allow(now, delay.saturating_mul(DELAY_GROWTH), timeout);
+    }
+
+    /// Ends the extra time soon if the latest round trip of `timer` shows that the server has
+    /// recovered. The commands of the next `timeout` still get it.
+    #[inline]
+    pub(crate) fn record_reply(&mut self, now: Time, timer: &RoundTripTimer, timeout: Duration) {
+        if now < self.until && timer.latest().is_some_and(|it| it < timeout / DELAY_GROWTH) {
+            self.until = self.until.min(now.after(timeout.saturating_mul(2)));
+        }
     }
 
     /// Raises the time for a reply to about `wanted`.

@@ -76,6 +76,11 @@ impl RoundTripTimer {
         Duration::from_nanos(self.shortest)
     }
 
+    /// Returns the latest round-trip time.
+    pub(super) fn latest(&self) -> Option<Duration> {
+        self.latest.map(Duration::from_nanos)
+    }
+
     /// Returns `true` if the estimate may have changed since the last call.
     pub(crate) fn take_change(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)

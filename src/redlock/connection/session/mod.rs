@@ -627,6 +627,7 @@ impl Session {
         self.current.batching.completed(role);
         self.current.is_deadline_extended = false;
         self.silent_since = now;
+        self.patience.record_reply(now, self.connection.timer(), self.connect_timeout);
         // The node is responsive, so the next command is not overdue just because it was queued.
         if let Some(next) = self.connection.oldest_mut() {
             next.deadline = next.deadline.max(now.after(self.connect_timeout));
