@@ -60,11 +60,12 @@ impl Waiting<'_> {
     /// Makes request `id` pause in proportion to the time by which replies keep exceeding the
     /// distance of the nodes. A racing crowd would otherwise split the votes without end.
     fn relieve_nodes(&mut self, now: Time, id: RequestId) {
-        let Waiter { state, pace, .. } = self.waiters.by_request.at(id.slot());
+        let Waiter { state, pace, position, .. } = self.waiters.by_request.at(id.slot());
         let distance = pace.distance_ms.map_or(pace.turn, |it| Duration::from_millis(it.into()));
         let backlog = pace.turn.saturating_sub(distance * 2 + BACKLOG_IGNORED);
+        let limit = self.settings.recheck.min(now.since(position.rank));
+        let wanted = (backlog * PAUSE_PER_BACKLOG).min(limit).as_millis();
         // The pause shrinks gradually, because quick replies may be due to the crowd's pauses.
-        let wanted = (backlog * PAUSE_PER_BACKLOG).min(pace.recheck).as_millis();
         pace.pause_ms = u16::try_from(wanted).unwrap_or(u16::MAX).max(pace.pause_ms / 4 * 3);
         if let Some(survey) = state.survey().filter(|_| pace.pause_ms > 0) {
             let longest = Duration::from_millis(pace.pause_ms.into());
