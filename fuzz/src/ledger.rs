@@ -93,6 +93,9 @@ struct NodeHistory {
     joined_at: Option<Time>,
     /// Whether the node has replied that it does not hold the token.
     denied: bool,
+    /// Whether the node has refused the latest acquire, and whether an acquire has been repeated.
+    may_retry: bool,
+    is_retried: bool,
     /// Whether the node's counter differed from the value that it was asked to confirm.
     disputed: bool,
     /// Whether a repair was sent to the node.
@@ -184,9 +187,10 @@ impl Ledger {
         let highest_before = self.fencing_history.borrow().highest(&key.key);
         let claim = TokenHistory { highest_before, ..TokenHistory::default() };
         let on = &mut self.by_key.entry(key.clone()).or_insert(claim).on[node];
-        let was_refused = std::mem::take(&mut on.denied) && on.granted_at.is_none();
+        let was_refused = std::mem::take(&mut on.may_retry) && on.granted_at.is_none();
         assert!(on.set_at.is_none() || was_refused, "a token is set twice on one node");
         assert!(!on.releasing, "an acquire was sent after its release");
+        on.is_retried |= was_refused;
         on.set_at = Some(at);
         on.setting = true;
     }
@@ -278,10 +282,13 @@ impl Ledger {
         match sent.as_exclusive() {
             Command::Set { ttl_ms, .. } | Command::SetFenced { ttl_ms, .. } => match meaning {
                 Meaning::Granted | Meaning::Counted(_) => {
+                    on.denied &= !on.is_retried;
                     on.granted(now, (sent.at, *ttl_ms), meaning);
                     on.joined_at = late.then_some(now);
                 }
-                Meaning::Refused => (on.denied, self.refused_at) = (true, Some(now)),
+                Meaning::Refused => {
+                    (on.denied, on.may_retry, self.refused_at) = (true, true, Some(now));
+                }
                 Meaning::NoScript => on.set_at = None,
                 _ => on.never_set = true,
             },

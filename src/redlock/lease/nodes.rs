@@ -201,6 +201,7 @@ impl NodeStates {
     pub(super) fn claim_granted(&mut self, node: NodeId, is_late: bool) {
         // A denied node stays denied: an extension overtook a claim that had to be sent again.
         self.voting |= NodeSet::from(node).without(self.denied | self.late | self.joining);
+        self.refused = self.refused.without(self.voting);
         if is_late {
             self.demote(self.voting.within(node.into()));
         }
@@ -218,9 +219,9 @@ impl NodeStates {
         self.set_membership(node.into(), Membership::Denied);
     }
 
-    /// Forgets that `nodes` have refused an attempt that is still undecided.
-    pub(super) fn forget_refusals(&mut self, nodes: NodeSet) {
-        self.refused = self.refused.without(nodes);
+    /// Lets `nodes` vote again on an attempt that they have refused. A refusal counts towards the loss
+    /// of the lock until that node grants it, because the retry may never arrive.
+    pub(super) fn reopen(&mut self, nodes: NodeSet) {
         self.set_membership(nodes, Membership::Absent);
     }
 

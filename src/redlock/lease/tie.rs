@@ -111,7 +111,7 @@ impl Lease {
                 self.claim.reschedule(self.claim.started(), deadline);
                 *retried |= refused;
                 self.claim.take_refusals();
-                self.nodes.forget_refusals(refused);
+                self.nodes.reopen(refused);
                 TieStep::Acquire(refused)
             }
         }

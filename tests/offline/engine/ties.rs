@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::internal::{kind::LockKind, request::Spec};
-use test_support::world::{KEY, NODE_TIMEOUT, World, kept, ms, secs, spec, votes};
+use test_support::world::{KEY, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, votes};
 
 /// Returns a world whose nodes have `values` in the lock's key. An empty value is a free node.
 fn occupied(values: &[&str]) -> World {
@@ -200,4 +200,17 @@ fn time_in_a_tie_does_not_slow_the_repairs_of_its_winner() {
     world.release_as_other(2);
     world.live(ms(5));
     assert_eq!(world.held_by(token), [0, 1, 2]);
+}
+
+#[test]
+fn refusal_counts_towards_a_loss_if_the_retry_is_never_answered() {
+    let mut world = occupied(&["", "b", "c"]);
+    world.acquire(kept("r", None));
+    round_trip(&mut world, &[0, 1, 2]);
+    world.release_as_other(1);
+    finish(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    world.delete(0, "r");
+    world.live_on(&[0, 1], TTL / 3);
+    assert!(world.engine.valid_until(lease) <= world.now);
 }

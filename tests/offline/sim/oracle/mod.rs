@@ -119,6 +119,8 @@ pub struct Token {
     links: [Option<usize>; NODES_MAX],
     /// The nodes to which the acquire was written. `release_written` is the same for the release.
     written: u8,
+    /// The nodes that have refused the latest acquire.
+    may_retry: u8,
     release_written: u8,
     /// The nodes to which an offer was written, and those whose wait queue has granted it.
     offered: u8,
