@@ -73,7 +73,8 @@ fn connected_alone(server: &Server) -> LocalLocker {
 /// After an unsolicited reply, the next command uses a new connection.
 #[test]
 fn r1_unsolicited_ok_is_not_matched_to_the_next_command() {
-    let (servers, proxies, locker) = behind_proxies(1, unhurried());
+    // On Redis 5, a release is followed by a queue call whose reply could shift the byte count.
+    let (servers, proxies, locker) = behind_proxies(1, unhurried().wait_queue(false));
     let holder = connected_by(unhurried(), &servers).lock("r").try_acquire().unwrap();
     // Inject the reply in the same packet as the reply to a harmless command.
     let place = proxies[0].replied() + b"+OK\r\n".len();

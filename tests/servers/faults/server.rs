@@ -71,7 +71,9 @@ pub(super) fn started(count: usize, builder: ServerBuilder) -> Option<Servers> {
 
 #[test]
 fn s1_loading_server_does_not_vote_and_gets_pending_releases_later() {
+    // The server replies once per KiB that it loads. Compressed data would leave too few such turns.
     let slow = Server::builder()
+        .config("rdbcompression", "no")
         .config("key-load-delay", "10000")
         .config("loading-process-events-interval-bytes", "1024");
     let Some(mut servers) = started(3, slow) else { return };

@@ -87,9 +87,11 @@ fn string_stays_short_in_any_order_of_arrival() {
 fn waiter_beyond_the_limit_is_told_that_it_is_last() {
     let server = held();
     (0..33).for_each(|rank| _ = join(&server, rank));
-    let fill = "for rank = 33, 50030 do \
+    let fill = "for rank = ARGV[1], math.min(ARGV[1] + 999, 50030) do \
         redis.call('ZADD', KEYS[1], 0, string.format('\\n%016d%024d x1 pull movable 1 0 - ', rank, 0)) end";
-    server.command(&["EVAL", fill, "1", TAIL]).unwrap();
+    for first in (33..50_030).step_by(1000) {
+        server.command(&["EVAL", fill, "1", TAIL, &first.to_string()]).unwrap();
+    }
     assert_eq!([60_000, 60_001, 5].map(|rank| join(&server, rank)), [50_031, 50_031, 5]);
     assert_eq!(listed(&server), 50_032);
 }

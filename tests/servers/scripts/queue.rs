@@ -210,6 +210,7 @@ impl Pair {
             // About `OFFER_BYTES_MAX` before the last waiters, and about `QUEUE_BYTES_MAX` in all.
             2 => (rng.between(68, 76), 100),
             3 => (rng.between(242, 247), 1_000),
+            8 => (260, 1_000),
             // Around the length at which a tail begins, and far beyond it.
             4 | 5 => (rng.between(29, 36), 1),
             6 | 7 => (rng.pick(&[60, 200]), 1),
