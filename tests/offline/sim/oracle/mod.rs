@@ -119,8 +119,8 @@ pub struct Token {
     links: [Option<usize>; NODES_MAX],
     /// The nodes to which the acquire was written. `release_written` is the same for the release.
     written: u8,
-    /// The nodes that have refused the latest acquire.
-    may_retry: u8,
+    /// The nodes that were asked again after a refusal, and have not granted the lock since.
+    retried_refusals: u8,
     release_written: u8,
     /// The nodes to which an offer was written, and those whose wait queue has granted it.
     offered: u8,
@@ -198,7 +198,8 @@ impl Token {
     }
 
     fn is_denied_with(&self, repaired: u8, quorum: u32) -> bool {
-        self.lost || (self.heard_denied | self.heard_refused | repaired).count_ones() >= quorum
+        let refused = self.heard_refused | self.retried_refusals;
+        self.lost || (self.heard_denied | refused | repaired).count_ones() >= quorum
     }
 
     /// Records a successful extension, which may let repaired nodes vote.
@@ -210,7 +211,9 @@ impl Token {
     /// Records a repair on the node `bit`.
     fn repaired(&mut self, bit: u8, quorum: u32) {
         self.lost |= self.is_denied(quorum);
-        self.repaired_denials[0] |= bit & (self.heard_denied | self.heard_refused);
+        self.repaired_denials[0] |=
+            bit & (self.heard_denied | self.heard_refused | self.retried_refusals);
+        self.retried_refusals &= !bit;
         self.heard_refused &= !bit;
         self.heard_failed &= !bit;
         self.heard_denied &= !bit;

@@ -84,8 +84,9 @@ impl World {
             token.links = self.clients[c].links;
         }
         // The leader of a tie may repeat an acquire once for each refusal.
-        let is_in_use = token.written & !token.may_retry & bit != 0;
-        token.may_retry &= !bit;
+        let is_in_use = token.written & !token.heard_refused & bit != 0;
+        token.retried_refusals |= token.heard_refused & bit;
+        token.heard_refused &= !bit;
         if is_in_use {
             self.violated(Check::Token, format!("c{c} uses t{t} a second time"));
         } else {
@@ -143,7 +144,7 @@ impl World {
                 }
                 Said::Stale => self.links[l].excused = true,
                 Said::Granted(t) => {
-                    tokens[t].heard_refused &= !bit;
+                    tokens[t].retried_refusals &= !bit;
                     tokens[t].heard_granted |= bit;
                     // A repeated permit request can succeed on a node on which the first one
                     // failed.
@@ -157,7 +158,7 @@ impl World {
                     tokens[t].late &= !bit;
                 }
                 Said::Counted(t, count) => {
-                    tokens[t].heard_refused &= !bit;
+                    tokens[t].retried_refusals &= !bit;
                     tokens[t].heard_granted |= bit;
                     tokens[t].heard_counts[n] = count;
                     tokens[t].joined |= if tokens[t].fenced { bit } else { 0 };
@@ -172,10 +173,7 @@ impl World {
                     let is_adoption = tokens[t].adopted && tokens[t].holders == 0;
                     tokens[t].heard_granted |= if is_adoption { bit } else { 0 };
                 }
-                Said::Refused(t) => {
-                    tokens[t].heard_refused |= bit;
-                    tokens[t].may_retry |= bit;
-                }
+                Said::Refused(t) => tokens[t].heard_refused |= bit,
                 Said::SetFailed(t) => tokens[t].heard_failed |= bit,
                 Said::Denied(t) => {
                     tokens[t].heard_denied |= bit;
