@@ -77,7 +77,8 @@ fn requests_and_locks_are_counted() {
     request().try_acquire().unwrap_err();
     request().timeout(ms(1)).acquire().unwrap_err();
     drop(guard);
-    let lost = block_on(request().ttl(ms(200)).timeout(secs(60)).acquire_async()).unwrap();
+    // A lock that expires before its delivery is acquired, and counted, again.
+    let lost = block_on(request().ttl(secs(2)).timeout(secs(60)).acquire_async()).unwrap();
     lost.lost_signal().wait();
     locker.close(secs(60)).unwrap();
     drop(lost);

@@ -258,6 +258,9 @@ fn expire_killed_pollers(nodes: &Nodes) -> Option<u16> {
     let server = nodes.servers().iter().find(has_pollers)?;
     assert!(pttl(server, &key) > 0, "the queue never expires");
     server.take_away(&key).unwrap();
+    let tail = key + ":tail";
+    assert!(pttl(server, &tail) != -1, "the tail never expires");
+    server.command(&["DEL", &tail]).unwrap();
     Some(server.port())
 }
 
