@@ -203,7 +203,18 @@ fn node_restart_and_quarantine_are_counted() {
 
     servers[0].kill().unwrap();
     eventually("it is down", || of("down") == Some(1.0));
-    locker.lock("r").try_acquire().unwrap().release().unwrap();
+    // An acquire that waits for a reconnect may still be granted, so its vote is only pending.
+    let mut failures = None;
+    eventually("an attempt finds it down", || {
+        let guard = locker.lock("r").try_acquire().unwrap();
+        let error = guard.attempt().votes().next().unwrap().1.error().cloned();
+        guard.release().unwrap();
+        failures = ["io", "closed"].into_iter().find_map(|reason| {
+            value("quorlock_node_failures_total", &[&node, &format!("reason={reason:?}")])
+        });
+        error.is_some()
+    });
+    assert_eq!(failures, Some(1.0));
     servers[0].restart(Data::Wipe).unwrap();
     eventually("it is back", || of("down") == Some(0.0));
     assert_eq!((of("restarts_total"), of("held_back_total")), (Some(1.0), Some(1.0)));
