@@ -88,6 +88,8 @@ fn held_lock_exits_with_the_conflict_code() {
     let servers = servers(3);
     let holder = start(&mut run(&servers, &["r", "--", "sleep", "600"]));
     wait_until_held(&servers);
+    // A try awaits the arbiter, so the order of replies would decide whether three refusals count.
+    servers[2].pause().unwrap();
     for (args, expected) in [
         (&["-n", "r", "--", "true"][..], 1),
         (&["-w", "0", "r", "--", "true"], 1),
@@ -98,11 +100,10 @@ fn held_lock_exits_with_the_conflict_code() {
         assert_code(&refused, expected);
         let message = stderr(&refused);
         assert!(message.starts_with("quorlock: cannot lock \"r\""), "{message}");
-        // A try also counts the third refusal if it has waited for that node as the arbiter.
-        let votes = [2, 3].map(|count| format!("0 of 3 nodes granted, {count} refused (need 2)"));
-        assert!(votes.iter().any(|votes| message.contains(votes)), "{message}");
+        assert!(message.contains("0 of 3 nodes granted, 2 refused (need 2)"), "{message}");
         assert_eq!(message.lines().count(), 1, "{message}");
     }
+    servers[2].resume().unwrap();
     let allowed = output(&mut run(&servers, &["-E", "0", "-n", "r", "--", "true"]));
     assert_code(&allowed, 0);
     assert_eq!(stderr(&allowed), "", "cron would mail it");
