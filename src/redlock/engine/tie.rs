@@ -37,7 +37,11 @@ impl Engine {
         let step = lease.next_tie_step(now, request, role, distance, self.quorum);
         match step {
             TieStep::Fail => {}
-            TieStep::Wait(nodes) => self.query_occupants(now, id, nodes),
+            TieStep::Wait(nodes) => {
+                let unguarded = lease.lists_open_to_newcomers();
+                self.claim_for_tie(now, id, by, unguarded);
+                self.query_occupants(now, id, nodes);
+            }
             TieStep::Acquire(nodes) => {
                 let verb = lease.claim_verb();
                 let targets = self.exclude_quarantined(now, id, by, nodes);

@@ -24,6 +24,8 @@ pub(super) struct Tie {
     retried: NodeSet,
     /// The nodes in whose wait queues the attempt may have an entry.
     queued: NodeSet,
+    /// Those of `queued` that it has joined during a confirmation round.
+    closed: NodeSet,
     /// When the attempt goes on, if its votes are still split by then.
     resume_at: Option<Time>,
 }
@@ -124,13 +126,26 @@ impl Lease {
         (is_attempt && self.verdict(quorum).is_some()).then_some(at)
     }
 
-    /// Returns those of `nodes` whose wait queues the attempt joins with its current retry. The first
-    /// retry joins none, because it usually wins or meets a holder.
+    /// Returns those of `nodes` whose wait queues the attempt joins now. It joins none before its
+    /// second retry, because the first usually wins or meets a holder.
     pub fn join_for_tie(&mut self, nodes: NodeSet) -> NodeSet {
-        let Tie { retries, queued, .. } = &mut self.delays.force().tie;
+        let Tie { retries, queued, closed, .. } = &mut self.delays.force().tie;
         let nodes = retries.filter(|it| it.count() > 1).map(|_| nodes).unwrap_or_default();
         *queued |= nodes;
+        if matches!(self.phase, Phase::Confirming { .. }) {
+            *closed |= nodes;
+        }
         nodes
+    }
+
+    /// Returns the nodes on which later tries can still be listed beside this unconfirmed permit.
+    pub fn lists_open_to_newcomers(&self) -> NodeSet {
+        match self.phase {
+            Phase::Confirming { .. } => {
+                self.claim.granted().without(self.delays.read(|it| it.tie.closed))
+            }
+            _ => NodeSet::default(),
+        }
     }
 
     /// Returns `true` if `node` has refused an earlier acquire of this attempt.

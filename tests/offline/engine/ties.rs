@@ -164,6 +164,22 @@ fn permit_leader_outlasts_a_slow_rival_beside_a_new_holder() {
     assert_eq!(world.granted().kind, LockKind::Permit);
 }
 
+/// Both permits are held, each on another quorum, and all nodes but one have room.
+#[test]
+fn try_does_not_wait_for_permits_that_are_held_on_different_nodes() {
+    let [a, b] = ["a", "b"].map(|token| format!("\np 900000 1 {} limit 2", token.repeat(40)));
+    let mut lists = [a.clone(), b.clone(), a + &b].map(|lines| format!("permits:1{lines}"));
+    for _ in 0..3 {
+        let mut world = World::new(3);
+        world.live(secs(1));
+        let mut world = occupy(world, &lists.each_ref().map(String::as_str));
+        world.acquire(Spec { kind: LockKind::Permit, max_holders: 2, ..spec("r") });
+        assert_eq!(finish(&mut world, &[0, 1, 2]), (2, ms(2)), "{lists:?}");
+        assert!(world.not_acquired().is_contended());
+        lists.rotate_left(1);
+    }
+}
+
 #[test]
 fn exclusive_try_does_not_wait_for_a_permit_that_leaves_others_free() {
     let list = format!("permits:1\np 900000 1 {} limit 5", "a".repeat(40));

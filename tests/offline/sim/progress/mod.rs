@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 24] = [
+const HAZARDS: [(u64, Scene); 25] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -150,6 +150,8 @@ const HAZARDS: [(u64, Scene); 24] = [
     (1_798_422_640_765_179_672, Scene::Crowd),
     // A request for several keys that a local release wakes never notices its missed turns.
     (1_798_424_402_309_627_197, Scene::Crowd),
+    // Looping tries keep entering the lists while a permit's leader waits to confirm.
+    (1_798_460_830_346_039_710, Scene::Tie),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.
