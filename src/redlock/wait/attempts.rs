@@ -49,7 +49,6 @@ impl Waiting<'_> {
     /// Records the failed `attempt` of a request that goes on waiting, and returns its next step.
     pub(crate) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
         self.record_failing_nodes(id, attempt);
-        self.record_distance(id);
         let is_held_here = self.is_held_here(id);
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         debug_assert!(matches!(waiter.state, State::Attempting(_)), "{:?}", waiter.state);

@@ -48,6 +48,7 @@ impl Waiting<'_> {
         if step != Step::Check {
             self.waiter(id).membership.withhold_offers(step == Step::Yield);
         }
+        self.record_distance(id);
         let access = self.access(now, id);
         let offers = self.can_offer(id) && self.waiter(id).membership.offers == Offers::Allowed;
         let offers_as = match access {
@@ -137,6 +138,8 @@ impl Waiting<'_> {
         let (nodes, mut asked) = (self.nodes(), NodeSet::default());
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         let skipped = match access {
+            // Only their replies show whether nodes that have timed out are overloaded.
+            Access::None if waiter.had_timeout => NodeSet::default(),
             Access::None => waiter.failing,
             _ => waiter.membership.rejected_by,
         };
@@ -250,18 +253,7 @@ impl Waiting<'_> {
         }
         let pace = &mut waiter.pace;
         pace.round_trip = now.since(survey.sent_at);
-        pace.turn = pace.round_trip.min(pace.turn * 2 + TURN_STEP);
         if let Some(place) = survey.best_place(self.quorum) {
-            // The waiters ahead may all be gone, so the turns to skip grow only with the time waited.
-            let waited = now.since(waiter.position.rank);
-            pace.turn = pace.turn.min(waited * 2 / u32::from(place.position.max(1)));
-            // The longer the queue and the slower the nodes, the fewer rechecks they get.
-            let pause = pace.round_trip * place.position.into();
-            let pause = pause.min(self.settings.recheck * RECHECK_GROWTH);
-            if now.after(pause) > survey.recheck_at {
-                survey.recheck_at =
-                    survey.recheck_at.max(now.after(self.random.delay(pause / 2, pause)));
-            }
             let expiry = place.ttl.map(|ttl| now.after(ttl));
             match place.state == queue::State::Held && is_near(pace.expiry, expiry, pace.round_trip)
             {
@@ -272,6 +264,7 @@ impl Waiting<'_> {
         if survey.views().any(|view| view.place().is_some()) {
             self.record_obstacle(query.request, Obstacle::Holder(None));
         }
+        self.adapt_to_load(now, query.request);
         let waiter = self.waiter(query.request);
         if waiter.timers.is_running(Timer::Yield, now) {
             waiter.timers.advance(Timer::Yield, now.after(waiter.patience()));
@@ -287,9 +280,6 @@ pub(super) fn is_near(one: Option<Time>, other: Option<Time>, delay: Duration) -
         one.since(other).max(other.since(one)) <= EXPIRY_PRECISION + delay
     })
 }
-
-/// The first estimate of a turn on slow nodes. Each further slow reply doubles it and adds this.
-const TURN_STEP: Duration = Duration::from_millis(3);
 
 /// The tolerance for comparing expiry times, which servers report in whole milliseconds.
 const EXPIRY_PRECISION: Duration = Duration::from_millis(2);

@@ -18,6 +18,7 @@
 
 mod attempts;
 mod check;
+mod congestion;
 mod local;
 mod membership;
 mod news;

@@ -94,11 +94,11 @@ impl View {
     /// Returns when the node is worth asking again, if that is known.
     ///
     /// Waiters further back ask later, because one waiter at the front is enough to move the queue.
-    fn due(&self, round_trip: Duration, turn: Duration) -> Option<Time> {
+    fn due(&self, round_trip: Duration) -> Option<Time> {
         // Only a check tells a waiter without a subscription that it has moved up.
         let delay = |place: Place| match place.is_subscribed {
             true => backup_delay(place),
-            false => (round_trip * place.position.into()).min(CALL / 3 + skipped(place, turn)),
+            false => (round_trip * place.position.into()).min(CALL / 3),
         };
         match self.status {
             Status::Open => Some(Time::from_nanos(0)),
@@ -138,11 +138,6 @@ fn backup_delay(place: Place) -> Duration {
     BACKUP_STEP * place.position.into()
 }
 
-/// Returns the time for which a waiter at `place` need not ask whether it is its turn.
-pub(super) fn skipped(place: Place, turn: Duration) -> Duration {
-    turn * place.position.saturating_sub(ATTENTIVE).into()
-}
-
 /// The prospects of one key across all nodes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outlook {
@@ -158,11 +153,11 @@ pub(super) struct Outlook {
 }
 
 impl Outlook {
-    pub(super) fn of(views: &[View], quorum: Quorum, round_trip: Duration, turn: Duration) -> Self {
+    pub(super) fn of(views: &[View], quorum: Quorum, round_trip: Duration) -> Self {
         let needed = usize::from(quorum.needed());
         let count = |is: &dyn Fn(&View) -> bool| views.iter().filter(|view| is(view)).count();
         let mut dues: SmallVec<[Time; 7]> =
-            views.iter().filter_map(|view| view.due(round_trip, turn)).collect();
+            views.iter().filter_map(|view| view.due(round_trip)).collect();
         dues.sort_unstable();
         let is_next = |view: &View| match view.status {
             Status::Open => true,
@@ -223,10 +218,6 @@ const EXPIRY_SLACK: Duration = Duration::from_millis(1);
 /// any length then causes only a few dozen such checks per second.
 const BACKUP_STEP: Duration = Duration::from_millis(150);
 
-/// The number of waiters without a subscription that respond to every change within a call's time.
-/// Those further back skip a turn for each other one ahead, or their checks would overload the nodes.
-const ATTENTIVE: u16 = 20;
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -247,7 +238,7 @@ mod tests {
 
     fn outlook(views: &[View]) -> Outlook {
         let quorum = Quorum::of(views.len().try_into().unwrap());
-        Outlook::of(views, quorum, Duration::from_millis(2), Duration::from_millis(1))
+        Outlook::of(views, quorum, Duration::from_millis(2))
     }
 
     #[test]
@@ -260,7 +251,7 @@ mod tests {
         assert_eq!(outlook(&[late, early, quarantined, open, open]).due, Some(at(11)));
         assert!(outlook(&[open, early, quarantined, open, open]).is_open);
         assert_eq!(outlook(&[held(10, 3, true)]).due, Some(at(17)), "three round trips later");
-        assert_eq!(outlook(&[held(10, 1020, true)]).due, Some(at(1111)), "a thousand turns later");
+        assert_eq!(outlook(&[held(10, 1020, true)]).due, Some(at(111)), "in time for a call");
     }
 
     #[test]

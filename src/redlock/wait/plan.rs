@@ -42,9 +42,9 @@ impl Waiting<'_> {
             Some((due, delay)) if due <= now => timers.advance(Timer::Chance, now.after(delay)),
             later => timers.set(Timer::Chance, later.map(|(due, delay)| due.after(delay))),
         }
-        let has_some = !is_polling
-            && !outlook.is_open
-            && survey.outlooks(self.quorum, pace).any(|(_, key)| key.is_open);
+        let is_called =
+            !is_polling && survey.outlooks(self.quorum, pace).any(|(_, key)| key.is_open);
+        let has_some = is_called && !outlook.is_open;
         timers.set(Timer::Renew, has_some.then(|| survey.sent_at.after(CALL / 3)));
         timers.set(Timer::Watch, survey.views().filter_map(View::watch_at).min());
         // A recheck must not replace a poll, because a TTL does not show room in a holder list.
@@ -52,8 +52,11 @@ impl Waiting<'_> {
         timers.set(Timer::Recheck, outlook.is_notified.then_some(survey.recheck_at));
         timers.set(Timer::Deadline, request.latest_retry(now).or_else(|| request.spec().deadline));
         // Slow nodes get no further check before they have answered the last one.
-        let earliest =
-            if survey.is_in_flight(self.quorum) { Time::NEVER } else { survey.quiet_until };
+        let earliest = match survey.is_in_flight(self.quorum) {
+            true => Time::NEVER,
+            false if is_called => now,
+            false => survey.quiet_until,
+        };
         let urgent = timers.get(Timer::Deadline).min(timers.get(Timer::Yield));
         let next = timers.next().max(earliest).min(urgent);
         self.timers.set(id.slot(), next.max(now));

@@ -3,15 +3,11 @@
 
 use std::time::Duration;
 
-use super::{
-    Waiting,
-    outlook::Status,
-    waiter::{Pace, Waiter},
-};
+use super::{Waiting, outlook::Status, waiter::Pace};
 use crate::{
     redlock::{
         connection::session::WaitQuery,
-        util::{NodeId, RequestId},
+        util::NodeId,
         wire::{notification::RemainingTtl, queue::Place},
     },
     types::Time,
@@ -41,36 +37,7 @@ impl Waiting<'_> {
             RemainingTtl::Gone => Status::Open,
             RemainingTtl::Unknown => Status::Unknown,
         };
-        if self.record_reply(now, node, query, status) {
-            self.relieve_nodes(now, query.request);
-        }
-    }
-
-    /// Remembers the lowest distance of the nodes that request `id` has seen. A connection's own
-    /// estimate rises with a lasting overload.
-    pub(super) fn record_distance(&mut self, id: RequestId) {
-        let ready = self.sessions.iter().filter(|session| session.is_ready());
-        if ready.clone().count() >= self.quorum.needed().into() {
-            let farthest = ready.map(|session| session.distance().as_millis()).max().unwrap_or(0);
-            let known = self.waiter(id).pace.distance_ms.get_or_insert(u16::MAX);
-            *known = farthest.try_into().unwrap_or(u16::MAX).min(*known);
-        }
-    }
-
-    /// Makes request `id` pause in proportion to the time by which replies keep exceeding the
-    /// distance of the nodes. A racing crowd would otherwise split the votes without end.
-    fn relieve_nodes(&mut self, now: Time, id: RequestId) {
-        let Waiter { state, pace, position, .. } = self.waiters.by_request.at(id.slot());
-        let distance = pace.distance_ms.map_or(pace.turn, |it| Duration::from_millis(it.into()));
-        let backlog = pace.turn.saturating_sub(distance * 2 + BACKLOG_IGNORED);
-        let limit = self.settings.recheck.min(now.since(position.rank));
-        let wanted = (backlog * PAUSE_PER_BACKLOG).min(limit).as_millis();
-        // The pause shrinks gradually, because quick replies may be due to the crowd's pauses.
-        pace.pause_ms = u16::try_from(wanted).unwrap_or(u16::MAX).max(pace.pause_ms / 4 * 3);
-        if let Some(survey) = state.survey().filter(|_| pace.pause_ms > 0) {
-            let longest = Duration::from_millis(pace.pause_ms.into());
-            survey.quiet_until = now.after(self.random.delay(Duration::ZERO, longest));
-        }
+        self.record_reply(now, node, query, status);
     }
 }
 
@@ -88,12 +55,6 @@ pub(super) fn max_jitter(pace: &Pace, ttl: Duration, is_timed: bool) -> Duration
     // Frequent extensions of a short lock look like lost races.
     grown.min(ttl / 8).max(if is_timed { EXPIRY_JITTER } else { Duration::ZERO })
 }
-
-/// The delay of replies that a busy machine can cause without any crowd.
-const BACKLOG_IGNORED: Duration = Duration::from_millis(10);
-
-/// The longest pause of a waiter, as a multiple of the further delay.
-const PAUSE_PER_BACKLOG: u32 = 256;
 
 /// The minimum range of the random delay before an attempt that is timed for a key's expiry. All
 /// waiters know that time to the millisecond, and would collide.

@@ -6,7 +6,7 @@ use super::{
     Waiting,
     check::is_near,
     membership::{Offers, entry, overdue},
-    outlook::{Status, Tracking, View, skipped},
+    outlook::{Status, Tracking, View},
     survey::Survey,
     timer::Timer,
     waiter::{Pace, State, Waiter},
@@ -63,8 +63,7 @@ impl Queued {
             moved => shortest.max(last * position / u32::from(moved) / 2),
         };
         self.progress = Some((place.position, interval.min(longest)));
-        self.survey.poll_at =
-            now.after(interval.min(longest).max(skipped(place, pace.turn).min(pace.recheck)));
+        self.survey.poll_at = now.after(interval.min(longest));
     }
 }
 
@@ -207,6 +206,7 @@ impl Waiting<'_> {
         let State::Queued(Queued { survey, has_offer, .. }) = &mut waiter.state else {
             return true;
         };
+        survey.quiet_until = now;
         let is_old = now.since(survey.sent_at) > fresh_for / 2;
         // The reply that is on its way is newer than the notice.
         let Some(view) = survey.view(index, node).filter(|view| view.status != Status::Asked)
@@ -239,6 +239,7 @@ impl Waiting<'_> {
         let (needed, (request, waiter)) = (self.quorum.needed(), self.parts(id));
         if let Some(survey) = waiter.survey() {
             survey.set_all(node, Status::Open);
+            survey.quiet_until = now;
             // Until a quorum has replied, the known round trip may be that of a nearby minority.
             let patience = match survey.replies < needed {
                 true => waiter.patience().max(request.spec().node_timeout),

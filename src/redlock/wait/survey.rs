@@ -29,7 +29,7 @@ pub(super) struct Survey {
     pub(super) unchanged: NodeSet,
     /// The number of nodes that have replied.
     pub(super) replies: u8,
-    /// Until when a polling waiter leaves overloaded nodes alone.
+    /// Until when the waiter leaves overloaded nodes alone.
     pub(super) quiet_until: Time,
     /// When to ask again if the waiter cannot rely on notifications, and if it can.
     pub(super) poll_at: Time,
@@ -136,7 +136,7 @@ impl Survey {
         quorum: Quorum,
         pace: &Pace,
     ) -> impl Iterator<Item = (usize, Outlook)> {
-        let outlook = move |views| Outlook::of(views, quorum, pace.round_trip, pace.turn);
+        let outlook = move |views| Outlook::of(views, quorum, pace.round_trip);
         self.keys.clone().zip(self.views.chunks(self.nodes()).map(outlook))
     }
 }

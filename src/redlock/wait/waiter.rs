@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{
+    congestion::Congestion,
     membership::Membership,
     queued::Queued,
     survey::Survey,
@@ -65,13 +66,7 @@ pub(super) enum Cause {
 pub(super) struct Pace {
     /// How long a quorum of nodes takes to reply.
     pub(super) round_trip: Duration,
-    /// The least time that one waiter's turn is expected to take. It is the round trip, but rises
-    /// only if several replies in a row are slow.
-    pub(super) turn: Duration,
-    /// The shortest round trip to the farthest node since the request began to wait.
-    pub(super) distance_ms: Option<u16>,
-    /// The longest pause of a polling waiter after a check, which is zero unless the nodes are slow.
-    pub(super) pause_ms: u16,
+    pub(super) congestion: Congestion,
     /// The number of checks so far. It identifies the replies to the latest one.
     pub(super) checks: u32,
     /// The current interval of [`Timer::Recheck`].
@@ -131,9 +126,8 @@ impl State {
     }
 }
 
-/// The shortest wait for the remaining nodes. A busy machine may need this long even if all nodes
-/// are healthy.
-const PATIENCE_MIN: Duration = Duration::from_millis(10);
+/// The delay that a busy machine can add to a reply even if all nodes are healthy.
+pub(super) const PATIENCE_MIN: Duration = Duration::from_millis(10);
 
 /// The number of checks that may find the same holder with the same expiry before the waiter polls.
 const FUTILE_CHECKS_MAX: u32 = 16;

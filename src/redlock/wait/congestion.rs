@@ -1,0 +1,103 @@
+//! Makes a waiter pause between checks while the nodes are overloaded.
+//!
+//! A crowd that polls, or that reacts to every change of a key, can send more than the nodes can
+//! answer. Each waiter therefore backs off exponentially while replies take much longer than the
+//! distance of the nodes explains. A notice from a node ends the pause.
+
+use std::time::Duration;
+
+use super::{
+    Waiting,
+    check::RECHECK_GROWTH,
+    queued::Queued,
+    waiter::{PATIENCE_MIN, Pace, State, Waiter},
+};
+use crate::{
+    redlock::{
+        util::RequestId,
+        wire::queue::{self, Place},
+    },
+    types::Time,
+};
+
+#[derive(Debug, Default)]
+pub(super) struct Congestion {
+    /// The lowest distance of the nodes since the request began to wait. A connection's own estimate
+    /// rises with a lasting overload.
+    distance: Option<Duration>,
+    /// The pause after the latest check, before jitter.
+    pause: Duration,
+}
+
+impl Pace {
+    /// Adapts the pause to the latest round trip, up to `limit`, and returns it.
+    fn adapt_pause(&mut self, limit: Duration) -> Duration {
+        let Congestion { distance, pause } = self.congestion;
+        let delay = self.round_trip.saturating_sub(distance.unwrap_or(self.round_trip) * 2);
+        // A short delay may be jitter, unless lost races show that there is a crowd.
+        let tolerance = if self.misses > 0 { PATIENCE_MIN } else { OVERLOAD };
+        let wanted = match delay > tolerance {
+            // One slow reply may be due to a stall, which is over.
+            true if pause.is_zero() => PATIENCE_MIN,
+            true => pause.max(delay) * 4,
+            // A quicker reply may be due to the crowd's pauses, so they shrink gradually.
+            false if delay > PATIENCE_MIN => pause,
+            false if pause > PATIENCE_MIN => pause / 2,
+            false => Duration::ZERO,
+        };
+        self.congestion.pause = wanted.min(limit);
+        self.congestion.pause
+    }
+}
+
+impl Waiting<'_> {
+    /// Updates the distance with which request `id` compares its checks.
+    pub(super) fn record_distance(&mut self, id: RequestId) {
+        let ready = self.sessions.iter().filter(|session| session.is_ready());
+        if ready.clone().count() >= self.quorum.needed().into() {
+            let farthest = ready.map(|session| session.distance()).max();
+            let known = &mut self.waiter(id).pace.congestion.distance;
+            *known = farthest.into_iter().chain(*known).min();
+        }
+    }
+
+    /// Adapts to the time in which a quorum has answered the check of request `id`.
+    pub(super) fn adapt_to_load(&mut self, now: Time, id: RequestId) {
+        let Waiter { state, pace, .. } = self.waiters.by_request.at(id.slot());
+        // A crowd loads all nodes, and the slowest has yet to reply.
+        self.sessions.iter_mut().for_each(|it| it.record_reply_time(now, pace.round_trip));
+        let recheck = self.settings.recheck;
+        let (limit, survey) = match state {
+            State::Polling(survey) => (recheck, survey),
+            State::Ranking(_) => {
+                // A delayed join would let later requests go first.
+                pace.adapt_pause(recheck);
+                return;
+            }
+            State::Queued(Queued { survey, .. }) => {
+                let place = survey.best_place(self.quorum);
+                (place.map_or(Duration::ZERO, |place| longest_pause(place, recheck)), survey)
+            }
+            _ => return,
+        };
+        let pause = pace.adapt_pause(limit);
+        if !pause.is_zero() {
+            survey.quiet_until = now.after(self.random.delay(pause, pause * 2).min(limit));
+        }
+    }
+}
+
+/// Returns the longest pause of a queued waiter at `place`.
+///
+/// It is proportional to the position, so that the front answers its calls in time, and the checks
+/// per second grow only with the logarithm of the queue's length.
+fn longest_pause(place: Place, recheck: Duration) -> Duration {
+    // Calls lapse on an overloaded node, which then tells every caller that it is next. A waiter with
+    // a subscription will hear if that is true.
+    let may_be_far_back = place.is_subscribed && place.state == queue::State::Reserved;
+    let shortest = if may_be_far_back { recheck } else { Duration::ZERO };
+    (PATIENCE_MIN * place.position.into()).clamp(shortest, recheck * RECHECK_GROWTH)
+}
+
+/// The delay of replies that counts as overload. Attempts then exceed the default node timeout.
+const OVERLOAD: Duration = Duration::from_millis(50);
