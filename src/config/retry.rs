@@ -7,7 +7,8 @@ use std::time::Duration;
 /// The policy applies if the waiter cannot rely on [notifications](crate::Builder::tracking) from
 /// the nodes. Delays are random, because clients that retry in step would keep splitting the nodes
 /// between them so that none gets a quorum. A waiter may retry before its delay has elapsed, for
-/// example if the lock expires or the request's deadline is near.
+/// example if the lock expires or the request's deadline is near. A waiter in the wait queue polls
+/// at least every 150 ms, because it would miss its turn otherwise.
 ///
 /// The default is [`jittered`](Self::jittered) between 50 ms and 250 ms.
 ///

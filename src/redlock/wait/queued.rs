@@ -49,8 +49,10 @@ impl Queued {
     /// Chooses when to poll from `place`, if no node would notify the waiter.
     ///
     /// The lock is idle while the queue waits for a polling waiter, so that waiter polls faster
-    /// while the queue moves. `longest` is the delay of its retry policy.
-    fn adjust_polling(&mut self, now: Time, place: Place, pace: &Pace, longest: Duration) {
+    /// while the queue moves. It never waits longer than the `delay` of its retry policy, or so long
+    /// that a call could lapse.
+    fn adjust_polling(&mut self, now: Time, place: Place, pace: &Pace, delay: Duration) {
+        let longest = delay.min(CALL / 2);
         let (previous, last) = self.progress.unwrap_or((0, longest));
         let (position, moved) =
             (u32::from(place.position), previous.saturating_sub(place.position));
@@ -167,7 +169,7 @@ impl Waiting<'_> {
             }
         };
         let has_quorum = self.record_reply(now, node, query, status);
-        let longest = if has_quorum { self.backoff(id) } else { Duration::ZERO };
+        let delay = if has_quorum { self.backoff(id) } else { Duration::ZERO };
         let waiter = self.waiters.by_request.at(id.slot());
         let patience = waiter.patience();
         match &mut waiter.state {
@@ -177,7 +179,7 @@ impl Waiting<'_> {
             }
             State::Queued(queued) if has_quorum => {
                 if let Some(place) = queued.survey.best_place(self.quorum) {
-                    queued.adjust_polling(now, place, &waiter.pace, longest);
+                    queued.adjust_polling(now, place, &waiter.pace, delay);
                 }
             }
             _ => {}

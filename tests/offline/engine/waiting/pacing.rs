@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use quorlock::{
-    Fencing,
+    Fencing, RetryPolicy,
     internal::{
         kind::LockKind,
         names,
-        queue::{Call, Operation, Ticket},
+        queue::{CALL, Call, Operation, Ticket},
         request::Spec,
     },
 };
@@ -220,7 +220,7 @@ fn queued_waiter_that_keeps_losing_to_an_outsider_claims_without_delay() {
 }
 
 /// Returns a world whose only waiter has to poll, and is queued behind `ahead` others.
-fn polling_behind(ahead: u64) -> World {
+fn polling_behind(ahead: u64, retry: RetryPolicy) -> World {
     let mut greetings = World::greetings(3);
     greetings.iter_mut().for_each(|greeting| greeting.tracking = false);
     let mut world = World::with_greetings(greetings).connected();
@@ -229,15 +229,28 @@ fn polling_behind(ahead: u64) -> World {
         let rival = Rival { ticket: Ticket { serial, ..Rival::older().ticket }, ..Rival::older() };
         (0..3).for_each(|node| world.join_as(rival, node));
     }
-    world.acquire(patient(&world));
+    world.acquire(Spec { retry, ..patient(&world) });
     world.live(ms(300));
     world
+}
+
+/// A call can come at any time, also far back if the waiters ahead are readers or have gone.
+#[test]
+fn polling_waiter_checks_twice_per_call_whatever_its_retry_policy() {
+    for retry in [RetryPolicy::default(), RetryPolicy::jittered(secs(1), secs(5))] {
+        for ahead in [0, 30] {
+            let mut world = polling_behind(ahead, retry);
+            for _ in 0..40 {
+                assert!(commands_in(&mut world, CALL / 2 + ms(5)) > 0, "{retry:?}, {ahead} ahead");
+            }
+        }
+    }
 }
 
 /// The retry policy allows one poll per 50 ms.
 #[test]
 fn polling_waiter_far_back_in_a_moving_queue_keeps_to_its_retry_policy() {
-    let (mut world, mut commands) = (polling_behind(30), 0);
+    let (mut world, mut commands) = (polling_behind(30, RetryPolicy::default()), 0);
     for _ in 0..20 {
         for (queue, _) in world.nodes.iter_mut().flat_map(|node| node.queues.values_mut()) {
             queue.entries.remove(0);
