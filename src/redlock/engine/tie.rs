@@ -49,6 +49,7 @@ impl Engine {
                 // The occupants are known by the time that the refusals arrive.
                 self.query_occupants(now, id, targets);
                 self.broadcast(now, id, verb, targets);
+                self.query_waiters(now, id);
             }
             TieStep::Confirm(nodes) => {
                 self.claim_for_tie(now, id, by, nodes);
@@ -112,6 +113,20 @@ impl Engine {
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for (node, key) in nodes.filter_map(|node| Some((node, lease.refused_key(node)?))) {
             self.sessions[node.index()].query_occupants(now, id, key, overdue);
+        }
+    }
+
+    /// Looks for waiters on the nodes of a leader that has joined other nodes' queues. A waiter
+    /// ranks ahead of it there, so each would wait for the other.
+    fn query_waiters(&mut self, now: Time, id: LeaseId) {
+        let Some(lease) = self.leases.get(id).filter(|lease| lease.is_queued_for_tie()) else {
+            return;
+        };
+        let overdue = lease.overdue(now, self.settings.connect_timeout);
+        for node in lease.granted_without_queue() {
+            for key in lease.keys() {
+                self.sessions[node.index()].query_waiters(now, id, key, overdue);
+            }
         }
     }
 

@@ -148,6 +148,11 @@ impl Lease {
         }
     }
 
+    /// Returns the nodes that have granted the attempt before it joined their wait queues.
+    pub fn granted_without_queue(&self) -> NodeSet {
+        self.claim.granted().without(self.delays.read(|it| it.tie.queued))
+    }
+
     /// Returns `true` if `node` has refused an earlier acquire of this attempt.
     pub(super) fn has_retried(&self, node: NodeId) -> bool {
         self.delays.read(|it| it.tie.retried.contains(node))

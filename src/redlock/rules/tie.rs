@@ -9,7 +9,8 @@
 //!
 //! A refusal does not show whether it is due to a holder. An undecided attempt therefore reads the
 //! key on the nodes that refuse it, and fails as soon as one rival is on a quorum. Otherwise
-//! the leader also joins the wait queues of those nodes, which then keep later tries out.
+//! the leader also joins the wait queues of those nodes, which then keep later tries out. It
+//! ranks behind every waiter, and so gives way to one that is queued on its own nodes.
 
 use std::time::Duration;
 

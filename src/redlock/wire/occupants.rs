@@ -1,10 +1,10 @@
-//! The query by which a refused attempt finds out who is in the lock's key.
+//! The query by which a refused attempt finds out who is in the lock's key or its wait queue.
 
 use bytes::BufMut;
 use smallvec::SmallVec;
 
 use super::{
-    queries::key_list::HolderList,
+    queries::{key_list::HolderList, queue_query},
     resp::{
         decode::{Reply, ReplyKind},
         encode::command,
@@ -45,7 +45,13 @@ pub fn encode(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GETRANGE", key, b"0", b"32767"]);
 }
 
-/// Parses the reply to [`encode`].
+/// Parses the reply to [`encode`] for the key of a wait queue. A waiter counts as a reservation.
+pub fn parse_queue(reply: Reply<'_>) -> Occupants {
+    let is_reserved = matches!(reply.kind(), ReplyKind::Bulk(it) if queue_query::has_waiter(it));
+    Occupants { sharing: Sharing::None, ids: SmallVec::new(), is_tentative: false, is_reserved }
+}
+
+/// Parses the reply to [`encode`] for the key of a lock.
 pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     let value: &[u8] = match reply.kind() {
         ReplyKind::Bulk(value) => value,

@@ -121,7 +121,10 @@ impl Server {
                 Some((value, _)) => {
                     [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat()
                 }
-                None => b"_\r\n".into(),
+                None => match self.queues.get(&key[..]).filter(|(_, until)| now <= *until) {
+                    Some((queue, _)) => bulk(&queue.to_string()),
+                    None => b"_\r\n".into(),
+                },
             },
             Command::GetRedir => number(-1),
             Command::Remaining { key } => {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::internal::{kind::LockKind, request::Spec};
-use test_support::world::{KEY, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, votes};
+use test_support::world::{KEY, NODE_TIMEOUT, Rival, TTL, World, kept, ms, secs, spec, votes};
 
 /// Returns a world whose nodes have `values` in the lock's key. An empty value is a free node.
 fn occupied(values: &[&str]) -> World {
@@ -131,6 +131,23 @@ fn released_node_is_reserved_for_the_leader_until_it_wins_or_is_cancelled() {
         let token = (!is_cancelled).then(|| world.granted().token.to_string());
         assert_eq!(world.holders("r"), [token.clone(), token, Some("c".into())]);
         assert_eq!([1, 2].map(|node| world.entries(node).len()), [0, 0]);
+    }
+}
+
+/// The younger rival has the ticket of a try.
+#[test]
+fn leader_gives_way_to_a_waiter_on_its_node_but_not_to_another_try() {
+    for kind in [LockKind::Exclusive, LockKind::Shared, LockKind::Permit] {
+        for (rival, retries) in [(Rival::older(), 2), (Rival::younger(), 4)] {
+            let mut world = occupied(&["", "b", "c"]);
+            world.acquire(Spec { kind, max_holders: 1, ..spec("r") });
+            round_trip(&mut world, &[0, 1, 2]);
+            world.join_as(rival, 0);
+            assert_eq!(finish(&mut world, &[0, 1, 2]).0, retries, "{kind:?}");
+            assert!(world.not_acquired().is_contended());
+            world.settle();
+            assert_eq!(world.held_by(rival.token), [0]);
+        }
     }
 }
 

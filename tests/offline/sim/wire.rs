@@ -32,6 +32,10 @@ pub enum Command {
     Occupants {
         key: u8,
     },
+    /// The `GETRANGE` by which such an attempt reads a wait queue.
+    Waiters {
+        key: u8,
+    },
     Pttl {
         key: u8,
     },
@@ -106,6 +110,7 @@ impl Command {
         matches!(
             self,
             Self::Occupants { .. }
+                | Self::Waiters { .. }
                 | Self::Pttl { .. }
                 | Self::Queue { .. }
                 | Self::Run { .. }
@@ -174,7 +179,10 @@ fn read(words: &[&[u8]]) -> Command {
             call.map_or_else(|| run(script, by_source, rest), |call| together(&call, rest))
         }
         [b"SUBSCRIBE", channel] => Command::Subscribe(number(&channel[CHANNEL_PREFIX.len()..])),
-        [b"GETRANGE", key, ..] => Command::Occupants { key: key_of(key) },
+        [b"GETRANGE", key, ..] => match key.strip_suffix(b":wait-queue") {
+            Some(key) => Command::Waiters { key: key_of(key) },
+            None => Command::Occupants { key: key_of(key) },
+        },
         [b"PTTL", key] => Command::Pttl { key: key_of(key) },
         [b"CLIENT", b"CACHING" | b"TRACKING", ..] => {
             Command::Track(Track::try_parse(words).unwrap())

@@ -2,7 +2,10 @@
 
 use std::{sync::Barrier, thread};
 
-use quorlock::testing::Servers;
+use quorlock::{
+    internal::queue::Ticket,
+    testing::{Answer, Server, Servers},
+};
 use test_support::{
     ms, proxies,
     proxy::Plan,
@@ -10,7 +13,10 @@ use test_support::{
     unhurried,
 };
 
-use crate::queue::client::{Api, Client, Kind};
+use crate::queue::{
+    client::{Api, Client, Kind},
+    nodes::RESOURCE,
+};
 
 /// Returns the number of winners. Each client lists its own zone's node first.
 fn winners(kinds: [Kind; 3], running: usize, wait_queue: bool) -> usize {
@@ -58,4 +64,35 @@ fn tie_has_a_winner() {
 #[test]
 fn tie_has_a_winner_with_a_node_down_and_without_the_queue() {
     every_kind_has_a_winner(2, false);
+}
+
+fn info(server: &Server, section: &str, field: &str) -> String {
+    let Answer::Text(text) = server.command(&["INFO", section]).unwrap() else {
+        panic!("{section}")
+    };
+    text.lines().find_map(|line| line.strip_prefix(field)).unwrap().into()
+}
+
+/// A waiter that polls may be alive. One that has lost its subscription is not.
+#[test]
+fn leader_gives_way_to_a_waiter_unless_it_has_disconnected() {
+    for (wake, gives_way) in [("pull", true), ("push", false)] {
+        repeat_if_stalled(|| {
+            let servers = Servers::start(2).unwrap();
+            let mut order = [&servers[0], &servers[1]];
+            order.sort_by_key(|server| info(server, "server", "run_id:"));
+            let [arbiter, other] = order;
+            let queue = format!("queue:1 0 - -\n{} x1 {wake} waits 1 0 - ", Ticket::new(1, 1, 0));
+            arbiter
+                .command(&["SET", &format!("{RESOURCE}:wait-queue"), &queue, "PX", "600000"])
+                .unwrap();
+            let builder = unhurried().nodes(servers.tcp_urls());
+            let client = Client::connect(builder, Api::alternating(0, Kind::Exclusive));
+            // This rival ends between the last two retries, at 125 ms and after 1 s.
+            other.command(&["SET", RESOURCE, "rival", "PX", "700"]).unwrap();
+            let result = client.try_acquire(Kind::Exclusive);
+            let result = result.inspect_err(|error| assert!(error.is_contended(), "{error}"));
+            assert_order(result.is_err() == gives_way, wake);
+        });
+    }
 }

@@ -55,6 +55,8 @@ pub enum Purpose {
     Ttl(WaitQuery),
     /// A read of the key because of which the node has refused this attempt.
     Occupants(LeaseId),
+    /// A read of the wait queue of a key that the node has granted to this attempt.
+    Waiters(LeaseId),
     /// A call of the wait queue script.
     Queue,
     /// A command that sets or deletes a lock's contention marker.
@@ -138,6 +140,9 @@ impl Expected {
             }
             Purpose::Occupants(lease) => {
                 Output::Occupants { lease, occupants: occupants::parse(reply)? }
+            }
+            Purpose::Waiters(lease) => {
+                Output::Occupants { lease, occupants: occupants::parse_queue(reply) }
             }
             Purpose::Queue => {
                 Output::Queue { caller: Caller::None, answer: queue::parse_answer(reply)? }

@@ -9,10 +9,11 @@ use super::{Caller, Output, Purpose, Session};
 use crate::{
     redlock::{
         kind::script::Script,
-        util::names,
+        util::{LeaseId, names},
         wire::{
             acl::{Permission, WAIT_QUEUE},
             command::Invocation,
+            occupants,
             queue::{self, Answer, Call, Notice, Operation, Peer, Place, State, Ticket},
         },
     },
@@ -160,6 +161,20 @@ impl Session {
                 caller,
                 deadline,
             );
+        }
+    }
+
+    /// Asks whether anybody waits for `key`, which the node has granted to the attempt `lease`.
+    pub fn query_waiters(&mut self, now: Time, lease: LeaseId, key: &[u8], deadline: Time) {
+        // Serving the queue first removes the waiters that have disconnected.
+        let serve = Call { key, ticket: Ticket::NONE, operation: Operation::Leave };
+        let is_served = self.call_queue(now, serve, Caller::None, deadline);
+        let queue = queue::queue_key(key, self.identity().is_cluster_mode);
+        if let Some(queue) = queue.filter(|_| is_served) {
+            let purpose = Purpose::Waiters(lease);
+            self.expect(purpose, Invocation::Digest, deadline, |out| {
+                occupants::encode(out, &queue)
+            });
         }
     }
 

@@ -87,6 +87,11 @@ pub(crate) fn order(entries: &mut Vec<Entry>) {
     entries.dedup_by_key(|entry| entry.ticket);
 }
 
+/// Returns `true` if `value` is a wait queue with an entry that does not belong to a try.
+pub(crate) fn has_waiter(value: &[u8]) -> bool {
+    parse_value(value).is_some_and(|entries| entries.iter().any(|it| !it.ticket.is_of_try()))
+}
+
 /// Returns `None` if `value` is neither empty nor a wait queue.
 fn parse_value(value: &[u8]) -> Option<Vec<Entry>> {
     if !value.is_empty() && !value.starts_with(HEADING) {

@@ -245,6 +245,10 @@ impl World {
                 self.links[l].say(&bulk("sha"), Said::Courtesy);
             }
             Command::Occupants { key } => self.say_value(l, key),
+            Command::Waiters { key } => {
+                let value = self.nodes[n].queue(key).map(Queue::to_string);
+                self.links[l].say(&bulk(&value.unwrap_or_default()), Said::Courtesy);
+            }
             Command::Pttl { key } => self.say_remaining(l, key),
             Command::Queue { .. } => unreachable!("the model runs the queue script"),
             Command::Subscribe(locker) => self.subscribe(l, locker),

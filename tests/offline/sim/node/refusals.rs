@@ -67,7 +67,7 @@ impl Refusal {
             C::Probe | C::Unknown | C::Load(_) => {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
-            C::Occupants { .. } | C::Pttl { .. } => {
+            C::Occupants { .. } | C::Waiters { .. } | C::Pttl { .. } => {
                 !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly)
             }
             // A `leave` begins with a write that a full server accepts.

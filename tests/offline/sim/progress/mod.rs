@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 25] = [
+const HAZARDS: [(u64, Scene); 26] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -152,6 +152,8 @@ const HAZARDS: [(u64, Scene); 25] = [
     (1_798_424_402_309_627_197, Scene::Crowd),
     // Looping tries keep entering the lists while a permit's leader waits to confirm.
     (1_798_460_830_346_039_710, Scene::Tie),
+    // A try keeps the arbiter while the other node serves a waiter first.
+    (1_798_483_195_438_863_996, Scene::Crowd),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.
