@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::Check;
-use crate::sim::progress::{plan::SECOND, world::World};
+use crate::sim::progress::{plan::SECOND, process::Life, world::World};
 
 #[derive(Default)]
 pub struct Rates {
@@ -57,7 +57,13 @@ impl World {
     /// Returns `true` until the faults and the visiting callers are over and have left no lock.
     fn is_disturbed(&self) -> bool {
         let is_visiting = |c: usize| self.callers[c].habit.rounds.is_some() && !self.is_done(c);
+        // A killed process can still take a lock with a command that is in flight.
+        let is_sending = |life: &Life| match life {
+            Life::Killed { at } => self.now <= at + self.oracle.round_trip,
+            _ => false,
+        };
         self.faults_left > 0
+            || self.processes.iter().any(|process| is_sending(&process.life))
             || (0..self.callers.len()).any(is_visiting)
             || self.oracle.keys.iter().any(|key| key.stranded_until > self.now)
     }
