@@ -1,7 +1,7 @@
 //! Waiting for a lock by notification, on real servers.
 //!
 //! Most tests set the retry delay to an hour, so a waiter that gets the lock well before its
-//! deadline must have been notified.
+//! deadline must have been notified, unless it is queued and knows that it has to poll.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -257,11 +257,11 @@ fn recheck_recovers_from_missing_notifications() {
 }
 
 #[test]
-fn waiter_without_tracking_polls_after_the_retry_delay() {
+fn waiter_without_tracking_polls_after_the_retry_delay_or_sooner_if_queued() {
     let servers = Servers::start(3).unwrap();
     let ours = patient_shared(servers.tcp_urls());
     let deaf = patient(&servers.tcp_urls()).node_timeout(secs(2)).tracking(false);
-    let deaf = connect_and_reset(deaf, &servers);
+    let deaf = connect_and_reset(deaf.wait_queue(false), &servers);
     let guard = ours.lock("r").try_acquire().unwrap();
     all_have(&servers, "r");
     thread::scope(|scope| {
@@ -275,13 +275,15 @@ fn waiter_without_tracking_polls_after_the_retry_delay() {
         assert!(started.elapsed() > secs(3), "{:?}", started.elapsed());
         guard.release().unwrap();
     });
-    let often = unhurried().nodes(servers.tcp_urls()).tracking(false).connect().unwrap();
-    let guard = ours.lock("r").try_acquire().unwrap();
-    thread::scope(|scope| {
-        let waiter = wait_for(scope, &often, LONG);
-        guard.release().unwrap();
-        is_told(waiter).release().unwrap();
-    });
+    for builder in [unhurried().nodes(servers.tcp_urls()), patient(&servers.tcp_urls())] {
+        let often = builder.tracking(false).connect().unwrap();
+        let guard = ours.lock("r").timeout(LONG).acquire().unwrap();
+        thread::scope(|scope| {
+            let waiter = wait_for(scope, &often, LONG);
+            guard.release().unwrap();
+            is_told(waiter).release().unwrap();
+        });
+    }
 }
 
 #[test]
