@@ -1,7 +1,7 @@
 //! Waiting for a lock by notification, on real servers.
 //!
 //! Most tests set the retry delay to an hour, so a waiter that gets the lock well before its
-//! deadline must have been notified, unless it is queued and knows that it has to poll.
+//! deadline must have been notified. A queued waiter can poll sooner, which `await_silence` detects.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -61,6 +61,17 @@ fn wait_for<'a>(
     waiter
 }
 
+/// Waits until the servers have run no command for longer than a queued waiter's polling interval.
+#[track_caller]
+fn await_silence(servers: &[Server]) {
+    let count = || servers.iter().map(asked).sum::<u64>();
+    eventually("the waiter does not poll", || {
+        let before = count();
+        thread::sleep(ms(400));
+        count() == before
+    });
+}
+
 /// Returns the waiter's guard, and asserts that it arrived well before the deadline.
 #[track_caller]
 fn is_told(waiter: thread::ScopedJoinHandle<'_, Result<LockGuard, AcquireError>>) -> LockGuard {
@@ -78,10 +89,14 @@ fn release_by_another_locker_wakes_the_waiter() {
     }
     let (ours, theirs) = (patient_shared(servers.tcp_urls()), patient(&servers.tcp_urls()));
     let theirs = theirs.connect().unwrap();
-    for _ in 0..5 {
-        let guard = ours.lock("r").try_acquire().unwrap();
+    for round in 0..7 {
+        let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
         thread::scope(|scope| {
             let waiter = wait_for(scope, &theirs, LONG);
+            // An immediate release races with the waiter's join instead.
+            if round >= 5 {
+                await_silence(&servers);
+            }
             guard.release().unwrap();
             is_told(waiter).release().unwrap();
         });
@@ -113,8 +128,14 @@ fn expiry_deletion_and_flushall_wake_the_waiter() {
     hold(secs(5));
     till_free(&|| {});
     for command in [&["DEL", "r"][..], &["FLUSHALL"]] {
+        let delete = || servers.iter().for_each(|server| drop(server.command(command).unwrap()));
         hold(HOUR);
-        till_free(&|| servers.iter().for_each(|server| drop(server.command(command).unwrap())));
+        till_free(&delete);
+        hold(HOUR);
+        till_free(&|| {
+            await_silence(&servers);
+            delete();
+        });
     }
 }
 
@@ -133,6 +154,7 @@ fn release_wakes_a_local_locker_waiter() {
     thread::scope(|scope| {
         let holder = scope.spawn(|| {
             await_ttl_check(&servers);
+            await_silence(&servers);
             let free = Instant::now();
             guard.release().unwrap();
             free
@@ -391,7 +413,7 @@ fn cancelling_the_first_waiter_promotes_the_next() {
     }
     let (ours, theirs) = (patient_shared(servers.tcp_urls()), patient(&servers.tcp_urls()));
     let theirs = theirs.connect().unwrap();
-    let guard = ours.lock("r").try_acquire().unwrap();
+    let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
     let refused =
         |times| eventually("it is refused", || theirs.stats().unwrap().contended == times);
     let head = theirs.lock("r").timeout(LONG).acquire_async();
@@ -399,6 +421,7 @@ fn cancelling_the_first_waiter_promotes_the_next() {
     let second = theirs.lock("r").timeout(LONG).acquire_async();
     drop(head);
     refused(2);
+    await_silence(&servers);
     thread::scope(|scope| {
         let second = scope.spawn(|| block_on(second));
         guard.release().unwrap();
