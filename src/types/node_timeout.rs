@@ -8,8 +8,11 @@ use std::time::Duration;
 /// 5 ms minimum keeps one late wake-up from failing a healthy node, and 50 ms is ample within one
 /// data centre.
 pub(crate) fn default_node_timeout(ttl: Duration) -> Duration {
-    (ttl / 20).clamp(Duration::from_millis(5), Duration::from_millis(50))
+    (ttl / 20).clamp(Duration::from_millis(5), NEARBY_TIMEOUT_MAX)
 }
+
+/// The default node timeout for nearby nodes and a TTL of a second or more.
+pub(crate) const NEARBY_TIMEOUT_MAX: Duration = Duration::from_millis(50);
 
 /// Raises `timeout` to suit nodes that are `distance` away, but not above a fifth of `ttl`.
 ///

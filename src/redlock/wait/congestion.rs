@@ -17,7 +17,7 @@ use crate::{
         util::RequestId,
         wire::queue::{self, Place},
     },
-    types::Time,
+    types::{Time, node_timeout::NEARBY_TIMEOUT_MAX},
 };
 
 #[derive(Debug, Default)]
@@ -34,8 +34,9 @@ impl Pace {
     fn adapt_pause(&mut self, limit: Duration) -> Duration {
         let Congestion { distance, pause } = self.congestion;
         let delay = self.round_trip.saturating_sub(distance.unwrap_or(self.round_trip) * 2);
-        // A short delay may be jitter, unless lost races show that there is a crowd.
-        let tolerance = if self.misses > 0 { PATIENCE_MIN } else { OVERLOAD };
+        // A short delay may be jitter, unless lost races show that there is a crowd. A long one
+        // fails the attempts of clients with default settings, whatever this locker would tolerate.
+        let tolerance = if self.misses > 0 { PATIENCE_MIN } else { NEARBY_TIMEOUT_MAX };
         let wanted = match delay > tolerance {
             // One slow reply may be due to a stall, which is over.
             true if pause.is_zero() => PATIENCE_MIN,
@@ -98,6 +99,3 @@ fn longest_pause(place: Place, recheck: Duration) -> Duration {
     let shortest = if may_be_far_back { recheck } else { Duration::ZERO };
     (PATIENCE_MIN * place.position.into()).clamp(shortest, recheck * RECHECK_GROWTH)
 }
-
-/// The delay of replies that counts as overload. Attempts then exceed the default node timeout.
-const OVERLOAD: Duration = Duration::from_millis(50);
