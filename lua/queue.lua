@@ -28,10 +28,6 @@ local UNTOLD = 0
 local OFFER_BYTES_MAX = 12288
 
 local time = redis.call('TIME')
-local function reply(notice)
-  return string.format('%.0f %s', time[1] * 1000000 + time[2], notice)
-end
-
 local queue = parse_queue(stored)
 if not queue then
   return redis.error_reply('QUEUE the key of the wait queue holds another value')
@@ -62,8 +58,9 @@ local is_held = value and not heading
 local is_listed = #list > 0
 local is_managed = is_held and string.sub(value, 1, 40) == queue.token or is_listed and queue.token ~= '-'
 
--- The caller's own offer. It is stored only if a grant can be published.
-local own_offer, is_notified, is_offer_stored = '-', false, false
+-- The caller's own entry and offer, and the flags of its notice: 2 if it will be notified, and 4 if its offer is stored.
+-- The offer is stored only if a grant can be published.
+local own_entry, own_offer, own_flags = nil, '-', 0
 if (operation == 'join' or operation == 'claim') and not (is_held and string.sub(value, 1, 40) == ARGV[8]) then
   update_entry(queue, ticket, function(old, at)
     -- The client repeats an offer as new only if it knows that this node has neither stored nor granted it. Any other call can
@@ -73,15 +70,16 @@ if (operation == 'join' or operation == 'claim') and not (is_held and string.sub
     end
     local is_subscribed = ARGV[5] == 'push' and (old and old.is_subscribed or is_connected(ticket)) or false
     -- A waiter ahead that cannot subscribe probably cannot publish either when it releases the lock.
-    is_notified = is_subscribed and (string.find(queue.entries, ' pull ', 1, true) or at) >= at
-    is_offer_stored = own_offer ~= '-' and is_subscribed and at <= OFFER_BYTES_MAX
-    return format_entry({
+    own_flags = is_subscribed and (string.find(queue.entries, ' pull ', 1, true) or at) >= at and 2 or 0
+    own_entry = {
       ticket = ticket, kind = string.sub(ARGV[4], 1, 1), limit = tonumber(string.sub(ARGV[4], 2)), is_subscribed = is_subscribed,
-      is_movable = queue.has_tail, seen = now, due = 0, offer = is_offer_stored and own_offer or '-', label = ARGV[7],
-    })
+      is_movable = queue.has_tail, seen = now, due = 0, label = ARGV[7],
+      offer = is_subscribed and at <= OFFER_BYTES_MAX and own_offer or '-',
+    }
+    return format_entry(own_entry)
   end)
   balance(queue)
-  is_offer_stored = is_offer_stored and string.find(queue.entries, ticket, 1, true)
+  own_flags = own_flags + (own_entry.offer ~= '-' and string.find(queue.entries, ticket, 1, true) and 4 or 0)
   -- Two waiters may each have been granted some of the nodes. The younger one gives way unless it has a quorum.
   if is_held and is_managed and ticket < queue.ticket then
     notify(queue.ticket, 'yield ' .. queue.token)
@@ -124,7 +122,7 @@ local function place(position, is_turn, is_own)
   elseif not is_gap and not called[1] then
     state, ttl = 'listed', CALL
   end
-  local flags = ((is_managed or called[1]) and 1 or 0) + (is_own and is_notified and 2 or 0) + (is_own and is_offer_stored and 4 or 0)
+  local flags = ((is_managed or called[1]) and 1 or 0) + (is_own and own_flags or 0)
   return string.format('%s %d %.0f %d', state, math.min(position, 65535), ttl, flags)
 end
 
@@ -177,7 +175,7 @@ local function serve(entry, is_own)
     entry.seen = UNTOLD
   end
   if notice then
-    has_granted = true
+    has_granted, is_changed = true, true
     return false
   end
   entry.is_called, entry.due, queue.gap, has_called = true, now + CALL, 0, has_called or not is_own
@@ -224,13 +222,19 @@ while at <= #entries and not first do
       called[#called + 1], first_due, last_due = entry, math.min(first_due, entry.due), math.max(last_due, entry.due)
       own_notice = is_own and place(0, true, true) or own_notice
     end
-    is_changed = is_changed or has_granted
   end
   if not first and queue.tail_len > 0 then
     queue.entries = string.sub(entries, at)
     balance(queue)
     entries, at = queue.entries, 1
   end
+end
+
+-- A waiter that returns with its old rank can cut a called group in two. Whoever is older than the last one admitted may
+-- still join the holders, or distant waiters would be cut off each time. Each such claim lowers that ticket, so they end.
+-- A ticket that starts with 9 belongs to a try, and says nothing about its arrival.
+if own_entry and is_listed and ticket < queue.ticket and queue.ticket < '9' and has_room_for(own_entry) then
+  own_notice = place(0, true, true)
 end
 
 -- A caller that finds paused waiters may be the only one that responds, so it watches the queue as if it were next. It knows
@@ -290,8 +294,7 @@ if not is_held and not is_gap then
     end
   elseif has_called or ends < (is_listed and now + BLOCK / 2 or last_due) then
     -- Calling a waiter always writes the key, because only that tells a waiter without a subscription of its turn.
-    local since = string.sub(front.ticket, 1, 13)
-    add(list, 'w', is_listed and BLOCK or last_due - now, since .. ' ' .. RESERVATION)
+    add(list, 'w', is_listed and BLOCK or last_due - now, string.sub(front.ticket, 1, 13) .. ' ' .. RESERVATION)
     write(what, list)
   end
 end
@@ -323,4 +326,5 @@ if queue.tail_len > 0 then
 end
 send_notices()
 
-return reply(operation == 'leave' and 'left' or own_notice or place(own_position, false, true))
+return string.format('%.0f %s', time[1] * 1000000 + time[2],
+  operation == 'leave' and 'left' or own_notice or place(own_position, false, true))

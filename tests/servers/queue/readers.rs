@@ -1,15 +1,21 @@
 //! Shared locks in the queue.
 
-use std::thread;
+use std::{
+    sync::{Arc, RwLock},
+    thread,
+};
 
-use test_support::secs;
+use test_support::{
+    fake::{Act, Command, Fake},
+    secs, unhurried,
+};
 
 use crate::queue::{
     client::{
         Kind::{Confirmed, Exclusive, Shared},
         connect, request,
     },
-    nodes::{Nodes, TTL},
+    nodes::{Nodes, PREFIX, RESOURCE, TTL},
     waiters::{Holder, Waiters},
 };
 
@@ -67,4 +73,28 @@ fn readers_are_admitted_when_the_writer_before_them_gives_up(nodes: &Nodes) {
     let waiters = Waiters::queued(nodes, &[Shared, Shared]);
     drop(write);
     waiters.expect(&[0, 1]);
+}
+
+on_nodes!(distant_reader_follows_a_later_one_past_a_returning_writer: single);
+
+fn distant_reader_follows_a_later_one_past_a_returning_writer(nodes: &Nodes) {
+    let link = Arc::new(RwLock::new(()));
+    let gate = Arc::clone(&link);
+    let forward = move |_: &Command| gate.read().map(|_open| Act::Forward).unwrap();
+    let proxy = Fake::start(nodes.servers()[0].tcp_url(), forward).unwrap();
+    let (locker, writer) = (connect(nodes.builder()), connect(nodes.builder().label("writer")));
+    let _reader = request(&locker, Shared).acquire().unwrap();
+    let write = request(&writer, Exclusive).acquire_async();
+    nodes.wait_for_queue_len(1);
+    let mut waiters = Waiters::new();
+    waiters.queue(nodes, unhurried().node(proxy.url()).key_prefix(PREFIX).ttl(TTL), Shared);
+    waiters.queue(nodes, nodes.builder(), Shared);
+
+    let delay = link.write().unwrap();
+    drop(write);
+    waiters.expect(&[1]);
+    let _write = request(&writer, Exclusive).acquire_async();
+    nodes.wait_until_queued(RESOURCE, "writer");
+    drop(delay);
+    waiters.expect(&[0]);
 }

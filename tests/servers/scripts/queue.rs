@@ -543,7 +543,10 @@ fn draw_waiters(now: Time, rng: &mut Random) -> Vec<Waiter> {
     let modes = [Sharing::None, Sharing::None, Sharing::Readers, Sharing::Permits];
     let (usual, max_holders) = (rng.pick(&modes), rng.pick(&[1, 2, 3, 100]));
     let waiter = |index: u64| Waiter {
-        ticket: Ticket::new(now.as_nanos() / 1000 + index * 2_000, draw_locker(rng), 7),
+        ticket: match index {
+            5 if rng.coin() => Ticket::of_try(draw_locker(rng), 7),
+            _ => Ticket::new(now.as_nanos() / 1000 + index * 2_000, draw_locker(rng), 7),
+        },
         sharing: if rng.permille(700) { usual } else { rng.pick(&modes) },
         max_holders,
         token: draw_token(rng),

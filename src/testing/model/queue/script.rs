@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     Operation, QueueCall, Waiter,
-    waiters::{Entry, Offer, Queue},
+    waiters::{Entry, Mode, Offer, Queue},
 };
 use crate::{
     redlock::wire::queue::{CHANNEL_PREFIX, Ticket},
@@ -61,6 +61,7 @@ impl QueueCall {
         }
         run.open_gap();
         run.serve_front();
+        run.admit_passed_over();
         let is_asking =
             !run.called.is_empty() && run.queue.entries.first().is_some_and(|it| it.due > 0);
         let is_stalled = !run.is_held && (run.lapsed > 0 || is_asking);
@@ -104,6 +105,7 @@ struct Run<'a> {
     is_listed: bool,
     is_managed: bool,
     is_gap: bool,
+    own_mode: Option<Mode>,
     own_offer: Option<Offer>,
     is_notified: bool,
     is_offer_stored: bool,
@@ -162,6 +164,7 @@ impl<'a> Run<'a> {
             list,
             is_managed: false,
             is_gap: false,
+            own_mode: None,
             own_offer: None,
             is_notified: false,
             is_offer_stored: false,
@@ -195,6 +198,7 @@ impl<'a> Run<'a> {
             Err(index) => (index, None),
         };
         let stored_token = old.as_ref().and_then(|old| old.offer).map(|offer| offer.token);
+        self.own_mode = Some(waiter.mode);
         self.own_offer = waiter.offer.filter(|_| waiter.is_new || stored_token == waiter.token);
         let is_subscribed = waiter.wants_pushes
             && (old.is_some_and(|old| old.is_subscribed)
@@ -254,7 +258,7 @@ impl<'a> Run<'a> {
                 if entry.is_subscribed {
                     self.notify(entry.ticket, REJOIN);
                 }
-            } else if !self.has_room_for(&entry) {
+            } else if !self.has_room_for(entry.mode) {
                 if self.inform(&mut entry, is_own) {
                     self.first = Some(entry);
                     break;
@@ -276,8 +280,18 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn has_room_for(&self, entry: &Entry) -> bool {
-        let kind = entry.mode.kind;
+    /// Lets the caller join the holders if a later waiter has been admitted before it.
+    fn admit_passed_over(&mut self) {
+        let is_later = |(ticket, _): (Ticket, _)| self.call.ticket < ticket && !ticket.is_of_try();
+        let is_passed_over = self.is_listed && self.queue.admitted.is_some_and(is_later);
+        let fits = self.own_mode.is_some_and(|mode| self.has_room_for(mode));
+        if is_passed_over && fits {
+            self.own_notice = Some(self.place(0, true, true));
+        }
+    }
+
+    fn has_room_for(&self, mode: Mode) -> bool {
+        let kind = mode.kind;
         let is_blocked = self.called.first().is_some_and(|it| kind == 'x' || kind != it.mode.kind);
         if self.is_held || self.is_gap || is_blocked {
             return false;
@@ -285,8 +299,8 @@ impl<'a> Run<'a> {
             return !self.is_listed;
         }
         let taken = u64::try_from(self.list.holders() + self.called.len());
-        (self.heading == Some(heading_of(entry)) || !self.is_listed)
-            && taken.is_ok_and(|taken| taken < entry.mode.limit)
+        (self.heading == Some(heading_of(mode)) || !self.is_listed)
+            && taken.is_ok_and(|taken| taken < mode.limit)
     }
 
     /// Serves a waiter whose turn it is. Returns `true` if it stays in the queue.
@@ -427,7 +441,8 @@ impl<'a> Run<'a> {
             return;
         }
         let heading = self.heading.filter(|_| self.is_listed);
-        let heading = heading.or_else(|| self.front().map(heading_of)).unwrap_or(SHARED);
+        let heading =
+            heading.or_else(|| self.front().map(|it| heading_of(it.mode))).unwrap_or(SHARED);
         let last_due = self.called.iter().map(|entry| entry.due).max().unwrap_or(0);
         let needed = if self.is_listed { self.now + BLOCK / 2 } else { last_due };
         let ends = self.list.own.as_ref().map(|reservation| reservation.ends);
@@ -513,9 +528,9 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Returns the first line of the holder list that a reservation for `entry` is written to.
-fn heading_of(entry: &Entry) -> &'static str {
-    if entry.mode.kind == 'p' { PERMITS } else { SHARED }
+/// Returns the first line of the holder list that a reservation for `mode` is written to.
+fn heading_of(mode: Mode) -> &'static str {
+    if mode.kind == 'p' { PERMITS } else { SHARED }
 }
 
 const SHARED: &str = "shared:1";
