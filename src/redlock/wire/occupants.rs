@@ -46,19 +46,24 @@ pub fn encode(out: &mut impl BufMut, key: &[u8]) {
 }
 
 /// Parses the reply to [`encode`] for the key of a wait queue. A waiter counts as a reservation.
-pub fn parse_queue(reply: Reply<'_>) -> Occupants {
-    let is_reserved = matches!(reply.kind(), ReplyKind::Bulk(it) if queue_query::has_waiter(it));
-    Occupants { sharing: Sharing::None, ids: SmallVec::new(), is_tentative: false, is_reserved }
+pub fn parse_queue(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
+    let is_reserved = queue_query::has_waiter(value_of(reply)?);
+    Ok(Occupants { sharing: Sharing::None, ids: SmallVec::new(), is_tentative: false, is_reserved })
+}
+
+/// Returns the value in the reply to [`encode`], with a placeholder for a key of another type.
+fn value_of(reply: Reply<'_>) -> Result<&[u8], ProtocolError> {
+    match reply.kind() {
+        ReplyKind::Bulk(value) => Ok(value),
+        ReplyKind::Error(text) if ServerError::classify(text) == ServerError::NotALock => Ok(b"?"),
+        ReplyKind::Null | ReplyKind::Error(_) | ReplyKind::BulkError(_) => Ok(b""),
+        _ => Err(ProtocolError::UnexpectedReply),
+    }
 }
 
 /// Parses the reply to [`encode`] for the key of a lock.
 pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
-    let value: &[u8] = match reply.kind() {
-        ReplyKind::Bulk(value) => value,
-        ReplyKind::Error(text) if ServerError::classify(text) == ServerError::NotALock => b"?",
-        ReplyKind::Null | ReplyKind::Error(_) | ReplyKind::BulkError(_) => b"",
-        _ => return Err(ProtocolError::UnexpectedReply),
-    };
+    let value = value_of(reply)?;
     let (sharing, holders, waiting) = match HolderList::parse(value).map(|list| list.state(None)) {
         Some(KeyState::Shared { holders, waiting }) => (Sharing::Readers, holders, waiting),
         Some(KeyState::Permits { holders, waiting }) => (Sharing::Permits, holders, waiting),

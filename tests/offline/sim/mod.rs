@@ -128,7 +128,11 @@ fn replay() {
 
 #[test]
 fn exclusive_locks() {
-    let tally = hold_all((0..160).chain([LATE_GRANT_OF_LOST_LOCK, CLIENTS_ALTERNATE]));
+    let tally = hold_all((0..160).chain([
+        LATE_GRANT_OF_LOST_LOCK,
+        CLIENTS_ALTERNATE,
+        WRONG_REPLY_TO_LEADER,
+    ]));
     assert!(tally.acquired > tally.schedules && tally.extended > 0 && tally.fenced > 0, "{tally}");
     assert!(tally.queue_grants > 0 && tally.kept_waiting > 0, "{tally}");
 }
@@ -210,6 +214,9 @@ const LATE_GRANT_OF_LOST_LOCK: u64 = 1_798_307_407_608_012_713;
 
 /// A schedule in which two clients alternate without a collision, so neither notices the waiter.
 const CLIENTS_ALTERNATE: u64 = 1_798_316_552_381_500_476;
+
+/// A schedule in which a tie's leader reads a wait queue, and gets a reply of the wrong type.
+const WRONG_REPLY_TO_LEADER: u64 = 1_798_504_884_147_335_778;
 
 /// Schedules in which a permit is released between a waiter's join and the start of its tracking.
 const RELEASES_BEFORE_TRACKING: [u64; 2] = [6_410_058_859_127_925_496, 6_410_059_844_394_931_091];

@@ -142,7 +142,7 @@ impl Expected {
                 Output::Occupants { lease, occupants: occupants::parse(reply)? }
             }
             Purpose::Waiters(lease) => {
-                Output::Occupants { lease, occupants: occupants::parse_queue(reply) }
+                Output::Occupants { lease, occupants: occupants::parse_queue(reply)? }
             }
             Purpose::Queue => {
                 Output::Queue { caller: Caller::None, answer: queue::parse_answer(reply)? }
