@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 28] = [
+const HAZARDS: [(u64, Scene); 29] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -158,6 +158,8 @@ const HAZARDS: [(u64, Scene); 28] = [
     (1_798_484_294_314_155_720, Scene::Steady),
     // Between the timeouts of the first waiter, only the nearby readers have time to claim.
     (7_719_271, Scene::Crowd),
+    // One key of a request expires behind a killed waiter, and the other is released just after.
+    (1_798_507_123_979_879_152, Scene::Crowd),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.

@@ -88,8 +88,13 @@ impl World {
         }
         // If the release notifies nobody who responds, the next waiter acts after its stagger. A
         // call that was made before then must lapse. So must the longer one behind a holder list.
-        let mut stranded = habit.lock.each().map(|k| self.oracle.keys[k].stranded_until);
-        let has_expired = stranded.any(|until| until > 0 && until >= free_since);
+        let has_expired = habit.lock.each().map(|k| self.oracle.keys[k]).any(|key| {
+            // A request for several keys queues for one, so a release of another does not call it.
+            let is_unnoticed =
+                habit.lock.kind == LockKind::MultiResource && key.changed_at <= key.stranded_until;
+            let stagger = if is_unnoticed { self.stagger(c) } else { 0 };
+            key.stranded_until > 0 && key.stranded_until + stagger >= free_since
+        });
         let is_unserved = self.plan.lacks_channels() || has_expired;
         let is_silent = |it: &usize| self.is_silent(*it, free_since, is_unserved);
         let silent = self.rivals(c).filter(is_silent).count() as u64;
