@@ -101,7 +101,7 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 29] = [
+const HAZARDS: [(u64, Scene); 30] = [
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.
@@ -160,6 +160,8 @@ const HAZARDS: [(u64, Scene); 29] = [
     (7_719_271, Scene::Crowd),
     // One key of a request expires behind a killed waiter, and the other is released just after.
     (1_798_507_123_979_879_152, Scene::Crowd),
+    // A waiter is frozen just before it reads its grant, and until that has expired.
+    (1_798_507_620_290_072_033, Scene::Crowd),
 ];
 
 /// The real time after which a schedule counts as hung. Most take milliseconds.

@@ -100,7 +100,13 @@ impl World {
         // A driver reads all available input before it runs a timer.
         let mut events = std::mem::take(&mut process.postponed);
         events.sort_by_key(|event| matches!(event, Event::Act(_) | Event::Timer(_)));
+        let expired =
+            |world: &Self| world.processes[p].engine.as_ref().map(|it| it.counts().expired);
+        let before = expired(self).unwrap_or(0);
         events.into_iter().for_each(|event| self.handle(event));
+        if let (Life::Frozen { since }, true) = (life, expired(self) > Some(before)) {
+            self.observe_expired_grant(p, since);
+        }
     }
 
     /// Passes `bytes` from link `l` to the engine or, without any, reports that the link is open.

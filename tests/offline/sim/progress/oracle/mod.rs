@@ -85,6 +85,8 @@ pub struct Wait {
     since: u64,
     /// The start of the latest request.
     requested_at: u64,
+    /// The time at which the caller lost its rank to a grant that had expired, or zero.
+    forfeited_at: u64,
     /// The start of the current idle time, and the longest reservation that may explain it.
     reservation: (u64, u64),
     overtakes: order::Overtakes,

@@ -38,6 +38,17 @@ impl World {
         }
     }
 
+    /// Restarts the waits of process `p` whose lock it was granted while it was frozen, from
+    /// `frozen_at` until that lock had expired. Such a waiter has had its turn, and goes to the back.
+    pub fn observe_expired_grant(&mut self, p: usize, frozen_at: u64) {
+        let was_stranded = |k: usize| self.oracle.keys[k].stranded_until > frozen_at;
+        for Caller { habit, wait, .. } in &mut self.callers {
+            if habit.process == p && habit.lock.each().any(was_stranded) {
+                wait.iter_mut().for_each(|wait| wait.forfeited_at = self.now);
+            }
+        }
+    }
+
     /// Counts the grant of `lock` to a caller that has waited `since` then against waiter `c`.
     fn count_overtake(&mut self, c: usize, since: u64, lock: Lock) {
         let Caller { habit, state: State::Requesting(_), wait: Some(mut wait), .. } =
@@ -53,7 +64,7 @@ impl World {
             return;
         };
         let joined_at = wait.requested_at.max(running_since) + self.step();
-        let is_later = since > wait.since + self.step();
+        let is_later = since > wait.since.max(wait.forfeited_at) + self.step();
         let overtakes = &mut wait.overtakes;
         let is_present = self.now > joined_at.max(overtakes.counted_at + self.absence(c));
         if !(habit.lock.overlaps(lock) && is_later && is_present) {
