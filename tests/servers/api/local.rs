@@ -100,7 +100,10 @@ fn second_locker_is_refused_until_the_release() {
     let error = theirs.lock("r").timeout(secs(2)).acquire().unwrap_err();
     assert!(error.is_contended() && matches!(error, AcquireError::DeadlineExceeded(Some(_))));
 
+    // Each call returns at a quorum, so the third node may still be behind.
+    theirs.flush(secs(60));
     guard.release().unwrap();
+    ours.flush(secs(60));
     let guard = theirs.lock("r").deadline(Instant::now() + secs(60)).acquire().unwrap();
     assert_eq!(values(&servers, "r").iter().flatten().collect::<HashSet<_>>().len(), 1);
     drop(guard);
