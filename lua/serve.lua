@@ -5,15 +5,16 @@
 -- not accessible. Only a server without cluster mode and without a proxy is sent this script.
 -- luacheck: read globals run_queue
 
--- Runs the queue script for the lock KEY. Returns false if the lock has no queue.
+-- Runs the queue script for the lock KEY. Returns false if no waiter is queued.
 local function serve(key, run)
   local keys = {key, key .. ':wait-queue', key .. ':somebody-waits', key .. ':fencing-counter'}
   local stored = redis.pcall('GET', keys[2])
   if type(stored) ~= 'string' then
     return stored
   elseif string.find(stored, '^queue:1 [^\n]*$') then
-    -- The last waiter has been served, and only the heading is left.
+    -- The queue has no entries: its last waiter has been served, or the holder has watched it.
     redis.pcall('DEL', keys[2])
+    return false
   else
     pcall(run_queue, keys, {'leave', string.rep('0', 40), run}, stored)
   end

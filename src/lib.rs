@@ -123,12 +123,12 @@ pub mod internal {
             lease, quorum, request,
             rules::{
                 fence, handoff_streak, keep_alive, master, min_holds, offer, quarantine, restart,
-                tie,
+                tie, watch,
             },
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
                 acl, ballot, batch, command, compare_commands, failover, handshake, notification,
-                occupants, queue, resp, server_error,
+                occupants, queue, resp, server_error, snapshot,
             },
         },
         telemetry::Nodes,
@@ -150,7 +150,9 @@ pub use error::{
 pub use leader::{Leader, Term};
 pub use local::{LocalGuard, LocalLocker};
 pub use lock_request::{KeepAlive, LockRequest};
-pub use locker::{Acquire, Extend, LockGuard, Locker, Lost, LostSignal, Release};
+pub use locker::{
+    Acquire, Extend, LockGuard, Locker, Lost, LostSignal, Release, Wanted, WantedSignal,
+};
 pub use report::{Finding, FindingKind, Report, Severity};
 pub use sharded::{ShardedBuilder, ShardedLocker};
 pub use status::{Locks, NodeStatus, Watch};

@@ -65,6 +65,7 @@ pub(crate) struct Options {
     pub(crate) recheck: Duration,
     pub(crate) counter_ttl: Duration,
     pub(crate) hand_overs: u32,
+    pub(crate) lease_cache: Duration,
     pub(crate) key_prefix: Box<[u8]>,
     pub(super) client_name: Box<str>,
     /// The label that is stored with each lock to identify its holder. Empty if there is none.
@@ -104,6 +105,7 @@ impl Builder {
             recheck: Duration::from_secs(5),
             counter_ttl: Duration::from_secs(7 * 24 * 60 * 60),
             hand_overs: 7,
+            lease_cache: Duration::ZERO,
             key_prefix: Box::default(),
             client_name: "quorlock".into(),
             label: Box::default(),
@@ -352,7 +354,8 @@ impl Builder {
     ///
     /// A handoff passes over the waiters in other processes. After this many handoffs, or after one
     /// TTL, the lock therefore goes back to the nodes, where the [wait queue](Self::wait_queue)
-    /// serves the oldest waiter.
+    /// serves the oldest waiter. If the nodes [report](Self::tracking) that no other process waits,
+    /// handoffs continue beyond the limit, until one does or for 50 ms.
     ///
     /// Each guard that requests a [fencing token](crate::LockRequest::fencing) gets a distinct one.
     /// Acquiring from the nodes reserves up to 8 fencing tokens, one per holder, so the ninth
@@ -363,6 +366,22 @@ impl Builder {
     #[doc(alias("handoff", "fairness"))]
     pub fn hand_overs(mut self, count: u32) -> Self {
         self.options.hand_overs = count;
+        self
+    }
+
+    /// Sets how long a [`Locker`](crate::Locker) may keep a released lock, so that its next request
+    /// for that lock needs no round trip.
+    ///
+    /// The lock goes back to the nodes as soon as another client waits for it. Until then, tries and
+    /// other libraries find it taken. Read [`manual::lease_cache`](crate::manual::lease_cache) before
+    /// you enable this.
+    ///
+    /// The cache covers exclusive locks on one resource, and a
+    /// [`LocalLocker`](crate::LocalLocker) has none. Each request can override the value. The default
+    /// is zero, which disables the cache.
+    #[doc(alias("sticky", "lazy_release"))]
+    pub fn lease_cache(mut self, idle: Duration) -> Self {
+        self.options.lease_cache = idle;
         self
     }
 

@@ -138,6 +138,9 @@ pub struct Settings {
     /// Whether callers that wait for a lock are served in order by a queue on the nodes. See
     /// [`Builder::wait_queue`]. Defaults to `true`.
     pub wait_queue: Option<bool>,
+    /// How long a released lock may be kept for reuse. See [`Builder::lease_cache`]. Defaults to zero.
+    #[serde(with = "time")]
+    pub lease_cache: Option<Duration>,
 }
 
 impl Settings {
@@ -156,6 +159,7 @@ impl Settings {
             drift_ppm: Some(drift.ppm),
             label: Some(options.label.into()),
             hand_overs: Some(options.hand_overs),
+            lease_cache: Some(options.lease_cache),
             linger: Some(options.linger),
             recheck: Some(options.recheck),
             repair: Some(options.repair),
@@ -197,6 +201,7 @@ impl Settings {
             key: self.key.or(others.key),
             key_prefix: self.key_prefix.or(others.key_prefix),
             label: self.label.or(others.label),
+            lease_cache: self.lease_cache.or(others.lease_cache),
             linger: self.linger.or(others.linger),
             node_timeout: self.node_timeout.or(others.node_timeout),
             password_file: self.password_file.or(others.password_file),
@@ -251,6 +256,7 @@ impl From<Settings> for Builder {
             recheck: settings.recheck.unwrap_or(default.recheck),
             counter_ttl: settings.counter_ttl.unwrap_or(default.counter_ttl),
             hand_overs: settings.hand_overs.unwrap_or(default.hand_overs),
+            lease_cache: settings.lease_cache.unwrap_or(default.lease_cache),
             wait_queue: settings.wait_queue.unwrap_or(default.wait_queue),
             ..default
         };
@@ -376,6 +382,7 @@ drift_ppm = 7
 hand_overs = 3
 key_prefix = "p/"
 label = "a@b:7"
+lease_cache = "500ms"
 linger = "0ns"
 node_timeout = "40ms"
 password_file = "/run/secret"

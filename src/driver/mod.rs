@@ -49,7 +49,7 @@ use crate::{
         kind::LockKind,
         util::NodeId,
     },
-    telemetry::{self, Nodes},
+    telemetry::{self, CacheTelemetry, Nodes},
     types::{Stats, Time},
 };
 
@@ -65,6 +65,7 @@ pub(crate) struct Driver {
     clusters: Clusters,
     /// Per-node tracing and metrics.
     nodes: Nodes,
+    cache: CacheTelemetry,
     /// How long to busy-poll for replies before sleeping.
     spin: Duration,
     /// Time at which timeouts were last checked.
@@ -89,7 +90,8 @@ impl Driver {
         }
         let nodes = Nodes::new(&engine.counts().nodes);
         let (checked_at, process) = (clock::now(), std::process::id());
-        Ok(Self { engine, network, clusters, nodes, spin, checked_at, process })
+        let cache = CacheTelemetry::default();
+        Ok(Self { engine, network, clusters, nodes, cache, spin, checked_at, process })
     }
 
     /// Sets the credentials of the node at the given index, or of all nodes if `node` is `None`.
@@ -286,6 +288,7 @@ impl Driver {
     pub(crate) fn flush(&mut self) {
         self.close_abandoned();
         if telemetry::IS_ENABLED {
+            self.cache.update(self.engine.counts());
             while let Some(node) = self.engine.poll_change() {
                 self.nodes.changed(node.index(), &self.stats().nodes[node.index()]);
             }

@@ -21,7 +21,7 @@ use crate::{
         util::names,
         wire::{failover::marker::MARKER_KEY, queue::CONTENTION_SUFFIX},
     },
-    types::{Fencing, Resource, Time, Token},
+    types::{Fencing, Resource, Time, Token, Ttl},
 };
 
 /// A builder that describes a lock to acquire.
@@ -68,6 +68,7 @@ pub struct LockRequest<'a, L> {
     retry: Option<RetryPolicy>,
     min_validity: Duration,
     pub(crate) keep_alive: Option<KeepAlive>,
+    pub(crate) lease_cache: Option<Duration>,
     fencing: Fencing,
 }
 
@@ -92,6 +93,7 @@ impl<'a, L> LockRequest<'a, L> {
             retry: None,
             min_validity: Duration::ZERO,
             keep_alive: None,
+            lease_cache: None,
             fencing: Fencing::Off,
         }
     }
@@ -238,6 +240,7 @@ impl<'a, L> LockRequest<'a, L> {
     pub(crate) fn for_election(mut self) -> Self {
         self.wait = Some(Wait::For(Duration::MAX));
         self.keep_alive.get_or_insert_default();
+        self.lease_cache = Some(Duration::ZERO);
         if self.fencing == Fencing::Off {
             self.fencing = Fencing::Confirmed;
         }
@@ -311,6 +314,9 @@ impl<'a, L> LockRequest<'a, L> {
             supervision: keep_alive
                 .map_or(Supervision::Holder, |_| Supervision::Engine { keep_alive }),
             fencing: self.fencing,
+            lease_cache: Ttl::round_up(
+                self.lease_cache.unwrap_or(config.lease_cache).min(ttl.duration()),
+            ),
         })
     }
 

@@ -5,6 +5,7 @@ use std::{fmt, future::Future, sync::Arc, time::Duration};
 use super::{
     futures::{Extend, Release},
     lost::LostSignal,
+    wanted::WantedSignal,
 };
 use crate::{
     driver::clock,
@@ -76,6 +77,44 @@ impl LockGuard {
     /// Returns a signal that fires when the lock is lost.
     pub fn lost_signal(&self) -> LostSignal {
         LostSignal::new(self.held.clone())
+    }
+
+    /// Starts to watch the lock, and returns a signal that fires when another request waits for it.
+    ///
+    /// A long job can use the signal to yield early. It covers the waiters of this locker and those
+    /// in the [wait queue](crate::Builder::wait_queue), but not tries or other libraries. A waiter
+    /// that is already there is reported one round trip after the first call.
+    ///
+    /// While the lock is watched, the [lost signal](Self::lost_signal) also reports deleted keys
+    /// without waiting for an extension.
+    ///
+    /// The watch sends each node three commands per resource, and repeats them after each change of
+    /// the lock. A node that cannot [notify](crate::Builder::tracking) is read four times a second.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use quorlock::Locker;
+    ///
+    /// let (one, other) = (Locker::connect(&urls)?, Locker::connect(&urls)?);
+    /// let guard = one.lock("index").acquire()?;
+    /// let waiter = std::thread::spawn(move || other.lock("index").acquire().is_ok());
+    ///
+    /// let wanted = guard.wanted();
+    /// while guard.is_valid() && !wanted.is_wanted() {
+    ///     // Do one batch of the work.
+    /// }
+    /// drop(guard);
+    /// assert!(waiter.join().unwrap());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn wanted(&self) -> WantedSignal {
+        if self.held.begin_watch() {
+            self.handle.send(Message::Watch { lease: self.state.lease });
+        }
+        WantedSignal::new(self.held.clone())
     }
 
     /// Resets the lock to expire `ttl` from now, and returns the new validity.
@@ -205,9 +244,10 @@ impl LockGuard {
     /// release is sent even if the lock has expired. This is safe, because it only deletes keys
     /// that still contain this guard's token.
     ///
-    /// If another request on the same locker is waiting, the lock may be handed to it directly.
-    /// This method then returns `Ok` immediately. See
-    /// [`Builder::hand_overs`](crate::Builder::hand_overs).
+    /// If another request on the same locker is waiting, the lock may be
+    /// [handed](crate::Builder::hand_overs) to it directly.
+    /// This method then returns `Ok` immediately, as it does if the lock stays in the
+    /// [lease cache](crate::Builder::lease_cache).
     ///
     /// # Errors
     ///

@@ -19,8 +19,8 @@ use crate::{
 /// never resets. It fires at the first of these events:
 ///
 /// - The lock's validity ends, according to the local clock.
-/// - A quorum of nodes reports that it does not hold the lock. The locker does not poll for this,
-///   so deleted keys normally go unnoticed until the next extension.
+/// - A quorum of nodes reports that it does not hold the lock. Deleted keys go unnoticed until
+///   the next extension, unless the guard [watches](crate::LockGuard::wanted) its lock.
 /// - The lock is released.
 /// - The locker is closed or fails.
 ///
@@ -66,11 +66,7 @@ impl LostSignal {
     ///
     /// Blocks the current thread without a timeout.
     pub fn wait(&self) -> LostReason {
-        loop {
-            if let Some(reason) = self.held.wait(None) {
-                return reason;
-            }
-        }
+        self.held.wait(None, |news| news.lost).expect("the wait has no deadline")
     }
 
     /// Waits until the lock is lost or `deadline` passes.
@@ -81,12 +77,7 @@ impl LostSignal {
     ///
     /// Blocks the current thread until `deadline` at the latest.
     pub fn wait_until(&self, deadline: Instant) -> Option<LostReason> {
-        loop {
-            let reason = self.held.wait(Some(deadline));
-            if reason.is_some() || Instant::now() >= deadline {
-                return reason;
-            }
-        }
+        self.held.wait(Some(deadline), |news| news.lost)
     }
 
     /// Returns a future that completes when the lock is lost.
@@ -130,7 +121,7 @@ impl Future for Lost {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<LostReason> {
         let Self { held, waker } = self.get_mut();
-        held.poll(waker, context)
+        held.poll(waker, context, |news| news.lost)
     }
 }
 

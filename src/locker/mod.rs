@@ -8,6 +8,7 @@ mod futures;
 mod guard;
 mod lost;
 mod request;
+mod wanted;
 
 use std::{fmt, future::Future, sync::Arc, time::Duration};
 
@@ -16,6 +17,7 @@ pub use self::{
     futures::{Acquire, Extend, Release},
     guard::LockGuard,
     lost::{Lost, LostSignal},
+    wanted::{Wanted, WantedSignal},
 };
 use crate::{
     config::{Builder, Config, Credentials},
@@ -280,7 +282,8 @@ impl Locker {
     /// remain unacknowledged.
     ///
     /// This covers all releases so far, including those of guards dropped on other threads and of
-    /// cancelled acquisitions. The locker stays open.
+    /// cancelled acquisitions. It also empties the [lease cache](Builder::lease_cache). The locker
+    /// stays open.
     ///
     /// Call this before the process exits if the locker is never dropped, for example because it is
     /// in a `static`. Returns 0 if the locker is closed, because [`close`](Self::close) has already

@@ -1,5 +1,7 @@
 //! The [`LockRequest`] methods that acquire, adopt or release a lock through a [`Locker`].
 
+use std::time::Duration;
+
 use super::{
     Locker,
     futures::{Acquire, Release},
@@ -19,6 +21,15 @@ impl LockRequest<'_, Locker> {
     #[doc(alias("watchdog", "auto_renew", "auto_extend"))]
     pub fn keep_alive(mut self, keep_alive: KeepAlive) -> Self {
         self.keep_alive = Some(keep_alive);
+        self
+    }
+
+    /// Sets how long the locker may keep this lock after its guard has ended, overriding
+    /// [`Builder::lease_cache`](crate::Builder::lease_cache).
+    ///
+    /// With zero, the request neither takes its lock from the cache nor leaves it there.
+    pub fn lease_cache(mut self, idle: Duration) -> Self {
+        self.lease_cache = Some(idle);
         self
     }
 

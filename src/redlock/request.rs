@@ -49,9 +49,20 @@ pub struct Spec<'a> {
     /// The number of permits of a semaphore, or the maximum number of readers of a shared lock.
     /// Other lock kinds ignore it.
     pub max_holders: u32,
+    /// For how long the lease may stay in the cache after its release, or `Ttl::NONE`.
+    pub lease_cache: Ttl,
 }
 
 impl Spec<'_> {
+    /// Returns `true` if the request may use the lease cache.
+    pub fn is_cached(&self) -> bool {
+        // Without supervision, nothing reads the sockets between calls.
+        self.lease_cache != Ttl::NONE
+            && self.kind.is_plain()
+            && self.token.is_none()
+            && matches!(self.supervision, Supervision::Engine { .. })
+    }
+
     /// Returns the time by which a request that starts at `now` must end, or `None` if it has no
     /// deadline and so does not retry.
     ///

@@ -117,4 +117,7 @@ pub enum FindingKind {
     /// A node runs other commands in the middle of a script, or does so unless it was started with
     /// an option that clients cannot read.
     ScriptAtomicity,
+    /// The [lease cache](crate::Builder::lease_cache) is enabled, but a node cannot report waiters, or
+    /// another setting turns the cache off.
+    NoLeaseCache,
 }

@@ -162,8 +162,8 @@ impl Core {
     /// Takes `message` out of its `Option` and handles it, if it needs no I/O. Returns `true` if
     /// the event loop's next deadline is now earlier.
     ///
-    /// Two messages qualify: an acquire that joins an existing in-process wait queue, and a release
-    /// that hands the lock to a waiter in such a queue. Any other message is left in place.
+    /// An acquire qualifies if it joins an existing local queue or finds its lock in the cache. A
+    /// release qualifies if it hands the lock off or returns it to the cache.
     ///
     /// An acquire is never handled ahead of a queued message, so waiters keep their order. A
     /// release can be, and queued messages about the same lock then find the lock released.
@@ -172,10 +172,15 @@ impl Core {
         let is_inline = match message {
             Some(Message::Acquire { spec, answer, .. }) => {
                 let is_next = self.messages.is_empty() && inbox.is_empty();
-                is_next && engine.has_queue(spec.kind, answer.target.resource())
+                let spec = Spec { resource: answer.target.resource(), ..*spec };
+                let waits = spec.deadline.is_some();
+                is_next
+                    && (waits && engine.has_queue(spec.kind, spec.resource)
+                        || engine.has_cached(&spec))
             }
             Some(Message::Release { lease: Some(lease), min_hold: Ttl::NONE, .. }) => {
-                engine.can_hand_off(clock::now(), *lease)
+                let now = clock::now();
+                engine.can_hand_off(now, *lease) || engine.stays_cached(now, *lease)
             }
             _ => false,
         };
@@ -301,6 +306,7 @@ impl Core {
                     self.is_closing = true;
                     self.driver.engine().close(now);
                 }
+                self.driver.engine().clear_cache(now);
                 self.driver.expedite_releases(now, flush.deadline);
                 self.flushes.begin(now, flush, self.driver.engine());
             }
@@ -328,6 +334,7 @@ impl Core {
                 let ownership = Ownership { kind, resource, token, node_timeout, min_hold };
                 self.driver.engine().release_one(now, lease, ownership);
             }
+            Message::Watch { lease } => self.driver.engine().watch(now, lease),
             Message::Stats { answer } => answer.complete(self.driver.stats()),
             #[cfg(feature = "internals")]
             Message::Votes { lease, answer } => {
@@ -408,6 +415,11 @@ impl Core {
                     self.extended(lease, is_requested, result);
                 }
                 Event::Lost { lease, reason } => self.end(lease, reason),
+                Event::Wanted { lease } => {
+                    if let Some(holder) = self.holder(lease) {
+                        holder.held.set_wanted();
+                    }
+                }
                 Event::Shortened { lease, until } => {
                     if let Some(holder) = self.holder(lease) {
                         holder.held.set_valid_until(until);

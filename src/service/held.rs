@@ -37,7 +37,7 @@ pub(crate) struct Held {
     /// Whether the caller or the event loop has [claimed](Self::claim) the lock.
     is_claimed: AtomicBool,
     state: Mutex<State>,
-    ended: Condvar,
+    changed: Condvar,
     released: Completion<Released>,
 }
 
@@ -62,13 +62,23 @@ pub(crate) struct Extensions {
 struct State {
     /// The reason why the lock ended, if it has.
     reason: Option<LostReason>,
-    /// Number of threads blocked until the lock ends.
+    /// Whether the holder has asked to hear of waiters, and whether there has been one.
+    is_watched: bool,
+    is_wanted: bool,
+    /// Number of threads that wait for news.
     sleepers: u32,
-    /// The wakers of the futures that wait for the lock to end. A future has an entry from its
+    /// The wakers of the futures that wait for news. A future has an entry from its
     /// first poll until it is dropped.
     wakers: Option<Box<Slab<Option<Waker>>>>,
     /// Allocated by the first extension, and kept when the value is recycled.
     extensions: Option<Box<Extensions>>,
+}
+
+/// The events of a lock that a signal can wait for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct News {
+    pub(crate) lost: Option<LostReason>,
+    pub(crate) is_wanted: bool,
 }
 
 /// The key under which a future's waker is registered with a [`Held`].
@@ -121,7 +131,23 @@ impl Held {
 
     /// Returns why the lock ended, or `None` if it is still valid.
     pub(crate) fn reason(&self) -> Option<LostReason> {
-        self.check_ended(&mut self.lock())
+        self.news().lost
+    }
+
+    pub(crate) fn news(&self) -> News {
+        self.check(&mut self.lock())
+    }
+
+    /// Records that the holder wants to hear of waiters. Returns `true` only for the first call.
+    pub(crate) fn begin_watch(&self) -> bool {
+        !mem::replace(&mut self.lock().is_watched, true)
+    }
+
+    /// Records that another request waits for the lock, unless it has ended.
+    pub(super) fn set_wanted(&self) {
+        let mut state = self.lock();
+        state.is_wanted |= state.reason.is_none();
+        self.notify(state);
     }
 
     /// Records that the lock is valid until `until`. Does nothing if the lock has already ended.
@@ -160,44 +186,57 @@ impl Held {
             state.reason = Some(reason);
             self.valid_until.store(0, Ordering::SeqCst);
         }
+        self.notify(state);
+    }
+
+    /// Wakes all threads and tasks that wait for news.
+    fn notify(&self, mut state: MutexGuard<'_, State>) {
         let wakers =
             state.wakers.as_mut().map(|it| it.iter_mut().filter_map(Option::take).collect());
         let has_sleepers = state.sleepers > 0;
         drop(state);
         if has_sleepers {
-            self.ended.notify_all();
+            self.changed.notify_all();
         }
         wakers.into_iter().for_each(|wakers: Vec<_>| wakers.into_iter().for_each(wake));
     }
 
-    /// Blocks until the lock ends, for at most one second and not past `deadline`. Returns `None`
-    /// if the lock is still valid, so callers must loop.
-    pub(crate) fn wait(&self, deadline: Option<Instant>) -> Option<LostReason> {
+    /// Blocks until `select` accepts the news, and returns its result. Returns `None` at `deadline`.
+    /// It must accept the end of the lock.
+    pub(crate) fn wait<T>(
+        &self,
+        deadline: Option<Instant>,
+        select: fn(News) -> Option<T>,
+    ) -> Option<T> {
         let mut state = self.lock();
-        if let Some(reason) = self.check_ended(&mut state) {
-            return Some(reason);
+        loop {
+            let selected = select(self.check(&mut state));
+            let remaining =
+                deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            if selected.is_some() || remaining == Some(Duration::ZERO) {
+                return selected;
+            }
+            // Wake at the end of the validity even if the event loop is stalled.
+            let timeout = clock::nap(self.validity().min(remaining.unwrap_or(Duration::MAX)));
+            state.sleepers += 1;
+            let result = self.changed.wait_timeout(state, timeout);
+            (state, _) = result.unwrap_or_else(PoisonError::into_inner);
+            state.sleepers -= 1;
         }
-        let remaining = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        // Wake at the end of the validity even if the event loop is stalled.
-        let timeout = clock::nap(self.validity().min(remaining.unwrap_or(Duration::MAX)));
-        state.sleepers += 1;
-        let result = self.ended.wait_timeout(state, timeout);
-        let (mut state, _) = result.unwrap_or_else(PoisonError::into_inner);
-        state.sleepers -= 1;
-        self.check_ended(&mut state)
     }
 
-    /// Polls for the end of the lock, and registers the polling task's waker under `waker_id`. No
+    /// Polls for news that `select` accepts, and registers the task's waker under `waker_id`. No
     /// timer is set, so the task relies on the event loop to wake it when the lock expires.
     #[allow(clippy::needless_pass_by_ref_mut)] // matches `Future::poll`
-    pub(crate) fn poll(
+    pub(crate) fn poll<T>(
         &self,
         waker_id: &mut Option<WakerId>,
         context: &mut Context<'_>,
-    ) -> Poll<LostReason> {
+        select: fn(News) -> Option<T>,
+    ) -> Poll<T> {
         let mut state = self.lock();
-        if let Some(reason) = self.check_ended(&mut state) {
-            return Poll::Ready(reason);
+        if let Some(selected) = select(self.check(&mut state)) {
+            return Poll::Ready(selected);
         }
         let wakers = state.wakers.get_or_insert_default();
         let waker_id = *waker_id.get_or_insert_with(|| wakers.claim().0);
@@ -225,13 +264,13 @@ impl Held {
         drop(waker);
     }
 
-    /// Returns why the lock ended, first marking it as expired if its validity has run out.
-    fn check_ended(&self, state: &mut State) -> Option<LostReason> {
+    /// Returns the news, first marking the lock as expired if its validity has run out.
+    fn check(&self, state: &mut State) -> News {
         if state.reason.is_none() && self.validity().is_zero() {
             state.reason = Some(LostReason::Expired);
             self.valid_until.store(0, Ordering::SeqCst);
         }
-        state.reason
+        News { lost: state.reason, is_wanted: state.is_wanted }
     }
 
     fn valid_until(&self) -> Time {

@@ -108,6 +108,10 @@ pub(crate) enum Message {
         token: Token,
         min_hold: Ttl,
     },
+    /// Starts to report a held lock's waiters to its guard.
+    Watch {
+        lease: LeaseId,
+    },
     /// Requests the nodes' votes on a held lock.
     #[cfg(feature = "internals")]
     Votes {

@@ -39,9 +39,8 @@
 //! sleeping owner without its cooperation. A preempted owner may still run one more iteration,
 //! after which it wakes the background thread to deal with anything that it left unfinished.
 //!
-//! Two operations need no I/O: joining an existing local wait queue, and handing a lock to the next
-//! local waiter. If the core is unlocked, the caller handles these *inline*, without becoming the
-//! owner.
+//! Some operations need no I/O: joining an existing local queue, a handoff, and the use of a cached
+//! lease. If the core is unlocked, the caller handles these *inline*, without becoming the owner.
 //!
 //! # Invariants
 //!
@@ -80,6 +79,6 @@ pub(crate) use self::{
     completion::{Completion, Promise},
     exit::flush_at_exit,
     handle::{CallerKind, Handle, PendingFlush},
-    held::{Held, Released, WakerId},
+    held::{Held, News, Released, WakerId},
     message::{Acquired, Acquisition, Extended, Granted, Message, WaitFor},
 };

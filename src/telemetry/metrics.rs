@@ -208,6 +208,13 @@ impl Drop for NodeMetrics {
     }
 }
 
+/// Adds to the counters of the lease cache.
+pub(super) fn count_cache(hits: u64, recalls: u64) {
+    for (counter, increment) in [(CACHE_HITS, hits), (CACHE_RECALLS, recalls)] {
+        count(counter, LabelSet::default(), increment);
+    }
+}
+
 /// Registers the unit and help text of each metric with the currently installed recorders.
 pub(super) fn describe() {
     use Kind::{Counter, Gauge, Histogram};
@@ -221,6 +228,8 @@ pub(super) fn describe() {
         (QUEUED, Counter, "Requests that joined a wait queue on the nodes"),
         (QUEUE_GRANTS, Counter, "Locks that a wait queue granted directly"),
         (QUEUE_WAIT, Histogram, "Time from joining a wait queue to acquiring the lock"),
+        (CACHE_HITS, Counter, "Locks that came from the lease cache"),
+        (CACHE_RECALLS, Counter, "Idle leases that were released for another client"),
         (NODE_DOWN, Gauge, "Lockers that are not connected to the node"),
         (NODE_PROBLEMS, Gauge, "Lockers that have detected this problem on the node"),
         (NODE_FAILURES, Counter, "Attempts in which the node did not vote, by reason"),
@@ -242,6 +251,8 @@ const LOST: &str = "quorlock_lost_total";
 const QUEUED: &str = "quorlock_queued_total";
 const QUEUE_GRANTS: &str = "quorlock_queue_grants_total";
 const QUEUE_WAIT: &str = "quorlock_queue_wait_seconds";
+const CACHE_HITS: &str = "quorlock_cache_hits_total";
+const CACHE_RECALLS: &str = "quorlock_cache_recalls_total";
 const NODE_DOWN: &str = "quorlock_node_down";
 const NODE_PROBLEMS: &str = "quorlock_node_problems";
 const NODE_FAILURES: &str = "quorlock_node_failures_total";

@@ -5,6 +5,7 @@
 //!
 //! Telemetry never includes a token or a password.
 
+mod cache;
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 mod labels;
 #[cfg(feature = "metrics")]
@@ -19,6 +20,7 @@ mod traces;
 
 use std::mem::ManuallyDrop;
 
+pub(crate) use self::cache::CacheTelemetry;
 pub use self::nodes::Nodes;
 #[cfg(not(feature = "metrics"))]
 use self::noop as metrics;

@@ -72,3 +72,5 @@ pub(super) fn node_down(_: &NodeStats) {}
 pub(super) fn node_up(_: &NodeStats) {}
 
 pub(super) fn describe() {}
+
+pub(super) fn count_cache(_: u64, _: u64) {}

@@ -24,6 +24,7 @@ use crate::{
         clock,
         in_process::{self, InputHandler, ReplyBuffer},
     },
+    redlock::wire::queue::QUEUE_SUFFIX,
     types::{Time, Token},
 };
 
@@ -137,7 +138,7 @@ impl Cluster {
     ///
     /// A lock's key is the locker's [key prefix](crate::Builder::key_prefix) followed by the
     /// resource name. Waiters that track the key are notified immediately. The holder notices the
-    /// loss the next time it extends the lock.
+    /// loss the next time it extends the lock, or at once if it watches it.
     ///
     /// # Examples
     ///
@@ -233,6 +234,9 @@ fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> Input
                     if let Some(key) = command.key().filter(|_| is_tracked) {
                         state.track(key, &replies);
                     }
+                    if let (Command::Watch { queue, .. }, true) = (&command, is_tracked) {
+                        state.track(queue, &replies);
+                    }
                     replies.add(&state.execute(clock::now(), &command));
                 }
             }
@@ -318,6 +322,8 @@ impl State {
             return NO_MEMORY.into();
         }
         let before = self.server.live(now, key).cloned();
+        let queue = [key, QUEUE_SUFFIX].concat();
+        let waiters = self.server.read(now, &queue);
         let was_vacant = self.server.is_vacant(now, key);
         self.drop_closed_subscribers();
         self.apply_outcome(now, key, command);
@@ -329,6 +335,9 @@ impl State {
         }
         if self.server.live(now, key) != before.as_ref() {
             self.notify(key);
+        }
+        if self.server.read(now, &queue) != waiters {
+            self.notify(&queue);
         }
         self.deliver_messages();
         reply

@@ -8,7 +8,7 @@ use crate::error::{LostReason, NodeError, Vote};
 
 /// A snapshot of a [`Locker`](crate::Locker)'s activity since it connected.
 ///
-/// Returned by [`Locker::stats`](crate::Locker::stats). Counters never decrease.
+/// Returned by [`Locker::stats`](crate::Locker::stats). Counters never decrease, except `cached`.
 ///
 /// With the `serde` feature, durations are serialized as seconds in fields whose names end in
 /// `_secs`, and errors are serialized as their messages. A histogram is a list of its non-empty
@@ -62,6 +62,13 @@ pub struct Stats {
     /// contacting the nodes. Each such handoff also increments both `released` and `acquired`.
     #[doc(alias = "handoffs")]
     pub handed_over: u64,
+    /// The number of locks that came from the [lease cache](crate::Builder::lease_cache). Each also
+    /// increments `acquired`.
+    pub cache_hits: u64,
+    /// The number of idle leases that the cache released because another client wanted the lock.
+    pub cache_recalls: u64,
+    /// The number of locks that the locker currently holds without a guard.
+    pub cached: u64,
     /// The number of replies that arrived after their operation had already ended.
     pub abandoned_replies: u64,
     /// The number of connections closed because a reply was malformed or unexpected.
@@ -239,6 +246,9 @@ impl Stats {
         self.lost += other.lost;
         self.released += other.released;
         self.handed_over += other.handed_over;
+        self.cache_hits += other.cache_hits;
+        self.cache_recalls += other.cache_recalls;
+        self.cached += other.cached;
         self.abandoned_replies += other.abandoned_replies;
         self.protocol_errors += other.protocol_errors;
         self.permit_mismatches += other.permit_mismatches;
@@ -351,6 +361,9 @@ mod tests {
                 lost: 9 * scale,
                 released: 10 * scale,
                 handed_over: 15 * scale,
+                cache_hits: 20 * scale,
+                cache_recalls: 21 * scale,
+                cached: 22 * scale,
                 abandoned_replies: 11 * scale,
                 protocol_errors: 12 * scale,
                 permit_mismatches: 17 * scale,

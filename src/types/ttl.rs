@@ -39,7 +39,8 @@ impl Ttl {
 
     /// Returns `time` rounded up to whole milliseconds, without checking the range.
     pub fn round_up(time: Duration) -> Self {
-        Self { millis: u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX) }
+        let fraction = time.subsec_nanos().div_ceil(1_000_000);
+        Self { millis: time.as_secs().saturating_mul(1000).saturating_add(fraction.into()) }
     }
 
     /// Returns the TTL in milliseconds, as sent to the nodes.

@@ -71,6 +71,16 @@ fn allocations(enough: usize, pair: &mut dyn FnMut()) -> usize {
 }
 
 #[test]
+fn a_cache_hit_allocates_nothing() {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let nodes = quorlock::testing::Cluster::new(3);
+    let hour = Duration::from_secs(3600);
+    let locker = unhurried().nodes(nodes.urls()).ttl(hour).lease_cache(hour).connect().unwrap();
+    assert_allocations(0, "cache hits", || drop(locker.lock("x").acquire().unwrap()));
+    assert_eq!(locker.stats().unwrap().attempts, 1);
+}
+
+#[test]
 fn a_local_locker_allocates_nothing() {
     assert_local_locker_does_not_allocate(&[3]);
 }

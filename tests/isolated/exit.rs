@@ -19,7 +19,8 @@ use quorlock::{
     testing::{Answer, Servers},
 };
 
-const ENDS: [&str; 5] = [
+const ENDS: [&str; 6] = [
+    "a_static_locker_with_a_cache",
     "a_local_locker",
     "a_locker",
     "a_static_locker",
@@ -65,7 +66,8 @@ fn live(end: &str, builder: Builder) {
         let locker = builder.connect_local().unwrap();
         return drop_many(|resource| locker.lock(resource).try_acquire().unwrap());
     }
-    let locker = builder.connect().unwrap();
+    let idle = if end.ends_with("cache") { Duration::MAX } else { Duration::ZERO };
+    let locker = builder.lease_cache(idle).connect().unwrap();
     let work = |locker: &Locker| drop_many(|resource| locker.lock(resource).try_acquire().unwrap());
     if end == "a_locker" {
         return work(&locker);

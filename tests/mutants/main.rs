@@ -55,8 +55,8 @@ fn every_mutant_is_caught() {
     let sources = Sources::read();
     let workshop = Workshop::open();
     // The unmodified sources must pass, or a detection would prove nothing.
-    for all_kinds in [false, true] {
-        assert_eq!(workshop.hunt("none", &sources, all_kinds, 1000), Ok(Found::default()));
+    for family in patch::FAMILIES.map(|it| Some(it.1)).into_iter().chain([None]) {
+        assert_eq!(workshop.hunt("none", &sources, family, 1000), Ok(Found::default()));
     }
 
     let (next, rows) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
@@ -65,7 +65,7 @@ fn every_mutant_is_caught() {
             let row = mutant
                 .applied_to(&sources)
                 .and_then(|patched| {
-                    workshop.hunt(&mutant.name, &patched, mutant.all_kinds, SCHEDULES_MAX)
+                    workshop.hunt(&mutant.name, &patched, mutant.family, SCHEDULES_MAX)
                 })
                 .and_then(|found| row(mutant, &found));
             println!("{}", row.as_ref().unwrap_or_else(|error| error));

@@ -15,8 +15,8 @@ pub struct Sources(pub BTreeMap<PathBuf, String>);
 pub struct Mutant {
     pub name: String,
     pub wrong: String,
-    /// Whether the mutant needs schedules with shared, semaphore and multi-resource locks.
-    pub all_kinds: bool,
+    /// The variable that selects the schedules that the mutant needs, unless the plain ones do.
+    pub family: Option<&'static str>,
     /// Pairs of old and new text.
     edits: Vec<(String, String)>,
 }
@@ -61,21 +61,21 @@ impl Mutant {
         let mut all: Vec<_> = patches
             .flat_map(|path| {
                 let text = fs::read_to_string(Path::new(ROOT).join(path)).unwrap();
-                let all_kinds = path.ends_with("lock_kinds.toml");
+                let family = FAMILIES.iter().find(|(file, _)| path.ends_with(file)).map(|it| it.1);
                 let patches = text.parse::<Table>();
                 let patches = patches.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-                patches.into_iter().map(move |(name, patch)| Self::read(name, &patch, all_kinds))
+                patches.into_iter().map(move |(name, patch)| Self::read(name, &patch, family))
             })
             .collect();
         all.sort_by(|a, b| a.name.cmp(&b.name));
         all
     }
 
-    fn read(name: String, patch: &Value, all_kinds: bool) -> Self {
+    fn read(name: String, patch: &Value, family: Option<&'static str>) -> Self {
         let text = |value: &Value| value.as_str().expect("a text").to_owned();
         let edits = patch["edits"].as_array().expect("edits").iter();
         let edits = edits.map(|edit| (text(&edit[0]), text(&edit[1]))).collect();
-        Self { name, wrong: text(&patch["wrong"]), all_kinds, edits }
+        Self { name, wrong: text(&patch["wrong"]), family, edits }
     }
 
     /// Returns `sources` with this mutant's edits, or an error if an old text does not occur
@@ -96,5 +96,8 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 const SOURCES: [&str; 4] = ["lua", "src", "tests/offline/sim", "tests/support/watchdog.rs"];
+
+/// The patch files that need other schedules, each with the variable that selects those.
+pub const FAMILIES: [(&str, &str); 2] = [("lock_kinds.toml", "COMPANY"), ("cache.toml", "CACHING")];
 
 pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");

@@ -52,20 +52,20 @@ impl Workshop {
         Self(Mutex::new(place))
     }
 
-    /// Builds `sources` and runs up to `schedules` schedules in search of a violation. If
-    /// `all_kinds` is set, the schedules use all lock kinds.
+    /// Builds `sources` and runs up to `schedules` schedules in search of a violation. The
+    /// variable `family` selects them.
     pub fn hunt(
         &self,
         name: &str,
         sources: &Sources,
-        all_kinds: bool,
+        family: Option<&'static str>,
         schedules: u64,
     ) -> Result<Found, String> {
         let program = self.build(name, sources)?;
         let simulation = Command::new(&program)
             .args(["sim::mutation::", "--ignored", "--nocapture"])
             .env("SCHEDULES", schedules.to_string())
-            .envs(all_kinds.then_some(("COMPANY", "1")))
+            .envs(family.map(|variable| (variable, "1")))
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn();

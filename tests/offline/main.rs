@@ -10,3 +10,4 @@ mod holders_model;
 mod queue_model;
 mod sim;
 mod tie_model;
+mod watch_model;

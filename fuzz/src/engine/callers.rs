@@ -50,6 +50,7 @@ impl World {
             ttl,
             deadline: patience.map(|patience| self.now.after(patience)),
             initial_delay: Duration::ZERO,
+            lease_cache: Ttl::NONE,
             retry: RetryPolicy::jittered(ms(1), ms(if flags & 32 == 0 { 20 } else { 200 })),
             min_validity: if flags & 32 == 0 { Duration::ZERO } else { validity / 2 },
             node_timeout: ms(5 + short % 46),

@@ -92,7 +92,7 @@ impl World {
                     usize::from(is_genuine && client.ledger.get(&key).is_offer());
                 holds = Some(lease);
             }
-            Event::Attempted { .. } | Event::Queued { .. } => {
+            Event::Attempted { .. } | Event::Queued { .. } | Event::Wanted { .. } => {
                 unreachable!("attempt events are not enabled")
             }
             Event::NotAcquired { request, error } => self.clients[c].not_acquired(request, &error),

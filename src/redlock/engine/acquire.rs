@@ -71,6 +71,10 @@ impl Engine {
         if let Some(request) = self.requests.get_mut(id) {
             request.adapt_node_timeout(distance);
         }
+        let asks_nodes = !matches!(step, Step::Wait | Step::TimeOut);
+        if !self.watches.is_empty() && asks_nodes && self.take_idle(now, id) {
+            return;
+        }
         match step {
             Step::Wait => {}
             Step::Attempt => self.attempt_or_defer(now, id),
@@ -175,6 +179,10 @@ impl Engine {
         if is_complete && is_valid {
             let is_queue_grant = lease.is_offer();
             lease.acquired(now, attempt.elapsed);
+            // Whoever made this request wait will probably be back.
+            if matches!(request.obstacle(), Obstacle::Holder(_)) {
+                lease.forbid_idling();
+            }
             self.end_tie(now, id);
             self.count_votes(&attempt);
             return self.grant(now, id, by, attempt, is_queue_grant);
@@ -197,6 +205,9 @@ impl Engine {
             false => self.waiting().joins_after(now, by, &attempt),
         };
         self.begin_release(now, id, false, joined);
+        if verdict == Verdict::Contended {
+            self.recall_for_try(now, id, by);
+        }
         self.retry_or_fail(now, by, verdict, attempt);
     }
 

@@ -11,7 +11,10 @@ use crate::{
         quorum::{Tally, Verdict},
         rules::QuarantinePolicy,
         util::{NodeId, NodeSet},
-        wire::handshake::{Identity, NodeCapabilities},
+        wire::{
+            handshake::{Identity, NodeCapabilities},
+            key_query::is_oversized,
+        },
     },
     types::Time,
 };
@@ -110,6 +113,9 @@ impl Engine {
         }
         if let Err(error) = self.read_replies(now, node, bytes) {
             self.stats.protocol_errors += u64::from(matches!(error, NodeError::Protocol(_)));
+            if is_oversized(&error) {
+                self.skip_oversized_read(node);
+            }
             self.disconnect(now, node, error);
         }
         self.drain_backlog(now);
@@ -150,6 +156,7 @@ impl Engine {
         }
         if was_ready {
             self.withdraw_offers_on(now, node);
+            self.reset_watches_on(now, node);
         }
         self.drain_backlog(now);
     }
@@ -323,7 +330,11 @@ impl Engine {
                 Some(Output::Ready) => self.node_ready(now, node)?,
                 Some(Output::Login(_)) => self.output.changes.insert(node),
                 Some(Output::Invalidated(key)) => {
-                    self.waiting().invalidated(now, node, key.as_deref())
+                    self.waiting().invalidated(now, node, key.as_deref());
+                    self.watched_key_changed(now, node, key.as_deref());
+                }
+                Some(Output::Reading { lease, reading }) => {
+                    self.handle_reading(now, node, lease, reading)
                 }
                 Some(Output::Message(message)) => self.handle_message(now, node, &message),
                 Some(Output::Queue { caller: Caller::Waiter(query), answer }) => {
@@ -337,7 +348,8 @@ impl Engine {
                 }
                 Some(Output::Wanted(key)) => self.waiters.key_is_wanted(now, &key),
                 Some(Output::Tracking { is_refused: true }) => {
-                    self.waiting().tracking_refused(now, node)
+                    self.waiting().tracking_refused(now, node);
+                    self.watched_key_changed(now, node, None);
                 }
                 Some(Output::Ttl { query, remaining }) => {
                     self.waiting().ttl_received(now, node, query, remaining)
@@ -375,6 +387,7 @@ impl Engine {
                 self.settle(now, id);
             }
         }
+        self.watchers(None).into_iter().for_each(|id| self.settle(now, id));
         self.waiting().node_connected(now, node);
         Ok(())
     }

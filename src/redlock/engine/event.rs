@@ -57,6 +57,10 @@ pub enum Event {
         lease: LeaseId,
         until: Time,
     },
+    /// Another request waits for a lock. Sent once, and only after [`watch`](super::Engine::watch).
+    Wanted {
+        lease: LeaseId,
+    },
 }
 
 /// A lock that a quorum has granted and that has validity left.

@@ -90,8 +90,9 @@ impl Engine {
         let held: Vec<_> = self
             .select_leases(|lease| lease.phase().is_held() && lease.keys().any(|it| it == key))
             .collect();
+        let has_holder = held.iter().any(|id| self.leases.get(*id).is_some_and(|it| !it.is_idle()));
         held.iter().for_each(|id| self.lose(now, *id, LostReason::Refused));
-        !held.is_empty()
+        has_holder
     }
 
     /// Starts the lock's next extension if one is due. Postpones the extension if the nodes are
@@ -201,6 +202,11 @@ impl Engine {
         let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.phase().is_held()) else {
             return;
         };
+        // An idle lease has no guard that would release its remaining keys.
+        if lease.is_idle() {
+            self.begin_release(now, id, false, NodeSet::default());
+            return self.waiting().hold_ended(now, id, None);
+        }
         let failed_extensions = lease.lose(now);
         self.backlog.remove_lease(id);
         self.stats.holds.add(now.since(lease.held_since()));

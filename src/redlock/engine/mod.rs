@@ -25,15 +25,17 @@ mod dispatch;
 mod event;
 mod extend;
 mod flush;
+mod idle;
 mod queue;
 mod release;
 mod settle;
 mod tie;
 mod timeout;
+mod watch;
 
 use std::collections::VecDeque;
 
-use self::{backlog::Backlog, queue::Offers};
+use self::{backlog::Backlog, queue::Offers, watch::Watches};
 pub use self::{
     event::{Event, Grant},
     flush::ReleaseWait,
@@ -47,7 +49,7 @@ use crate::{
         quarantines::Quarantines,
         quorum::Quorum,
         request::Request,
-        rules::MinHolds,
+        rules::{CacheCredit, MinHolds},
         util::{LeaseId, LeaseTag, NodeId, NodeSet, RequestTag, Slab, Timers, TokenSource},
         wait::{Waiters, Waiting},
         wire::handshake::HandshakeConfig,
@@ -84,6 +86,8 @@ pub struct Engine {
     longest_lost_ttl: Ttl,
     waiters: Waiters,
     offers: Offers,
+    watches: Watches,
+    cache_credit: CacheCredit,
     backlog: Backlog,
     /// The source of lock tokens and of all random delays.
     random: TokenSource,
@@ -135,6 +139,8 @@ impl Engine {
             longest_lost_ttl: Ttl::NONE,
             waiters: Waiters::new(&mut random),
             offers: Offers::default(),
+            watches: Watches::default(),
+            cache_credit: CacheCredit::default(),
             backlog: Backlog::default(),
             random,
             output: Output::default(),
@@ -158,6 +164,7 @@ impl Engine {
             self.cancel(now, id);
             self.emit(Event::NotAcquired { request: id, error: AcquireError::Closed });
         }
+        self.clear_cache(now);
         for id in self.select_leases(|lease| !lease.phase().is_given_up()).collect::<Vec<_>>() {
             self.lose(now, id, LostReason::Closed);
             self.release(now, id, true);
@@ -207,6 +214,7 @@ impl Engine {
     pub fn poll_timeout(&self) -> Option<Time> {
         let mut earliest = self.lease_timers.next().unwrap_or(Time::NEVER);
         earliest = earliest.min(self.request_timers.next().unwrap_or(Time::NEVER));
+        earliest = earliest.min(self.watches.timers.next().unwrap_or(Time::NEVER));
         for session in &self.sessions {
             earliest = earliest.min(session.timeout());
         }
@@ -229,6 +237,10 @@ impl Engine {
                 }
             } else if std::mem::take(&mut has_extended) {
                 self.start_nearly_due_extensions(now);
+            } else if let Some(slot) = self.watches.timers.pop_due(now) {
+                if let Some(id) = self.leases.id_at(slot) {
+                    self.watch_timeout(now, id);
+                }
             } else if let Some(slot) = self.request_timers.pop_due(now) {
                 if let Some(id) = self.requests.id_at(slot) {
                     self.request_timeout(now, id);

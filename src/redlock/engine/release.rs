@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Engine, Event, Grant};
+use super::{Engine, Event, Grant, watch::Signal};
 use crate::{
     redlock::{
         kind::Verb,
@@ -12,23 +12,30 @@ use crate::{
         util::{LeaseId, NodeSet, RequestId},
         wait::{Step, Succession},
     },
-    types::{Time, Ttl, node_timeout::widen},
+    types::{Stats, Time, Ttl, node_timeout::widen},
 };
 
 impl Engine {
-    /// Releases a lock: hands it directly to a waiter in this process if possible, and otherwise
-    /// releases it on the nodes. Does nothing if the lock is unknown, or already released or
-    /// detached.
+    /// Releases a lock: hands it directly to a waiter in this process or keeps it idle if
+    /// possible, and otherwise releases it on the nodes. Does nothing if the lock is unknown, or
+    /// already released or detached.
     ///
     /// If `reported` is `true`, the outcome is emitted as an [`Event::Released`]. Reported or not,
     /// the engine keeps the lock's lease while the release is pending on any node.
     pub fn release(&mut self, now: Time, id: LeaseId, reported: bool) {
         let is_hold = |lease: &Lease| lease.phase().is_held() || lease.phase() == Phase::Lost;
-        if !self.leases.get(id).is_some_and(is_hold) {
+        let Some(lease) = self.leases.get(id).filter(|lease| is_hold(lease)) else {
+            return;
+        };
+        let may_idle = lease.is_cached() || lease.was_handed_off();
+        if may_idle && self.try_idle(now, id, reported) {
             return;
         }
         let (successor, joined) = match self.waiting().on_release(now, id) {
-            Succession::HandOff(request) => return self.hand_off(now, id, request, reported),
+            Succession::HandOff(request) => {
+                self.stats.handed_over += 1;
+                return self.hand_off(now, id, request, reported);
+            }
             Succession::Follow { request, step, joins } => {
                 let is_deferred = step == Step::Attempt && self.must_defer(now, request);
                 (Some((request, step)), if is_deferred { NodeSet::default() } else { joins })
@@ -73,6 +80,7 @@ impl Engine {
         // A lost lock may have come from an offer, which a node can still grant.
         if self.leases.get(id).is_some_and(Lease::is_recovered) {
             self.offers.release(owner.token, now);
+            self.forget_token(now, id);
         }
         self.release(now, id, reported);
         id
@@ -202,10 +210,13 @@ impl Engine {
             }
             Phase::Offered { .. } | Phase::Claiming { .. } | Phase::Confirming { .. } => false,
             Phase::Held | Phase::Extending { .. } => {
-                self.stats.holds.add(now.since(lease.held_since()));
+                count_release(&mut self.stats, now, lease);
                 true
             }
-            Phase::Lost => true,
+            Phase::Lost => {
+                self.stats.released += 1;
+                true
+            }
         };
         lease.give_up(reported);
         if lease.is_offer() {
@@ -219,7 +230,6 @@ impl Engine {
         }
         self.send_or_defer_release(now, id, reported, joined);
         self.releasing += 1;
-        self.stats.released += u64::from(was_held);
     }
 
     /// Releases the keys of an attempt or offer whose outcome is no longer wanted.
@@ -278,28 +288,48 @@ impl Engine {
         }
     }
 
-    /// Hands a lock to `successor`, a waiter in this process, without contacting any node.
-    ///
-    /// The lease gets a new ID, so the previous holder can no longer extend or release it.
-    fn hand_off(&mut self, now: Time, previous: LeaseId, successor: RequestId, reported: bool) {
+    /// Ends the tenure of the holder of lock `previous`, or its idle time, without releasing it.
+    /// Returns a new ID, so that the holder can no longer extend or release the lock.
+    pub(super) fn end_tenure(&mut self, now: Time, previous: LeaseId, reported: bool) -> LeaseId {
         let id = self.leases.renew(previous);
+        self.leases.get(id).into_iter().for_each(|it| count_release(&mut self.stats, now, it));
+        self.watches.get_mut(id).into_iter().for_each(|watched| watched.signal = Signal::Off);
+        if reported {
+            self.emit(Event::Released { lease: previous, result: Ok(()) });
+        }
+        id
+    }
+
+    /// Hands a lock to `successor`, a waiter in this process, without contacting any node.
+    pub(super) fn hand_off(
+        &mut self,
+        now: Time,
+        previous: LeaseId,
+        successor: RequestId,
+        reported: bool,
+    ) {
+        let id = self.end_tenure(now, previous, reported);
         let (Some(lease), Some(request)) =
             (self.leases.get_mut(id), self.requests.get_mut(successor))
         else {
             return;
         };
-        self.stats.holds.add(now.since(lease.held_since()));
-        self.stats.released += 1;
-        self.stats.handed_over += 1;
+
         let attempt = lease.hand_off(now, request.spec(), &self.settings);
-        let unneeded = request.take_lease();
-        if reported {
-            self.emit(Event::Released { lease: previous, result: Ok(()) });
-        }
-        if let Some(lease) = unneeded {
+        if let Some(lease) = request.take_lease() {
             self.abandon_attempt(now, lease);
         }
         self.grant(now, id, successor, attempt, false);
         self.settle(now, id);
+    }
+}
+
+/// Updates `stats` for a held `lease` whose hold or idle time ends.
+fn count_release(stats: &mut Stats, now: Time, lease: &Lease) {
+    if lease.is_idle() {
+        stats.cached -= 1;
+    } else {
+        stats.holds.add(now.since(lease.held_since()));
+        stats.released += 1;
     }
 }

@@ -61,6 +61,9 @@ impl Engine {
                 }
             }
         }
+        if !self.watches.is_empty() {
+            self.settle_watch(now, id);
+        }
         self.rearm(id);
     }
 

@@ -48,15 +48,15 @@ impl Keys {
         Self { tables, holders, spare_buffers, spare_entries, lingering: VecDeque::new() }
     }
 
-    /// Returns `true` if one of `leases` is recorded as the holder of `key`.
-    pub(super) fn is_held(
+    /// Returns the one of `leases` that is recorded as the holder of `key`.
+    pub(super) fn holder(
         &self,
         leases: &Slab<Lease, LeaseTag>,
         kind: LockKind,
         key: &[u8],
-    ) -> bool {
-        let holder = self.holders.get(&self.hash(kind, key)).and_then(|id| leases.get(*id));
-        holder.is_some_and(|lease| lease.key() == key)
+    ) -> Option<LeaseId> {
+        let id = *self.holders.get(&self.hash(kind, key))?;
+        (leases.get(id)?.key() == key).then_some(id)
     }
 
     /// Records `lease`, which has the ID `id`, as the holder of its key.

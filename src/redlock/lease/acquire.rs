@@ -86,7 +86,12 @@ impl FencingState {
     /// `mode`. The lock must have the same mode. If fencing is on, a reserved fencing token must
     /// also be left.
     pub(super) fn can_serve(&self, mode: Fencing) -> bool {
-        self.fence.mode() == mode && (mode == Fencing::Off || !self.block.is_used_up())
+        self.fence.mode() == mode && !self.is_used_up()
+    }
+
+    /// Returns `true` if the lock is fenced and has no token for another holder.
+    pub(super) fn is_used_up(&self) -> bool {
+        self.is_on() && self.block.is_used_up()
     }
 
     /// Replaces the list of fencing counter keys after one resource of a multi-resource lock has

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Lease, Origin, Owner, Phase, nodes::NodeStates};
+use super::{Lease, Origin, Owner, Phase, idle::Retention, nodes::NodeStates};
 use crate::{
     error::{Attempt, NodeError, ReleaseError, Vote},
     redlock::{
@@ -41,9 +41,10 @@ pub(super) struct Hold {
     keep_until: Time,
     /// `true` if the engine notifies the holder when the lock is lost.
     is_supervised: bool,
-    streak: HandoffStreak,
+    pub(super) streak: HandoffStreak,
     /// `true` from a downgrade until an extension has converted the keys.
     is_downgrading: bool,
+    pub(super) retention: Retention,
     /// How long the nodes took to grant the lock.
     round_trip: Duration,
 }
@@ -52,6 +53,7 @@ impl Hold {
     /// Starts the record of a lock that is requested from the nodes at `now`.
     pub(super) fn begin(&mut self, now: Time) {
         (self.streak, self.is_downgrading) = (HandoffStreak::new(now), false);
+        self.retention = Retention::default();
     }
 
     pub(super) fn extended(&mut self) {
@@ -64,10 +66,10 @@ impl Hold {
 }
 
 impl Lease {
-    /// Resets the per-holder state for a holder that gets the lock at `now`. `supervision` says
-    /// whether the engine reports the loss of the lock and extends it automatically.
-    pub(super) fn begin_hold(&mut self, now: Time, supervision: Supervision) {
-        let (is_supervised, keep_alive) = match supervision {
+    /// Resets the per-holder state for the request `spec`, which gets the lock at `now`.
+    pub(super) fn begin_hold(&mut self, now: Time, spec: &Spec<'_>) {
+        self.hold.retention.begin_hold(spec);
+        let (is_supervised, keep_alive) = match spec.supervision {
             Supervision::Engine { keep_alive } => (true, keep_alive),
             Supervision::Holder => (false, None),
         };
@@ -177,13 +179,20 @@ impl Lease {
 
     /// Returns `true` if the lock can be handed to a waiter in this process without contacting any
     /// node.
-    ///
-    /// The lock must have between 7/8 and all of the validity that a new acquire would give. The
-    /// lower bound is 1/2 instead if the waiter uses automatic extension.
     pub fn can_hand_off(&self, now: Time, waiter: &Request, settings: &Settings) -> bool {
-        let spec = waiter.spec();
+        self.suits(now, waiter, settings)
+            && self.hold.streak.may_continue(now, self.ttl, settings.max_handoffs)
+    }
+
+    /// Returns `true` if the holder has no further claim on the lock once it releases it.
+    pub(super) fn is_transferable(&self, now: Time) -> bool {
         // Another process that knows an adopted token could release the next holder's lock.
-        let is_free = !self.is_adopted() && self.keep_for(now).is_zero();
+        !self.is_adopted() && self.keep_for(now).is_zero()
+    }
+
+    /// Returns `true` if the lock, as it is, satisfies `waiter`.
+    pub fn suits(&self, now: Time, waiter: &Request, settings: &Settings) -> bool {
+        let spec = waiter.spec();
         let is_settled = match (self.phase, spec.supervision) {
             (Phase::Held, _) => self.deferred().is_none(),
             // A keep-alive extension in flight passes to a holder that would have sent the same.
@@ -193,11 +202,9 @@ impl Lease {
             _ => false,
         };
         let whole = spec.ttl.validity(settings.drift);
-        let least = match spec.supervision {
-            Supervision::Engine { keep_alive: Some(_) } => whole / 2,
-            _ => whole - whole / 8,
-        };
-        is_free
+        let is_kept_alive = matches!(spec.supervision, Supervision::Engine { keep_alive: Some(_) });
+        let least = least_validity(whole, is_kept_alive);
+        self.is_transferable(now)
             && is_settled
             && !waiter.is_over(now)
             && self.kind().is_exclusive()
@@ -207,7 +214,6 @@ impl Lease {
                 .get()
                 .map_or(spec.fencing == Fencing::Off, |it| it.can_serve(spec.fencing))
             && (spec.min_validity.max(least)..=whole).contains(&self.valid_until.since(now))
-            && self.hold.streak.may_continue(now, self.ttl, settings.max_handoffs)
     }
 
     /// Hands the lock to a waiter in this process, whose request is `spec`. Returns the votes on
@@ -218,7 +224,7 @@ impl Lease {
         self.advance_fencing_token();
         self.node_timeout = spec.node_timeout;
         self.hold.streak = self.hold.streak.next();
-        self.begin_hold(now, spec.supervision);
+        self.begin_hold(now, spec);
         // Schedule as if an extension had produced the remaining validity.
         let extended_at = self.valid_until.before(spec.ttl.validity(settings.drift));
         if let Some(schedule) = self.schedule_mut() {
@@ -379,6 +385,12 @@ impl Lease {
         self.delays.force().release_retry_at = None;
         self.nodes.take_forbidden_releases()
     }
+}
+
+/// Returns the least validity with which a lock is handed to a request that a new acquire would
+/// give the validity `whole`.
+pub(super) fn least_validity(whole: Duration, is_kept_alive: bool) -> Duration {
+    if is_kept_alive { whole / 2 } else { whole - whole / 8 }
 }
 
 /// The bounds of the delay before resending a release that an ACL has rejected.

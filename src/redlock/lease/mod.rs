@@ -18,6 +18,7 @@ mod acquire;
 mod commands;
 mod extend;
 mod hold;
+mod idle;
 mod nodes;
 mod offer;
 mod repair;
@@ -221,7 +222,7 @@ impl Lease {
         self.repairs.get_mut().into_iter().for_each(Repairs::reset_backoff);
         self.offered = None;
         self.hold.begin(now);
-        self.begin_hold(now, spec.supervision);
+        self.begin_hold(now, spec);
     }
 
     fn set_key(&mut self, key: &[u8]) {

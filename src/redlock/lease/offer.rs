@@ -134,7 +134,7 @@ impl Lease {
         self.valid_until = valid_until(started, self.ttl, settings.drift);
         self.claim.reschedule(started, request.attempt_deadline(now));
         self.hold.begin(now);
-        self.begin_hold(now, request.spec().supervision);
+        self.begin_hold(now, request.spec());
         self.hold.set_round_trip(round_trip);
         if let Some(schedule) = self.schedule_mut() {
             schedule.extended(started);

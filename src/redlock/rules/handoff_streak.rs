@@ -2,6 +2,9 @@
 //!
 //! A handoff contacts no node, so it passes over the waiters in other processes. After a few of
 //! them the lock must go back to the nodes, whose wait queue decides who is next.
+//! The limit is lifted for a while if a watch shows that no other process waits.
+
+use std::time::Duration;
 
 use crate::types::{Time, Ttl};
 
@@ -10,18 +13,32 @@ use crate::types::{Time, Ttl};
 pub struct HandoffStreak {
     began: Time,
     handoffs: u32,
+    /// For how many microseconds after `began` the limit does not apply.
+    exempt_micros: u32,
 }
 
 impl HandoffStreak {
     /// Starts the streak of a lock that is acquired from the nodes at `now`.
     pub fn new(now: Time) -> Self {
-        Self { began: now, handoffs: 0 }
+        Self { began: now, handoffs: 0, exempt_micros: 0 }
     }
 
     /// Returns `true` if the lock may be handed to one more holder in this process. A streak ends
     /// after `limit` handoffs or one `ttl`.
     pub fn may_continue(self, now: Time, ttl: Ttl, limit: u32) -> bool {
-        self.handoffs < limit && now.since(self.began) <= ttl.duration()
+        let age = now.since(self.began);
+        let is_exempt = limit > 0 && age < Duration::from_micros(self.exempt_micros.into());
+        (self.handoffs < limit || is_exempt) && age <= ttl.duration()
+    }
+
+    /// Returns `true` if the lock has been handed off at least once.
+    pub fn has_begun(self) -> bool {
+        self.handoffs > 0
+    }
+
+    /// Lifts the limit on the number of handoffs until `end`. A time in the past restores it.
+    pub fn exempt_until(&mut self, end: Time) {
+        self.exempt_micros = end.since(self.began).as_micros().try_into().unwrap_or(u32::MAX);
     }
 
     /// Returns a copy that counts one more handoff.
@@ -32,7 +49,6 @@ impl HandoffStreak {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use super::*;
     use crate::types::Drift;

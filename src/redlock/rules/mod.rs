@@ -1,5 +1,6 @@
 //! The rules of the algorithm, as pure functions of votes and times.
 
+mod cache_credit;
 pub mod fence;
 pub mod handoff_streak;
 pub mod keep_alive;
@@ -9,8 +10,10 @@ pub mod offer;
 pub mod quarantine;
 pub mod restart;
 pub mod tie;
+pub mod watch;
 
 pub(crate) use self::{
+    cache_credit::CacheCredit,
     fence::{Fence, TokenBlock},
     handoff_streak::HandoffStreak,
     keep_alive::{KeepAliveParams, RepairTimer, Schedule, Supervision},
@@ -19,6 +22,7 @@ pub(crate) use self::{
     offer::Offering,
     quarantine::{ExtendedTtls, QuarantinePolicy},
     restart::{Restarts, STALE_MASTER_WINDOW},
+    watch::Watch,
 };
 
 /// Whole-second durations and timestamps for the tests of the rules.

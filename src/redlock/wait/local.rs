@@ -12,6 +12,7 @@ use super::{
 use crate::{
     redlock::{
         keys::{Company, Position, Release, Standing},
+        kind::LockKind,
         lease::Lease,
         request::Obstacle,
         util::{LeaseId, NodeSet, RequestId},
@@ -229,14 +230,26 @@ impl Waiting<'_> {
     }
 
     /// Returns `true` if this locker holds the exclusive lock that request `id` wants.
-    pub(super) fn is_held_here(&self, id: RequestId) -> bool {
+    pub(crate) fn is_held_here(&self, id: RequestId) -> bool {
         let request = self.requests.get(id);
-        request.is_some_and(|it| self.waiters.keys.is_held(self.leases, it.kind(), it.key()))
+        request.is_some_and(|it| self.holder(it.kind(), it.key()).is_some())
     }
 }
 
 // Holds.
 impl Waiting<'_> {
+    /// Returns this locker's exclusive lock on `key`, which may be idle.
+    pub(crate) fn holder(&self, kind: LockKind, key: &[u8]) -> Option<LeaseId> {
+        self.waiters.keys.holder(self.leases, kind, key)
+    }
+
+    /// Records that this locker keeps a released lock under the new ID `id`.
+    pub(crate) fn hold_continues(&mut self, id: LeaseId) {
+        if let Some(lease) = self.leases.get(id) {
+            self.waiters.keys.add_holder(id, lease);
+        }
+    }
+
     /// Decides what the release of lock `id` does for the first local waiter.
     pub(crate) fn on_release(&mut self, now: Time, id: LeaseId) -> Succession {
         let leases = self.leases;

@@ -101,6 +101,14 @@ pub const FAST_HANDOFF: Feature = Feature {
     without: "A lock takes longer to reach the next waiter, and a dead waiter delays the queue.",
 };
 
+/// The permission with which a holder reads its lock and the lock's wait queue.
+pub const WATCHING: Feature = Feature {
+    name: "wanted signal and lease cache",
+    scope: Scope::All,
+    needs: &[P::Mget],
+    without: "A holder does not learn of waiters in other processes, and no lock stays cached.",
+};
+
 /// The permissions for the sorted set that holds the back of a long wait queue.
 pub const LONG_QUEUES: Feature = Feature {
     name: "long wait queues",
@@ -173,6 +181,7 @@ pub const FEATURES: &[Feature] = &[
     LONG_QUEUES,
     FAST_HANDOFF,
     FENCED_HANDOFF,
+    WATCHING,
     Feature {
         name: "faster fencing",
         scope: Scope::All,

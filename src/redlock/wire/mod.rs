@@ -17,6 +17,7 @@ mod queries;
 pub mod queue;
 pub mod resp;
 pub mod server_error;
+pub mod snapshot;
 
 pub(crate) use self::queries::{
     atomicity_query, key_query, key_search, node_query, pubsub_query, queue_query,

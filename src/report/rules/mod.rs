@@ -16,7 +16,7 @@ use crate::{
     redlock::wire::{
         acl::{
             FAST_HANDOFF, FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION,
-            Scope, WAIT_QUEUE,
+            Scope, WAIT_QUEUE, WATCHING,
         },
         server_error::ServerError,
     },
@@ -30,6 +30,7 @@ pub(super) fn findings(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
     let per_node = nodes.iter().flat_map(|node| node_findings(node, config));
     // This is not among the `node_findings`, because it must not affect `worst_master`.
     let per_node = per_node.chain(nodes.iter().filter_map(slow_handoff));
+    let per_node = per_node.chain(nodes.iter().filter_map(|node| no_lease_cache(node, config)));
     let cross_node = duplicate_servers(nodes)
         .into_iter()
         .chain(clocks(nodes))
@@ -495,6 +496,29 @@ fn slow_handoff(node: &NodeReport) -> Option<Finding> {
     };
     let found = finding(Severity::Remark, Kind::SlowHandoff, what, FAST_HANDOFF.without, remedy);
     Some(for_node(node, found))
+}
+
+/// Reports why the configured lease cache cannot use a node.
+fn no_lease_cache(node: &NodeReport, config: &Config) -> Option<Finding> {
+    let tracking = [Permission::ClientCaching, Permission::ClientTracking];
+    let mut needs = WATCHING.needs.iter().chain(WAIT_QUEUE.needs).chain(&tracking);
+    let (cause, remedy) = match node.tells {
+        _ if config.lease_cache.is_zero() => return None,
+        _ if !config.tracking => ("`tracking` is off", "Turn `tracking` on."),
+        _ if !config.wait_queue => ("`wait_queue` is off", "Turn `wait_queue` on."),
+        _ if config.hand_overs == 0 => ("`hand_overs` is 0", "Raise `hand_overs`."),
+        _ if needs.any(|permission| lacks(node, *permission)) => {
+            ("the user lacks permissions", "Grant the permissions that this report lists.")
+        }
+        Some(false) => (
+            "RESP3 or CLIENT TRACKING is not available",
+            "Use Redis 6 or later, without a proxy that lacks HELLO 3 or CLIENT.",
+        ),
+        _ => return None,
+    };
+    let what = format!("`lease_cache` cannot use the node, because {cause}");
+    let means = "A lock is cached only if a quorum of nodes can report its waiters.";
+    Some(for_node(node, finding(Severity::Remark, Kind::NoLeaseCache, what, means, remedy)))
 }
 
 fn lacks(node: &NodeReport, permission: Permission) -> bool {

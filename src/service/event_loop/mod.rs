@@ -136,7 +136,7 @@ impl EventLoop {
     fn try_inline(&self, message: Message) -> Option<Message> {
         let is_candidate = match &message {
             // A request without a deadline makes a single attempt and never joins a local queue.
-            Message::Acquire { spec, .. } => spec.deadline.is_some(),
+            Message::Acquire { spec, .. } => spec.deadline.is_some() || spec.is_cached(),
             // The release of a multi-resource lock must not overtake a queued `ReleaseOne`.
             Message::Release { kind, .. } => !kind.has_many_keys(),
             _ => false,

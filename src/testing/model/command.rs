@@ -6,7 +6,10 @@ use smallvec::SmallVec;
 
 use super::{batch, call::Call, queue::QueueCall, tracking::Track};
 use crate::{
-    redlock::kind::{script::Script, semaphore::split_limit},
+    redlock::{
+        kind::{script::Script, semaphore::split_limit},
+        wire::snapshot::EMPTY_QUEUE,
+    },
     types::Token,
 };
 
@@ -95,6 +98,16 @@ pub enum Command {
         channel: String,
     },
     Track(Track),
+    /// The `SET NX` by which a holder creates an empty wait queue before it watches it.
+    CreateQueue {
+        queue: Vec<u8>,
+        ttl_ms: u64,
+    },
+    /// The `MGET` by which a holder reads its lock and the lock's wait queue.
+    Watch {
+        key: Vec<u8>,
+        queue: Vec<u8>,
+    },
 }
 
 /// A lock's key, and the lock token that a command stores in that key or expects to find there.
@@ -136,6 +149,10 @@ impl Command {
             [b"EXISTS" | b"GETRANGE" | b"HGET" | b"HINCRBY" | b"HMGET" | b"HSET", ..]
             | [b"TIME"] => Self::PermissionProbe,
             [b"PTTL", key] => Self::Remaining { key: key.into() },
+            [b"MGET", key, queue] => Self::Watch { key: key.into(), queue: queue.into() },
+            [b"SET", queue, EMPTY_QUEUE, b"NX", b"PX", millis] => {
+                Self::CreateQueue { queue: queue.into(), ttl_ms: number(millis) }
+            }
             [b"SET", key, token, b"NX", b"PX", millis] => {
                 Self::Set { claim: KeyAndToken::new(key, token), ttl_ms: number(millis) }
             }
@@ -235,7 +252,7 @@ impl Command {
     /// Returns the lock key that the command accesses, or the first one if there are several.
     pub fn key(&self) -> Option<&[u8]> {
         match self {
-            Self::Read { key, .. } | Self::Remaining { key } => Some(key),
+            Self::Read { key, .. } | Self::Remaining { key } | Self::Watch { key, .. } => Some(key),
             Self::DeleteIf(claim) => Some(&claim.key),
             Self::Queue(call) => Some(&call.key),
             Self::ScriptCall(call) => call.keys.first().map(|key| &**key),

@@ -117,15 +117,18 @@ impl Server {
             Command::Load => bulk("ab"),
             Command::Probe => number(1),
             Command::PermissionProbe => number(0),
-            Command::Read { key } => match self.live(now, key) {
-                Some((value, _)) => {
-                    [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat()
+            Command::Read { key } => self.read(now, key),
+            Command::Watch { key, queue } => {
+                [&b"*2\r\n"[..], &self.read(now, key), &self.read(now, queue)].concat()
+            }
+            Command::CreateQueue { queue, ttl_ms } => {
+                if self.read(now, queue) != b"_\r\n" {
+                    return b"_\r\n".into();
                 }
-                None => match self.queues.get(&key[..]).filter(|(_, until)| now <= *until) {
-                    Some((queue, _)) => bulk(&queue.to_string()),
-                    None => b"_\r\n".into(),
-                },
-            },
+                let until = now.after(Duration::from_millis(*ttl_ms));
+                self.queues.insert(queue.clone(), (Queue::default(), until));
+                b"+OK\r\n".into()
+            }
             Command::GetRedir => number(-1),
             Command::Remaining { key } => {
                 let left = self.live(now, key).map(|(_, until)| until.since(now).as_millis());
@@ -145,6 +148,17 @@ impl Server {
                 Some(claim) => self.run(now, command, claim).reply(claim.id()),
                 None => b"+OK\r\n".into(),
             },
+        }
+    }
+
+    /// Returns the reply to a `GET` of a lock or a wait queue.
+    pub fn read(&self, now: Time, key: &[u8]) -> Vec<u8> {
+        match (self.live(now, key), self.queues.get(key).filter(|(_, until)| now <= *until)) {
+            (Some((value, _)), _) => {
+                [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat()
+            }
+            (None, Some((queue, _))) => bulk(&queue.to_string()),
+            (None, None) => b"_\r\n".into(),
         }
     }
 
@@ -200,7 +214,6 @@ impl Server {
         let queue = self.queues.get(&call.queue);
         if queue.is_some_and(|(queue, until)| now <= *until && queue.entries.is_empty()) {
             self.queues.remove(&call.queue);
-            return 1;
         }
         let is_wanted = call.run(now, self).ends_with(b" wanted\r\n");
         if is_wanted { 5 } else { 1 }

@@ -21,6 +21,8 @@ fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
     let (local, shared) = (builder.clone().connect_local()?, builder.connect()?);
     let guards = (local.lock("local").try_acquire()?, shared.lock("shared").try_acquire()?);
     let token = guards.0.token().to_string();
+    let cached = shared.lock("cached").lease_cache(Duration::MAX);
+    cached.clone().try_acquire()?.release()?;
 
     // This thread runs the event loop or waits on it during every fork.
     static IS_OVER: AtomicBool = AtomicBool::new(false);
@@ -39,6 +41,7 @@ fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
                 |result: Result<(), AcquireError>| matches!(result, Err(AcquireError::Closed));
             check(closed(local.lock("x").try_acquire().map(drop)), "LocalLocker acquires");
             check(closed(shared.lock("x").try_acquire().map(drop)), "Locker acquires");
+            check(closed(cached.try_acquire().map(drop)), "the cache serves the child");
             check(guards.0.extend(Duration::from_secs(1)).is_err(), "LocalGuard extends");
             check(guards.1.extend(Duration::from_secs(1)).is_err(), "LockGuard extends");
             drop(guards);

@@ -46,7 +46,7 @@ fn value_in(page: &str, name: &str, labels: &[&str]) -> Option<f64> {
     let mut lines = page.lines().filter_map(|line| line.rsplit_once(' '));
     let is_meant = |(series, _): &(&str, &str)| {
         let (of, given) = series.split_once('{').unwrap_or((series, ""));
-        let given = given.trim_end_matches('}').split(',').collect::<BTreeSet<_>>();
+        let given = given.trim_end_matches('}').split_terminator(',').collect::<BTreeSet<_>>();
         of == name && given.iter().eq(labels.iter().collect::<BTreeSet<_>>())
     };
     lines.find(is_meant).map(|(_, value)| value.parse().unwrap())
@@ -94,6 +94,18 @@ fn requests_and_locks_are_counted() {
     assert_eq!(value("quorlock_held", &[own]), Some(0.0));
     assert_eq!(value("quorlock_waiting", &[own]), Some(0.0));
     assert!(!pages().concat().contains("orders/42"), "the resource itself");
+}
+
+#[test]
+fn cache_hits_and_recalls_are_counted() {
+    pages();
+    let nodes = quorlock::testing::Cluster::new(3);
+    let builder = labelled("cached").nodes(nodes.urls()).ttl(secs(3600));
+    let locker = builder.clone().lease_cache(secs(3600)).connect().unwrap();
+    (0..4).for_each(|_| locker.lock("r").acquire().unwrap().release().unwrap());
+    drop(builder.connect().unwrap().lock("r").acquire().unwrap());
+    assert_eq!(value("quorlock_cache_hits_total", &[]), Some(3.0));
+    assert_eq!(value("quorlock_cache_recalls_total", &[]), Some(1.0));
 }
 
 /// Uses thread-local recorders, because other tests also update the series without a resource.

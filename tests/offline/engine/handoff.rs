@@ -127,6 +127,8 @@ fn lock_is_released_after_seven_handoffs_or_one_ttl() {
     let mut world = world();
     let mut grant = world.acquired_by(watched("r"));
     (0..9).for_each(|_| wait(&mut world, watched("r")));
+    // A streak that is shorter than 50 ms may continue.
+    world.live(ms(50));
     for _ in 0..7 {
         assert!(is_silent(&mut world, grant.lease));
         grant = world.granted();
@@ -160,6 +162,50 @@ fn older_waiter_in_another_process_gets_the_lock_after_each_streak() {
         world.settle();
         grant = world.granted();
     }
+}
+
+#[test]
+fn unwanted_lock_stays_local_for_50_ms() {
+    let mut world = world();
+    let mut grant = world.acquired_by(watched("r"));
+    (0..60).for_each(|_| wait(&mut world, watched("r")));
+    let token = grant.token;
+    for handoff in 1..=50 {
+        world.live(ms(1));
+        // The eighth handoff waits for the nodes to report that nobody else wants the lock.
+        assert_eq!(is_silent(&mut world, grant.lease), ![8, 50].contains(&handoff));
+        grant = world.granted();
+        assert_eq!(grant.token == token, handoff < 50);
+    }
+}
+
+/// The event loop's thread would have to be woken for an earlier deadline.
+#[test]
+fn cache_hits_do_not_advance_the_next_timeout() {
+    for spec in [watched("r"), kept("r", None)] {
+        let (mut world, spec) = (world(), Spec { lease_cache: ttl(TTL), ..spec });
+        let lease = world.acquired_by(spec).lease;
+        assert!(!is_silent(&mut world, lease));
+        let due = world.engine.poll_timeout();
+        for _ in 0..20 {
+            world.live(ms(10));
+            let lease = world.acquired_by(spec).lease;
+            assert_eq!(world.engine.poll_timeout(), due);
+            assert!(is_silent(&mut world, lease));
+            assert_eq!(world.engine.poll_timeout(), due);
+        }
+    }
+}
+
+/// No timer runs while the process is paused.
+#[test]
+fn cached_lease_is_not_used_after_a_pause() {
+    let (mut world, spec) = (world(), Spec { lease_cache: ttl(TTL), ..watched("r") });
+    let first = world.acquired_by(spec);
+    assert!(!is_silent(&mut world, first.lease));
+    assert!(matches!(world.extend(first.lease, TTL), Err(ExtendError::Expired)));
+    world.now = world.now.after(TTL / 4);
+    assert_ne!(world.acquired_by(spec).token, first.token);
 }
 
 /// The previous holder's keep-alive setting must not carry over.

@@ -8,14 +8,14 @@ use crate::sim::{
     run,
     schedule::Mode,
     tally::Tally,
-    world::{COMPANY, World},
+    world::{CACHING, COMPANY, World},
 };
 
 /// Covers fault C9.
 #[test]
 #[ignore = "long: `make test-all`"]
 fn fixed_seeds() {
-    let tally = hold_all(0..SCHEDULES);
+    let tally = hold_all((0..SCHEDULES).chain(CACHING..CACHING + SCHEDULES / 2));
     println!("{tally}");
     tally.assert_enough_was_done(&IN_COMPANY);
 }
@@ -24,7 +24,8 @@ fn fixed_seeds() {
 #[test]
 #[ignore = "long: `make test-all`"]
 fn fixed_seeds_with_all_lock_kinds() {
-    let tally = hold_all((COMPANY..).take(COMPANIES));
+    let tally =
+        hold_all((COMPANY..).take(COMPANIES).chain((CACHING + COMPANY..).take(COMPANIES / 2)));
     println!("{tally}");
     tally.assert_enough_was_done(&[
         "deletions",
@@ -40,7 +41,7 @@ fn fixed_seeds_with_all_lock_kinds() {
 #[ignore = "long: `make test-all`"]
 fn every_statistic_is_updated() {
     let mut idle: Option<BTreeSet<String>> = None;
-    for seed in 0..COUNTED {
+    for seed in (0..COUNTED).chain(CACHING..CACHING + COUNTED) {
         let mut world = World::new(mode(seed), seed, false);
         world.run().unwrap();
         for client in &world.clients {
@@ -56,8 +57,9 @@ fn every_statistic_is_updated() {
     }
     // Simulated nodes never evict keys, hold non-lock values, present certificates or leave a login
     // error at the end. The driver, not the engine, fills in the quarantine and the master. These
-    // schedules have no semaphores.
+    // schedules have no semaphores, and end with empty caches.
     let unknown = [
+        "cached",
         "evicts",
         "login_error",
         "master",

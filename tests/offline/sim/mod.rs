@@ -39,13 +39,13 @@ use oracle::{Check, Violation};
 use quorlock::testing::{model, random};
 use schedule::Mode;
 use tally::Tally;
-use world::{COMPANY, World};
+use world::{CACHING, COMPANY, World};
 
 /// Returns the mode of a seed. Most are `Sound`; the rest add fencing tokens, lost keys or deleted
-/// keys. Seeds from [`COMPANY`] upwards use all lock kinds.
+/// keys. Seeds with the bit [`COMPANY`] use all lock kinds.
 fn mode(seed: u64) -> Mode {
     match seed % 8 {
-        1 | 7 if seed >= COMPANY => Mode::Sound,
+        1 | 7 if seed & COMPANY != 0 => Mode::Sound,
         1 => Mode::Repaired,
         3 | 5 => Mode::Fenced,
         7 => Mode::Deleted,
@@ -145,6 +145,12 @@ fn all_lock_kinds() {
 }
 
 #[test]
+fn caching_and_watching_clients_among_others() {
+    let tally = hold_all((CACHING..).take(80).chain((CACHING + COMPANY..).take(24)));
+    assert!(tally.cache_hits > 0 && tally.wanted > 0, "{tally}");
+}
+
+#[test]
 fn restarts_and_failovers() {
     for (mode, check) in [
         (Mode::Guarded, Check::Exclusion),
@@ -152,7 +158,7 @@ fn restarts_and_failovers() {
         (Mode::FailedOver, Check::Exclusion),
         (Mode::FencedFailover, Check::Fencing),
     ] {
-        let tally = hold_only(mode, check, 0..20);
+        let tally = hold_only(mode, check, (0..20).chain((CACHING..).take(10)));
         assert!(tally.crashes_amnesia + tally.failovers > 0, "{tally}");
     }
 }
@@ -181,7 +187,8 @@ fn soak() {
             }
             // Switch every eight seeds, because eight consecutive seeds cover all modes.
             let company = if i / 8 % 4 == 0 { COMPANY } else { 0 };
-            tally.add(&hold(first + i + company));
+            let caching = if i / 32 % 3 == 0 { CACHING } else { 0 };
+            tally.add(&hold(first + i + company + caching));
         }
         total.lock().unwrap().add(&tally);
     };

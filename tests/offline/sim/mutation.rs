@@ -6,20 +6,22 @@ use crate::sim::{
     mode, number,
     oracle::{Check, Violation},
     progress, slots,
-    world::{COMPANY, World},
+    world::{CACHING, COMPANY, World},
 };
 
 /// Runs up to `seeds` schedules. Returns the number of the first that fails, counted from one, and
 /// the failed check. A panic counts as a failure unless `only` is set.
 fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
     let first = if std::env::var_os("COMPANY").is_some() { COMPANY } else { 0 };
+    let caching = if std::env::var_os("CACHING").is_some() { CACHING } else { 0 };
     (0..seeds).find_map(|seed| {
         let result = catch_unwind(|| {
             if only.is_none() && first == 0 && seed < PROGRESS_SCHEDULES {
-                progress::run(seed, false).map_err(|violation| format!("{:?}", violation.check))?;
+                progress::run(caching + seed, false)
+                    .map_err(|violation| format!("{:?}", violation.check))?;
             }
             let name = |violation: Violation| format!("{:?}", violation.check);
-            let seed = first + seed;
+            let seed = caching + first + seed;
             let mut world = World::new(mode(seed), seed, false);
             world.oracle.only = only;
             world.run().map_err(name)?;
@@ -38,6 +40,7 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
 
 /// Prints `caught N CHECK` if schedule N fails a check, and with the `WRITE` variable, `doubled N`
 /// if schedule N has two simultaneous holders. With `COMPANY`, schedules use all lock kinds.
+/// With `CACHING`, they use the lease cache.
 #[test]
 #[ignore = "for mutated builds: `make mutants`"]
 fn report_first_violation() {

@@ -115,6 +115,8 @@ pub struct Plan {
     /// has `permits` permits.
     pub company: bool,
     pub permits: u32,
+    /// Whether the clients with an even index use the lease cache, and some holders watch their locks.
+    pub caching: bool,
     /// Whether every request is for a permit of the same semaphore.
     pub only_permits: bool,
     /// Whether a client holds several locks and changes them in one write, which forms batches.
@@ -225,6 +227,7 @@ impl Plan {
         Self {
             mode,
             company: false,
+            caching: false,
             permits: 0,
             only_permits: false,
             bursts: false,
@@ -273,6 +276,10 @@ impl Plan {
             crowded: rng.permille(100),
             hand_overs: rng.pick(&[0, 1, 7, 7, 1_000_000]),
         }
+    }
+
+    pub fn caches(&self, c: usize) -> bool {
+        self.caching && c % 2 == 0
     }
 
     /// Returns `true` if client `c` uses the wait queue.

@@ -36,6 +36,14 @@ pub enum Command {
     Waiters {
         key: u8,
     },
+    /// The `SET` and the `MGET` of a holder that watches its lock.
+    CreateQueue {
+        key: u8,
+        ttl_ms: u64,
+    },
+    Watch {
+        key: u8,
+    },
     Pttl {
         key: u8,
     },
@@ -162,6 +170,10 @@ pub fn parse(mut bytes: &[u8]) -> Command {
 fn read(words: &[&[u8]]) -> Command {
     match *words {
         [b"DELEX" | b"DELIFEQ", ..] | [b"SET", _, _, b"IFEQ", ..] => Command::Unknown,
+        [b"SET", queue, b"queue:1 0 - -", b"NX", b"PX", millis] => {
+            Command::CreateQueue { key: key_of(&queue[..=PREFIX.len()]), ttl_ms: number(millis) }
+        }
+        [b"MGET", key, _] => Command::Watch { key: key_of(key) },
         [b"SET", key, token, ref options @ ..] => Command::Set {
             key: key_of(key),
             token: token_of(token),

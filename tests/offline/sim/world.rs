@@ -106,7 +106,8 @@ pub(crate) use trace;
 impl World {
     pub fn new(mode: Mode, seed: u64, traced: bool) -> Self {
         let mut rng = Random(seed);
-        let plan = Plan::draw(mode, seed >= COMPANY, &mut rng);
+        let mut plan = Plan::draw(mode, seed & COMPANY != 0, &mut rng);
+        plan.caching = seed & CACHING != 0;
         let mut world = Self {
             seed,
             rng,
@@ -291,6 +292,9 @@ impl World {
 
 /// The first seed whose schedule uses all lock kinds.
 pub const COMPANY: u64 = 1 << 62;
+
+/// The bit of a seed with which some clients use the lease cache and watch their locks.
+pub const CACHING: u64 = 1 << 63;
 
 /// The time limit of `World::until`. It exceeds the longest reconnection backoff, which is 30 s.
 const BOUND: u64 = 120_000 * MS;

@@ -28,6 +28,7 @@ macro_rules! on_nodes {
     };
 }
 
+mod cache;
 mod client;
 #[cfg(feature = "cli")]
 mod command;
@@ -49,6 +50,7 @@ mod ties;
 mod traffic;
 mod validity;
 mod waiters;
+mod watching;
 
 /// Runs `check` on new nodes, unless the server lacks a feature that they need.
 fn run<T: Into<Option<nodes::Nodes>>>(start: fn() -> T, check: fn(&mut nodes::Nodes)) {

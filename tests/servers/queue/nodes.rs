@@ -13,7 +13,7 @@ use quorlock::{
 use test_support::{
     cluster::Cluster,
     fake::{Act, Fake},
-    features::{ACL, lacks},
+    features::{ACL, TRACKING, lacks},
     ms, on_all, secs, unhurried,
 };
 
@@ -170,6 +170,11 @@ impl Nodes {
     pub(crate) fn builder(&self) -> Builder {
         let builder = unhurried().nodes(&self.urls).key_prefix(PREFIX).tracking(self.tracking);
         builder.linger(secs(2)).ttl(TTL).timeout(LIMIT * 2).recheck(secs(3600))
+    }
+
+    /// Returns `true` if the server supports `CLIENT TRACKING`. Otherwise reports the test as skipped.
+    pub(crate) fn can_track(&self) -> bool {
+        !self.servers().first().is_some_and(|server| lacks(server, TRACKING))
     }
 
     /// Stops recording commands. For a monitor, a server escapes the whole queue each time that a

@@ -19,7 +19,7 @@ use crate::queue::{
     waiters::{Holder, Waiters},
 };
 
-fn tracked_names(server: &Server) -> usize {
+pub(crate) fn tracked_names(server: &Server) -> usize {
     let stats = info(server, "stats");
     let line = stats.lines().find_map(|line| line.strip_prefix("tracking_total_keys:"));
     line.unwrap().parse().unwrap()

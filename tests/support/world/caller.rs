@@ -32,6 +32,7 @@ pub fn spec(resource: &str) -> Spec<'_> {
         ttl: ttl(TTL),
         deadline: None,
         initial_delay: Duration::ZERO,
+        lease_cache: Ttl::NONE,
         retry: RetryPolicy::default(),
         min_validity: Duration::ZERO,
         node_timeout: NODE_TIMEOUT,

@@ -173,7 +173,7 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
 }
 
 /// The names of all settings except `nodes` and `groups`.
-pub(super) const KEYS: [&str; 29] = [
+pub(super) const KEYS: [&str; 30] = [
     "ca",
     "cert",
     "client_name",
@@ -185,6 +185,7 @@ pub(super) const KEYS: [&str; 29] = [
     "key",
     "key_prefix",
     "label",
+    "lease_cache",
     "linger",
     "node_timeout",
     "password_file",

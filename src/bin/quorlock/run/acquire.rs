@@ -76,7 +76,8 @@ pub(super) fn acquire(
     record: &mut RunRecord,
 ) -> Result<Result<LockGuard, AcquireError>, Failure> {
     let fencing = if lock_args.fencing { Fencing::Confirmed } else { Fencing::Off };
-    let mut request = target.request(locker).fencing(fencing);
+    // The command takes one lock, and must learn the outcome of its release.
+    let mut request = target.request(locker).fencing(fencing).lease_cache(Duration::ZERO);
     if let Some(keep_alive) = keep_alive {
         request = request.keep_alive(keep_alive);
     }

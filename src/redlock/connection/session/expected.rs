@@ -5,7 +5,7 @@
 //! closes the connection, because a `+OK` matched to the wrong command could give a lock two
 //! holders.
 
-use super::batching::Role;
+use super::{batching::Role, watch::Reading};
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
@@ -22,6 +22,7 @@ use crate::{
             queue::{self, Answer, Message},
             resp::decode::{Reply, ReplyKind},
             server_error::{ServerError, sanitize, strip_script_wrapper},
+            snapshot::{self, Snapshot},
         },
     },
     types::Time,
@@ -59,14 +60,16 @@ pub enum Purpose {
     Waiters(LeaseId),
     /// A call of the wait queue script.
     Queue,
-    /// A command that sets or deletes a lock's contention marker.
+    /// A holder's read of its lock and the lock's wait queue.
+    Watch,
+    /// A write whose outcome does not matter: of a contention marker, or of an empty wait queue.
     Marker,
     /// `SUBSCRIBE` to the locker's channel.
     Subscribe,
     /// `SCRIPT LOAD` for the script that the next lock command calls.
     ScriptLoad,
     /// `CLIENT TRACKING` or `CLIENT CACHING`, which make the server notify the client when a key
-    /// that it queried with `PTTL` changes.
+    /// that it has read changes.
     Tracking,
 }
 
@@ -144,6 +147,7 @@ impl Expected {
             Purpose::Waiters(lease) => {
                 Output::Occupants { lease, occupants: occupants::parse_queue(reply)? }
             }
+            Purpose::Watch => Output::Snapshot(snapshot::parse(reply)?),
             Purpose::Queue => {
                 Output::Queue { caller: Caller::None, answer: queue::parse_answer(reply)? }
             }
@@ -186,6 +190,10 @@ pub enum Output {
     Occupants { lease: LeaseId, occupants: Occupants },
     /// The reply to a call of the wait queue script.
     Queue { caller: Caller, answer: Answer },
+    /// The reply to a holder's read, which the session turns into a `Reading`.
+    Snapshot(Option<Snapshot>),
+    /// The result of a holder's read of one key.
+    Reading { lease: LeaseId, reading: Reading },
     /// The handshake has completed.
     Ready,
     /// The reply to a `PTTL` query for a lock that a caller is waiting for.

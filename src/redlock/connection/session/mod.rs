@@ -10,6 +10,7 @@ mod parked;
 mod queue;
 mod sending;
 mod tracking;
+mod watch;
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -19,10 +20,12 @@ use self::{
     parked::Parked,
     queue::{QueueCalls, Subscription},
     tracking::Tracking,
+    watch::PendingRead,
 };
 pub use self::{
     expected::{Caller, Command, Expected, Output, Purpose, WaitQuery},
     parked::Delivery,
+    watch::{Reading, Watcher},
 };
 use super::{Connection, Input, Patience, State};
 use crate::{
@@ -87,6 +90,8 @@ struct PerConnection {
     stale: Option<NodeError>,
     tracking: Tracking,
     queue: QueueCalls,
+    /// The unanswered reads of watched locks, oldest first.
+    reads: VecDeque<PendingRead>,
     /// The Lua scripts loaded on this connection in addition to those that the handshake loads, as
     /// a bit set.
     loaded_scripts: u32,
@@ -580,6 +585,7 @@ impl Session {
                     self.record_output(now, &output);
                     match output {
                         Output::Queue { answer, .. } => self.queue_answered(now, answer),
+                        Output::Snapshot(snapshot) => self.read_answered(now, snapshot),
                         output => Some(output),
                     }
                 }

@@ -43,17 +43,22 @@ impl Session {
             self.silent_since = now;
         }
         if tracks && self.supports_tracking() {
-            if self.current.tracking != Tracking::On {
-                self.send_args(Purpose::Tracking, deadline, TRACK_CHOSEN);
-            }
-            if self.current.tracking == Tracking::Off {
-                self.current.tracking = Tracking::On;
-            }
-            self.send_args(Purpose::Tracking, deadline, TRACK_NEXT);
+            self.track_next(deadline);
         }
         self.expect(Purpose::Ttl(query), Invocation::Digest, deadline, |out| {
             notification::encode_pttl(out, key);
         });
         true
+    }
+
+    /// Asks the server to track the keys that the next command reads.
+    pub(super) fn track_next(&mut self, deadline: Time) {
+        if self.current.tracking != Tracking::On {
+            self.send_args(Purpose::Tracking, deadline, TRACK_CHOSEN);
+        }
+        if self.current.tracking == Tracking::Off {
+            self.current.tracking = Tracking::On;
+        }
+        self.send_args(Purpose::Tracking, deadline, TRACK_NEXT);
     }
 }

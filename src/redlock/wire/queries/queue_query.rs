@@ -92,6 +92,13 @@ pub(crate) fn has_waiter(value: &[u8]) -> bool {
     parse_value(value).is_some_and(|entries| entries.iter().any(|it| !it.ticket.is_of_try()))
 }
 
+/// Returns the tickets of the waiters whose turn has not come, or `None` if `value` is no wait queue.
+pub(crate) fn blocked(value: &[u8]) -> Option<impl Iterator<Item = Ticket>> {
+    let lines = value.strip_prefix(HEADING)?.split(|byte| *byte == b'\n').skip(1);
+    let lines = lines.filter(|line| line.split(|byte| *byte == b' ').nth(3) != Some(b"called"));
+    Some(lines.filter_map(Entry::parse).map(|entry| entry.ticket).filter(|it| !it.is_of_try()))
+}
+
 /// Returns `None` if `value` is neither empty nor a wait queue.
 fn parse_value(value: &[u8]) -> Option<Vec<Entry>> {
     if !value.is_empty() && !value.starts_with(HEADING) {

@@ -39,6 +39,9 @@ impl World {
         if self.clients[c].sleeps(self.now) {
             return;
         }
+        if self.plan.caching && self.rng.permille(150) {
+            self.watch(c);
+        }
         if self.plan.to_the_end {
             let over = |hold: &Hold| !hold.is_believed(self.now);
             if let Some(i) = self.clients[c].holds.iter().position(over) {
@@ -86,6 +89,15 @@ impl World {
         }
     }
 
+    /// Asks for the wanted signal of the client's latest lock that can have one.
+    fn watch(&mut self, c: usize) {
+        let (now, client) = (self.clients[c].time(self.now), &mut self.clients[c]);
+        if let Some(hold) = client.holds.iter().rfind(|hold| hold.watched) {
+            client.engine.watch(now, hold.lease);
+            self.carry(c);
+        }
+    }
+
     /// Extends, releases and acquires several locks before anything is written.
     fn burst(&mut self, c: usize) {
         self.clients[c].holds_writes = true;
@@ -127,7 +139,12 @@ impl World {
 
     fn acquire(&mut self, c: usize) {
         let now = self.clients[c].time(self.now);
-        let ttl = self.ttl();
+        // A cached lease suits only requests with the same TTL.
+        let ttl = if self.plan.caches(c) && self.rng.permille(800) {
+            self.longest_ttl()
+        } else {
+            self.ttl()
+        };
         let care = self.care(ttl);
         let patience = ttl.duration() * self.rng.between(1, 6) as u32 / 2;
         let deadline = self.rng.permille(600).then(|| now.after(patience));
@@ -160,7 +177,8 @@ impl World {
             Fencing::Off
         };
         let spec = self.spec(lock, &resource, ttl, care);
-        self.submit(c, lock, Spec { deadline, min_validity, fencing, ..spec });
+        let lease_cache = if self.plan.caches(c) && !self.calm { self.ttl() } else { Ttl::NONE };
+        self.submit(c, lock, Spec { deadline, min_validity, fencing, lease_cache, ..spec });
     }
 
     /// Returns a request for a single attempt without a fencing token.
@@ -179,6 +197,7 @@ impl World {
             ttl,
             deadline: None,
             initial_delay: Duration::ZERO,
+            lease_cache: Ttl::NONE,
             retry: RetryPolicy::jittered(self.plan.retry.0, self.plan.retry.1),
             min_validity: Duration::ZERO,
             node_timeout: self.plan.node_timeout,
@@ -192,7 +211,9 @@ impl World {
         let now = self.clients[c].time(self.now);
         let Spec { supervision, deadline, fencing, node_timeout, .. } = spec;
         trace!(self, "c{c} acquires: {spec:?}");
+        let hits = self.clients[c].engine.counts().cache_hits;
         let id = self.clients[c].engine.acquire(now, spec);
+        self.tally.cache_hits += self.clients[c].engine.counts().cache_hits - hits;
         if lock == Lock::on(1) {
             self.log_in(c, now);
         }
@@ -340,6 +361,8 @@ impl World {
         self.tally.acquired += 1;
         self.tally.count(lock);
         let token = self.oracle.find(token_of(grant.token.as_bytes()));
+        self.oracle.tokens[token].keys = lock.keys;
+        self.oracle.tokens[token].text = Some(grant.token);
         self.check_grant(c, token, grant);
         self.check_fencing(token, lock, fencing, grant.fencing_token);
         let end = self.clients[c].clock.at(grant.valid_until.as_nanos());
@@ -395,6 +418,7 @@ impl World {
                     self.believe(c, i);
                 }
             }
+            Event::Wanted { .. } => self.tally.wanted += 1,
             Event::Lost { lease, reason } => self.told_lost(c, lease, reason),
             Event::Shortened { lease, until } => {
                 let end = self.clients[c].clock.at(until.as_nanos());

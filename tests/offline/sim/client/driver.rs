@@ -86,7 +86,8 @@ impl World {
         while let Some(event) = self.clients[c].engine.poll_event() {
             self.told(c, event);
         }
-        if let Some(t) = self.clients[c].passed_on.take() {
+        let has_idle = self.clients[c].engine.counts().cached > 0;
+        if let Some(t) = self.clients[c].passed_on.take().filter(|_| !has_idle) {
             self.violated(Check::Credit, format!("t{t} is said to be released, and nobody has it"));
         }
         self.check_client(c);

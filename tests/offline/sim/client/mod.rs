@@ -58,7 +58,7 @@ pub struct Client {
     pub holds: Vec<Hold>,
     /// The releases whose results callers wait for: the lease, the token and the deadline.
     releasing: Vec<(LeaseId, usize, Time)>,
-    /// A token whose release succeeded without any command, so it must be handed off at once.
+    /// A token whose release succeeded without any command, so it must be handed off or idle.
     pub passed_on: Option<usize>,
     /// The result of the last request.
     pub last: Option<Result<(), AcquireError>>,

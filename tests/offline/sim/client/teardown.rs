@@ -155,6 +155,11 @@ impl World {
         while !self.clients[c].holds.is_empty() {
             self.release(c, 0, false);
         }
+        if self.clients[c].engine.counts().cached > 0 {
+            let now = self.clients[c].time(self.now);
+            self.clients[c].engine.clear_cache(now);
+            self.carry(c);
+        }
     }
 
     /// Sends new traffic if releases are pending, which makes the engine retry deferred ones.

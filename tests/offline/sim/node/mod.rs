@@ -12,6 +12,7 @@ mod locks;
 mod queue;
 mod refusals;
 mod tracking;
+mod watch;
 
 pub use failover::{Former, Marker};
 pub use lock_kinds::{Holder, name};
@@ -65,6 +66,8 @@ pub struct Node {
     pub mute: bool,
     /// The tracked pairs of link and key.
     trackers: Vec<(usize, u8)>,
+    /// The links that track a wait queue, each with its key and the value that it has read.
+    queue_trackers: Vec<(usize, u8, Vec<u8>)>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -100,6 +103,7 @@ impl Node {
             plain,
             mute: false,
             trackers: Vec::new(),
+            queue_trackers: Vec::new(),
         }
     }
 
@@ -180,6 +184,7 @@ impl World {
         } else {
             self.run_or_refuse(l, sent, is_remembered);
         }
+        self.notify_queue_trackers(n, l);
         let link = &mut self.links[l];
         self.tally.echoes += link.echoes.len() as u64;
         link.insert_echoes(if self.nodes[n].is_modern() { link.down.len() } else { before_reply });
@@ -202,8 +207,10 @@ impl World {
             self.nodes[n].wrong_next = false;
             self.answer_wrongly(l, sent);
         } else {
-            if let (Command::Pttl { key }, true) = (sent.command, is_remembered) {
-                self.remember(l, key);
+            match sent.command {
+                Command::Pttl { key } if is_remembered => self.remember(l, key),
+                Command::Watch { key } if is_remembered => self.track_watch(l, key),
+                _ => {}
             }
             self.execute(l, sent);
         }
@@ -249,6 +256,8 @@ impl World {
                 let value = self.nodes[n].queue(key).map(Queue::to_string);
                 self.links[l].say(&bulk(&value.unwrap_or_default()), Said::Courtesy);
             }
+            Command::CreateQueue { key, ttl_ms } => self.create_queue(l, key, ttl_ms),
+            Command::Watch { key } => self.say_snapshot(l, key),
             Command::Pttl { key } => self.say_remaining(l, key),
             Command::Queue { .. } => unreachable!("the model runs the queue script"),
             Command::Subscribe(locker) => self.subscribe(l, locker),

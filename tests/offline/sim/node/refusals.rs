@@ -67,13 +67,13 @@ impl Refusal {
             C::Probe | C::Unknown | C::Load(_) => {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
-            C::Occupants { .. } | C::Waiters { .. } | C::Pttl { .. } => {
+            C::Occupants { .. } | C::Waiters { .. } | C::Pttl { .. } | C::Watch { .. } => {
                 !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly)
             }
             // A `leave` begins with a write that a full server accepts.
             C::Queue { step: Step::Leave, .. } if self == Self::Oom => false,
             C::Queue { .. } if self == Self::ReadOnly => does != Does::Nothing,
-            C::Mark | C::Queue { .. } | C::Set { .. } => true,
+            C::Mark | C::CreateQueue { .. } | C::Queue { .. } | C::Set { .. } => true,
             C::Run { script: Script::Repair, .. } => true,
             // A read-only replica rejects a script only when it reaches a write.
             C::Run { .. } if self == Self::ReadOnly => does != Does::Nothing,

@@ -89,5 +89,6 @@ impl World {
 
     pub fn forget_trackers(&mut self, n: usize) {
         self.nodes[n].trackers.clear();
+        self.nodes[n].queue_trackers.clear();
     }
 }

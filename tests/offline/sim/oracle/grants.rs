@@ -56,7 +56,10 @@ impl World {
         self.clients[c].passed_on = None;
         self.tally.handed_over += 1;
         let is_long = self.now - token.since > self.plan.longest_life();
-        let is_others = token.holders > self.plan.hand_overs + 1 || is_long;
+        // The progress schedules check that a waiter ends such an exemption.
+        let is_watched = token.read_present.count_ones() as usize > self.plan.nodes / 2;
+        let is_exempt = self.plan.hand_overs > 0 && (is_watched || self.plan.caches(c));
+        let is_others = token.holders > self.plan.hand_overs + 1 && !is_exempt || is_long;
         if token.release_written != 0 {
             self.violated(Check::Validity, format!("c{c} is given t{t}, which is released"));
         } else if token.stays {

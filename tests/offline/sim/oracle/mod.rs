@@ -98,7 +98,12 @@ pub struct Oracle {
 /// The facts about one lock token. Unless noted otherwise, each `u8` is a bit set of nodes.
 #[derive(Debug, Default)]
 pub struct Token {
-    id: u128,
+    /// The resources with which the token was granted to a caller.
+    pub keys: u8,
+    /// The nodes on which a watch has read the lock without this token, and those with it.
+    pub read_absent: u8,
+    pub read_present: u8,
+    pub id: u128,
     /// The whole token, if a wait queue has received it in an offer or a claim.
     pub text: Option<quorlock::Token>,
     pub client: usize,
@@ -194,7 +199,10 @@ impl Token {
     }
 
     fn may_be_denied(&self, quorum: u32) -> bool {
-        self.is_denied_with(self.repaired_denials.iter().fold(0, |all, it| all | it), quorum)
+        self.is_denied_with(
+            self.repaired_denials.iter().fold(self.read_absent, |all, it| all | it),
+            quorum,
+        )
     }
 
     fn is_denied_with(&self, repaired: u8, quorum: u32) -> bool {

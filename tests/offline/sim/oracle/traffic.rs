@@ -47,8 +47,11 @@ impl World {
             Command::Run { script: Script::Repair, .. } => {
                 let is_released = token.release_written & bit != 0;
                 // A client may discount a wait queue's grant, for example if it names an old round.
-                let is_there =
-                    token.heard_granted & !token.heard_denied & !token.admitted & bit != 0;
+                let is_there = token.heard_granted
+                    & !(token.heard_denied | token.read_absent)
+                    & !token.admitted
+                    & bit
+                    != 0;
                 let may_come = |link: &Link| {
                     link.node == n
                         && link.client_open

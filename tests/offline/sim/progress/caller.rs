@@ -53,6 +53,7 @@ pub struct Hold {
     pub token: Token,
     pub since: u64,
     pub valid_until: Time,
+    pub is_wanted: bool,
     lease: LeaseId,
 }
 
@@ -90,6 +91,9 @@ impl World {
             min_hold: Ttl::NONE,
         };
         self.engine(p).release_owned(now, hold.lease, owner, false);
+        if self.plan.processes[p].is_short_lived {
+            self.engine(p).clear_cache(now);
+        }
         self.observe_release(hold.lock);
         self.end_round(c);
     }
@@ -125,6 +129,11 @@ impl World {
             }
             Outcome::Extended { lease, result: Ok(until), .. }
             | Outcome::Shortened { lease, until } => self.set_validity(p, lease, until),
+            Outcome::Wanted { lease } => {
+                let c =
+                    self.find(p, |it| matches!(it, State::Holding(hold) if hold.lease == lease));
+                c.into_iter().for_each(|c| self.observe_wanted(c));
+            }
             Outcome::Lost { lease, reason } => {
                 self.trace(|| format!("p{p} loses a lock: {reason}"));
                 self.set_validity(p, lease, self.time());
@@ -159,6 +168,7 @@ impl World {
                 false => Supervision::Engine { keep_alive: Some(keep_alive) },
             },
             max_holders: if lock.kind == LockKind::Permit { self.plan.permits } else { 100 },
+            lease_cache: Ttl::round_up(Duration::from_nanos(host.lease_cache)),
             ..Spec::default()
         };
         self.observe_request(c);
@@ -171,10 +181,14 @@ impl World {
         let lock = slot.map_or(lock, |k| Lock::on(LockKind::Exclusive, k));
         self.trace(|| format!("c{c} of p{p} acquires {lock:?}"));
         let Grant { lease, token, valid_until, .. } = *grant;
-        let hold = Hold { lock, token, since: self.now, valid_until, lease };
+        let hold = Hold { lock, token, since: self.now, valid_until, lease, is_wanted: false };
         self.observe_grant(c, &hold);
         (self.callers[c].state, self.callers[c].wait) = (State::Holding(hold), None);
         self.at(self.now + length, Event::Act(c));
+        if self.plan.processes[p].watches {
+            let now = self.time();
+            self.engine(p).watch(now, lease);
+        }
     }
 
     fn failed(&mut self, c: usize, error: &AcquireError) {

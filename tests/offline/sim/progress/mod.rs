@@ -28,7 +28,7 @@ use scenes::Scene;
 use test_support::watchdog::watch;
 use world::World;
 
-use crate::sim::{Stop, fresh, number};
+use crate::sim::{Stop, fresh, number, world::CACHING};
 
 /// Runs one schedule, and returns the number of locks that were granted.
 pub fn run(seed: u64, traced: bool) -> Result<u64, Violation> {
@@ -54,6 +54,12 @@ fn every_scene_makes_progress() {
     }
 }
 
+#[test]
+fn every_scene_makes_progress_beside_caches() {
+    let seeds = (CACHING..CACHING + Scene::CYCLE).filter(|seed| Scene::of(*seed) != Scene::Steady);
+    seeds.for_each(|seed| assert!(hold(seed) > 0, "nothing is granted in schedule {seed}"));
+}
+
 /// Runs schedules that have stalled or starved under earlier designs of the waiters.
 #[test]
 fn known_hazards_are_harmless() {
@@ -66,7 +72,8 @@ fn known_hazards_are_harmless() {
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_fixed_and_fresh_schedules_make_progress() {
-    let grants: u64 = (0..1000).chain((fresh()..).take(1000)).map(hold).sum();
+    let seeds = [0, CACHING, fresh()].into_iter().flat_map(|first| first..first + 1000);
+    let grants: u64 = seeds.map(hold).sum();
     assert!(grants > 20_000, "only {grants} locks were granted");
 }
 
@@ -85,7 +92,8 @@ fn soak() {
             if i >= schedules.unwrap_or(u64::MAX / 2) {
                 break;
             }
-            grants.fetch_add(hold(first + i), Ordering::Relaxed);
+            let caching = if i % 3 == 0 { CACHING } else { 0 };
+            grants.fetch_add(hold(first + i + caching), Ordering::Relaxed);
             count.fetch_add(1, Ordering::Relaxed);
         }
     };

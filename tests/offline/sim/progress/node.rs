@@ -77,6 +77,7 @@ impl Node {
             Command::ScriptCall(call) => {
                 matches!(call.script, Acquire | AcquireShared | Permit | Repair | RepairListed)
             }
+            Command::CreateQueue { .. } if self.server.is_full => return OOM.into(),
             _ => command.sets_the_key(),
         };
         if !(self.server.is_full && takes_lock) {
@@ -195,6 +196,7 @@ fn keys_of<'a>(words: &'a [&'a [u8]]) -> &'a [&'a [u8]] {
         [b"EVAL" | b"EVALSHA", _, count, rest @ ..] => {
             &rest[..crate::sim::model::command::number(count) as usize]
         }
+        [b"MGET", keys @ ..] => keys,
         [b"SET" | b"GET" | b"PTTL" | b"DELEX" | b"DELIFEQ", ..] => &words[1..2],
         _ => &[],
     }

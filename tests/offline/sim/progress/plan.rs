@@ -45,6 +45,10 @@ pub struct Host {
     pub is_short_lived: bool,
     /// Whether the locker is a `LocalLocker`, which has one caller and extends nothing.
     pub is_local: bool,
+    /// The idle time of the lease cache, or zero.
+    pub lease_cache: u64,
+    /// Whether the holders ask for the wanted signal.
+    pub watches: bool,
 }
 
 /// The behaviour of one caller, which requests, holds and releases one lock in a loop.
@@ -110,6 +114,11 @@ impl Plan {
     /// Returns `true` if a waiter may have to poll, because a node cannot notify it or fails.
     pub fn may_poll(&self) -> bool {
         self.nodes.contains(&Service::Resp2) || self.fills_memory()
+    }
+
+    /// Returns the longest time for which a lease may be idle in a cache.
+    pub fn lease_cache(&self) -> u64 {
+        self.processes.iter().map(|host| host.lease_cache).max().unwrap_or(0)
     }
 
     pub fn fills_memory(&self) -> bool {

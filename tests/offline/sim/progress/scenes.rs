@@ -81,6 +81,14 @@ pub fn draw(scene: Scene, random: &mut Random) -> Plan {
     stage.finish()
 }
 
+/// Makes some of the processes of `plan` cache or watch their locks.
+pub fn add_caches(plan: &mut Plan, random: &mut Random) {
+    for host in plan.processes.iter_mut().filter(|host| !host.is_local) {
+        host.lease_cache = random.pick(&[0, 20 * MS, SECOND, SECOND]);
+        host.watches = random.permille(300);
+    }
+}
+
 struct Stage<'a> {
     plan: Plan,
     random: &'a mut Random,
@@ -332,6 +340,8 @@ impl<'a> Stage<'a> {
 
     fn process_at(&mut self, delay: u64) -> usize {
         self.plan.processes.push(Host {
+            lease_cache: 0,
+            watches: false,
             delays: vec![delay; self.plan.nodes.len()],
             has_channels: !self.random.permille(self.denials),
             is_adaptive: self.random.coin(),

@@ -12,7 +12,7 @@ use super::{
     process::{Life, Process},
     scenes::{self, Scene},
 };
-use crate::sim::{model::tracking::Tracking, random::Random};
+use crate::sim::{model::tracking::Tracking, random::Random, world::CACHING};
 
 pub struct World {
     pub plan: Plan,
@@ -64,7 +64,10 @@ pub enum Event {
 impl World {
     pub fn new(seed: u64, is_traced: bool) -> Self {
         let mut random = Random(seed);
-        let plan = scenes::draw(Scene::of(seed), &mut random);
+        let mut plan = scenes::draw(Scene::of(seed), &mut random);
+        if seed & CACHING != 0 {
+            scenes::add_caches(&mut plan, &mut random);
+        }
         let mut world = Self {
             now: 0,
             random,

@@ -82,6 +82,10 @@ impl World {
         if self.rivals(c).chain([c]).filter(is_trying).count() > 1 {
             bound += self.tie();
         }
+        // A cache learns only of the waiters in a queue, and a full node takes no entries.
+        if is_trying(&c) || self.plan.fills_memory() {
+            bound += self.plan.lease_cache();
+        }
         // One poll finds the lock free, and a second follows if the pollers split the nodes.
         if self.plan.may_poll() {
             bound += 2 * POLL;

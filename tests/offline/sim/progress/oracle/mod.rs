@@ -8,6 +8,7 @@ mod order;
 mod rates;
 mod rest;
 mod ties;
+mod watch;
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -34,6 +35,8 @@ pub enum Check {
     Tie,
     /// Later requests overtake a waiter a bounded number of times.
     Overtaking,
+    /// A holder that watches its lock hears of a waiter in bounded time, and only if there is one.
+    Wanted,
     /// A locker without requests or locks sends nothing.
     Silence,
     /// Lockers without requests or locks leave no keys, queues or tracked names on the nodes.
@@ -75,8 +78,8 @@ struct Key {
     changed_at: u64,
     /// The time until which some node may have had the token of a stopped process in this key.
     stranded_until: u64,
-    /// The token of the latest exclusive holder, and the number of times that it was handed off.
-    streak: Option<(Token, u32)>,
+    /// The token of the latest exclusive holder, the number of its handoffs, and its first grant.
+    streak: Option<(Token, u32, u64)>,
 }
 
 /// A caller's wait for a lock. It continues if the caller asks again right after a failure.
@@ -115,6 +118,7 @@ impl World {
     pub fn audit(&mut self) {
         self.find_stranded_keys();
         (0..self.callers.len()).for_each(|c| self.check_idle_time(c));
+        (0..self.callers.len()).for_each(|c| self.check_wanted(c));
         self.check_failed_tries();
         self.compare_rates();
         self.check_residue();

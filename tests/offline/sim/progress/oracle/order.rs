@@ -26,9 +26,11 @@ impl World {
     pub(super) fn check_order(&mut self, c: usize, hold: &Hold) {
         // A local handoff keeps the token, and has a limit of its own.
         let streak = &mut self.oracle.keys[hold.lock.keys.trailing_zeros() as usize].streak;
-        let handoffs = streak.filter(|(token, _)| *token == hold.token).map_or(0, |it| it.1 + 1);
-        *streak = Some((hold.token, handoffs));
-        if handoffs > self.plan.hand_overs {
+        let earlier = streak.filter(|(token, ..)| *token == hold.token);
+        let (handoffs, began) =
+            earlier.map_or((0, self.now), |(_, count, began)| (count + 1, began));
+        *streak = Some((hold.token, handoffs, began));
+        if handoffs > self.plan.hand_overs && !self.may_exceed_handoffs(c, hold.lock, began) {
             self.violated(Check::Overtaking, format!("c{c} is handoff number {handoffs}"));
         } else if handoffs == 0 {
             let since = self.callers[c].wait.expect("the winner has waited").since;

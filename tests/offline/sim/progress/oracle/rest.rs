@@ -22,7 +22,8 @@ impl World {
             let is_resting = matches!(caller.state, State::Pausing | State::Exiting | State::Done);
             is_resting.then_some(since.max(caller.rested_at))
         });
-        if let Some(since) = since.filter(|since| self.now > since + self.step()) {
+        let bound = self.plan.processes[p].lease_cache + self.step();
+        if let Some(since) = since.filter(|since| self.now > since + bound) {
             let what = format!("p{p} writes {} ms after its last lock", (self.now - since) / MS);
             self.violated(Check::Silence, what);
         }
@@ -35,7 +36,7 @@ impl World {
         }
         // The lockers clean up, the last reservation lapses, and the nodes notice its expiry.
         let done_since = *self.oracle.done_since.get_or_insert(self.now);
-        if self.now < done_since + self.step() + BLOCK + AUDIT {
+        if self.now < done_since + self.plan.lease_cache() + self.step() + BLOCK + AUDIT {
             return;
         }
         // Whatever a killed process has left must expire.

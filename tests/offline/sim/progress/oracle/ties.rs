@@ -24,8 +24,9 @@ impl World {
             rivals
                 .filter(|it| it.kind == LockKind::MultiResource)
                 .for_each(|it| lock.keys |= it.keys);
-            // A release may still have been on its way.
-            let since = requested_at.saturating_sub(self.oracle.round_trip);
+            // A release may still have been on its way, or the lease in a cache.
+            let since =
+                requested_at.saturating_sub(self.oracle.round_trip + self.plan.lease_cache());
             let is_held = self
                 .callers
                 .iter()

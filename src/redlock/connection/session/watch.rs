@@ -1,0 +1,117 @@
+//! Reads a held lock and its wait queue, and asks the server to report their next change.
+
+use std::time::Duration;
+
+use smallvec::SmallVec;
+
+use super::{Caller, Output, Purpose, Session};
+use crate::{
+    redlock::{
+        util::LeaseId,
+        wire::{
+            command::Invocation,
+            occupants::RivalId,
+            queue::{Ticket, queue_key},
+            snapshot::{self, Snapshot},
+        },
+    },
+    types::{Time, Ttl},
+};
+
+/// The holder for which a key is read.
+#[derive(Clone, Copy, Debug)]
+pub struct Watcher {
+    pub lease: LeaseId,
+    pub holder: RivalId,
+    /// The holder's own ticket, which a node that was repaired may still have.
+    pub ticket: Option<Ticket>,
+    pub ttl: Ttl,
+    pub tracks: bool,
+    /// The time after which an unanswered command closes the connection.
+    pub timeout: Duration,
+}
+
+/// What the read of one key shows to its holder. A failed read has the default value.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reading {
+    pub lacks_lock: bool,
+    pub has_waiter: bool,
+    /// `true` if the node will report the next change of the lock or its queue.
+    pub is_tracked: bool,
+    /// `true` for the last key of the lock.
+    pub is_last: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct PendingRead {
+    watcher: Watcher,
+    key: SmallVec<[u8; 64]>,
+    is_last: bool,
+}
+
+impl Session {
+    /// Returns `true` if the node can notify a holder of a new waiter.
+    pub fn can_report_waiters(&self) -> bool {
+        self.sends_notifications() && self.can_queue()
+    }
+
+    /// Reads each of `keys` and its queue. Returns `false` if nothing could be sent.
+    pub fn watch<'a>(
+        &mut self,
+        now: Time,
+        keys: impl Iterator<Item = &'a [u8]>,
+        watcher: Watcher,
+    ) -> bool {
+        let is_cluster_mode = self.identity().is_cluster_mode;
+        let mut keys =
+            keys.filter_map(|key| Some((key, queue_key(key, is_cluster_mode)?))).peekable();
+        if !self.accepts_optional_commands() || keys.peek().is_none() {
+            return false;
+        }
+        if !self.has_pending_replies() {
+            self.silent_since = now;
+        }
+        let (by, deadline) = (Invocation::Digest, now.after(watcher.timeout));
+        let watcher = Watcher { tracks: watcher.tracks && self.can_report_waiters(), ..watcher };
+        while let Some((key, queue)) = keys.next() {
+            if watcher.tracks {
+                self.expect(Purpose::Marker, by, deadline, |out| {
+                    snapshot::encode_create_queue(out, &queue, watcher.ttl);
+                });
+                self.track_next(deadline);
+            }
+            self.expect(Purpose::Watch, by, deadline, |out| {
+                snapshot::encode_read(out, key, &queue)
+            });
+            let is_last = keys.peek().is_none();
+            self.current.reads.push_back(PendingRead { watcher, key: key.into(), is_last });
+        }
+        true
+    }
+
+    /// Returns the lease for which the next reply is a read, if any.
+    pub fn next_reader(&self) -> Option<LeaseId> {
+        self.oldest().filter(|oldest| oldest.purpose == Purpose::Watch)?;
+        Some(self.current.reads.front()?.watcher.lease)
+    }
+
+    /// Handles the reply to the oldest unanswered read.
+    pub(super) fn read_answered(&mut self, now: Time, reply: Option<Snapshot>) -> Option<Output> {
+        let PendingRead { watcher, key, is_last } = self.current.reads.pop_front()?;
+        let mut reading = Reading { is_last, ..Reading::default() };
+        if let Some(Snapshot { holders, waiters }) = reply {
+            reading.lacks_lock = !holders.contains(&watcher.holder);
+            if !reading.lacks_lock {
+                reading.has_waiter = waiters.iter().flatten().any(|it| Some(*it) != watcher.ticket);
+                reading.is_tracked =
+                    watcher.tracks && waiters.is_some() && self.sends_notifications();
+            } else if watcher.tracks {
+                // No release cleans up here. A `leave` deletes an empty queue and, if it has a
+                // ticket, ends the tracking of an absent lock.
+                let (unused, deadline) = (Ticket::new(0, 0, 1), now.after(watcher.timeout));
+                self.leave_queues(now, [&*key], unused, Caller::None, deadline);
+            }
+        }
+        Some(Output::Reading { lease: watcher.lease, reading })
+    }
+}

@@ -1,0 +1,294 @@
+//! Runs the watches of held locks, by the rule in `rules/watch.rs`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use smallvec::SmallVec;
+
+use super::{Engine, Event};
+use crate::{
+    redlock::{
+        connection::session::{Caller, Reading, Watcher},
+        lease::{Lease, Phase},
+        rules::Watch,
+        util::{LeaseId, NodeId, NodeSet, Timers, names},
+        wire::{
+            occupants::RivalId,
+            queue::{Ticket, queue_key},
+        },
+    },
+    types::Time,
+};
+
+/// The watched leases, by slab slot.
+#[derive(Debug, Default)]
+pub(super) struct Watches {
+    by_slot: BTreeMap<u32, Watched>,
+    /// The hash of each watched name, with the slot of its lease.
+    by_name: BTreeSet<(u64, u32)>,
+    pub(super) timers: Timers,
+}
+
+/// The watch of one lease, which lasts through its handoffs.
+#[derive(Debug, Default)]
+pub(super) struct Watched {
+    pub(super) watch: Watch,
+    pub(super) signal: Signal,
+    /// When to release the lease if it is still idle.
+    pub(super) idle_until: Time,
+    /// The time of the lease's timer, which moves only backwards until it fires. Otherwise each
+    /// cache hit would change the event loop's deadline, and wake its thread.
+    due: Option<Time>,
+    /// The nodes that were read in the latest `READ_INTERVAL`, and the end of that interval.
+    resting: (NodeSet, Time),
+    /// The nodes on which other data under a watched name is too large to read.
+    unreadable: NodeSet,
+    /// When to read the nodes that report no changes.
+    poll_at: Time,
+    /// The hashes of the lock's keys, and those of their queues.
+    keys: SmallVec<[u64; 1]>,
+    queues: SmallVec<[u64; 2]>,
+}
+
+/// The state of the current holder's wanted signal.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum Signal {
+    #[default]
+    Off,
+    Armed,
+    Fired,
+}
+
+impl Watches {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_slot.is_empty()
+    }
+
+    pub(super) fn get(&self, id: LeaseId) -> Option<&Watched> {
+        self.by_slot.get(&id.slot())
+    }
+
+    pub(super) fn get_mut(&mut self, id: LeaseId) -> Option<&mut Watched> {
+        self.by_slot.get_mut(&id.slot())
+    }
+
+    /// Makes the timer of lease `id` fire no later than `at`.
+    pub(super) fn wake_by(&mut self, id: LeaseId, at: Time) {
+        if let Some(watched) = self.get_mut(id).filter(|it| it.due.is_none_or(|due| at < due)) {
+            watched.due = Some(at);
+            self.timers.set(id.slot(), at);
+        }
+    }
+}
+
+impl Engine {
+    /// Watches the lock `id` for its current holder. [`Event::Wanted`] reports the first waiter, and
+    /// [`Event::Lost`] the deletion of the lock.
+    pub fn watch(&mut self, now: Time, id: LeaseId) {
+        let nodes = self.nodes().collect();
+        if let Some(watched) = self.open_watch(id).filter(|it| it.signal == Signal::Off) {
+            watched.signal = Signal::Armed;
+            // A waiter that an earlier holder has seen may have left.
+            if watched.watch.is_recalled() {
+                watched.watch.invalidate(nodes);
+            }
+            self.settle(now, id);
+        }
+    }
+
+    /// Returns the watch of the held lock `id`, and creates it if necessary.
+    pub(super) fn open_watch(&mut self, id: LeaseId) -> Option<&mut Watched> {
+        let lease = self.leases.get(id).filter(|lease| lease.phase().is_held())?;
+        let Watches { by_slot, by_name, .. } = &mut self.watches;
+        Some(by_slot.entry(id.slot()).or_insert_with(|| {
+            let keys: SmallVec<_> = lease.keys().map(names::hash).collect();
+            by_name.extend(keys.iter().map(|hash| (*hash, id.slot())));
+            Watched { keys, ..Watched::default() }
+        }))
+    }
+
+    /// Returns the leases that may watch `name`, or all watched leases if it is `None`.
+    pub(super) fn watchers(&self, name: Option<&[u8]>) -> SmallVec<[LeaseId; 2]> {
+        let id = |slot: &u32| self.leases.id_at(*slot);
+        match name.map(names::hash) {
+            Some(hash) => {
+                let listed = self.watches.by_name.range((hash, 0)..=(hash, u32::MAX));
+                listed.filter_map(|(_, slot)| id(slot)).collect()
+            }
+            None => self.watches.by_slot.keys().filter_map(id).collect(),
+        }
+    }
+
+    /// Acts on the state of the watch of lease `id`, if it has one.
+    #[cold]
+    pub(super) fn settle_watch(&mut self, now: Time, id: LeaseId) {
+        let Some(lease) = self.leases.get(id).filter(|_| self.watches.get(id).is_some()) else {
+            return;
+        };
+        if !lease.phase().is_held() {
+            return self.close_watch(now, id);
+        }
+        self.signal_local_waiter(id);
+        self.read_outdated(now, id);
+        self.settle_retention(now, id);
+    }
+
+    /// Fires the signal of lease `id` if a request waits for it in the local queue. Only the waiters
+    /// for an exclusive lock stay out of the nodes' queues.
+    pub(super) fn signal_local_waiter(&mut self, id: LeaseId) {
+        let lease = self.leases.get(id).filter(|lease| lease.kind().is_exclusive());
+        if lease.is_some_and(|lease| self.waiters.head(lease.kind(), lease.key()).is_some()) {
+            self.signal(id);
+        }
+    }
+
+    fn signal(&mut self, id: LeaseId) {
+        if let Some(watched) = self.watches.get_mut(id).filter(|it| it.signal == Signal::Armed) {
+            watched.signal = Signal::Fired;
+            self.emit(Event::Wanted { lease: id });
+        }
+    }
+
+    /// Reads the nodes on which the watch of lease `id` is outdated, or sets the timer for that.
+    fn read_outdated(&mut self, now: Time, id: LeaseId) {
+        let Watches { by_slot, by_name, .. } = &mut self.watches;
+        let Some((lease, watched)) = self.leases.get(id).zip(by_slot.get_mut(&id.slot())) else {
+            return;
+        };
+        let Watched { watch, signal, resting, poll_at, queues, unreadable, .. } = watched;
+        let has_signal = *signal != Signal::Off;
+        if watch.is_recalled() && !has_signal {
+            return;
+        }
+        let is_useful = |node: &NodeId| match &self.sessions[node.index()] {
+            session if has_signal => session.is_ready(),
+            session => session.can_report_waiters(),
+        };
+        let nodes = lease.watchable().without(*unreadable).filter(is_useful).collect();
+        watch.confine_to(nodes);
+        if has_signal && *poll_at <= now {
+            *poll_at = now.after(POLL_INTERVAL);
+            watch.invalidate(watch.untracked());
+        }
+        if resting.1 <= now && !watch.outdated(nodes).is_empty() {
+            *resting = (NodeSet::default(), now.after(READ_INTERVAL));
+        }
+        for node in watch.outdated(nodes).without(resting.0) {
+            let session = &mut self.sessions[node.index()];
+            let is_cluster_mode = session.identity().is_cluster_mode;
+            for queue in lease.keys().filter_map(|key| queue_key(key, is_cluster_mode)) {
+                let hash = names::hash(&queue);
+                queues.extend(by_name.insert((hash, id.slot())).then_some(hash));
+            }
+            let timeout = lease.overdue(now, self.settings.connect_timeout).since(now);
+            // Only the release of a locker that uses the queue deletes an empty one.
+            let watcher = watcher(id, lease, self.settings.wait_queue, timeout);
+            resting.0.insert(node);
+            watch.read_sent(node);
+            if !session.watch(now, lease.keys(), watcher) {
+                watch.key_read(node, false, false);
+                watch.read_ended(node);
+            }
+        }
+        let read_at = (!watch.outdated(nodes).is_empty()).then_some(resting.1);
+        let poll_at = (has_signal && !watch.untracked().is_empty()).then_some(*poll_at);
+        Time::earliest(read_at, poll_at).into_iter().for_each(|at| self.watches.wake_by(id, at));
+    }
+
+    fn close_watch(&mut self, now: Time, id: LeaseId) {
+        let Some(watched) = self.watches.by_slot.remove(&id.slot()) else {
+            return;
+        };
+        for hash in watched.keys.iter().chain(&watched.queues) {
+            self.watches.by_name.remove(&(*hash, id.slot()));
+        }
+        self.watches.timers.reset(id.slot());
+        let lease = self.leases.get(id).filter(|it| !matches!(it.phase(), Phase::Releasing { .. }));
+        self.delete_empty_queues(now, id, lease.map(Lease::watchable).unwrap_or_default());
+    }
+
+    /// Deletes the queues of lease `id` on `nodes` if they are empty, which ends their tracking.
+    pub(super) fn delete_empty_queues(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
+        if let Some(lease) = self.leases.get(id).filter(|_| self.settings.wait_queue) {
+            let overdue = lease.overdue(now, self.settings.connect_timeout);
+            for node in nodes {
+                let session = &mut self.sessions[node.index()];
+                session.leave_queues(now, lease.keys(), Ticket::NONE, Caller::None, overdue);
+            }
+        }
+    }
+}
+
+// Events.
+impl Engine {
+    pub(super) fn handle_reading(&mut self, now: Time, node: NodeId, id: LeaseId, read: Reading) {
+        let id = self.leases.latest(id).unwrap_or(id);
+        let Some((lease, watched)) = self.leases.get_mut(id).zip(self.watches.get_mut(id)) else {
+            return;
+        };
+        watched.watch.key_read(node, read.has_waiter, read.is_tracked);
+        if read.is_last {
+            watched.watch.read_ended(node);
+        }
+        if read.lacks_lock {
+            lease.record_absence(node);
+            // A repair or a repeated acquire may follow.
+            watched.watch.invalidate(node.into());
+        }
+        if read.has_waiter {
+            self.signal(id);
+        }
+        self.settle(now, id);
+    }
+
+    /// Handles a change of the key `name` on `node`, or of any key if it is `None`.
+    pub(super) fn watched_key_changed(&mut self, now: Time, node: NodeId, name: Option<&[u8]>) {
+        self.update_watches(now, name, |watched| {
+            match name.is_some_and(|name| watched.queues.contains(&names::hash(name))) {
+                // A busy queue has nothing new to tell.
+                true if watched.signal == Signal::Fired && watched.watch.is_recalled() => {}
+                true => watched.watch.queue_changed(node),
+                false => watched.watch.invalidate(node.into()),
+            }
+        });
+    }
+
+    /// Keeps the watch that has caused an oversized reply from closing the next connection too.
+    pub(super) fn skip_oversized_read(&mut self, node: NodeId) {
+        let id = self.sessions[node.index()].next_reader().and_then(|id| self.leases.latest(id));
+        if let Some(watched) = id.and_then(|id| self.watches.get_mut(id)) {
+            watched.unreadable.insert(node);
+        }
+    }
+
+    /// Ends the watches on `node`, whose connection has closed.
+    pub(super) fn reset_watches_on(&mut self, now: Time, node: NodeId) {
+        self.update_watches(now, None, |watched| watched.watch.disconnected(node));
+    }
+
+    fn update_watches(&mut self, now: Time, name: Option<&[u8]>, update: impl Fn(&mut Watched)) {
+        let ids = self.watchers(name);
+        ids.iter().for_each(|id| self.watches.get_mut(*id).into_iter().for_each(&update));
+        ids.into_iter().for_each(|id| self.settle(now, id));
+    }
+
+    pub(super) fn watch_timeout(&mut self, now: Time, id: LeaseId) {
+        self.watches.get_mut(id).into_iter().for_each(|watched| watched.due = None);
+        self.settle(now, id);
+    }
+}
+
+fn watcher(id: LeaseId, lease: &Lease, tracks: bool, timeout: Duration) -> Watcher {
+    let holder = RivalId::of(lease.token().as_bytes());
+    Watcher { lease: id, holder, ticket: lease.ticket(), ttl: lease.ttl(), tracks, timeout }
+}
+
+/// The interval within which a watch reads a node only once. Every reader of a shared lock changes
+/// its key, and would otherwise cause a read by each of the others.
+const READ_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The interval at which a holder with a signal reads a node that reports no changes.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);

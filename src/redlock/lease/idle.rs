@@ -1,0 +1,106 @@
+//! A lease between two holders in this process, and what its watch needs to know of it.
+
+use std::time::Duration;
+
+use super::{Lease, acquire::FencingState, hold::least_validity};
+use crate::{
+    redlock::{
+        request::Spec,
+        util::{NodeId, NodeSet},
+    },
+    types::{Drift, Time, Ttl},
+};
+
+/// The state that decides whether a lease outlasts its holder.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Retention {
+    /// The latest holder's `lease_cache` setting.
+    cache_for: Ttl,
+    is_forbidden: bool,
+    is_idle: bool,
+}
+
+impl Retention {
+    pub(super) fn begin_hold(&mut self, spec: &Spec<'_>) {
+        self.cache_for = if spec.is_cached() { spec.lease_cache } else { Ttl::NONE };
+        self.is_idle = false;
+    }
+}
+
+impl Lease {
+    /// Returns `true` if the last holder has ended and the engine has kept the lock.
+    pub fn is_idle(&self) -> bool {
+        self.hold.retention.is_idle
+    }
+
+    /// Returns `true` if the latest holder has asked for the lease cache.
+    pub fn is_cached(&self) -> bool {
+        self.hold.retention.cache_for != Ttl::NONE
+    }
+
+    /// Returns `true` if the lease may become or stay idle.
+    pub fn may_idle(&self) -> bool {
+        self.phase.is_held() && !self.hold.retention.is_forbidden
+    }
+
+    pub fn forbid_idling(&mut self) {
+        self.hold.retention.is_forbidden = true;
+    }
+
+    /// Returns until when the cache may keep the lease if it is released at `now`. After that, it
+    /// could not serve a request like the current holder's.
+    pub fn cacheable_until(&self, now: Time, drift: Drift) -> Option<Time> {
+        let is_reusable = self.kind().is_plain()
+            && self.is_transferable(now)
+            && self.deferred().is_none()
+            && self.extensions.read(|it| it.awaited(self.phase)) == 0
+            && !self.fencing.read(FencingState::is_used_up);
+        let least = least_validity(self.ttl.validity(drift), self.schedule().is_some());
+        let idle_end = now.after(self.hold.retention.cache_for.duration());
+        Some(idle_end.min(self.valid_until.before(least))).filter(|end| is_reusable && now < *end)
+    }
+
+    /// Returns when a lock that passes between local waiters must return to the nodes.
+    pub fn local_until(&self) -> Time {
+        self.acquired_at().after(self.round_trip() + LOCAL_MAX)
+    }
+
+    pub fn was_handed_off(&self) -> bool {
+        self.hold.streak.has_begun()
+    }
+
+    /// Lifts the limit on handoffs until `end`. A time in the past restores it.
+    pub fn exempt_until(&mut self, end: Time) {
+        self.hold.streak.exempt_until(end);
+    }
+
+    /// Ends the current hold and its keep-alive. Returns when the next extension was due.
+    pub fn begin_idling(&mut self, now: Time) -> Option<Time> {
+        let next_extension = self.next_scheduled();
+        self.hold.retention.is_idle = true;
+        self.set_schedule(now, None);
+        next_extension
+    }
+
+    /// Returns the TTL of the latest acquire or extension.
+    pub fn ttl(&self) -> Ttl {
+        self.ttl
+    }
+
+    /// Returns the nodes that have the lock, or may have it by the time that they run a new command.
+    pub fn watchable(&self) -> NodeSet {
+        self.nodes.holders() | self.nodes.setting()
+    }
+
+    /// Records that a read has not found the lock on `node`. That is a refusal only if the node's
+    /// grant came first.
+    pub fn record_absence(&mut self, node: NodeId) {
+        if self.nodes.holders().contains(node) {
+            self.deny(node);
+        }
+    }
+}
+
+/// How long handoffs may continue while no waiter is seen. Tries and other libraries join no queue,
+/// so the lock must still return to the nodes.
+const LOCAL_MAX: Duration = Duration::from_millis(50);

@@ -1,0 +1,98 @@
+//! What a holder knows about the waiters for its lock.
+//!
+//! The holder reads the lock and its wait queue on each node. The same command makes the node track
+//! both keys, so every waiter is either in the reply or causes a notification. A waiter joins a
+//! quorum of queues, so a holder that watches a quorum learns of it. `tests/offline/watch_model.rs`
+//! checks this. Mutual exclusion does not depend on it.
+
+use crate::redlock::{
+    quorum::Quorum,
+    util::{NodeId, NodeSet},
+};
+
+/// The state of one lock's watch on each node.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+pub struct Watch {
+    /// The nodes that have yet to answer a read.
+    reading: NodeSet,
+    /// The nodes whose latest read, answered or not, is not known to be outdated.
+    current: NodeSet,
+    /// The nodes that will report the next change, or are expected to once they are read.
+    tracking: NodeSet,
+    is_recalled: bool,
+}
+
+impl Watch {
+    /// Returns those of `nodes` that should be read now.
+    pub fn outdated(&self, nodes: NodeSet) -> NodeSet {
+        nodes.without(self.current | self.reading)
+    }
+
+    /// Returns the nodes that have answered, but will not report changes.
+    pub fn untracked(&self) -> NodeSet {
+        self.current.without(self.tracking | self.reading)
+    }
+
+    /// Returns `true` if a wait queue has had a waiter or has changed.
+    pub fn is_recalled(&self) -> bool {
+        self.is_recalled
+    }
+
+    /// Returns `true` if no waiter is known, and a quorum would reveal one.
+    pub fn is_quiet(&self, quorum: Quorum) -> bool {
+        !self.is_recalled && quorum.is_met_by(self.tracking)
+    }
+
+    /// Returns `true` if the watch is quiet, and a quorum has confirmed that.
+    pub fn is_confirmed(&self, quorum: Quorum) -> bool {
+        !self.is_recalled && quorum.is_met_by(self.confirmed())
+    }
+
+    fn confirmed(&self) -> NodeSet {
+        self.tracking.within(self.current).without(self.reading)
+    }
+
+    pub fn read_sent(&mut self, node: NodeId) {
+        self.reading.insert(node);
+        self.current.insert(node);
+        self.tracking.insert(node);
+    }
+
+    /// Records the reply of `node` for one of the lock's keys.
+    pub fn key_read(&mut self, node: NodeId, has_waiter: bool, is_tracked: bool) {
+        self.is_recalled |= has_waiter;
+        if !is_tracked {
+            self.tracking.remove(node);
+        }
+    }
+
+    /// Records that `node` has replied for all keys.
+    pub fn read_ended(&mut self, node: NodeId) {
+        self.reading.remove(node);
+    }
+
+    /// Records that `nodes` must be read again, for example because the lock's key has changed.
+    pub fn invalidate(&mut self, nodes: NodeSet) {
+        self.current = self.current.without(nodes);
+    }
+
+    /// Records that a wait queue has changed on `node`. That recalls the lock without another read,
+    /// which would cost the waiter a round trip. During a read, the change may be an old one.
+    pub fn queue_changed(&mut self, node: NodeId) {
+        self.is_recalled |= self.tracking.without(self.reading).contains(node);
+        self.invalidate(node.into());
+    }
+
+    /// Forgets `node`, whose connection has closed.
+    pub fn disconnected(&mut self, node: NodeId) {
+        self.reading.remove(node);
+        self.current.remove(node);
+        self.tracking.remove(node);
+    }
+
+    /// Stops relying on all but `nodes`, because the others lack the lock.
+    pub fn confine_to(&mut self, nodes: NodeSet) {
+        self.current = self.current.within(nodes);
+        self.tracking = self.tracking.within(nodes);
+    }
+}

@@ -1,0 +1,75 @@
+//! Checks that a holder that watches its lock learns of the waiters in other processes.
+
+use quorlock::internal::kind::LockKind;
+
+use super::{Check, POLL};
+use crate::sim::progress::{
+    caller::State,
+    plan::{Lock, MS, Patience},
+    world::World,
+};
+
+impl World {
+    /// Returns `true` if caller `c` may get `lock` beyond the limit on handoffs, in a streak that
+    /// `began` then.
+    pub(super) fn may_exceed_handoffs(&self, c: usize, lock: Lock, began: u64) -> bool {
+        let caches = self.plan.processes[self.callers[c].habit.process].lease_cache > 0;
+        // A cache does not wait for the first reply to its watch, which follows the first hold.
+        let first_hold = self.rivals(c).chain([c]).map(|it| self.callers[it].habit.hold).max();
+        let watched_from = if caches { began + first_hold.unwrap_or(0) } else { 0 };
+        let waited = self.known_waiter(c, lock).map(|since| since.max(watched_from));
+        self.plan.hand_overs > 0
+            && (caches || self.now <= began + LOCAL_MAX + self.oracle.round_trip)
+            && waited.is_none_or(|since| self.now <= since + self.oracle.round_trip)
+    }
+
+    /// Checks that the signal of caller `c` has fired if its lock has had a waiter for long enough.
+    pub(super) fn check_wanted(&mut self, c: usize) {
+        let watches = self.plan.processes[self.callers[c].habit.process].watches;
+        let hold = self.callers[c].hold(self.time()).filter(|hold| watches && !hold.is_wanted);
+        let since = hold.and_then(|hold| Some(self.known_waiter(c, hold.lock)?.max(hold.since)));
+        let bound = self.step() + if self.plan.may_poll() { POLL } else { 0 };
+        if since.is_some_and(|since| self.now > since + bound) {
+            self.violated(Check::Wanted, format!("c{c} does not hear of a waiter"));
+        }
+    }
+
+    /// Records the signal of caller `c`, and checks that another request explains it.
+    pub fn observe_wanted(&mut self, c: usize) {
+        self.trace(|| format!("c{c} hears of a waiter"));
+        let has_rival = self.rivals(c).map(|it| &self.callers[it]).any(|rival| {
+            rival.wait.is_some() || rival.rested_at > 0 && rival.rested_at + self.step() >= self.now
+        });
+        // A stopped process leaves its entry behind, or reads the news late.
+        if !has_rival && self.plan.faults.is_empty() {
+            self.violated(Check::Wanted, format!("c{c} hears of a waiter that does not exist"));
+        }
+        if let State::Holding(hold) = &mut self.callers[c].state {
+            hold.is_wanted = true;
+        }
+    }
+
+    /// Returns since when caller `c` can have seen another process in the queues of `lock`.
+    fn known_waiter(&self, c: usize, lock: Lock) -> Option<u64> {
+        let has_queue = self.plan.has_queue && !self.plan.fills_memory();
+        let running_since = self.running_since(c).filter(|_| has_queue)?;
+        let joined_at = |other: usize| {
+            let (habit, wait) = (self.callers[other].habit, self.callers[other].wait?);
+            // A request for several keys or slots may be queued for another one.
+            let is_queued = habit.patience == Patience::Patient
+                && habit.process != self.callers[c].habit.process
+                && !matches!(habit.lock.kind, LockKind::MultiResource | LockKind::AnySlot)
+                && habit.lock.overlaps(lock)
+                && !habit.lock.shares_with(lock);
+            // It joins only after the requests ahead of it on its own locker.
+            let peers = self.rivals(other).map(|it| &self.callers[it]);
+            let peers = peers.filter(|it| it.habit.process == habit.process);
+            let since = peers.fold(wait.requested_at, |since, peer| since.max(peer.rested_at));
+            Some(since.max(self.running_since(other).filter(|_| is_queued)?) + self.step())
+        };
+        Some(self.rivals(c).filter_map(joined_at).min()?.max(running_since))
+    }
+}
+
+/// How long a lock may pass between the callers of one process while no other waits.
+const LOCAL_MAX: u64 = 50 * MS;
