@@ -125,7 +125,7 @@ build_release() {
     build "$package"
 }
 
-if [[ ,$cells, == *,release,* ]] && git cat-file -e "$release^{commit}" 2>/dev/null; then
+if [[ ,$cells, =~ ,(cache|release), ]] && git cat-file -e "$release^{commit}" 2>/dev/null; then
     export QUORLOCK_BENCH_RELEASE=$release
 fi
 if [ -z "${QUORLOCK_BENCH_IS_BUILT:-}" ]; then

@@ -70,7 +70,7 @@ summary() {
 ## Summary
 
 Each figure is another client's result divided by that of quorlock's \`Locker\`: for latency, more than 1x means that
-quorlock is faster. "Failed" means that the client hung or returned errors. Clients and servers share $(nproc) cores
+quorlock is faster, and less than 1x that the other client wins. "Failed" means that the client hung or returned errors. Clients and servers share $(nproc) cores
 ([test setup](#test-setup)). The linked sections have the absolute figures and sample counts.
 
 | Measurement | Relative to quorlock |

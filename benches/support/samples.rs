@@ -37,6 +37,10 @@ impl Sorted {
         self.0.len()
     }
 
+    pub fn mean(&self) -> Duration {
+        self.0.iter().sum::<Duration>().div_f64(self.len() as f64)
+    }
+
     pub fn median(&self) -> Duration {
         self.at(50.0)
     }

@@ -10,6 +10,7 @@
 //! | --- | --- |
 //! | `locker PAIRS` | The median time of a blocking `Locker`'s acquire and release, in µs |
 //! | `local PAIRS` | The same for a `LocalLocker` |
+//! | `acquire NAME` | The time of one acquire of that resource, in µs |
 //! | `tasks COUNT MILLIS` | The pairs per second of tasks that share a `Locker` |
 
 use std::time::{Duration, Instant};
@@ -34,6 +35,11 @@ fn main() -> Result<()> {
             }
             ["local", pairs] => {
                 latency(pairs.parse()?, || Ok(local.lock(&resource).acquire()?.release()?))?
+            }
+            ["acquire", resource] => {
+                let started = Instant::now();
+                let _guard = locker.lock(resource).acquire()?;
+                started.elapsed().as_secs_f64() * 1e6
             }
             ["tasks", count, millis] => {
                 let time = Duration::from_millis(millis.parse()?);

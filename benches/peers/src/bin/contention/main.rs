@@ -6,19 +6,20 @@
 //!
 //! | Argument | Values | Default |
 //! | --- | --- | --- |
-//! | `cells=` | `half`, `8`, `32`, `keys`, `crowd`, `burst`, `ties`, `recovery`, `frozen`, `release` | all |
+//! | `cells=` | `half`, `8`, `32`, `keys`, `crowd`, `burst`, `ties`, `recovery`, `frozen`, `cache`, `release` | all |
 //! | `contenders=` | `ideal`, `postgres`, `etcd`, `rslock`, `quorlock`, `confirmed`, `stopped`, `confirmed-stopped` | all |
 //! | `seconds=` | the measured time per cell and contender | 12 |
 //! | `topology=` | `zones`, `uniform` | `zones` |
 //!
 //! Lists are separated by commas. The cells from `crowd` on always measure plain quorlock. In
 //! `recovery` and `release`, `seconds=` sets the number of rounds. `burst`, `ties` and `frozen` ignore
-//! it, and only `frozen` uses the topology. Plots are drawn only with the default contenders and topology,
+//! it, and only `frozen` and `cache` use the topology. Plots are drawn only with the default contenders and topology,
 //! so that a partial run does not replace them.
 //!
 //! The run fails if two clients hold a lock at the same time, or if an acquire fails.
 
 mod burst;
+mod cache;
 mod calibration;
 mod cell;
 mod command_log;
@@ -86,6 +87,7 @@ fn run() -> Result<()> {
                 report.recoveries(&results.recoveries, recovery::rounds(time));
             }
             Cell::Frozen => report.frozen(results.frozen.insert(frozen::measure(topology)?)),
+            Cell::Cache => report.cache(results.cache.insert(cache::measure(topology, time)?)),
             Cell::Release => {
                 results.release = release::measure(time)?;
                 report.release(results.release.as_ref());

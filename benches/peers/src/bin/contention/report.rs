@@ -3,6 +3,7 @@
 use crate::{
     Result,
     burst::{self, Bursts},
+    cache::{self, Cache},
     calibration::RoundTrips,
     contender::Contender,
     crowd::Crowd,
@@ -175,6 +176,8 @@ impl Report {
              the end of the pause until 100 consecutive grants have had 90 % of the undisturbed rate.",
             bursts.baton.as_secs_f64()
         ));
+        let baton = [("ideal queue", Some(ratio(bursts.baton, bursts.scenes[1].time)))];
+        self.section.summary_row("Time to serve a burst of 1,000 waiters", baton);
         let columns =
             ["burst", "served", "time (s)", "node CPU per waiter (µs)", "unrelated failures"];
         self.section.table(&columns, &rows);
@@ -193,6 +196,34 @@ impl Report {
         ));
         let columns = ["running nodes", "rounds without one winner", "slowest try (ms)", "max"];
         self.section.table(&columns, &ties.iter().map(row).collect::<Vec<_>>());
+    }
+
+    pub fn cache(&mut self, Cache { comparisons, singles, .. }: &Cache) {
+        self.section.paragraph(format!(
+"The lease cache, with an idle time of {} s and the many-key load on {} keys. Each locker owns \
+             an equal share of the keys, and affinity is the share of its requests for those. The targets \
+             for hits and recalls compare medians of {} rounds with a free acquire, which took {:.2} ms \
+             and counts as one round trip.",
+cache::IDLE.as_secs(), cache::LOAD.keys(), cache::ROUNDS, millis(singles.free)
+));
+        let mut rows = Vec::new();
+        for it in comparisons {
+            self.section.summary_row(
+                &format!("Mean wait with the lease cache, {}", it.title),
+                [("cache off", Some(it.mean_ratio().recip()))],
+            );
+            for (state, Outcome { waits, commands, .. }) in
+                [("off", &it.uncached), ("on", &it.cached)]
+            {
+                let figures = [millis(waits.mean()), millis(waits.p99()), commands.unwrap_or(0.0)];
+                let figures = figures.map(|figure| format!("{figure:.2}"));
+                rows.push([it.title.into(), state.into()].into_iter().chain(figures).collect());
+            }
+        }
+        self.section.table(
+            &["routing", "cache", "mean wait (ms)", "p99", "commands per node and lock"],
+            &rows,
+        );
     }
 
     pub fn recoveries(&mut self, recoveries: &[Recovery], rounds: usize) {

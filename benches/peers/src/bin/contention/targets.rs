@@ -2,6 +2,7 @@
 
 use crate::{
     burst::{Bursts, SCENES},
+    cache::{Cache, HOT_THREADS},
     contender::Contender,
     crowd::Crowd,
     frozen::{self, Frozen},
@@ -23,6 +24,7 @@ pub struct Results {
     pub ties: Option<[Ties; 2]>,
     pub recoveries: Vec<Recovery>,
     pub frozen: Option<Frozen>,
+    pub cache: Option<Cache>,
     pub release: Option<Comparison>,
 }
 
@@ -99,6 +101,7 @@ pub fn rows(results: &Results) -> Vec<Vec<String>> {
         let title = format!("idle time (s), {} frozen waiters", frozen::WAITERS);
         rows.push(at_most(title, idle.as_secs_f64(), IDLE_LIMIT));
     }
+    rows.extend(results.cache.iter().flat_map(cache_rows));
     rows.extend(results.release.iter().flat_map(release_rows));
     rows
 }
@@ -119,6 +122,34 @@ fn burst_rows(bursts: &Bursts) -> [Vec<String>; 5] {
         ("burst of 1,000: recovery from a pause (s)", bursts.recovery(), 3.0),
     ]
     .map(|(title, result, limit)| at_most(title.into(), result, limit))
+}
+
+fn cache_rows(Cache { comparisons, singles, hot_per_second }: &Cache) -> Vec<Vec<String>> {
+    let trips = |time: std::time::Duration| time.div_duration_f64(singles.free);
+    let mut rows =
+        vec![at_most("cache hit: % of a free acquire".into(), 100.0 * trips(singles.hit), 0.2)];
+    for (it, limit) in comparisons.iter().zip([0.4, 0.6, 1.1]) {
+        rows.push(at_most(
+            format!("mean wait, {}: cached/uncached", it.title),
+            it.mean_ratio(),
+            limit,
+        ));
+    }
+    let [sticky, ..] = comparisons;
+    if let Some((cached, uncached)) = sticky.cached.commands.zip(sticky.uncached.commands) {
+        rows.push(at_most(
+            format!("commands, {}: cached/uncached", sticky.title),
+            cached / uncached,
+            0.5,
+        ));
+    }
+    rows.push(at_most("recall: round trips".into(), trips(singles.recall), 3.3));
+    if let Some((commit, time)) = &singles.old_recall {
+        rows.push(at_most(format!("recall by {commit}: round trips"), trips(*time), 3.3));
+    }
+    let title = format!("{HOT_THREADS} threads on one lock: locks per round trip");
+    rows.push(at_least(title, hot_per_second * singles.free.as_secs_f64(), 50.0));
+    rows
 }
 
 fn release_rows(comparison: &Comparison) -> impl Iterator<Item = Vec<String>> {

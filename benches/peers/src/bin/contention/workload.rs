@@ -14,7 +14,7 @@ use crate::{
     exclusion::Exclusion,
     load::Load,
     locks::Lock,
-    network::Topology,
+    network::{Network, Topology},
     support::samples::{Samples, Sorted},
     zipf::Zipf,
 };
@@ -51,10 +51,20 @@ pub fn measure(
     time: Duration,
 ) -> Result<Outcome> {
     let mut deployment = contender.deploy(load, topology)?;
-    let (network, nodes) = (&deployment.network, deployment.running_nodes);
+    let nodes = (&deployment.network, deployment.running_nodes);
+    measure_workers(&mut deployment.workers, nodes, load, time)
+}
+
+/// Measures connected workers, and counts the commands on the first `nodes` nodes of `network`.
+pub fn measure_workers(
+    workers: &mut [Box<dyn Lock>],
+    (network, nodes): (&Network, usize),
+    load: Load,
+    time: Duration,
+) -> Result<Outcome> {
     let start = Instant::now() + WARM_UP;
     let window = start..start + time;
-    let (records, (commands, lateness)) = run(&mut deployment.workers, load, &window, || {
+    let (records, (commands, lateness)) = run(workers, load, &window, || {
         thread::sleep(window.start.saturating_duration_since(Instant::now()));
         let before = network.commands_per_node(nodes);
         network.take_lateness();
@@ -115,7 +125,7 @@ fn work(
     loop {
         let remaining = window.end.saturating_duration_since(Instant::now());
         thread::sleep(exponential(load.think_time(), &mut random).min(remaining));
-        let key = zipf.draw(&mut random);
+        let key = lock.route(zipf.draw(&mut random), &mut random);
         let requested = Instant::now();
         if requested >= window.end {
             return Ok(record);

@@ -22,6 +22,11 @@ pub type Release<'a> = Box<dyn FnOnce() -> Result<()> + 'a>;
 
 /// One worker's access to the locks.
 pub trait Lock: Send {
+    /// Returns the key that this worker requests in place of the drawn `key`.
+    fn route(&self, key: usize, _random: &mut ::quorlock::testing::random::Random) -> usize {
+        key
+    }
+
     /// Blocks until the worker holds the lock with the index `key`.
     fn acquire(&mut self, key: usize) -> Result<Release<'_>>;
 }

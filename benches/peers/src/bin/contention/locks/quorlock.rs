@@ -7,8 +7,8 @@ use crate::Result;
 
 #[derive(Clone)]
 pub struct Quorlock {
-    locker: Locker,
-    fencing: Option<Fencing>,
+    pub locker: Locker,
+    pub fencing: Option<Fencing>,
 }
 
 impl Quorlock {

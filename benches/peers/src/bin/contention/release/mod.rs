@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use quorlock::testing::Servers;
 
-pub use self::spread::Spread;
-use self::{probe::Probe, spread::median};
+use self::spread::median;
+pub use self::{probe::Probe, spread::Spread};
 use crate::{Result, network::NODES};
 
 /// The variable with the commit of the release, if the script has built it.
@@ -76,9 +76,14 @@ pub struct Row {
     pub repeat: Spread,
 }
 
+/// Returns the commit of the release, if the script has built it.
+pub fn commit() -> Option<String> {
+    std::env::var(RELEASE).ok()
+}
+
 /// Returns `None` if the script has not built the release.
 pub fn measure(time: Duration) -> Result<Option<Comparison>> {
-    let Ok(commit) = std::env::var(RELEASE) else { return Ok(None) };
+    let Some(commit) = commit() else { return Ok(None) };
     let servers = Servers::start(NODES)?;
     let urls = servers.patient_urls();
     let earlier = format!("uncontended-{commit}");
