@@ -50,7 +50,7 @@ impl Credentials {
 }
 
 /// Confidential bytes, which `Debug` prints as `***`.
-#[derive(Clone)]
+#[derive(Clone, Eq, PartialEq)]
 pub struct Secret(Box<[u8]>);
 
 impl Secret {

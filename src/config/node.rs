@@ -159,10 +159,12 @@ impl NodeConfig {
 
     /// Sets a file to read the password from, as an alternative to [`password`](Self::password).
     ///
-    /// The file is read each time a connection authenticates, so a rotated password, such as a
-    /// mounted secret, takes effect without a restart. A byte order mark and trailing line endings
-    /// are ignored: see [`FileKind`](crate::FileKind). If reading the file blocks, later connection
-    /// attempts use the password that was last read.
+    /// The file is read for each new connection. A thread also reads it once a second, unless it is a
+    /// pipe. If the password has changed, open connections log in again, as after
+    /// [`set_credentials`](crate::Locker::set_credentials). A `LocalLocker` does so in its next call.
+    ///
+    /// A byte order mark and trailing line endings are ignored: see [`FileKind`](crate::FileKind). If
+    /// reading the file blocks, later connection attempts use the password that was last read.
     ///
     /// By default, no file is used.
     pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {

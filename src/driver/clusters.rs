@@ -100,7 +100,12 @@ impl ClusterNode {
         network: &mut Network,
         engine: &mut Engine,
     ) {
-        if let Some(server) = self.links.iter().position(|id| *id == link).and_then(ServerId::at) {
+        if let IoEvent::PasswordChanged(credentials) = event {
+            self.router.set_credentials(&credentials);
+            engine.set_credentials(now, self.node, credentials);
+        } else if let Some(server) =
+            self.links.iter().position(|id| *id == link).and_then(ServerId::at)
+        {
             self.route(now, server, event, network);
         }
         self.forward_to_engine(now, engine);
@@ -114,7 +119,10 @@ impl ClusterNode {
                 credentials.iter().for_each(|it| self.router.set_credentials(it));
                 network.resume_after_files(self.links[server.index()]);
             }
-            IoEvent::MasterChanged(_) | IoEvent::Resolved | IoEvent::RouterOutput => {}
+            IoEvent::MasterChanged(_)
+            | IoEvent::PasswordChanged(_)
+            | IoEvent::Resolved
+            | IoEvent::RouterOutput => {}
             IoEvent::Connected => self.router.handle_connected(server),
             IoEvent::Input(len) => self.router.handle_input(now, server, network.input(len)),
             IoEvent::Disconnected(error) => self.router.handle_disconnected(now, server, error),

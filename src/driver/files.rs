@@ -156,13 +156,22 @@ pub(super) fn credentials(node: &NodeConfig) -> Result<Credentials, NodeError> {
 #[derive(Clone, Debug)]
 pub(super) struct PasswordFile {
     user: Option<Secret>,
-    file: PathBuf,
+    pub(super) file: PathBuf,
+    /// The password that the connection was last given.
+    pub(super) current: Option<Secret>,
 }
 
 impl PasswordFile {
     pub(super) fn of(node: &NodeConfig) -> Option<Self> {
         let file = node.password_file.clone()?;
-        Some(Self { user: node.credentials.user.clone(), file })
+        Some(Self { user: node.credentials.user.clone(), file, current: None })
+    }
+
+    /// Records that the file contains `password`. Returns the credentials if they have changed.
+    pub(super) fn rotate(&mut self, password: Secret) -> Option<Credentials> {
+        let previous = self.current.replace(password);
+        (previous != self.current)
+            .then(|| Credentials { user: self.user.clone(), password: self.current.clone() })
     }
 
     fn credentials(&self) -> Result<Credentials, NodeError> {

@@ -20,6 +20,7 @@ mod network;
 mod poller;
 mod race;
 mod resolve;
+mod rotation;
 pub(crate) mod sentinels;
 mod socket;
 mod tls;
@@ -84,7 +85,8 @@ impl Driver {
         connect_timeout: Duration,
         spin: Duration,
     ) -> io::Result<Self> {
-        let network = Network::new(engine.nodes().zip(links), connect_timeout)?;
+        let mut network = Network::new(engine.nodes().zip(links), connect_timeout)?;
+        network.watch_password_files()?;
         if telemetry::IS_ENABLED {
             engine.report_attempts();
         }
@@ -99,10 +101,10 @@ impl Driver {
     pub(crate) fn set_credentials(&mut self, node: Option<usize>, credentials: &Credentials) {
         let is_selected = |id: &NodeId| node.is_none_or(|node| node == id.index());
         for id in self.engine.nodes().filter(is_selected) {
-            match self.clusters.get_mut(id) {
-                Some(cluster) => cluster.set_credentials(credentials, &mut self.network),
-                None => self.network.forget_password_file(id),
+            if let Some(cluster) = self.clusters.get_mut(id) {
+                cluster.set_credentials(credentials, &mut self.network);
             }
+            self.network.forget_password_file(id);
             self.engine.set_credentials(clock::now(), id, credentials.clone());
         }
     }
@@ -381,6 +383,9 @@ impl Driver {
                 if self.network.resume_after_files(node) {
                     self.engine.handle_resolved(now, node);
                 }
+            }
+            IoEvent::PasswordChanged(credentials) => {
+                self.engine.set_credentials(now, node, credentials)
             }
             IoEvent::MasterChanged(master) => self.engine.set_master(node, &master),
             IoEvent::Resolved => self.engine.handle_resolved(now, node),

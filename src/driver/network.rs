@@ -12,6 +12,7 @@ use super::{
     files::{FileContents, FileReader},
     link::{Link, LinkConfig, NODE_BITS, State},
     resolve::Resolver,
+    rotation::{self, Rotations},
     sentinels::MasterStatus,
     socket::Target,
     tls::explained,
@@ -33,6 +34,7 @@ pub(super) struct Network {
     /// `true` if the last poll returned all the events that were ready.
     is_drained: bool,
     reader: FileReader,
+    rotations: Option<Rotations>,
     resolver: Resolver,
     waker: Arc<Waker>,
     links: Vec<Link>,
@@ -56,6 +58,8 @@ pub(super) enum IoEvent {
     /// The connection's password and certificate files were read. Carries the credentials if there
     /// is a password file.
     FilesRead(Option<Credentials>),
+    /// The node's password file has changed.
+    PasswordChanged(Credentials),
     /// The sentinels have reported a new master, and the connection now targets its address. The
     /// first master that they report also counts as new.
     MasterChanged(Box<str>),
@@ -103,6 +107,7 @@ impl Network {
             events: Events::with_capacity(EVENTS_PER_POLL),
             is_drained: true,
             reader: FileReader::new(waker.clone()),
+            rotations: None,
             resolver: Resolver::new(waker.clone()),
             waker,
             connect_timeout,
@@ -113,6 +118,13 @@ impl Network {
             input: vec![0; INPUT_BYTES].into(),
             counts: IoCounts::default(),
         })
+    }
+
+    /// Starts to report changes of the current links' password files.
+    pub(super) fn watch_password_files(&mut self) -> io::Result<()> {
+        let file = |link: &Link| Some((link.node, link.password_file.clone()?.file));
+        self.rotations = Some(rotation::watch(self.links.iter().filter_map(file), &self.waker)?);
+        Ok(())
     }
 
     /// Returns the poll instance with which the sockets are registered.
@@ -181,6 +193,7 @@ impl Network {
             match self.ready.pop_front() {
                 Some(readiness) if readiness.token == WAKE => {
                     self.handle_file_reads();
+                    self.handle_rotations();
                     self.handle_lookups();
                     self.handle_master_changes();
                 }
@@ -218,6 +231,8 @@ impl Network {
     pub(super) fn forget_password_file(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         (link.password_file, link.was_read) = (None, true);
+        self.queue
+            .retain(|(id, event)| *id != node || !matches!(event, IoEvent::PasswordChanged(_)));
         for event in &mut self.queue {
             match event {
                 (id, IoEvent::FilesRead(credentials)) if *id == node => *credentials = None,
@@ -384,11 +399,25 @@ impl Network {
             match credentials.filter(|_| link.password_file.is_some()).transpose() {
                 Ok(credentials) => {
                     link.was_read = true;
+                    if let Some((file, read)) =
+                        link.password_file.as_mut().zip(credentials.as_ref())
+                    {
+                        file.current.clone_from(&read.password);
+                    }
                     self.queue.push_back((node, IoEvent::FilesRead(credentials)));
                 }
                 Err(error) if link.is_reading() => self.disconnected(node, error),
                 Err(_) => {}
             }
+        }
+    }
+
+    #[cold]
+    fn handle_rotations(&mut self) {
+        for (node, password) in self.rotations.iter().flat_map(Rotations::try_iter) {
+            let file = self.links[node.index()].password_file.as_mut();
+            let changed = file.and_then(|file| file.rotate(password));
+            self.queue.extend(changed.map(|it| (node, IoEvent::PasswordChanged(it))));
         }
     }
 

@@ -215,7 +215,10 @@ impl SentinelMonitor {
                 credentials.into_iter().for_each(|it| peer.sentinel.set_credentials(it));
                 self.network.resume_after_files(node);
             }
-            IoEvent::MasterChanged(_) | IoEvent::Resolved | IoEvent::RouterOutput => {}
+            IoEvent::MasterChanged(_)
+            | IoEvent::PasswordChanged(_)
+            | IoEvent::Resolved
+            | IoEvent::RouterOutput => {}
             IoEvent::Connected => {
                 peer.is_connected = true;
                 peer.sentinel.start_handshake();
