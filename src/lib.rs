@@ -36,8 +36,7 @@
 //! # Choosing a locker
 //!
 //! - [`Locker`] suits most programs. It is shared between threads and tasks, and offers both
-//!   blocking methods and futures, such as [`acquire_async`](LockRequest::acquire_async), that work
-//!   on any executor.
+//!   blocking methods and futures for any executor, as in `locker.lock("orders/42").await`.
 //! - [`LocalLocker`] serves a single thread and has the lowest latency.
 //! - [`ShardedLocker`] spreads resources over several groups of nodes for higher throughput.
 //!
@@ -66,9 +65,9 @@
 //!
 //! - [`manual::faq`] answers common questions about drops, node failures, paused processes and the
 //!   number of nodes.
-//! - [`manual::lock_types`], [`manual::fencing`], [`manual::waiting`], [`manual::leader_election`]
-//!   and [`manual::testing`] each explain one topic.
-//! - [`manual::howto`] has recipes for scheduled jobs, shutdown and passing a lock on.
+//! - [`manual::lock_types`], [`manual::fencing`], [`manual::waiting`], [`manual::lease_cache`],
+//!   [`manual::leader_election`] and [`manual::testing`] each explain one topic.
+//! - [`manual::howto`] has recipes for scheduled jobs, cache fills, fast takeover and shutdown.
 //! - [`manual::guarantees`] states each guarantee and its assumptions.
 //! - [`manual::defaults`] describes the configuration: node URLs, files and every setting.
 //!
@@ -141,15 +140,16 @@ pub use config::Settings;
 #[cfg(feature = "tls")]
 pub use config::Tls;
 pub use config::{
-    Builder, FileKind, NodeConfig, ParseDurationError, RestartGuard, RetryPolicy, parse_duration,
+    Builder, FileKind, KeepAlive, NodeConfig, ParseDurationError, RestartGuard, RetryPolicy,
+    parse_duration,
 };
 pub use error::{
-    AcquireError, Attempt, CloseError, ConfigError, ConnectError, ExtendError, InvalidRequest,
-    LostReason, NodeError, ProtocolError, ReleaseError, Vote,
+    AcquireError, Attempt, CloseError, ConfigError, ConnectError, Error, ExtendError,
+    InvalidRequest, LostReason, NodeError, ProtocolError, ReleaseError, Vote,
 };
 pub use leader::{Leader, Term};
 pub use local::{LocalGuard, LocalLocker};
-pub use lock_request::{KeepAlive, LockRequest};
+pub use lock_request::LockRequest;
 pub use locker::{
     Acquire, Extend, LockGuard, Locker, Lost, LostSignal, Release, Wanted, WantedSignal,
 };
@@ -161,6 +161,7 @@ pub use types::{
     drift::Drift,
     fencing::{Fencing, FencingToken},
     key_state::{Holder, KeyState},
+    lock_state::LockState,
     node_report::{Clock, Encryption, NodeReport, Reached},
     resource::Resource,
     token::Token,

@@ -1,19 +1,23 @@
 //! The [`Builder`] and its defaults. Setters parse URLs and leave all other validation to
 //! `Builder::parse`.
 
-use std::{path::PathBuf, time::Duration};
+use std::{env, path::PathBuf, time::Duration};
 
 #[cfg(any(feature = "metrics", feature = "tracing"))]
 use super::naming::Namer;
 use super::{
     credentials::{Credentials, Secret},
+    keep_alive::KeepAlive,
     naming::Naming,
     node::NodeConfig,
     restart_guard::RestartGuard,
     retry::RetryPolicy,
     tls::Tls,
 };
-use crate::{error::ConfigError, types::Drift};
+use crate::{
+    error::ConfigError,
+    types::{Drift, Fencing},
+};
 
 /// A builder that configures a locker's nodes and the defaults for its lock requests.
 ///
@@ -66,6 +70,8 @@ pub(crate) struct Options {
     pub(crate) counter_ttl: Duration,
     pub(crate) hand_overs: u32,
     pub(crate) lease_cache: Duration,
+    pub(crate) keep_alive: Option<KeepAlive>,
+    pub(crate) fencing: Fencing,
     pub(crate) key_prefix: Box<[u8]>,
     pub(super) client_name: Box<str>,
     /// The label that is stored with each lock to identify its holder. Empty if there is none.
@@ -106,6 +112,8 @@ impl Builder {
             counter_ttl: Duration::from_secs(7 * 24 * 60 * 60),
             hand_overs: 7,
             lease_cache: Duration::ZERO,
+            keep_alive: None,
+            fencing: Fencing::Off,
             key_prefix: Box::default(),
             client_name: "quorlock".into(),
             label: Box::default(),
@@ -155,6 +163,39 @@ impl Builder {
         urls.into_iter().fold(self, Self::node)
     }
 
+    /// Adds the nodes in `list`, whose URLs are separated by commas or whitespace. See
+    /// [`NodeConfig::parse_list`] for the format.
+    pub fn node_list(self, list: impl AsRef<str>) -> Self {
+        self.add_nodes(NodeConfig::parse_list(list.as_ref()))
+    }
+
+    /// Adds the nodes that the environment `variable` lists, as for [`node_list`](Self::node_list).
+    ///
+    /// The variable is read by this call. Connecting fails if it was unset or listed no nodes.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// let error = quorlock::Locker::builder().nodes_from_env("NO_SUCH_LIST").connect().unwrap_err();
+    /// assert_eq!(error.to_string(), "nodes: the variable NO_SUCH_LIST is not set");
+    /// ```
+    pub fn nodes_from_env(self, variable: &str) -> Self {
+        let problem = match env::var(variable).map(|list| NodeConfig::parse_list(&list)) {
+            Ok(Ok(nodes)) if nodes.is_empty() => "lists no nodes",
+            Ok(nodes) => return self.add_nodes(nodes),
+            Err(env::VarError::NotPresent) => "is not set",
+            Err(env::VarError::NotUnicode(_)) => "is not valid UTF-8",
+        };
+        // A URL that was passed by mistake may contain a password.
+        let name = if variable.contains(':') { "***" } else { variable }.escape_debug();
+        self.add_nodes(Err(ConfigError::setting("nodes", format!("the variable {name} {problem}"))))
+    }
+
+    fn add_nodes(mut self, added: Result<Vec<NodeConfig>, ConfigError>) -> Self {
+        self.nodes = self.nodes.and_then(|nodes| Ok([nodes, added?].concat()));
+        self
+    }
+
     /// Adds a node from a [`NodeConfig`], which can override settings for that node.
     ///
     /// # Examples
@@ -193,9 +234,8 @@ impl Builder {
 
     /// Sets a file to read the password from, as an alternative to [`password`](Self::password).
     ///
-    /// It applies to nodes that have no credentials of their own, and is read each time a
-    /// connection authenticates. See [`NodeConfig::password_file`] for details. By default, no file
-    /// is used.
+    /// It applies to nodes that have no credentials of their own, and may change while the locker
+    /// runs. See [`NodeConfig::password_file`] for details. By default, no file is used.
     pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.password_file = Some(path.into());
         self
@@ -210,6 +250,25 @@ impl Builder {
     #[doc(alias("lease", "expiry"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.options.ttl = ttl;
+        self
+    }
+
+    /// Extends every lock automatically while its guard exists, so that work can outlast the TTL.
+    ///
+    /// A request can [override](crate::LockRequest::keep_alive) this or [opt
+    /// out](crate::LockRequest::without_keep_alive). [`connect_local`](Self::connect_local) rejects
+    /// the setting, because a `LocalLocker` has no thread to extend from. It is off by default.
+    pub fn keep_alive(mut self, keep_alive: KeepAlive) -> Self {
+        self.options.keep_alive = Some(keep_alive);
+        self
+    }
+
+    /// Sets whether locks get a [fencing token](crate::FencingToken), unless their request
+    /// [overrides](crate::LockRequest::fencing) it.
+    ///
+    /// Semaphore permits and adopted locks never have one. The default is [`Fencing::Off`].
+    pub fn fencing(mut self, fencing: Fencing) -> Self {
+        self.options.fencing = fencing;
         self
     }
 

@@ -11,6 +11,7 @@ mod checked;
 mod credentials;
 mod duration;
 mod file;
+mod keep_alive;
 mod naming;
 mod node;
 mod restart_guard;
@@ -39,6 +40,7 @@ pub use self::{
     builder::Builder,
     duration::{ParseDurationError, parse_duration},
     file::FileKind,
+    keep_alive::KeepAlive,
     node::NodeConfig,
     restart_guard::RestartGuard,
     retry::RetryPolicy,

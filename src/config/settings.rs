@@ -8,11 +8,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::tls::Tls;
 use super::{
     builder::{Builder, Options},
+    keep_alive::KeepAlive,
     node::NodeConfig,
     restart_guard::RestartGuard,
     retry::RetryPolicy,
 };
-use crate::types::Drift;
+use crate::types::{Drift, Fencing};
 
 /// Locker settings that can be loaded from a configuration file with serde.
 ///
@@ -141,6 +142,11 @@ pub struct Settings {
     /// How long a released lock may be kept for reuse. See [`Builder::lease_cache`]. Defaults to zero.
     #[serde(with = "time")]
     pub lease_cache: Option<Duration>,
+    /// Whether locks are extended automatically. See [`Builder::keep_alive`]. Defaults to `false`.
+    pub keep_alive: Option<bool>,
+    /// The fencing mode: `"off"`, `"confirmed"` or `"one-round-trip"`. See [`Builder::fencing`].
+    /// Defaults to `"off"`.
+    pub fencing: Option<Fencing>,
 }
 
 impl Settings {
@@ -160,6 +166,8 @@ impl Settings {
             label: Some(options.label.into()),
             hand_overs: Some(options.hand_overs),
             lease_cache: Some(options.lease_cache),
+            keep_alive: Some(options.keep_alive.is_some()),
+            fencing: Some(options.fencing),
             linger: Some(options.linger),
             recheck: Some(options.recheck),
             repair: Some(options.repair),
@@ -196,7 +204,9 @@ impl Settings {
             counter_ttl: self.counter_ttl.or(others.counter_ttl),
             drift_constant: self.drift_constant.or(others.drift_constant),
             drift_ppm: self.drift_ppm.or(others.drift_ppm),
+            fencing: self.fencing.or(others.fencing),
             hand_overs: self.hand_overs.or(others.hand_overs),
+            keep_alive: self.keep_alive.or(others.keep_alive),
             #[cfg(feature = "tls")]
             key: self.key.or(others.key),
             key_prefix: self.key_prefix.or(others.key_prefix),
@@ -257,6 +267,8 @@ impl From<Settings> for Builder {
             counter_ttl: settings.counter_ttl.unwrap_or(default.counter_ttl),
             hand_overs: settings.hand_overs.unwrap_or(default.hand_overs),
             lease_cache: settings.lease_cache.unwrap_or(default.lease_cache),
+            keep_alive: (settings.keep_alive == Some(true)).then(KeepAlive::default),
+            fencing: settings.fencing.unwrap_or(default.fencing),
             wait_queue: settings.wait_queue.unwrap_or(default.wait_queue),
             ..default
         };
@@ -379,7 +391,9 @@ connect_timeout = "2s"
 counter_ttl = "60s"
 drift_constant = "3ms"
 drift_ppm = 7
+fencing = "one-round-trip"
 hand_overs = 3
+keep_alive = true
 key_prefix = "p/"
 label = "a@b:7"
 lease_cache = "500ms"
@@ -419,6 +433,10 @@ wait_queue = false
         assert_eq!((config.drift.ppm, &*config.key_prefix), (7, &b"p/"[..]));
         assert_eq!(config.restart_guard, RestartGuard::TrustPersisted);
         assert!(!config.wait_queue);
+        assert_eq!(
+            (config.keep_alive, config.fencing),
+            (Some(KeepAlive::default()), Fencing::OneRoundTrip)
+        );
         let empty = Settings::default().or(others.clone()).or(settings);
         assert_eq!((empty.ttl, empty.nodes.len()), (others.ttl, 1));
         assert_eq!(

@@ -4,6 +4,7 @@
 //! message already includes its causes, so a reporter that walks the source chain would print them
 //! twice.
 
+mod any;
 mod attempt;
 mod config;
 mod node;
@@ -14,15 +15,16 @@ mod tests;
 mod votes;
 
 pub(crate) use self::votes::Votes;
-pub(crate) use self::{
-    attempt::Ending,
-    config::{NODES_MAX, truncated},
-    request::RESOURCE_LEN_MAX,
-};
 pub use self::{
+    any::Error,
     attempt::{Attempt, Vote},
     config::ConfigError,
     node::{NodeError, ProtocolError},
     operation::{AcquireError, CloseError, ConnectError, ExtendError, LostReason, ReleaseError},
     request::InvalidRequest,
+};
+pub(crate) use self::{
+    attempt::Ending,
+    config::{NODES_MAX, truncated},
+    request::RESOURCE_LEN_MAX,
 };

@@ -108,7 +108,8 @@ impl LockRequest<'static, Locker> {
         if self.kind() == LockKind::Shared {
             return Err(InvalidRequest::NotShared);
         }
-        let request = self.for_election();
+        let config = self.locker.config();
+        let request = self.for_election(&config);
         request.single_attempt_spec(&request.locker.config())?;
         Ok(Leader { campaign: Campaign::begin(request) })
     }

@@ -1,6 +1,7 @@
 //! The single-threaded [`LocalLocker`], which runs the event loop on the caller's thread.
 
 mod guard;
+mod inquiry;
 mod request;
 
 use std::{cell::RefCell, fmt, rc::Rc, time::Duration};
@@ -291,6 +292,10 @@ impl Builder {
     /// may be starting up.
     pub fn connect_local(self) -> Result<LocalLocker, ConnectError> {
         let config = self.parse()?;
+        if config.keep_alive.is_some() {
+            let reason = "a LocalLocker cannot extend locks by itself; use a Locker";
+            return Err(ConfigError::setting("keep_alive", reason.into()).into());
+        }
         let mut step = OperationSpan::connect();
         let connected = connect::quorum(&config);
         step.end(&connected);

@@ -4,20 +4,19 @@
 
 pub(crate) mod delivery;
 mod guard_state;
-mod keep_alive;
 
 use std::time::{Duration, Instant};
 
 pub(crate) use self::guard_state::GuardState;
-pub use self::keep_alive::KeepAlive;
 use crate::{
-    config::{Config, NodeConfig, RetryPolicy},
+    config::{Config, KeepAlive, NodeConfig, RetryPolicy},
     error::{InvalidRequest, RESOURCE_LEN_MAX},
     redlock::{
+        engine::Question,
         kind::LockKind,
         lease::COUNTER_SUFFIX,
         request::Spec,
-        rules::Supervision,
+        rules::{KeepAliveParams, Supervision},
         util::names,
         wire::{failover::marker::MARKER_KEY, queue::CONTENTION_SUFFIX},
     },
@@ -28,7 +27,7 @@ use crate::{
 ///
 /// Created by [`Locker::lock`](crate::Locker::lock) and similar methods. Options that you do not
 /// set default to those of the locker's [`Builder`](crate::Builder). The request is not validated
-/// or sent until you call one of its acquire methods.
+/// or sent until you await it or call one of its acquire methods.
 ///
 /// A request owns a clone of its locker, of type `L`, and borrows only the resource name. With an
 /// owned name it is `'static`, so you can store it and clone it for each acquisition.
@@ -50,7 +49,7 @@ use crate::{
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "a lock request does nothing until one of its acquire methods is called"]
+#[must_use = "a lock request does nothing until it is awaited or one of its acquire methods is called"]
 pub struct LockRequest<'a, L> {
     pub(crate) locker: L,
     /// The resource name, or an encoded list of names if the request is for several resources or
@@ -68,8 +67,10 @@ pub struct LockRequest<'a, L> {
     retry: Option<RetryPolicy>,
     min_validity: Duration,
     pub(crate) keep_alive: Option<KeepAlive>,
+    /// `true` if the locker's keep-alive applies while `keep_alive` is `None`.
+    pub(crate) inherits_keep_alive: bool,
     pub(crate) lease_cache: Option<Duration>,
-    fencing: Fencing,
+    fencing: Option<Fencing>,
 }
 
 /// How long a request waits for its lock: a timeout or a deadline.
@@ -93,8 +94,9 @@ impl<'a, L> LockRequest<'a, L> {
             retry: None,
             min_validity: Duration::ZERO,
             keep_alive: None,
+            inherits_keep_alive: true,
             lease_cache: None,
-            fencing: Fencing::Off,
+            fencing: None,
         }
     }
 
@@ -124,7 +126,12 @@ impl<'a, L> LockRequest<'a, L> {
 
     /// Creates a request for one permit of a semaphore that has `permits` permits.
     pub(crate) fn permit(locker: L, name: Resource<'a>, permits: u32) -> Self {
-        Self { kind: LockKind::Permit, permits, ..Self::new(locker, name) }
+        Self {
+            kind: LockKind::Permit,
+            permits,
+            fencing: Some(Fencing::Off),
+            ..Self::new(locker, name)
+        }
     }
 
     /// Requests a shared (read) lock instead of an exclusive one.
@@ -226,25 +233,29 @@ impl<'a, L> LockRequest<'a, L> {
     }
 
     /// Sets whether the lock has a [fencing token](crate::FencingToken), which lets a store reject
-    /// stale holders.
+    /// stale holders. This overrides [`Builder::fencing`](crate::Builder::fencing).
     ///
     /// All clients that lock the resource must enable fencing. A lock without fencing does not
     /// advance the counter, so the tokens cannot protect against its holder.
     pub fn fencing(mut self, fencing: Fencing) -> Self {
-        self.fencing = fencing;
+        self.fencing = Some(fencing);
         self
     }
 
     /// Configures the request for a leader election: removes the timeout, and enables keep-alive
     /// and fencing.
-    pub(crate) fn for_election(mut self) -> Self {
+    pub(crate) fn for_election(mut self, config: &Config) -> Self {
         self.wait = Some(Wait::For(Duration::MAX));
-        self.keep_alive.get_or_insert_default();
+        self.keep_alive = Some(self.keep_alive_in(config).unwrap_or_default());
         self.lease_cache = Some(Duration::ZERO);
-        if self.fencing == Fencing::Off {
-            self.fencing = Fencing::Confirmed;
+        if self.fencing.unwrap_or(config.fencing) == Fencing::Off {
+            self.fencing = Some(Fencing::Confirmed);
         }
         self
+    }
+
+    fn keep_alive_in(&self, config: &Config) -> Option<KeepAlive> {
+        self.keep_alive.or_else(|| config.keep_alive.filter(|_| self.inherits_keep_alive))
     }
 
     /// Delays the first attempt by `delay`. This applies only to a request that waits for its lock,
@@ -292,8 +303,11 @@ impl<'a, L> LockRequest<'a, L> {
         self.check_resources(config)?;
         let (kind, max_holders) = self.check_kind()?;
         let ttl = config.parse_ttl(self.ttl.unwrap_or(config.ttl))?;
-        let parse = |keep_alive: KeepAlive| keep_alive.parse(ttl, config.drift);
-        let keep_alive = self.keep_alive.map(parse).transpose()?;
+        let parse = |keep_alive: KeepAlive| {
+            let (ttl, interval) = keep_alive.parse(ttl, config.drift)?;
+            Ok(KeepAliveParams { ttl, interval, max_hold: keep_alive.at_most })
+        };
+        let keep_alive = self.keep_alive_in(config).map(parse).transpose()?;
         let ttl = keep_alive.map_or(ttl, |params| params.ttl);
         if self.min_validity > ttl.validity(config.drift) {
             return Err(InvalidRequest::MinValidity(self.min_validity));
@@ -313,7 +327,7 @@ impl<'a, L> LockRequest<'a, L> {
             node_timeout: config.node_timeout_for(ttl.duration()),
             supervision: keep_alive
                 .map_or(Supervision::Holder, |_| Supervision::Engine { keep_alive }),
-            fencing: self.fencing,
+            fencing: self.fencing.unwrap_or(config.fencing),
             lease_cache: Ttl::round_up(
                 self.lease_cache.unwrap_or(config.lease_cache).min(ttl.duration()),
             ),
@@ -328,6 +342,18 @@ impl<'a, L> LockRequest<'a, L> {
             true if self.kind.has_many_keys() => Err(InvalidRequest::NotShared),
             _ => Ok(self.kind()),
         }
+    }
+
+    /// Validates the resource, and returns the question whether it is locked. With a `timeout`, the
+    /// answer is delayed until the resource is free.
+    pub(crate) fn question(
+        &self,
+        config: &Config,
+        timeout: Option<Duration>,
+    ) -> Result<Question, InvalidRequest> {
+        self.check_resources(config)?;
+        let key = [&config.key_prefix, self.resource.as_ref()].concat().into();
+        Ok(Question { key, timeout, node_timeout: config.node_timeout_for(config.ttl) })
     }
 
     /// Returns the kind of lock that this request describes, without validating it.
@@ -377,7 +403,9 @@ impl<'a, L> LockRequest<'a, L> {
             LockKind::Permit if !(1..=PERMITS_MAX).contains(&self.permits) => {
                 Err(InvalidRequest::Permits(self.permits))
             }
-            LockKind::Permit if self.fencing != Fencing::Off => Err(InvalidRequest::FencedPermit),
+            LockKind::Permit if self.fencing != Some(Fencing::Off) => {
+                Err(InvalidRequest::FencedPermit)
+            }
             LockKind::Exclusive if self.is_shared => Ok((LockKind::Shared, READERS_MAX)),
             _ if self.is_shared => Err(InvalidRequest::NotShared),
             kind => Ok((kind, self.permits)),

@@ -6,6 +6,7 @@
 mod connect;
 mod futures;
 mod guard;
+mod inquiry;
 mod lost;
 mod request;
 mod wanted;
@@ -104,6 +105,18 @@ impl Locker {
         Builder::new().nodes(urls).connect()
     }
 
+    /// Starts connecting to the nodes at `urls` with default settings, and returns a future that
+    /// yields the locker. See [`Builder::connect_async`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future closes all connections.
+    pub fn connect_async(
+        urls: impl IntoIterator<Item: AsRef<str>>,
+    ) -> impl Future<Output = Result<Self, ConnectError>> + Send + 'static {
+        Builder::new().nodes(urls).connect_async()
+    }
+
     /// Returns a [`Builder`] for configuring a locker.
     pub fn builder() -> Builder {
         Builder::new()
@@ -112,8 +125,8 @@ impl Locker {
     /// Creates a request for an exclusive lock on `resource`.
     ///
     /// The resource name can be any sequence of 1 to 4096 bytes that does not end in a [reserved
-    /// suffix](crate::InvalidRequest::ResourceReserved). Nothing is sent until you call one of the
-    /// request's acquire methods.
+    /// suffix](crate::InvalidRequest::ResourceReserved). Nothing is sent until you await the
+    /// request or call one of its acquire methods.
     #[doc(alias = "mutex")]
     pub fn lock<'a>(&self, resource: impl Into<Resource<'a>>) -> LockRequest<'a, Self> {
         LockRequest::new(self.clone(), resource.into())

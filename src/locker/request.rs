@@ -8,9 +8,10 @@ use super::{
     guard::LockGuard,
 };
 use crate::{
+    config::KeepAlive,
     driver::clock,
     error::{AcquireError, ReleaseError},
-    lock_request::{KeepAlive, LockRequest},
+    lock_request::LockRequest,
     service::{CallerKind, Held, Message, Promise},
     telemetry::OperationSpan,
     types::{Token, Ttl},
@@ -21,6 +22,13 @@ impl LockRequest<'_, Locker> {
     #[doc(alias("watchdog", "auto_renew", "auto_extend"))]
     pub fn keep_alive(mut self, keep_alive: KeepAlive) -> Self {
         self.keep_alive = Some(keep_alive);
+        self
+    }
+
+    /// Lets the lock expire with its TTL, even if [`Builder::keep_alive`](crate::Builder::keep_alive)
+    /// is set.
+    pub fn without_keep_alive(mut self) -> Self {
+        (self.keep_alive, self.inherits_keep_alive) = (None, false);
         self
     }
 
@@ -66,8 +74,8 @@ impl LockRequest<'_, Locker> {
     /// policy](Self::retry). A lock that the queue grants can have up to an eighth of its TTL less
     /// validity, or 0.5 s if that is less.
     ///
-    /// The [guarantees](crate::manual::guarantees#order-of-waiters) list the cases in which a later
-    /// request can go first.
+    /// The [FAQ](crate::manual::faq#when-can-a-later-request-go-first) lists the cases in which a
+    /// later request can go first.
     ///
     /// # Errors
     ///
@@ -84,7 +92,8 @@ impl LockRequest<'_, Locker> {
     ///
     /// # Blocking
     ///
-    /// Blocks until the lock is acquired or the request fails.
+    /// Blocks until the lock is acquired or the request fails. In async code, await the request
+    /// instead: `locker.lock("a").await`.
     pub fn acquire(self) -> Result<LockGuard, AcquireError> {
         self.begin_acquire(CallerKind::Blocking).wait()
     }
@@ -250,5 +259,15 @@ impl LockRequest<'_, Locker> {
             Err(invalid) => answer.complete(Err(ReleaseError::InvalidRequest(invalid.into()))),
         }
         Release { _handle: handle.clone(), held, step }
+    }
+}
+
+/// Awaiting a request is the same as awaiting [`acquire_async`](LockRequest::acquire_async).
+impl IntoFuture for LockRequest<'_, Locker> {
+    type Output = Result<LockGuard, AcquireError>;
+    type IntoFuture = Acquire;
+
+    fn into_future(self) -> Acquire {
+        self.acquire_async()
     }
 }

@@ -3,21 +3,25 @@
 //!
 //! Invariant: a granted lock is either delivered to the caller that requested it or released.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
     completion::Promise,
     flushes::Flushes,
     held::{Held, Released, Releaser},
     inbox::Inbox,
-    message::{Acquirer, Acquisition, Extended, Granted, Message},
+    message::{Acquirer, Acquisition, Answered, Extended, Granted, Message},
     pool::ArcPool,
 };
 use crate::{
     driver::{Driver, clock},
     error::{ExtendError, LostReason},
     redlock::{
-        engine::{Event, Grant},
+        engine::{Event, Grant, Question},
         kind::LockKind,
         lease::Ownership,
         request::Spec,
@@ -88,6 +92,8 @@ pub(super) struct Core {
     /// Release results that the engine reported while no caller was waiting, as it does when the
     /// locker closes. A result is kept in case the lock's guard is explicitly released later.
     released: BySlot<Option<(LeaseId, Released)>>,
+    /// The open questions, by caller.
+    questions: BTreeMap<u64, (Question, Promise<Answered>)>,
     flushes: Flushes,
     is_closing: bool,
 }
@@ -113,6 +119,7 @@ impl Core {
             held_pool: ArcPool::new(),
             releasing: BySlot::default(),
             released: BySlot::default(),
+            questions: BTreeMap::new(),
             flushes: Flushes::default(),
             is_closing: false,
         }
@@ -213,6 +220,7 @@ impl Core {
     /// step.
     pub(super) fn is_awaited(&self) -> bool {
         self.awaited_results > 0
+            || !self.questions.is_empty()
             || !self.flushes.is_empty()
             || !self.messages.is_empty()
             || self.driver.has_repair_step()
@@ -276,10 +284,22 @@ impl Core {
         let now = clock::now();
         match message {
             // Dropping the message drops its promise, which the caller sees as a closed locker.
-            Message::Acquire { .. } | Message::Extend { .. } | Message::AwaitQuorum { .. }
+            Message::Acquire { .. }
+            | Message::Ask { .. }
+            | Message::Extend { .. }
+            | Message::AwaitQuorum { .. }
                 if self.is_closing => {}
             Message::Acquire { spec, answer, telemetry } => {
                 self.acquire(now, spec, PendingAcquire { answer, telemetry });
+            }
+            Message::Ask { caller, question, answer } => {
+                self.driver.engine().ask(now, caller, &question);
+                self.questions.insert(caller, (question, answer));
+            }
+            Message::Withdraw { caller } => {
+                if let Some((question, _)) = self.questions.remove(&caller) {
+                    self.driver.engine().withdraw_question(now, caller, &question.key);
+                }
             }
             Message::Cancel { acquisition } => self.cancel(now, &acquisition),
             Message::Credentials { node, credentials } => {
@@ -394,6 +414,11 @@ impl Core {
         while let Some(event) = self.driver.engine().poll_event() {
             match event {
                 Event::Acquired { request, grant } => self.acquired(request, grant),
+                Event::Answered { caller, is_locked } => {
+                    if let Some((_, answer)) = self.questions.remove(&caller) {
+                        answer.complete(is_locked);
+                    }
+                }
                 Event::Attempted { request, attempt } => {
                     if let Some(pending) = self.pending.at(request.slot()) {
                         pending.telemetry.attempted(&attempt);

@@ -16,7 +16,7 @@ use crate::{
     driver::connect::{ConnectResult, QuorumWait},
     error::{AcquireError, ExtendError},
     redlock::{
-        engine::Grant,
+        engine::{Grant, Question},
         kind::LockKind,
         request::Spec,
         util::{LeaseId, RequestId},
@@ -37,6 +37,16 @@ pub(crate) enum Message {
         spec: Spec<'static>,
         answer: Acquirer,
         telemetry: LockTelemetry,
+    },
+    /// Asks whether a resource is locked. `caller` identifies the question.
+    Ask {
+        caller: u64,
+        question: Question,
+        answer: Promise<Answered>,
+    },
+    /// Withdraws a question if it is still open.
+    Withdraw {
+        caller: u64,
     },
     /// Cancels an acquire request if it is still pending.
     Cancel {
@@ -137,6 +147,9 @@ impl Message {
         }
     }
 }
+
+/// The result of a question: whether the resource is locked.
+pub(crate) type Answered = Result<bool, AcquireError>;
 
 /// The result of an extension: the new end of the lock's validity, or the error.
 pub(crate) type Extended = Result<Time, ExtendError>;

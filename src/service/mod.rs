@@ -80,5 +80,5 @@ pub(crate) use self::{
     exit::flush_at_exit,
     handle::{CallerKind, Handle, PendingFlush},
     held::{Held, News, Released, WakerId},
-    message::{Acquired, Acquisition, Extended, Granted, Message, WaitFor},
+    message::{Acquired, Acquisition, Answered, Extended, Granted, Message, WaitFor},
 };

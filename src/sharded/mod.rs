@@ -11,7 +11,7 @@ use std::{fmt, future::Future, sync::Arc, time::Duration};
 
 pub use self::builder::ShardedBuilder;
 use crate::{
-    error::{CloseError, ConfigError, InvalidRequest},
+    error::{AcquireError, CloseError, ConfigError, InvalidRequest},
     lock_request::LockRequest,
     locker::Locker,
     types::{Resource, Stats},
@@ -179,6 +179,63 @@ impl ShardedLocker {
     ) -> LockRequest<'static, Locker> {
         let name = name.into();
         self.group(name.as_ref()).locker.slots(name, slots)
+    }
+
+    /// Returns `true` unless `resource` is free. The answer is advisory.
+    /// See [`Locker::is_locked`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as for a `Locker`.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for as long as for a `Locker`.
+    pub fn is_locked(&self, resource: impl AsRef<[u8]>) -> Result<bool, AcquireError> {
+        self.group(resource.as_ref()).locker.is_locked(resource)
+    }
+
+    /// Starts to ask whether `resource` is locked. See [`Locker::is_locked_async`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the query.
+    pub fn is_locked_async<R: AsRef<[u8]>>(
+        &self,
+        resource: R,
+    ) -> impl Future<Output = Result<bool, AcquireError>> + Send + 'static + use<R> {
+        self.group(resource.as_ref()).locker.is_locked_async(resource)
+    }
+
+    /// Waits until `resource` is free, without taking the lock.
+    /// See [`Locker::wait_until_free`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as for a `Locker`.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for as long as for a `Locker`.
+    pub fn wait_until_free(
+        &self,
+        resource: impl AsRef<[u8]>,
+        timeout: Duration,
+    ) -> Result<(), AcquireError> {
+        self.group(resource.as_ref()).locker.wait_until_free(resource, timeout)
+    }
+
+    /// Starts to wait until `resource` is free. See [`Locker::wait_until_free_async`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the query.
+    pub fn wait_until_free_async<R: AsRef<[u8]>>(
+        &self,
+        resource: R,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<(), AcquireError>> + Send + 'static + use<R> {
+        self.group(resource.as_ref()).locker.wait_until_free_async(resource, timeout)
     }
 
     /// Returns the name of the group that `resource` belongs to.

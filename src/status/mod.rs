@@ -23,6 +23,7 @@ impl Builder {
     ///
     /// Each call opens its own connections. It uses only these settings: the nodes, their
     /// credentials, TLS, the key prefix, the client name and the connect timeout.
+    /// [`Locker::is_locked`](crate::Locker::is_locked) is cheaper if you need only the verdict.
     ///
     /// # Errors
     ///
@@ -55,7 +56,7 @@ impl Builder {
     /// assert!(holders.iter().filter(|node| ours(node.state())).count() >= 2);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[doc(alias("inspect", "is_locked"))]
+    #[doc(alias = "inspect")]
     pub fn status(self, resource: impl AsRef<[u8]>) -> Result<Vec<NodeStatus>, ConfigError> {
         let config = self.parse()?;
         let resource = parse_resource(resource.as_ref())?;

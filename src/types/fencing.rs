@@ -21,6 +21,8 @@ use std::fmt;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
+#[cfg_attr(feature = "serde", serde(rename_all = "kebab-case"))]
 #[non_exhaustive]
 pub enum Fencing {
     /// No fencing token. The nodes store no counter for the lock.
@@ -54,12 +56,14 @@ pub enum Fencing {
 /// past its lock's validity can then do no harm (Kleppmann, "How to do distributed locking", 2016).
 ///
 /// Tokens are below 2^53 and need not be consecutive. Tokens of different resources are unrelated.
+/// With the `serde` feature, a token is serialized as a number.
 ///
 /// A node that loses its counter, through a restart, `FLUSHALL` or eviction, starts a new counter
 /// at its wall-clock time in microseconds. Tokens keep increasing if that time exceeds the highest
 /// token that any node has issued for the resource.
 #[doc(alias("epoch", "sequencer"))]
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize), serde(transparent))]
 pub struct FencingToken(u64);
 
 impl FencingToken {

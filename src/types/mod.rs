@@ -6,6 +6,7 @@
 pub(crate) mod drift;
 pub(crate) mod fencing;
 pub(crate) mod key_state;
+pub(crate) mod lock_state;
 pub(crate) mod node_report;
 pub(crate) mod node_timeout;
 pub(crate) mod resource;
@@ -21,6 +22,7 @@ pub(crate) use self::{
     drift::Drift,
     fencing::{Fencing, FencingToken},
     key_state::{Holder, KeyState},
+    lock_state::LockState,
     node_report::{Clock, Encryption, NodeReport, Reached},
     resource::Resource,
     stats::{NodeStats, Stats},

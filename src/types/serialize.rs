@@ -48,6 +48,13 @@ mod tests {
     use crate::error::Vote;
 
     #[test]
+    fn fencing_token_is_a_number() {
+        let token: crate::FencingToken = serde_json::from_str("9007199254740991").unwrap();
+        assert_eq!(token.get(), (1 << 53) - 1);
+        assert_eq!(serde_json::to_string(&token).unwrap(), "9007199254740991");
+    }
+
+    #[test]
     fn attempt_serializes_votes_by_node_name() {
         let attempt = Attempt {
             ending: crate::error::Ending::Voted,

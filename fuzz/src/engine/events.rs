@@ -92,6 +92,7 @@ impl World {
                     usize::from(is_genuine && client.ledger.get(&key).is_offer());
                 holds = Some(lease);
             }
+            Event::Answered { .. } => unreachable!("no question was asked"),
             Event::Attempted { .. } | Event::Queued { .. } | Event::Wanted { .. } => {
                 unreachable!("attempt events are not enabled")
             }

@@ -162,7 +162,7 @@ Environment:
   capitals, such as QUORLOCK_TTL. The setting for --wait is named timeout. An
   empty variable is ignored, and so is a trailing carriage return. A boolean may
   also be 1, 0, yes, no, on or off. Options of a single subcommand have a
-  variable too, such as QUORLOCK_FENCING, but cannot be set in the file.
+  variable too, such as QUORLOCK_ON_LOST, but cannot be set in the file.
 
   QUORLOCK_NODES       node URLs, separated by commas or white space
   QUORLOCK_NODES_FILE  a file that contains such a list; # starts a comment

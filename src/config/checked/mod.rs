@@ -164,7 +164,13 @@ impl Builder {
         let timeouts = || nodes.iter().map(|node| node.node_timeout.or(options.node_timeout));
         let explicit_node_timeout = timeouts().flatten().max().unwrap_or_default();
         let has_default_node_timeout = timeouts().any(|timeout| timeout.is_none());
-        Ok(Config { nodes, ttl_max, explicit_node_timeout, has_default_node_timeout, options })
+        let config =
+            Config { nodes, ttl_max, explicit_node_timeout, has_default_node_timeout, options };
+        if let Some(keep_alive) = config.keep_alive {
+            let parsed = config.parse_ttl(ttl).and_then(|ttl| keep_alive.parse(ttl, drift));
+            parsed.map_err(|error| ConfigError::setting("keep_alive", error.to_string()))?;
+        }
+        Ok(config)
     }
 }
 

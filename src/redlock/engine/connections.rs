@@ -157,6 +157,7 @@ impl Engine {
         if was_ready {
             self.withdraw_offers_on(now, node);
             self.reset_watches_on(now, node);
+            self.inquiries.disconnected(now, node);
         }
         self.drain_backlog(now);
     }
@@ -332,9 +333,13 @@ impl Engine {
                 Some(Output::Invalidated(key)) => {
                     self.waiting().invalidated(now, node, key.as_deref());
                     self.watched_key_changed(now, node, key.as_deref());
+                    self.inquiries.key_changed(now, key.as_deref(), node.into());
                 }
                 Some(Output::Reading { lease, reading }) => {
                     self.handle_reading(now, node, lease, reading)
+                }
+                Some(Output::KeyState { read, state }) => {
+                    self.handle_key_state(now, node, read, *state)
                 }
                 Some(Output::Message(message)) => self.handle_message(now, node, &message),
                 Some(Output::Queue { caller: Caller::Waiter(query), answer }) => {

@@ -220,7 +220,8 @@ impl Engine {
         };
         self.stats.abandoned_replies += u64::from(!lease.awaits(command));
         lease.record_vote(node, command, Vote::Granted, None);
-        if lease.needs_settling_after_grant(self.quorum) {
+        // A watch extends to each node that grants the lock late.
+        if lease.needs_settling_after_grant(self.quorum) || !self.watches.is_empty() {
             self.settle(now, command.lease);
         }
     }

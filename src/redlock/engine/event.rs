@@ -17,6 +17,11 @@ pub enum Event {
         request: RequestId,
         grant: Grant,
     },
+    /// The result of [`ask`](super::Engine::ask).
+    Answered {
+        caller: u64,
+        is_locked: Result<bool, AcquireError>,
+    },
     /// An attempt failed and the request will retry. Sent only after
     /// [`report_attempts`](super::Engine::report_attempts).
     Attempted {

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use super::Engine;
 use crate::{
     redlock::{
+        connection::session::Session,
         kind::exclusive,
         lease::Lease,
         request::Spec,
@@ -28,9 +29,16 @@ impl Engine {
     pub fn has_cached(&mut self, spec: &Spec<'_>) -> bool {
         spec.is_cached() && {
             spec.kind.write_keys(&mut self.scratch, &self.settings.key_prefix, spec.resource, b"");
-            let ids = self.watchers(Some(&self.scratch));
-            ids.into_iter().any(|id| self.leases.get(id).is_some_and(Lease::is_idle))
+            self.is_cached_here(&self.scratch)
         }
+    }
+
+    /// Returns `true` if the lock `key` is an idle lease that no request waits for.
+    pub(super) fn is_cached_here(&self, key: &[u8]) -> bool {
+        let is_idle = |lease: &Lease| lease.is_idle() && lease.key() == key;
+        self.watchers(Some(key))
+            .into_iter()
+            .any(|id| self.leases.get(id).is_some_and(is_idle) && !self.has_local_waiter(id))
     }
 
     /// Returns `true` if a release of lock `id` would put it back in the cache without a command.
@@ -78,6 +86,7 @@ impl Engine {
         let next_extension = self.leases.get_mut(id).and_then(|lease| lease.begin_idling(now));
         self.stats.cached += 1;
         self.waiting().hold_continues(id);
+        self.inquiries.key_changed(now, self.leases.get(id).map(Lease::key), NodeSet::default());
         self.open_watch(id).into_iter().for_each(|watched| watched.idle_until = until);
         // A hit resumes keep-alive, which must not make the event loop's deadline earlier.
         next_extension.into_iter().for_each(|at| self.watches.wake_by(id, at));
@@ -100,13 +109,15 @@ impl Engine {
                 is_at_limit.then(|| lease.local_until().min(now.after(lease.node_timeout())))?
             }
         };
-        let is_quiet = match self.watches.get(id) {
-            Some(watched) => watched.watch.is_quiet(self.quorum),
-            None => {
-                let nodes = lease.watchable();
-                let nodes = nodes.filter(|node| self.sessions[node.index()].can_report_waiters());
-                self.quorum.is_met_by(nodes.collect())
+        let can_watch = |it: &Session| it.can_report_waiters() && it.accepts_optional_commands();
+        let nodes =
+            lease.watchable().filter(|node| can_watch(&self.sessions[node.index()])).collect();
+        let is_quiet = match self.watches.get(id).map(|watched| watched.watch) {
+            Some(mut watch) => {
+                watch.confine_to(nodes);
+                watch.is_quiet(self.quorum)
             }
+            None => self.quorum.is_met_by(nodes),
         };
         (is_quiet && self.settings.wait_queue && self.settings.max_handoffs > 0).then_some(until)
     }
@@ -155,8 +166,8 @@ impl Engine {
         }
     }
 
-    /// Confronts request `id`, which is about to ask the nodes, with the watched leases of its keys.
-    /// Returns `true` if it has got one. Any idle lease that it cannot use is released first.
+    /// Hands an idle lease to request `id`, which is about to ask the nodes, and returns `true` on
+    /// success. Releases the idle leases of its keys that it cannot use.
     #[inline(never)] // Keeps the start of other requests short.
     pub(super) fn take_idle(&mut self, now: Time, id: RequestId) -> bool {
         let keys = self.requests.get(id).into_iter().flat_map(|request| request.keys());

@@ -26,6 +26,7 @@ mod event;
 mod extend;
 mod flush;
 mod idle;
+mod inquiry;
 mod queue;
 mod release;
 mod settle;
@@ -35,10 +36,11 @@ mod watch;
 
 use std::collections::VecDeque;
 
-use self::{backlog::Backlog, queue::Offers, watch::Watches};
+use self::{backlog::Backlog, inquiry::Inquiries, queue::Offers, watch::Watches};
 pub use self::{
     event::{Event, Grant},
     flush::ReleaseWait,
+    inquiry::Question,
 };
 pub use super::settings::{SendWindow, Settings};
 use crate::{
@@ -87,6 +89,7 @@ pub struct Engine {
     waiters: Waiters,
     offers: Offers,
     watches: Watches,
+    inquiries: Inquiries,
     cache_credit: CacheCredit,
     backlog: Backlog,
     /// The source of lock tokens and of all random delays.
@@ -140,6 +143,7 @@ impl Engine {
             waiters: Waiters::new(&mut random),
             offers: Offers::default(),
             watches: Watches::default(),
+            inquiries: Inquiries::default(),
             cache_credit: CacheCredit::default(),
             backlog: Backlog::default(),
             random,
@@ -164,6 +168,7 @@ impl Engine {
             self.cancel(now, id);
             self.emit(Event::NotAcquired { request: id, error: AcquireError::Closed });
         }
+        self.close_inquiries();
         self.clear_cache(now);
         for id in self.select_leases(|lease| !lease.phase().is_given_up()).collect::<Vec<_>>() {
             self.lose(now, id, LostReason::Closed);
@@ -215,6 +220,7 @@ impl Engine {
         let mut earliest = self.lease_timers.next().unwrap_or(Time::NEVER);
         earliest = earliest.min(self.request_timers.next().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.watches.timers.next().unwrap_or(Time::NEVER));
+        earliest = earliest.min(self.inquiries.timers.next().unwrap_or(Time::NEVER));
         for session in &self.sessions {
             earliest = earliest.min(session.timeout());
         }
@@ -245,6 +251,8 @@ impl Engine {
                 if let Some(id) = self.requests.id_at(slot) {
                     self.request_timeout(now, id);
                 }
+            } else if let Some(slot) = self.inquiries.timers.pop_due(now) {
+                self.inquiry_timeout(now, slot);
             } else if !self.drain_backlog(now) {
                 return;
             }

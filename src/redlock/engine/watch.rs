@@ -288,7 +288,7 @@ fn watcher(id: LeaseId, lease: &Lease, tracks: bool, timeout: Duration) -> Watch
 
 /// The interval within which a watch reads a node only once. Every reader of a shared lock changes
 /// its key, and would otherwise cause a read by each of the others.
-const READ_INTERVAL: Duration = Duration::from_millis(10);
+pub(super) const READ_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The interval at which a holder with a signal reads a node that reports no changes.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval at which a key is read if no notification is expected.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);

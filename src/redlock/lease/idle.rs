@@ -87,9 +87,10 @@ impl Lease {
         self.ttl
     }
 
-    /// Returns the nodes that have the lock, or may have it by the time that they run a new command.
+    /// Returns the nodes that have granted the lock. Any other may be out of memory, and would then
+    /// track absent keys for good.
     pub fn watchable(&self) -> NodeSet {
-        self.nodes.holders() | self.nodes.setting()
+        self.nodes.holders()
     }
 
     /// Records that a read has not found the lock on `node`. That is a refusal only if the node's

@@ -20,6 +20,11 @@ pub enum LeaseTag {}
 #[derive(Debug)]
 pub enum RequestTag {}
 
+/// Type tag for the ID of the open questions about one key.
+#[derive(Debug)]
+pub enum InquiryTag {}
+
+pub type InquiryId = Id<InquiryTag>;
 pub type LeaseId = Id<LeaseTag>;
 pub type RequestId = Id<RequestTag>;
 

@@ -14,7 +14,7 @@ pub mod timers;
 
 pub(crate) use self::{
     by_slot::BySlot,
-    ids::{LeaseId, LeaseTag, RequestId, RequestTag},
+    ids::{InquiryId, InquiryTag, LeaseId, LeaseTag, RequestId, RequestTag},
     lazy::Lazy,
     nodes::{NodeId, NodeSet},
     random::TokenSource,

@@ -4,6 +4,8 @@ mod adopting;
 mod batches;
 mod closing;
 mod costs;
+mod defaults;
+mod errors;
 mod event_loop;
 mod fairness;
 mod futures;

@@ -124,3 +124,16 @@ fn oversized_value_in_place_of_the_queue_closes_a_connection_once(nodes: &Nodes)
     assert_eq!(locker.stats().unwrap().protocol_errors, 1);
     guard.release().unwrap();
 }
+
+on_nodes!(full_node_tracks_no_name_of_a_lock_that_it_refuses: plain);
+fn full_node_tracks_no_name_of_a_lock_that_it_refuses(nodes: &Nodes) {
+    let (locker, full) = (connect(nodes.builder()), &nodes.servers()[0]);
+    full.command(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
+    full.pause().unwrap();
+    let guard = locker.lock(RESOURCE).acquire().unwrap();
+    assert!(!guard.wanted().wait_until(Instant::now() + ms(50)));
+    full.resume().unwrap();
+    drop(guard);
+    assert_eq!(locker.flush(LIMIT), 0);
+    assert_no_residue(nodes);
+}

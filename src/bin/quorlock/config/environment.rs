@@ -126,6 +126,12 @@ pub(super) fn text(variable: &str) -> Result<String, Failure> {
 
 /// Parses `value` as the type of setting `key`.
 fn setting(key: &str, value: &str) -> Result<Settings, toml::de::Error> {
+    // `QUORLOCK_FENCING` is also the variable of `--fencing`, which any value but false enables.
+    let value = match key {
+        "fencing" if boolean(value) == Some(false) => "off",
+        "fencing" => "confirmed",
+        _ => value,
+    };
     let read = |value| toml::Table::from_iter([(key.into(), value)]).try_into();
     read(toml::Value::String(value.into())).or_else(|error: toml::de::Error| {
         // A duration may be in quotes, but it does not take TOML's other ways to write a number.
@@ -173,7 +179,7 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
 }
 
 /// The names of all settings except `nodes` and `groups`.
-pub(super) const KEYS: [&str; 30] = [
+pub(super) const KEYS: [&str; 32] = [
     "ca",
     "cert",
     "client_name",
@@ -181,7 +187,9 @@ pub(super) const KEYS: [&str; 30] = [
     "counter_ttl",
     "drift_constant",
     "drift_ppm",
+    "fencing",
     "hand_overs",
+    "keep_alive",
     "key",
     "key_prefix",
     "label",

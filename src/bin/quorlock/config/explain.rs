@@ -105,11 +105,10 @@ pub(super) fn usual_name(key: &str) -> &str {
 }
 
 /// Options of `quorlock run` that have an environment variable but are not settings.
-pub(super) const COMMAND_OPTIONS: [&str; 11] = [
+pub(super) const COMMAND_OPTIONS: [&str; 10] = [
     "at_least",
     "clear_env",
     "conflict_exit_code",
-    "fencing",
     "forward_signals",
     "kill_after",
     "max_hold",

@@ -159,7 +159,10 @@ impl Config {
             );
             return Err(Failure::usage(message));
         }
-        let mut builder = Builder::from(settings.clone());
+        // A file may be shared with a service, but each subcommand decides how long its lock lasts.
+        let mut own = settings.clone();
+        (own.keep_alive, own.lease_cache) = (None, None);
+        let mut builder = Builder::from(own);
         if settings.label.is_none() {
             builder = builder.label(identity::label());
         }

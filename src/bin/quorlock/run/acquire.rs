@@ -75,9 +75,10 @@ pub(super) fn acquire(
     wait: &Wait,
     record: &mut RunRecord,
 ) -> Result<Result<LockGuard, AcquireError>, Failure> {
-    let fencing = if lock_args.fencing { Fencing::Confirmed } else { Fencing::Off };
-    // The command takes one lock, and must learn the outcome of its release.
-    let mut request = target.request(locker).fencing(fencing).lease_cache(Duration::ZERO);
+    let mut request = target.request(locker);
+    if lock_args.fencing {
+        request = request.fencing(Fencing::Confirmed);
+    }
     if let Some(keep_alive) = keep_alive {
         request = request.keep_alive(keep_alive);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorlock::{Holder, KeyState, NodeError, NodeStatus, WaitMode, Waiter};
+use quorlock::{Holder, KeyState, LockState, NodeError, NodeStatus, WaitMode, Waiter};
 
 use crate::exit;
 
@@ -35,14 +35,13 @@ impl<'a> Outcome<'a> {
         if let Some(held) = NodeStatus::holder(nodes) {
             return Self::Held { state: held, votes: count(&|state| has_same_token(state, held)) };
         }
-        let answered = count(&|state| !matches!(state, KeyState::Unknown(_)));
-        let free = count(&|state| matches!(state, KeyState::Free));
-        match (NodeStatus::holders(nodes).len(), quorum(nodes)) {
-            (0, quorum) if answered < quorum => Self::Unknown(answered),
-            (0, quorum) if free >= quorum => Self::Free(free),
-            (0, _) => Self::Split,
-            (holders, _) if count(&has_permits) > 0 => Self::Permits(holders),
-            (holders, _) => Self::Shared(holders),
+        let holders = NodeStatus::holders(nodes).len();
+        match LockState::of(nodes.iter().map(NodeStatus::state)) {
+            LockState::Held if count(&has_permits) > 0 => Self::Permits(holders),
+            LockState::Held => Self::Shared(holders),
+            LockState::Free => Self::Free(count(&|state| matches!(state, KeyState::Free))),
+            LockState::Split => Self::Split,
+            _ => Self::Unknown(count(&|state| !matches!(state, KeyState::Unknown(_)))),
         }
     }
 

@@ -11,12 +11,13 @@ use crate::{
     redlock::{
         connection::Pending,
         kind::{LockKind, Verb},
-        util::{LeaseId, RequestId},
+        util::{InquiryId, LeaseId, RequestId},
         wire::{
             acl::{self, Permission},
             ballot::{Ballot, ballot},
             command::Invocation,
             handshake::parse_auth_reply,
+            key_query,
             notification::{self, RemainingTtl},
             occupants::{self, Occupants},
             queue::{self, Answer, Message},
@@ -25,7 +26,7 @@ use crate::{
             snapshot::{self, Snapshot},
         },
     },
-    types::Time,
+    types::{KeyState, Time},
 };
 
 /// Identifies a lock command that awaits its reply, so that the reply is applied to the right lock
@@ -62,6 +63,8 @@ pub enum Purpose {
     Queue,
     /// A holder's read of its lock and the lock's wait queue.
     Watch,
+    /// A read for callers that ask whether a key is locked.
+    Inquiry(InquiryRead),
     /// A write whose outcome does not matter: of a contention marker, or of an empty wait queue.
     Marker,
     /// `SUBSCRIBE` to the locker's channel.
@@ -82,6 +85,15 @@ pub struct WaitQuery {
     /// The index of the key among the request's keys, and whether it is the last one.
     pub key_index: u8,
     pub is_last: bool,
+}
+
+/// The origin of one read for an inquiry.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct InquiryRead {
+    pub inquiry: InquiryId,
+    pub round: u32,
+    /// `true` if the read belongs to no round, and only makes the node report the key's next change.
+    pub tracks: bool,
 }
 
 /// The part of the engine that wants the reply to a call of the wait queue script.
@@ -147,6 +159,9 @@ impl Expected {
             Purpose::Waiters(lease) => {
                 Output::Occupants { lease, occupants: occupants::parse_queue(reply)? }
             }
+            Purpose::Inquiry(read) => {
+                Output::KeyState { read, state: key_query::parse_start(reply)?.into() }
+            }
             Purpose::Watch => Output::Snapshot(snapshot::parse(reply)?),
             Purpose::Queue => {
                 Output::Queue { caller: Caller::None, answer: queue::parse_answer(reply)? }
@@ -177,6 +192,8 @@ pub enum Output {
     Resend { command: Command, by: Invocation },
     /// A notification that a tracked key has changed. `None` means that any key may have changed.
     Invalidated(Option<Box<[u8]>>),
+    /// The reply to a read for an inquiry.
+    KeyState { read: InquiryRead, state: Box<KeyState> },
     /// The result of logging in with new credentials.
     Login(Result<(), NodeError>),
     /// The result of testing one ACL permission. `is_denied` is `None` if the test was

@@ -23,7 +23,7 @@ use self::{
     watch::PendingRead,
 };
 pub use self::{
-    expected::{Caller, Command, Expected, Output, Purpose, WaitQuery},
+    expected::{Caller, Command, Expected, InquiryRead, Output, Purpose, WaitQuery},
     parked::Delivery,
     watch::{Reading, Watcher},
 };
@@ -577,8 +577,8 @@ impl Session {
                 Input::Reply { reply, entry, .. } => {
                     // After an invalid reply the entry stays queued, so `fail` reports it.
                     let output = entry.ok_or_else(|| unsolicited_error(reply))?.interpret(reply)?;
-                    let is_queue = matches!(output, Output::Queue { .. });
-                    if let Some(error) = is_queue.then(|| stale_error(reply)).flatten() {
+                    let is_query = matches!(output, Output::Queue { .. } | Output::KeyState { .. });
+                    if let Some(error) = is_query.then(|| stale_error(reply)).flatten() {
                         self.current.stale = Some(error);
                     }
                     self.complete_oldest(now);

@@ -163,7 +163,7 @@ impl Session {
 
     /// Returns `true` if commands that no lock depends on may be sent: the connection is ready, is
     /// not about to close and has no large backlog.
-    pub(super) fn accepts_optional_commands(&self) -> bool {
+    pub fn accepts_optional_commands(&self) -> bool {
         let has_backlog = self.outgoing().len() > UNWRITTEN_BYTES_MAX;
         self.is_ready() && self.current.stale.is_none() && !has_backlog
     }

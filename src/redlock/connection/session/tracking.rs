@@ -1,12 +1,13 @@
-//! Reads a key's TTL for a waiter, and asks the server to report the key's next change.
+//! Reads a key that a caller waits for, and asks the server to report the key's next change.
 //!
 //! `CLIENT TRACKING` is off until the first query, because it costs the server work.
 
-use super::{Purpose, Session, WaitQuery};
+use super::{InquiryRead, Purpose, Session, WaitQuery};
 use crate::{
     redlock::wire::{
         command::Invocation,
         notification::{self, TRACK_CHOSEN, TRACK_NEXT},
+        occupants,
     },
     types::Time,
 };
@@ -47,6 +48,29 @@ impl Session {
         }
         self.expect(Purpose::Ttl(query), Invocation::Digest, deadline, |out| {
             notification::encode_pttl(out, key);
+        });
+        true
+    }
+
+    /// Reads the holders of `key`. Returns `false` if the query could not be sent.
+    pub fn query_state(
+        &mut self,
+        now: Time,
+        key: &[u8],
+        read: InquiryRead,
+        deadline: Time,
+    ) -> bool {
+        if !self.accepts_optional_commands() {
+            return false;
+        }
+        if !self.has_pending_replies() {
+            self.silent_since = now;
+        }
+        if read.tracks {
+            self.track_next(deadline);
+        }
+        self.expect(Purpose::Inquiry(read), Invocation::Digest, deadline, |out| {
+            occupants::encode(out, key);
         });
         true
     }

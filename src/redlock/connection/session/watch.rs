@@ -89,6 +89,12 @@ impl Session {
         true
     }
 
+    /// Makes the node forget that it tracks the absent lock `key`, and deletes an empty queue.
+    pub fn untrack(&mut self, now: Time, key: &[u8], deadline: Time) {
+        // Any `leave` with a ticket does both.
+        self.leave_queues(now, [key], Ticket::new(0, 0, 1), Caller::None, deadline);
+    }
+
     /// Returns the lease for which the next reply is a read, if any.
     pub fn next_reader(&self) -> Option<LeaseId> {
         self.oldest().filter(|oldest| oldest.purpose == Purpose::Watch)?;
@@ -106,10 +112,8 @@ impl Session {
                 reading.is_tracked =
                     watcher.tracks && waiters.is_some() && self.sends_notifications();
             } else if watcher.tracks {
-                // No release cleans up here. A `leave` deletes an empty queue and, if it has a
-                // ticket, ends the tracking of an absent lock.
-                let (unused, deadline) = (Ticket::new(0, 0, 1), now.after(watcher.timeout));
-                self.leave_queues(now, [&*key], unused, Caller::None, deadline);
+                // No release cleans up here.
+                self.untrack(now, &key, now.after(watcher.timeout));
             }
         }
         Some(Output::Reading { lease: watcher.lease, reading })

@@ -55,6 +55,16 @@ pub(crate) fn parse_value(reply: Reply<'_>) -> Result<Value, NodeError> {
     }
 }
 
+/// Parses the reply to `GETRANGE` from the start of a lock's key. The state has no expiry times.
+pub(crate) fn parse_start(reply: Reply<'_>) -> Result<KeyState, ProtocolError> {
+    match parse_value(reply) {
+        Ok(Value::Token(value)) if value.is_empty() => Ok(KeyState::Free),
+        Ok(value) => Ok(state(value, -1)),
+        Err(NodeError::Protocol(error)) => Err(error),
+        Err(error) => Ok(KeyState::Unknown(error)),
+    }
+}
+
 /// Returns `true` if `error`, from reading the reply to `GET`, means that the value is too large to
 /// be a lock. The connection cannot be used after that.
 pub(crate) fn is_oversized(error: &NodeError) -> bool {

@@ -418,6 +418,7 @@ impl World {
                     self.believe(c, i);
                 }
             }
+            Event::Answered { .. } => unreachable!("no question was asked"),
             Event::Wanted { .. } => self.tally.wanted += 1,
             Event::Lost { lease, reason } => self.told_lost(c, lease, reason),
             Event::Shortened { lease, until } => {

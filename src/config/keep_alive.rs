@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use crate::{
     error::InvalidRequest,
-    redlock::rules::KeepAliveParams,
     types::{Drift, Ttl},
 };
 
 /// Settings for extending a lock automatically until it is released.
 ///
-/// Pass this to [`LockRequest::keep_alive`](crate::LockRequest::keep_alive) if you cannot predict
-/// how long the work will take. By default, the locker extends the lock every third of its TTL,
-/// with no time limit.
+/// Pass this to [`Builder::keep_alive`](crate::Builder::keep_alive) or
+/// [`LockRequest::keep_alive`](crate::LockRequest::keep_alive) if you cannot predict how long the
+/// work will take. By default, the locker extends the lock every third of its TTL, with no time
+/// limit.
 ///
 /// The extensions continue even if the code that holds the lock hangs. Use
 /// [`at_most`](Self::at_most) to limit how long the lock is kept. A lock whose future is
@@ -44,7 +44,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct KeepAlive {
     every: Option<Duration>,
-    at_most: Option<Duration>,
+    pub(crate) at_most: Option<Duration>,
 }
 
 impl KeepAlive {
@@ -72,8 +72,9 @@ impl KeepAlive {
         self
     }
 
-    /// Validates the settings for a lock with this `ttl`, and returns the extension schedule.
-    pub(crate) fn parse(self, ttl: Ttl, drift: Drift) -> Result<KeepAliveParams, InvalidRequest> {
+    /// Validates the settings for a lock with this `ttl`, and returns the TTL to request and the
+    /// interval between extensions.
+    pub(crate) fn parse(self, ttl: Ttl, drift: Drift) -> Result<(Ttl, Duration), InvalidRequest> {
         let interval = self.every.unwrap_or_else(|| ttl.duration() / 3);
         if interval.is_zero() || interval >= ttl.validity(drift) {
             return Err(InvalidRequest::KeepAlive(interval));
@@ -82,6 +83,6 @@ impl KeepAlive {
             Some(hold) if hold < ttl.duration() => Ttl::parse(hold, drift)?,
             _ => ttl,
         };
-        Ok(KeepAliveParams { ttl, interval, max_hold: self.at_most })
+        Ok((ttl, interval))
     }
 }

@@ -1,0 +1,55 @@
+//! The [`LocalLocker`] methods that ask whether a resource is locked.
+
+use std::time::Duration;
+
+use super::LocalLocker;
+use crate::{driver::clock, error::AcquireError, redlock::engine::Event};
+
+impl LocalLocker {
+    /// Returns `true` unless `resource` is free. The answer is advisory.
+    /// See [`Locker::is_locked`](crate::Locker::is_locked).
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as for a `Locker`.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for as long as for a `Locker`.
+    pub fn is_locked(&self, resource: impl AsRef<[u8]>) -> Result<bool, AcquireError> {
+        self.ask(resource.as_ref(), None)
+    }
+
+    /// Waits until `resource` is free, without taking the lock.
+    /// See [`Locker::wait_until_free`](crate::Locker::wait_until_free).
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as for a `Locker`.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for as long as for a `Locker`.
+    pub fn wait_until_free(
+        &self,
+        resource: impl AsRef<[u8]>,
+        timeout: Duration,
+    ) -> Result<(), AcquireError> {
+        self.ask(resource.as_ref(), Some(timeout)).map(drop)
+    }
+
+    fn ask(&self, resource: &[u8], timeout: Option<Duration>) -> Result<bool, AcquireError> {
+        let question = self.lock(resource).question(&self.shared.config, timeout);
+        let question = question.map_err(AcquireError::InvalidRequest)?;
+        let mut driver = self.shared.driver.borrow_mut();
+        if driver.is_inherited() {
+            return Err(AcquireError::Closed);
+        }
+        driver.resume();
+        driver.engine().ask(clock::now(), 0, &question);
+        match driver.run(|event| matches!(event, Event::Answered { .. })) {
+            Event::Answered { is_locked, .. } => is_locked,
+            _ => Err(AcquireError::Closed),
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! Answers whether a resource is locked, without taking the lock or joining its queue.
+//!
+//! All questions about one key share an *inquiry*, which reads the nodes in *rounds*. Only a round
+//! that starts after a question can answer it. While a caller waits for the key to become free, a
+//! notification starts the next round, or else a timer does.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{
+    Engine, Event,
+    watch::{POLL_INTERVAL, READ_INTERVAL},
+};
+use crate::{
+    error::{AcquireError, Attempt, Ending, NodeError, Vote},
+    redlock::{
+        connection::session::InquiryRead,
+        util::{InquiryId, InquiryTag, NodeId, NodeSet, Slab, Timers},
+    },
+    types::{KeyState, LockState, Time, node_timeout::widen},
+};
+
+/// A caller's question whether a key is locked.
+#[derive(Clone, Debug)]
+pub struct Question {
+    pub key: Box<[u8]>,
+    /// How long to wait for the key to become free, or `None` to report the first verdict.
+    pub timeout: Option<Duration>,
+    pub node_timeout: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Inquiries {
+    open: Slab<Inquiry, InquiryTag>,
+    by_key: BTreeMap<Box<[u8]>, InquiryId>,
+    pub(super) timers: Timers,
+}
+
+#[derive(Debug, Default)]
+struct Inquiry {
+    key: Box<[u8]>,
+    node_timeout: Duration,
+    callers: BTreeMap<u64, Caller>,
+    /// The earliest deadline of the callers that wait.
+    deadline: Option<Time>,
+    /// The number and the start of the latest round, and its progress if it has not ended.
+    number: u32,
+    started: Time,
+    round: Option<Round>,
+    next_round: Time,
+    /// The nodes that were asked to report the key's next change, and those that have yet to reply.
+    tracking: NodeSet,
+    subscribing: NodeSet,
+}
+
+#[derive(Debug)]
+struct Caller {
+    deadline: Option<Time>,
+    /// `true` until a round starts.
+    is_new: bool,
+}
+
+#[derive(Debug)]
+struct Round {
+    states: Vec<KeyState>,
+    unsent: NodeSet,
+    unanswered: NodeSet,
+}
+
+impl Inquiries {
+    /// Returns the inquiry about `key`, or all inquiries if it is `None`.
+    fn about(&self, key: Option<&[u8]>) -> Vec<InquiryId> {
+        match key {
+            Some(key) => self.by_key.get(key).copied().into_iter().collect(),
+            None => self.by_key.values().copied().collect(),
+        }
+    }
+
+    /// Schedules another round, because `key` may have become free. `None` stands for every key.
+    /// The nodes in `untracked` will report no further change.
+    pub(super) fn key_changed(&mut self, now: Time, key: Option<&[u8]>, untracked: NodeSet) {
+        for id in self.about(key) {
+            if let Some(inquiry) = self.open.get_mut(id) {
+                inquiry.outdate(untracked);
+                self.timers.set(id.slot(), now);
+            }
+        }
+    }
+
+    /// Marks the unanswered reads from `node` as unsent, because its connection has closed.
+    pub(super) fn disconnected(&mut self, now: Time, node: NodeId) {
+        for inquiry in self.open.iter_mut() {
+            inquiry.subscribing.remove(node);
+            if let Some(round) = inquiry.round.as_mut().filter(|it| it.unanswered.contains(node)) {
+                round.unsent.insert(node);
+            }
+        }
+        self.key_changed(now, None, node.into());
+    }
+}
+
+impl Inquiry {
+    fn outdate(&mut self, untracked: NodeSet) {
+        self.tracking = self.tracking.without(untracked);
+        self.next_round = self.next_round.min(self.started.after(READ_INTERVAL));
+    }
+
+    fn start_round(&mut self, now: Time, nodes: NodeSet) {
+        self.callers.values_mut().for_each(|caller| caller.is_new = false);
+        let states = nodes.map(|_| KeyState::Unknown(NodeError::Timeout)).collect();
+        self.round = Some(Round { states, unsent: nodes, unanswered: nodes });
+        (self.number, self.started) = (self.number.wrapping_add(1), now);
+        self.next_round = now.after(POLL_INTERVAL);
+    }
+}
+
+impl Engine {
+    /// Asks `question` for `caller`, a number that no other open question has. [`Event::Answered`]
+    /// reports the result.
+    pub fn ask(&mut self, now: Time, caller: u64, question: &Question) {
+        let node_timeout = widen(question.node_timeout, self.distance(), Duration::MAX);
+        let Inquiries { open, by_key, .. } = &mut self.inquiries;
+        let id = *by_key.entry(question.key.clone()).or_insert_with(|| {
+            let (id, inquiry) = open.claim();
+            *inquiry = Inquiry { key: question.key.clone(), node_timeout, ..Inquiry::default() };
+            id
+        });
+        if let Some(inquiry) = open.get_mut(id) {
+            let deadline = question.timeout.map(|timeout| now.after(timeout));
+            inquiry.callers.insert(caller, Caller { deadline, is_new: true });
+            inquiry.deadline = Time::earliest(inquiry.deadline, deadline);
+            inquiry.next_round = now;
+        }
+        self.settle_inquiry(now, id);
+    }
+
+    /// Withdraws the question of `caller` about `key`.
+    pub fn withdraw_question(&mut self, now: Time, caller: u64, key: &[u8]) {
+        for id in self.inquiries.about(Some(key)) {
+            self.inquiries.open.get_mut(id).and_then(|inquiry| inquiry.callers.remove(&caller));
+            self.settle_inquiry(now, id);
+        }
+    }
+
+    /// Fails all questions, because the locker is closing.
+    pub(super) fn close_inquiries(&mut self) {
+        for inquiry in self.inquiries.open.iter_mut() {
+            let callers = std::mem::take(&mut inquiry.callers).into_keys();
+            let closed = |caller| Event::Answered { caller, is_locked: Err(AcquireError::Closed) };
+            self.output.events.extend(callers.map(closed));
+        }
+    }
+
+    pub(super) fn inquiry_timeout(&mut self, now: Time, slot: u32) {
+        self.inquiries.open.id_at(slot).into_iter().for_each(|id| self.settle_inquiry(now, id));
+    }
+
+    pub(super) fn handle_key_state(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        read: InquiryRead,
+        state: KeyState,
+    ) {
+        let Some(inquiry) = self.inquiries.open.get_mut(read.inquiry) else {
+            return;
+        };
+        let session = &mut self.sessions[node.index()];
+        let overdue = now.after(self.settings.connect_timeout.max(inquiry.node_timeout));
+        let is_free = matches!(state, KeyState::Free);
+        if read.tracks {
+            inquiry.subscribing.remove(node);
+            if is_free {
+                session.untrack(now, &inquiry.key, overdue);
+                inquiry.outdate(node.into());
+            }
+            return self.settle_inquiry(now, read.inquiry);
+        }
+        // A server remembers a tracked name until that key changes, so only a present key is tracked.
+        let is_present = !is_free && !matches!(state, KeyState::Unknown(_));
+        if is_present
+            && inquiry.deadline.is_some()
+            && session.can_report_waiters()
+            && !(inquiry.tracking | inquiry.subscribing).contains(node)
+            && session.query_state(now, &inquiry.key, InquiryRead { tracks: true, ..read }, overdue)
+        {
+            inquiry.tracking.insert(node);
+            inquiry.subscribing.insert(node);
+        }
+        if let Some(round) = inquiry.round.as_mut().filter(|_| inquiry.number == read.round) {
+            round.unanswered.remove(node);
+            round.states[node.index()] =
+                match self.quarantines.remaining(now, node, [&*inquiry.key]) {
+                    // The node may have lost the lock.
+                    Some(stays_away) if is_free => {
+                        KeyState::Unknown(NodeError::Restarted { stays_away })
+                    }
+                    _ => state,
+                };
+        }
+        self.settle_inquiry(now, read.inquiry);
+    }
+
+    /// Starts and ends the rounds that are due. Then sets the inquiry's timer, or frees it.
+    fn settle_inquiry(&mut self, now: Time, id: InquiryId) {
+        let nodes = self.nodes().collect();
+        while let Some(inquiry) = self.inquiries.open.get_mut(id) {
+            if inquiry.callers.is_empty() {
+                inquiry.round = None;
+                if inquiry.subscribing.is_empty() {
+                    self.inquiries.by_key.remove(&inquiry.key);
+                    self.inquiries.open.free(id);
+                }
+                return self.inquiries.timers.reset(id.slot());
+            }
+            if inquiry.round.is_none() {
+                let due = inquiry.next_round.min(inquiry.deadline.unwrap_or(Time::NEVER));
+                if now < due {
+                    return self.inquiries.timers.set(id.slot(), due);
+                }
+                inquiry.start_round(now, nodes);
+            }
+            match self.advance_round(now, id) {
+                Some(verdict) => self.end_round(now, id, verdict),
+                None => return,
+            }
+        }
+    }
+
+    /// Sends the unsent reads of the current round. Returns its verdict, or sets the timer.
+    fn advance_round(&mut self, now: Time, id: InquiryId) -> Option<LockState> {
+        if self.is_cached_here(&self.inquiries.open.get(id)?.key) {
+            return Some(LockState::Free);
+        }
+        let inquiry = self.inquiries.open.get_mut(id)?;
+        let round = inquiry.round.as_mut()?;
+        let patience = self.settings.connect_timeout.max(inquiry.node_timeout);
+        let read = InquiryRead { inquiry: id, round: inquiry.number, tracks: false };
+        for node in round.unsent {
+            let session = &mut self.sessions[node.index()];
+            round.states[node.index()] = KeyState::Unknown(
+                if session.query_state(now, &inquiry.key, read, now.after(patience)) {
+                    round.unsent.remove(node);
+                    NodeError::Timeout
+                } else if session.is_ready() {
+                    NodeError::Backlog
+                } else {
+                    session.disconnect_reason().cloned().unwrap_or(NodeError::Connecting)
+                },
+            );
+        }
+        let verdict = LockState::of(&round.states);
+        let is_hopeless =
+            |state: &&KeyState| matches!(state, KeyState::Unknown(it) if it.is_permanent());
+        let soonest = inquiry.started.after(inquiry.node_timeout);
+        let end = match verdict {
+            _ if round.unanswered.is_empty() => now,
+            _ if round.states.iter().filter(is_hopeless).count() > self.quorum.spare() => now,
+            LockState::Held | LockState::Free => now,
+            LockState::Split => soonest,
+            // No validity is running out, so slow or reconnecting nodes get more time.
+            LockState::Unknown => inquiry
+                .deadline
+                .unwrap_or(Time::NEVER)
+                .clamp(soonest, inquiry.started.after(patience)),
+        };
+        let resend = if round.unsent.is_empty() { end } else { now.after(READ_INTERVAL) };
+        self.inquiries.timers.set(id.slot(), end.min(resend));
+        (end <= now).then_some(verdict)
+    }
+
+    /// Answers the callers for which `verdict` is final.
+    fn end_round(&mut self, now: Time, id: InquiryId, verdict: LockState) {
+        let Some(inquiry) = self.inquiries.open.get_mut(id) else {
+            return;
+        };
+        let vote = |state| match state {
+            KeyState::Free => Vote::Granted,
+            KeyState::Unknown(error) => Vote::Failed(error),
+            _ => Vote::Refused,
+        };
+        let outage = inquiry.round.take().filter(|_| verdict == LockState::Unknown).map(|round| {
+            Box::new(Attempt {
+                elapsed: now.since(inquiry.started),
+                ending: Ending::Voted,
+                names: self.settings.names.clone(),
+                number: 1,
+                permit_mismatch: None,
+                taken: None,
+                votes: round.states.into_iter().map(vote).collect(),
+            })
+        });
+        inquiry.callers.retain(|&caller, Caller { deadline, is_new }| {
+            let is_locked = match (&outage, *deadline) {
+                _ if *is_new => return true,
+                _ if verdict == LockState::Free => Ok(false),
+                (None, None) => Ok(true),
+                (Some(votes), _)
+                    if deadline.is_none() || votes.permanently_failed() > self.quorum.spare() =>
+                {
+                    Err(AcquireError::NoQuorum(votes.clone()))
+                }
+                (_, Some(deadline)) if now < deadline => return true,
+                _ => Err(AcquireError::DeadlineExceeded(outage.clone())),
+            };
+            self.output.events.push_back(Event::Answered { caller, is_locked });
+            false
+        });
+        inquiry.deadline = inquiry.callers.values().filter_map(|caller| caller.deadline).min();
+    }
+}
