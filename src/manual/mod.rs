@@ -30,6 +30,13 @@ pub mod fencing {}
 #[doc = include_str!("waiting.md")]
 pub mod waiting {}
 
+/// Acquiring a lock again without a round trip.
+///
+#[doc = include_str!("links.md")]
+#[doc = ""]
+#[doc = include_str!("lease-cache.md")]
+pub mod lease_cache {}
+
 /// Electing one leader among many processes.
 ///
 #[doc = include_str!("links.md")]
@@ -51,7 +58,7 @@ pub mod testing {}
 #[doc = include_str!("faq.md")]
 pub mod faq {}
 
-/// Recipes for scheduled jobs, shutdown and passing a lock on.
+/// Recipes for scheduled jobs, cache fills, fast takeover, credentials and shutdown.
 ///
 #[doc = include_str!("links.md")]
 #[doc = ""]
