@@ -18,15 +18,15 @@ use tokio::time::timeout;
 
 async fn import(locker: &Locker) -> Result<LockGuard, AcquireError> {
     let permit = locker.semaphore("imports", 3).timeout(Duration::from_secs(60));
-    permit.keep_alive(KeepAlive::default()).acquire_async().await
+    permit.keep_alive(KeepAlive::default()).await
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let servers = Servers::start(3)?;
     // Two lockers stand in for two hosts.
-    let (ann, bob) =
-        (Locker::connect(servers.patient_urls())?, Locker::connect(servers.patient_urls())?);
+    let ann = Locker::connect_async(servers.patient_urls()).await?;
+    let bob = Locker::connect_async(servers.patient_urls()).await?;
     let (first, _second, _third) = (import(&ann).await?, import(&bob).await?, import(&ann).await?);
     println!("three imports are running");
 
@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("it runs after one of them finishes");
 
     let card = |locker: &Locker| locker.slots("card", 2).fencing(Fencing::Confirmed);
-    let cards = [card(&ann).acquire_async().await?, card(&bob).acquire_async().await?];
+    let cards = [card(&ann).await?, card(&bob).await?];
     let [anns, bobs] = cards.each_ref().map(|card| card.slot().expect("the guard is for a slot"));
     println!("ann has card {anns}, and bob card {bobs}");
     if anns == bobs {

@@ -3,8 +3,6 @@
 //! The tests use in-process nodes and need no server. Run them with
 //! `cargo test --features testing --example tested_service`.
 
-use std::error::Error;
-
 use quorlock::{AcquireError, KeepAlive, Locker, testing::Cluster};
 
 /// Sends invoices for as long as this process holds the lock, and returns how many it sent.
@@ -13,7 +11,7 @@ fn send_invoices(locker: &Locker, mut send: impl FnMut(u32)) -> Result<usize, Ac
     Ok((1..=9).take_while(|_| guard.is_valid()).map(&mut send).count())
 }
 
-fn main() -> Result<(), Box<dyn Error>> {
+fn main() -> Result<(), quorlock::Error> {
     let cluster = Cluster::new(3);
     let locker = Locker::connect(cluster.urls())?;
     let sent = send_invoices(&locker, |number| println!("invoice {number}"))?;

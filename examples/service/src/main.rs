@@ -36,12 +36,9 @@ use tokio::{
 #[tokio::main]
 async fn main() -> Result<()> {
     let mut terminated = signal(SignalKind::terminate())?;
-    let mut nodes: Vec<_> = env::args().skip(1).collect();
+    let nodes: Vec<_> = env::args().skip(1).collect();
     let servers = if nodes.is_empty() { Some(Servers::start(3)?) } else { None };
-    if let Some(servers) = &servers {
-        nodes = servers.tcp_urls();
-    }
-    let locker = Locker::builder().nodes(nodes).connect_async().await?;
+    let locker = Locker::connect_async(servers.as_ref().map_or(nodes, Servers::tcp_urls)).await?;
     let address = env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
     let listener = TcpListener::bind(address).await?;
     println!("listening on {}", listener.local_addr()?);

@@ -6,17 +6,22 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 #[rustfmt::skip]
 mod readme {
-    use std::time::Duration;
+    use quorlock::{KeepAlive, Locker};
 
-    use quorlock::Locker;
+    fn main() {
+        if let Err(error) = run() {
+            eprintln!("error: {error}");
+            std::process::exit(1);
+        }
+    }
 
-    fn main() -> Result<(), Box<dyn std::error::Error>> {
+    fn run() -> Result<(), quorlock::Error> {
         // In production, list three or five independent servers.
         let locker = Locker::connect([crate::snippets::node()])?;
 
         // Waits while another client holds the lock, by default for up to 10 s.
-        let guard = locker.lock("orders/42").ttl(Duration::from_secs(30)).acquire()?;
-        println!("locked for another {:.1?}", guard.validity());
+        let guard = locker.lock("orders/42").keep_alive(KeepAlive::default()).acquire()?;
+        println!("locked");
         assert!(locker.lock("orders/42").try_acquire().is_err());
 
         guard.release()?; // Dropping the guard also releases the lock.
@@ -25,7 +30,7 @@ mod readme {
 
     #[test]
     fn runs() {
-        main().unwrap();
+        run().unwrap();
     }
 }
 

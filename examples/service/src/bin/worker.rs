@@ -17,9 +17,8 @@ use service::{Result, migration::migrate, orders::Orders};
 /// Ships an order under its lock. Returns `true` if this worker shipped it.
 fn ship(locker: &Locker, orders: &mut impl Orders, id: &str, work: fn() -> String) -> Result<bool> {
     let request = locker.lock(format!("orders/{id}")).timeout(Duration::from_secs(60));
-    let request = request.ttl(Duration::from_secs(2)).keep_alive(KeepAlive::default());
-    let guard = request.fencing(Fencing::Confirmed).acquire()?;
-    let fence = guard.fencing_token().ok_or("no token")?;
+    let guard = request.ttl(Duration::from_secs(2)).acquire()?;
+    let fence = guard.fencing_token().ok_or("the locker must enable fencing")?;
     if orders.read(id, fence)?.is_none_or(|state| state != "open") {
         return Ok(false);
     }
@@ -32,12 +31,13 @@ fn main() -> Result<()> {
     let path = arguments.next().ok_or("which database?")?;
     let mut database = Connection::open(&path)?;
     let nodes: Vec<_> = arguments.collect();
+    let builder = Locker::builder().keep_alive(KeepAlive::default()).fencing(Fencing::Confirmed);
     if !nodes.is_empty() {
-        return ann(&Locker::connect(nodes)?, &mut database);
+        return ann(&builder.nodes(nodes).connect()?, &mut database);
     }
 
     let servers = Servers::start(3)?;
-    let bob = Locker::connect(servers.tcp_urls())?;
+    let bob = builder.nodes(servers.tcp_urls()).connect()?;
     migrate(&bob, &mut database)?;
     database.execute("INSERT OR REPLACE INTO orders (id, state) VALUES ('42', 'open')", ())?;
 
