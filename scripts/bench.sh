@@ -4,7 +4,7 @@
 #   scripts/bench.sh [quick|build] [NAME]...
 #   scripts/bench.sh page
 #
-# Takes about twenty minutes on a machine that has nothing else to do; `quick` takes a few minutes, and shows only
+# Takes about half an hour on a machine that has nothing else to do; `quick` takes a few minutes, and shows only
 # that everything runs. With names, only those benchmarks run, and the page keeps its other sections.
 # `build` only builds, and `page` only reassembles the page. A failed benchmark does not stop the others.
 set -euo pipefail
@@ -91,7 +91,7 @@ run() { # name, program, arguments...
     contention) command=(env QUORLOCK_BENCH_IS_BUILT=1 "${command[0]}") ;;
     throughput-valkey) command=(env "QUORLOCK_SERVER=$PWD/.tools/bin/valkey-server" "${command[0]}") ;;
     esac
-    timeout --kill-after=10 900 "${command[@]}" "${@:3}" </dev/null > >(tee "target/bench/$1.log") 2>&1 &
+    timeout --kill-after=10 1500 "${command[@]}" "${@:3}" </dev/null > >(tee "target/bench/$1.log") 2>&1 &
     running=$!
     wait "$running"
 }

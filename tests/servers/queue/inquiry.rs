@@ -2,7 +2,7 @@
 
 use std::{thread, time::Duration};
 
-use quorlock::{AcquireError, InvalidRequest, ShardedLocker};
+use quorlock::{AcquireError, InvalidRequest, ShardedLocker, testing::Data};
 use test_support::{block_on, is_ready, ms, on_all};
 
 use crate::queue::{
@@ -78,7 +78,7 @@ fn failed_nodes_never_count_as_free(nodes: &mut Nodes) {
     let freed = locker.wait_until_free_async(RESOURCE, LIMIT);
     nodes.server_mut(0).kill().unwrap();
     assert!(locker.is_locked(RESOURCE).unwrap());
-    nodes.server_mut(0).restart().unwrap();
+    nodes.server_mut(0).restart(Data::Wipe).unwrap();
     wait_until("it has reconnected", || is_ready(&locker));
     assert!(locker.is_locked(RESOURCE).unwrap());
     nodes.servers()[1].pause().unwrap();
