@@ -6,6 +6,68 @@
 //!
 //! Items are `pub` so that the `internals` feature can export them to tests, benchmarks and fuzz
 //! targets. They are not part of the crate's API.
+//!
+//! # Glossary
+//!
+//! ## Nodes
+//!
+//! - **Node**: one voter in the quorum. It is a single server, a master that sentinels monitor, or
+//!   a whole Redis Cluster (a *cluster node*).
+//! - **Session**: the engine's connection to one node, with the commands that await replies.
+//! - **Quarantine**: the period after a restart or failover in which this client takes no new locks
+//!   from a server, because the server may have lost earlier ones.
+//! - **Marker**: one of two helper keys that clients maintain. The *failover marker* records since
+//!   when a server has been the master. The *contention marker* lets a wait queue and clients that
+//!   do not use it request a turn from each other.
+//! - **Slot record**: a key on each cluster master that lists the hash slots that clients have seen
+//!   there, with the failovers that may have affected them.
+//! - **Probe**: in a cluster, a pipeline that detects failovers by reading a master's role,
+//!   failover marker, clock and slot record. In a handshake, a test of an ACL permission.
+//!
+//! ## Acquiring
+//!
+//! - **Request**: a caller's demand for a lock, which makes attempts until it succeeds or its time
+//!   is up. A *try* is a request for a new lock that has no time to wait.
+//! - **Attempt**: one bid for a quorum, with one lock token.
+//! - **Lease**: the engine's record of one lock token, from the attempt through the held lock to
+//!   the pending release. A failed attempt has a lease too.
+//! - **Round**: one sending of a command to the nodes, and their replies. Leases, offers and
+//!   inquiries all have rounds. The *confirmation round* is the second round of an acquire, in
+//!   which the granting nodes confirm a fencing token or a semaphore permit.
+//! - **Vote**: one node's result in a round: a grant, a refusal or a failure.
+//! - **Tie**: a split vote between simultaneous tries, which `rules/tie.rs` resolves.
+//! - **Adoption**: taking over a lock that another process acquired, by extending it with the same
+//!   lock token.
+//! - **Slot**: one of several numbered exclusive locks, any of which satisfies a `slots` request.
+//!   The word also means a hash slot in cluster code, and a position in a slab.
+//!
+//! ## Waiting
+//!
+//! - **Waiter**: a request that waits for a lock. Each node orders the waiters of all clients in a
+//!   *wait queue*. A *local waiter* belongs to this engine, and is in the *local queue* of its key.
+//! - **Ticket**: a waiter's rank, which is the same in the wait queues of all nodes. Lower tickets
+//!   are served first.
+//! - **Check**: the queries that a waiter sends between attempts, one per key to each node.
+//! - **Offer**: a lock token that a waiter leaves in the wait queues, so that the nodes can grant
+//!   it the lock as part of the previous holder's release.
+//! - **Claim**: in a wait queue, the command by which a waiter takes its turn if no offer was used.
+//!   For a lease, the first round: an acquire or an adoption (`Phase::Claiming`).
+//! - **Inquiry**: the reads that find out whether a key is locked, without taking the lock or
+//!   joining its queue. All callers that query one key share an inquiry.
+//!
+//! ## Holding and releasing
+//!
+//! - **Repair**: writing a held lock to a node that lacks it. That node votes only after a later
+//!   extension has succeeded.
+//! - **Watch**: a holder's tracking of its lock and the lock's wait queues, to learn of waiters.
+//! - **Handoff**: passing a held lock to a local waiter without contacting any node. The lease
+//!   keeps its lock token and gets a new ID.
+//! - **Idle lease**: a lease whose holder has released it, but whose keys stay on the nodes for a
+//!   later handoff. It is watched and never extended.
+//! - **Detach**: to stop extending a lock without releasing it, so that another process can adopt
+//!   it.
+//! - **Given-up lease**: the lease of a lock that is being released on the nodes, of a failed
+//!   attempt that is being undone, or of a detached lock. It remains while it awaits replies.
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 #![allow(clippy::exhaustive_enums, clippy::exhaustive_structs, clippy::new_without_default)]
 

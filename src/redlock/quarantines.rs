@@ -50,8 +50,8 @@ impl Quarantines {
         &self.min_holds
     }
 
-    /// Records the TTL of an acquire. If a node is barred from granting locks because it restarted,
-    /// the bar then lasts for at least that TTL from the restart.
+    /// Records the TTL of an acquire. The quarantine of a restarted node then lasts for at least
+    /// that TTL from the restart.
     ///
     /// This also applies to nodes that have already restarted, because other clients probably used
     /// the same TTL earlier.
@@ -61,8 +61,8 @@ impl Quarantines {
 
     /// Records that a lock is extended to `ttl` at `now`.
     ///
-    /// A node that restarts after `now` may forget that lock, so it is barred from granting new
-    /// locks until the lock would have expired. Earlier restarts are not affected.
+    /// A node that restarts after `now` may forget that lock, so it is quarantined until the lock
+    /// would have expired. Earlier restarts are not affected.
     pub(super) fn record_extension(&mut self, now: Time, ttl: Ttl) {
         self.rule.extended_ttls.record(now, ttl);
     }
@@ -97,8 +97,7 @@ impl Quarantines {
         self.nodes[node.index()].restart_count()
     }
 
-    /// Returns how much longer `node` is barred from granting new locks after a restart or
-    /// failover, or `None` if it may grant them now.
+    /// Returns the time left in the quarantine of `node`, or `None` if it may grant new locks now.
     #[inline]
     pub(super) fn remaining<'a>(
         &self,
@@ -111,8 +110,7 @@ impl Quarantines {
         self.rule(now, keys).quarantine_remaining(now, restarts)
     }
 
-    /// Returns the error to report for `node` if it is barred from granting new locks after a
-    /// recent restart or failover.
+    /// Returns the error to report for `node` if it is quarantined.
     pub(super) fn error<'a>(
         &self,
         now: Time,
@@ -126,8 +124,8 @@ impl Quarantines {
     /// this client still has a lock. The new master's copy of the key may be stale, and the old
     /// master may have given the lock to another client.
     ///
-    /// Only two commands ask for such a confirmation: an extension, and the second round of an
-    /// acquire. For any other `verb`, this returns `None`.
+    /// Only two commands ask for such a confirmation: an extension, and the confirmation round. For
+    /// any other `verb`, this returns `None`.
     pub(super) fn doubt<'a>(
         &self,
         now: Time,

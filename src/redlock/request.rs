@@ -24,12 +24,11 @@ pub struct Spec<'a> {
     /// all of them (multi-resource) or any one of them (slots). This is then an
     /// [encoded list](LockKind::split) of their names.
     pub resource: &'a [u8],
-    /// The lock token of an already held lock that this request takes over (adopts), or `None` to
-    /// acquire a new lock.
+    /// The token of the lock that this request adopts, or `None` to acquire a new lock.
     pub token: Option<Token>,
     pub ttl: Ttl,
-    /// When to stop retrying. With `None`, the request makes a single attempt. The exception is a
-    /// `slots` request, which needs any one of several numbered locks and may try each once.
+    /// When to stop retrying. With `None`, the request makes a single attempt, except that a
+    /// `slots` request may try each slot once.
     pub deadline: Option<Time>,
     /// The delay before the first attempt. It is ignored if the request has no deadline, or queues
     /// behind another request in this process.
@@ -177,7 +176,7 @@ impl Request {
     }
 
     /// Returns the lock's Redis key, including the key prefix. If the request names several
-    /// resources or numbered locks (slots), returns all their keys as one encoded list.
+    /// resources or slots, returns all their keys as one encoded list.
     pub fn key(&self) -> &[u8] {
         &self.key
     }
@@ -202,7 +201,7 @@ impl Request {
     }
 
     /// Returns the lock kind and key that the current attempt tries to acquire. A `slots` request
-    /// tries one of its numbered locks per attempt, so the result describes only that lock.
+    /// tries one slot per attempt, so the result describes only that lock.
     pub fn target(&self) -> (LockKind, &[u8]) {
         slots::select(self.kind(), &self.key, self.slots.current())
     }

@@ -104,23 +104,23 @@ impl<T> Completion<T> {
         matches!(*self.lock(), State::Done(_))
     }
 
-    /// Blocks until the result arrives, and takes it. Returns `None` if the sending [`Promise`] was
-    /// dropped or the result was already taken.
+    /// Blocks until the result arrives, and takes it. Returns `None` if the [`Promise`] was dropped
+    /// or the result was already taken.
     pub(crate) fn wait(&self) -> Option<T> {
         let state = self.done.wait_while(self.lock(), State::register_if_pending);
         state.unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// Blocks until the result arrives, for at most `timeout`. Returns `None` on timeout, or if the
-    /// sending [`Promise`] was dropped or the result was already taken.
+    /// [`Promise`] was dropped or the result was already taken.
     pub(crate) fn wait_for(&self, timeout: Duration) -> Option<T> {
         let result = self.done.wait_timeout_while(self.lock(), timeout, State::register_if_pending);
         let (mut state, _) = result.unwrap_or_else(PoisonError::into_inner);
         state.take()
     }
 
-    /// Polls for the result. Yields `None` if the sending [`Promise`] was dropped or the result was
-    /// already taken.
+    /// Polls for the result. Yields `None` if the [`Promise`] was dropped or the result was already
+    /// taken.
     #[allow(clippy::needless_pass_by_ref_mut)] // matches `Future::poll`
     pub(crate) fn poll(&self, context: &mut Context<'_>) -> Poll<Option<T>> {
         let mut state = self.lock();

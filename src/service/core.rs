@@ -227,7 +227,7 @@ impl Core {
     }
 
     /// Marks every held lock as lost after the locker has closed or panicked. Dropping `self` also
-    /// drops the senders of all pending results, which wakes the waiting callers without a result.
+    /// drops all pending promises, which wakes the waiting callers without a result.
     pub(super) fn close(self) {
         self.holders.into_iter().flatten().for_each(|holder| holder.end(LostReason::Closed));
         let extensions = self.extending.into_iter().flatten();
@@ -261,8 +261,7 @@ impl Core {
         }
     }
 
-    /// Wakes the callers whose flush has finished or timed out. A flush waits for pending releases,
-    /// or for a quorum of nodes to connect.
+    /// Wakes the callers whose flush, or wait for a connected quorum, has finished or timed out.
     ///
     /// Returns `true` if the locker was closing and no flush remains, so that it is now closed.
     fn end_flushes(&mut self, inbox: &Inbox) -> bool {

@@ -16,8 +16,7 @@ use crate::{
     types::Time,
 };
 
-/// The callers that are waiting for a flush or for a quorum of nodes to be connected. A flush waits
-/// for the nodes to acknowledge the pending lock releases.
+/// The callers that are waiting for a flush or for a quorum of nodes to be connected.
 #[derive(Default)]
 pub(super) struct Flushes {
     releases: Vec<ActiveFlush>,
@@ -61,8 +60,8 @@ impl Flushes {
     }
 
     /// Removes every wait whose condition holds or whose deadline has passed. A wait for a
-    /// connected quorum gets its result here. Waits for lock releases are returned instead, and the
-    /// caller must complete them.
+    /// connected quorum gets its result here. Flushes are returned instead, and the caller must
+    /// complete them.
     pub(super) fn take_ended(&mut self, now: Time, driver: &mut Driver) -> Vec<ActiveFlush> {
         for (mut quorum, answer) in mem::take(&mut self.nodes) {
             match quorum.check(now, driver) {

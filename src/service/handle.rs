@@ -51,8 +51,7 @@ pub(crate) enum CallerKind {
     Detached,
 }
 
-/// A wait in progress for the nodes to acknowledge all pending lock releases. Block on it with
-/// [`Handle::end_flush`], or await it as a future.
+/// A flush in progress. Block on it with [`Handle::end_flush`], or await it as a future.
 #[derive(Debug)]
 pub(crate) struct PendingFlush {
     deadline: Time,
@@ -140,9 +139,9 @@ impl Handle {
         }
     }
 
-    /// Creates a one-shot channel, sends the message that `build` makes from the sending half, and
-    /// blocks until the result arrives. Returns `None` if there is no result, for example because
-    /// the locker is closed or was inherited across `fork`.
+    /// Creates a completion, sends the message that `build` makes from its promise, and blocks
+    /// until the result arrives. Returns `None` if there is no result, for example because the
+    /// locker is closed or was inherited across `fork`.
     pub(crate) fn call<T>(&self, build: impl FnOnce(Promise<T>) -> Message) -> Option<T> {
         let (promise, completion) = Promise::new();
         self.request(build(promise), &completion, CallerKind::Blocking);
@@ -163,8 +162,7 @@ impl Handle {
         PendingFlush { deadline, answer }
     }
 
-    /// Blocks until `flush`, a wait for pending lock releases, has ended. Returns the result of
-    /// the [`Flush`].
+    /// Blocks until `flush` has ended. Returns the result of the [`Flush`].
     ///
     /// Returns `None` if the locker was inherited across `fork`, or if it closed before it could
     /// finish the wait.
@@ -174,9 +172,9 @@ impl Handle {
         unconfirmed
     }
 
-    /// Blocks until `flush`, a wait for pending lock releases, has ended, and discards the result.
-    /// Stops waiting shortly after the deadline of `flush`, in case the event loop has stalled. If
-    /// the locker is closed by then, also joins the background thread.
+    /// Blocks until `flush` has ended, and discards the result. Stops waiting shortly after the
+    /// deadline of `flush`, in case the event loop has stalled. If the locker is closed by then,
+    /// also joins the background thread.
     pub(super) fn linger(&self, flush: &PendingFlush) {
         let remaining = flush.deadline.since(clock::now());
         flush.answer.wait_for(remaining.saturating_add(RESULT_GRACE));

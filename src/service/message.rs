@@ -155,12 +155,11 @@ pub(crate) type Answered = Result<bool, AcquireError>;
 pub(crate) type Extended = Result<Time, ExtendError>;
 
 /// A request to wait until the nodes have confirmed pending lock releases. It covers the releases
-/// that are pending when the event loop handles the request. Its result is the number of them that
-/// no quorum has confirmed. Unless the locker closes, those that a working node has yet to
-/// acknowledge count too.
+/// that are pending when the event loop handles the request. Its result is the number of those
+/// releases that no quorum has confirmed. Unless the locker closes, the number also includes
+/// releases that a working node has yet to acknowledge.
 ///
-/// A lock that was detached, so that another process can take it over, counts as a pending release
-/// while it has unanswered commands.
+/// A detached lock counts as a pending release while it has unanswered commands.
 #[derive(Debug)]
 pub(crate) struct Flush {
     /// `true` to also close the locker, which first releases all its locks.

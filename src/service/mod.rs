@@ -3,6 +3,20 @@
 //! Callers send a [`Message`] and wait on a [`Completion`] for its result. Guards and futures are
 //! built from those results in `crate::locker`; this module knows neither.
 //!
+//! # Glossary
+//!
+//! The header of `crate::redlock` defines the protocol's terms, such as lease, handoff and detach.
+//!
+//! - **Completion**: the receiving half of a one-shot channel, on which a caller waits for a
+//!   result.
+//! - **Promise**: the sending half of that channel. Dropping it ends the wait without a result.
+//!   `Promise::offer` delivers a result, and is unrelated to an offer in a wait queue.
+//! - **Flush**: a wait for the nodes to acknowledge the releases that are pending when the event
+//!   loop handles the message. A flush can also close the locker.
+//! - **Claim**: taking responsibility for releasing a granted lock (`Held::claim`). Either the
+//!   caller or the event loop succeeds, never both. This is unrelated to the protocol's claims.
+//! - **Poller**: the object on which the event loop's owner sleeps until there is work.
+//!
 //! # Threading model
 //!
 //! ```text

@@ -307,8 +307,8 @@ impl Cluster {
     /// Does any work that has become possible, such as returning held-back replies and starting
     /// handshakes.
     ///
-    /// A probe, which checks a server's role, is sent last. Its result then also applies to the
-    /// commands that were queued for that server before it.
+    /// A probe is sent last. Its result then also applies to the commands that were queued for that
+    /// server before it.
     pub(super) fn advance(&mut self, now: Time) {
         self.servers().for_each(|id| self.continue_survey(now, id));
         self.review_held(now);

@@ -35,14 +35,11 @@ impl Moment {
 /// may have affected a hash slot before the slot migrated to this server. The history is kept
 /// across reconnects.
 ///
-/// Clients share this knowledge through two keys on the server. The *failover marker* records since
-/// when the server has been the master. The *slot record* lists the server's hash slots, with the
-/// failovers that may have affected them.
+/// Clients share this knowledge through the server's failover marker and slot record.
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// The time at which the server became the master, if that followed a failover or restart that
-    /// may have lost locks. It comes from the failover marker, a key that clients keep on the
-    /// server.
+    /// may have lost locks. It comes from the failover marker.
     pub(super) failover: Option<Moment>,
     /// The time of a failover that the client assumes without proof.
     ///
@@ -55,7 +52,7 @@ pub(super) struct History {
     /// Number of restarts and replacements observed.
     pub(super) restarts: u64,
     /// `true` if the client has read the failover marker since the server's replication ID last
-    /// changed. The marker is a key that records since when the server has been the master.
+    /// changed.
     pub(super) has_marker: bool,
     /// An ID for the server's current uninterrupted period as master, and the time at which clients
     /// first saw that period. Both come from the last read of the server's failover marker key.
@@ -109,8 +106,7 @@ impl History {
         }
     }
 
-    /// Updates the failover time and the restart count from `marker`, which was read at `now`. The
-    /// marker is a key that records since when the server has been the master.
+    /// Updates the failover time and the restart count from `marker`, which was read at `now`.
     fn apply_marker(&mut self, now: Moment, marker: Marker, is_strict: bool) {
         let mut since = now.before(marker.age);
         match &self.run {
@@ -130,14 +126,12 @@ impl History {
         self.record.is_some()
     }
 
-    /// Returns `true` if `slot` is in the slot record, the list of hash slots that clients have
-    /// seen on this server.
+    /// Returns `true` if `slot` is in the slot record.
     pub(super) fn lists_slot(&self, slot: u16) -> bool {
         self.record.as_ref().is_some_and(|record| record.entry(slot).is_some())
     }
 
-    /// Returns `true` if the slot record lists `slots` and no others. The record is the list of
-    /// hash slots that clients have seen on this server.
+    /// Returns `true` if the slot record lists `slots` and no others.
     pub(super) fn lists_exactly(&self, slots: &[RangeInclusive<u16>]) -> bool {
         self.record.as_ref().is_some_and(|record| record.lists(slots))
     }

@@ -92,8 +92,8 @@ pub struct Cluster {
     is_map_stale: bool,
     /// When the slot map was last requested. Used to limit the rate of refreshes.
     ///
-    /// Clients also request the map to update a master's slot record, a key in which they list that
-    /// master's slots. Those requests do not change this time.
+    /// Clients also request the map to update a master's slot record. Those requests do not change
+    /// this time.
     map_requested_at: Time,
     /// When the last slot map was applied.
     map_received_at: Time,
@@ -111,7 +111,7 @@ pub struct Cluster {
     /// added here when its entry is reused for another address.
     restarts: u64,
     /// The time of the latest failover that this client has found on any master. It comes from the
-    /// failover marker, a key in which clients record when a server became a master.
+    /// failover marker.
     latest_failover: Option<Moment>,
     actions: VecDeque<IoAction>,
     event: Option<Event>,
@@ -228,8 +228,8 @@ impl Cluster {
     /// accepted. Returns zero if the cluster is not open, or if a server's write buffer is too
     /// full.
     ///
-    /// A server may lose locks in a restart or failover. `quarantine_policy` determines how long it
-    /// is then barred from voting, and `min_holds` lengthens that time for some keys.
+    /// `quarantine_policy` determines how long a server is quarantined after a restart or failover,
+    /// and `min_holds` lengthens that time for some keys.
     pub fn write(
         &mut self,
         now: Time,

@@ -16,20 +16,17 @@ use crate::{
 /// Tracks the probes of one cluster server: the last result, the probe in flight, and whether
 /// another is needed.
 ///
-/// A probe is a pipeline that detects failovers while the connection stays open. It reads a
-/// master's role and two kinds of key that clients store there. The failover marker records since
-/// when the server has been the master. The slot record lists the hash slots that clients have seen
-/// on it.
+/// A probe detects failovers while the connection stays open. It reads a master's role, failover
+/// marker and slot record.
 #[derive(Debug, Default)]
 pub(super) struct Probe {
-    /// The send time and outcome of the last probe, which checks the server for a failover. `None`
-    /// if no probe has completed or the last probe was inconclusive. A change to `self.keys` also
-    /// resets it to `None`.
+    /// The send time and outcome of the last probe. `None` if no probe has completed or the last
+    /// probe was inconclusive. A change to `self.keys` also resets it to `None`.
     pub(super) last: Option<(Time, Result<(), NodeError>)>,
     /// The results read so far from the replies to the probe in flight.
     pub(super) findings: Findings,
-    /// Whether to write the slot record, a key that lists this master's hash slots, after the next
-    /// successful probe. The write is skipped if the key had the same value when it was last read.
+    /// Whether to write the slot record after the next successful probe. The write is skipped if
+    /// the key had the same value when it was last read.
     pub(super) stores_record: bool,
     /// The send time of the probe in flight, and the hash slot of the failover marker key that it
     /// uses.
@@ -74,9 +71,8 @@ impl Probe {
         }
     }
 
-    /// Returns `true` if a probe has tried to read the slot record, the key that lists this
-    /// master's hash slots. The probe must have completed after the key's name last changed. A
-    /// probe that ended in an error counts too.
+    /// Returns `true` if a probe has tried to read the slot record. The probe must have completed
+    /// after the key's name last changed. A probe that ended in an error counts too.
     pub(super) fn has_read_record(&self) -> bool {
         self.keys.is_some() && self.last.is_some()
     }
@@ -90,7 +86,7 @@ impl Probe {
 }
 
 impl Cluster {
-    /// Sends a probe, the pipeline that checks a server's role and failovers, if one is due.
+    /// Sends a probe if one is due.
     ///
     /// A new master is probed even if no command needs the result. The master must wait out a
     /// quarantine before it may grant locks. That quarantine starts only when a probe writes the
@@ -111,9 +107,8 @@ impl Cluster {
         self.is_timer_stale = true;
     }
 
-    /// Applies the result of a probe, the pipeline that checks server `id` for a failover. Call
-    /// this after all of the probe's replies have arrived. If the result is inconclusive, the
-    /// server will be probed again.
+    /// Applies the result of a probe of server `id`. Call this after all of the probe's replies
+    /// have arrived. If the result is inconclusive, the server will be probed again.
     pub(super) fn probed(&mut self, now: Time, id: ServerId) -> Result<(), NodeError> {
         self.is_timer_stale = true;
         let is_open = self.is_open();
@@ -156,8 +151,7 @@ impl Cluster {
     /// later than any known so far. Clients can then still learn of that failover after server `id`
     /// has lost its last hash slot.
     ///
-    /// This only schedules the writes. Each master stores the time in its slot record, the key that
-    /// lists its hash slots.
+    /// This only schedules the writes. Each master stores the time in its slot record.
     fn publish_failover(&mut self, now: Time, id: ServerId) {
         let failover = self.servers[id.index()].history.failover;
         if failover > self.latest_failover {
@@ -169,8 +163,7 @@ impl Cluster {
         }
     }
 
-    /// Updates the slot record on master `id`, if the record has changed. The slot record is a key
-    /// that lists the master's hash slots.
+    /// Updates the slot record on master `id`, if the record has changed.
     ///
     /// The reply is ignored. If the write fails, a client that finds a slot missing from the record
     /// checks all masters for failovers itself.

@@ -66,8 +66,7 @@ pub(super) struct Server {
     pub(super) history: History,
     pub(super) probe: Probe,
     pub(super) survey: Option<Survey>,
-    /// When this server was last asked for its slot map in order to update its slot record, the
-    /// Redis key that lists its slots.
+    /// When this server was last asked for its slot map in order to update its slot record.
     pub(super) surveyed_at: Option<Time>,
     /// When the server's current silence began: at its last reply, or when it was sent a command
     /// with no reply outstanding. This time moves forward until the oldest unanswered command is
@@ -81,7 +80,7 @@ pub(super) struct Server {
     pub(super) replace_during: Option<Range<Time>>,
 }
 
-/// A pending update of a master's slot record, the Redis key that lists the master's slots.
+/// A pending update of a master's slot record.
 ///
 /// A slot that is new to this master may have migrated from any other. The update therefore waits
 /// until each master has been checked for failovers or has proved unavailable.

@@ -10,7 +10,7 @@ use crate::types::Time;
 
 impl Cluster {
     /// Starts updating the slot record of the master `id` if it differs from this client's slot
-    /// map. The slot record is a key on the master that lists its hash slots.
+    /// map.
     ///
     /// The first step is to ask that master for its own slot map. These requests are rate-limited.
     pub(super) fn reconcile_record(&mut self, now: Time, id: ServerId) {
@@ -22,7 +22,7 @@ impl Cluster {
     }
 
     /// Asks the server `id` for its own slot map. This is the first step in updating its slot
-    /// record, the key that lists its hash slots.
+    /// record.
     ///
     /// Does nothing if:
     ///

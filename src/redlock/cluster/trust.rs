@@ -44,8 +44,8 @@ pub(super) enum Missing {
     /// A recent check of the server's role and failover history.
     Probe,
     /// The history of the command's hash slot, which shows whether the slot underwent a failover
-    /// before it migrated to its current master. Each master stores this in its slot record, a key
-    /// that lists its slots. The record does not list this slot yet.
+    /// before it migrated to its current master. Each master stores this in its slot record. The
+    /// record does not list this slot yet.
     SlotHistory,
     /// A recent report from another master that the server is a master. A cluster's only master may
     /// report on itself.
@@ -169,7 +169,7 @@ impl Cluster {
     }
 
     /// Returns the longest remaining quarantine of any master or hash slot, or `None` if none is
-    /// known. A quarantine is the period after a restart or failover in which no locks are granted.
+    /// known.
     ///
     /// A failover can be assumed without proof, for example if a master appears to have been
     /// promoted. Such a failover counts here only once that master's failover marker key has been
@@ -229,7 +229,7 @@ impl Cluster {
 /// resynchronized and promoted again within this time.
 ///
 /// This is also a rate limit for slot map requests. It applies to those that are sent because a
-/// master's slot record (the key that lists its slots) disagrees with the known slot map.
+/// master's slot record disagrees with the known slot map.
 pub(super) const PROBE_VALIDITY: Duration = Duration::from_millis(500);
 
 /// How often a master's role should be confirmed by another server's slot map. If the last

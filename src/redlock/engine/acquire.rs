@@ -83,8 +83,7 @@ impl Engine {
         }
     }
 
-    /// Starts one attempt to get the lock for request `id`. Sends the command to every node, except
-    /// those that are barred from voting after a recent restart or failover.
+    /// Starts an attempt for request `id`. Sends the command to every node that is not quarantined.
     ///
     /// Fails the request instead if its time is up.
     pub(super) fn begin_attempt(&mut self, now: Time, id: RequestId) {
@@ -137,9 +136,8 @@ impl Engine {
         targets
     }
 
-    /// Starts a second round of voting, in which the nodes confirm a fencing token or a semaphore
-    /// permit. `id` is the lease that request `by` is acquiring. Returns `false` if no time is left
-    /// for the round.
+    /// Starts the confirmation round for a fencing token or a semaphore permit. `id` is the lease
+    /// that request `by` is acquiring. Returns `false` if no time is left for the round.
     pub(super) fn begin_confirmation(&mut self, now: Time, id: LeaseId, by: RequestId) -> bool {
         let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get(by)) else {
             return false;

@@ -30,7 +30,7 @@ impl Engine {
         self.adaptive_nodes.insert(node);
     }
 
-    /// Reports the round-trip time to the farthest server of `node`, which is a Redis Cluster.
+    /// Reports the round-trip time to the farthest server of the cluster node `node`.
     pub fn set_cluster_distance(&mut self, node: NodeId, distance: Duration) {
         if self.session(node).is_ready() {
             self.session(node).set_distance(distance);
@@ -234,8 +234,8 @@ impl Engine {
         self.quarantines.remaining(now, node, [])
     }
 
-    /// Returns the current rule for how long a restarted server is barred from granting new locks.
-    /// If a node is a whole Redis Cluster, the rule applies to each of its servers separately.
+    /// Returns the current quarantine policy. In a cluster node, it applies to each server
+    /// separately.
     pub fn quarantine_rule(&self, now: Time) -> QuarantinePolicy {
         self.quarantines.rule(now, [])
     }
@@ -259,9 +259,9 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if the connection to `node` has an unanswered command that acquires, takes
-    /// over or restores a lock. The connection should then be kept, because a release on a new
-    /// connection could overtake that command.
+    /// Returns `true` if the connection to `node` has an unanswered command that acquires, adopts
+    /// or repairs a lock. The connection should then be kept, because a release on a new connection
+    /// could overtake that command.
     pub fn has_claim(&self, node: NodeId) -> bool {
         self.sessions[node.index()].has_claim()
     }

@@ -115,8 +115,8 @@ impl Engine {
     /// Sends one of the commands that were held back while `node` was unavailable, to test whether
     /// the node has recovered.
     ///
-    /// If the node is a Redis Cluster, all of those commands are sent, because a reply from one of
-    /// its servers says nothing about the others.
+    /// For a cluster node, all of those commands are sent, because a reply from one of its servers
+    /// says nothing about the others.
     pub(super) fn retry_parked(&mut self, now: Time, node: NodeId) {
         if self.sessions[node.index()].is_cluster() {
             return self.send_parked(now, node);
@@ -187,8 +187,8 @@ impl Engine {
 
     /// Returns `command` with its lease ID brought up to date.
     ///
-    /// A lock gets a new lease ID when it is handed to a waiter in this process. Its keys stay the
-    /// same, so a reply to an earlier command applies to the new holder.
+    /// A lock gets a new lease ID when it is handed to a local waiter. Its keys stay the same, so a
+    /// reply to an earlier command applies to the new holder.
     fn current(&self, command: Command) -> Command {
         Command { lease: self.leases.latest(command.lease).unwrap_or(command.lease), ..command }
     }
@@ -339,8 +339,8 @@ impl Engine {
     /// Returns an error if `node` granted `command` too soon after a failover for the grant to
     /// count. The node's old master may have given the lock to another client.
     ///
-    /// Only extensions and `Verb::Confirm`, the second round of an acquire, are checked.
-    /// [`outlasts`](Self::outlasts) exempts some extensions.
+    /// Only extensions and confirmation rounds are checked. [`outlasts`](Self::outlasts) exempts
+    /// some extensions.
     fn doubt(&self, now: Time, node: NodeId, command: Command) -> Option<NodeError> {
         self.quarantines
             .doubt(now, node, command.verb, self.keys_of(command.lease))

@@ -73,11 +73,10 @@ pub enum Event {
 pub struct Grant {
     pub lease: LeaseId,
     pub kind: LockKind,
-    /// The index of the slot that was locked, if the request was for any one of several numbered
-    /// locks (slots).
+    /// The index of the slot that was locked, for a `slots` request.
     pub slot: Option<usize>,
     pub token: Token,
-    /// `true` if the request took over a lock that another process had acquired.
+    /// `true` if the request adopted the lock.
     pub adopted: bool,
     /// `true` if the wait queues granted the lock directly, without an acquire command.
     pub is_queue_grant: bool,

@@ -98,7 +98,7 @@ impl Engine {
     /// Starts the lock's next extension if one is due. Postpones the extension if the nodes are
     /// congested, or if commands of other locks are already postponed.
     ///
-    /// If repairs are allowed, also writes the lock to nodes that lack it. This is skipped for an
+    /// If repairs are allowed, also repairs the nodes that lack the lock. This is skipped for an
     /// extension that was moved ahead of its regular time.
     pub(super) fn next_extension(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id) else {
@@ -174,7 +174,7 @@ impl Engine {
     /// Takes the next step to spread an automatically extended lock to every connected node. The
     /// goal is that each of them holds the lock and votes on its extensions.
     ///
-    /// One step is to write the lock to the nodes that lack it. The other is to schedule an early
+    /// One step is to repair the nodes that lack the lock. The other is to schedule an early
     /// extension, because a node that got the lock late may vote only after an extension.
     pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
         let missing = self.repair_targets(id);

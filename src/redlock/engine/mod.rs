@@ -75,9 +75,7 @@ pub struct Engine {
     request_timers: Timers,
     leases: Slab<Lease, LeaseTag>,
     lease_timers: Timers,
-    /// The number of leases that this client has given up but that still wait for replies from
-    /// nodes. This covers released locks, failed attempts that are being released, and locks that
-    /// were left to another process.
+    /// The number of given-up leases that still await replies from nodes.
     releasing: usize,
     /// The number of held locks that need an extension ahead of schedule, or may need one once a
     /// reply in flight arrives. A node that got the lock late, for example from a repair, can vote

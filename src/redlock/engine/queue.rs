@@ -102,8 +102,9 @@ impl Engine {
 
     /// Releases the token that request `id` has offered, if any.
     ///
-    /// The request's entries on the nodes must be replaced or removed in the same write. Where that
-    /// follows, in `joined`, the release does not serve the queue, so the request keeps its turn.
+    /// The request's queue entries must be replaced or removed in the same write. `joined` contains
+    /// the nodes on which that happens after the release. The release does not serve their queues,
+    /// so the request keeps its turn.
     pub(super) fn withdraw_offer(&mut self, now: Time, id: RequestId, joined: NodeSet) {
         if let Some(lease) = self.requests.get_mut(id).and_then(|it| it.replace_offer(None)) {
             self.begin_release(now, lease, false, joined);

@@ -16,9 +16,9 @@ use crate::{
 };
 
 impl Engine {
-    /// Releases a lock: hands it directly to a waiter in this process or keeps it idle if
-    /// possible, and otherwise releases it on the nodes. Does nothing if the lock is unknown, or
-    /// already released or detached.
+    /// Releases a lock: hands it directly to a local waiter or keeps it idle if possible, and
+    /// otherwise releases it on the nodes. Does nothing if the lock is unknown, or already released
+    /// or detached.
     ///
     /// If `reported` is `true`, the outcome is emitted as an [`Event::Released`]. Reported or not,
     /// the engine keeps the lock's lease while the release is pending on any node.
@@ -141,8 +141,8 @@ impl Engine {
         self.settle(now, id);
     }
 
-    /// Releases a lock that was granted after its caller stopped waiting. If the request took over
-    /// another process's lock, the lock is instead left on the nodes for that process.
+    /// Releases a lock that was granted after its caller stopped waiting. An adopted lock is
+    /// instead left on the nodes for the process that acquired it.
     pub fn decline(&mut self, now: Time, grant: &Grant) {
         if grant.adopted {
             self.detach(now, grant.lease);
@@ -159,28 +159,23 @@ impl Engine {
         next.is_some_and(|(lease, next)| lease.can_hand_off(now, next, &self.settings))
     }
 
-    /// Iterates over the leases that this client has given up, but that still await replies from
-    /// nodes. These are released locks, failed attempts being undone, and locks left for another
-    /// process to take over.
+    /// Iterates over the given-up leases that still await replies from nodes.
     pub fn releases(&self) -> impl Iterator<Item = LeaseId> {
         self.select_leases(|lease| lease.phase().is_given_up())
     }
 
-    /// Returns the number of leases that this client has given up, but that still await replies
-    /// from nodes. These are released locks, failed attempts being undone, and locks left for
-    /// another process to take over.
+    /// Returns the number of given-up leases that still await replies from nodes.
     pub fn releasing(&self) -> usize {
         self.releasing
     }
 
-    /// Returns the nodes whose replies are still awaited for a lock that was released or left to
-    /// another process.
+    /// Returns the nodes whose replies a given-up lease still awaits.
     pub fn pending_nodes(&self, id: LeaseId) -> NodeSet {
         self.leases.get(id).map(Lease::pending_nodes).unwrap_or_default()
     }
 
-    /// Returns `true` if a release is pending on a node that is connected or connecting. If a lock
-    /// was left for another process to take over, its unanswered commands count as releases here.
+    /// Returns `true` if a release is pending on a node that is connected or connecting. The
+    /// unanswered commands of a detached lock count as releases.
     pub fn has_pending_release(&self) -> bool {
         let disconnected = self.disconnected_nodes();
         self.releases().any(|id| !self.pending_nodes(id).without(disconnected).is_empty())
@@ -190,7 +185,7 @@ impl Engine {
     /// `reported` is `true` if a caller waits for the outcome. See
     /// [`send_release`](Self::send_release) for `joined`.
     ///
-    /// A failed takeover (adoption) of another process's lock releases nothing.
+    /// A failed adoption releases nothing.
     pub(super) fn begin_release(
         &mut self,
         now: Time,
@@ -300,7 +295,7 @@ impl Engine {
         id
     }
 
-    /// Hands a lock to `successor`, a waiter in this process, without contacting any node.
+    /// Hands a lock to `successor`, a local waiter, without contacting any node.
     pub(super) fn hand_off(
         &mut self,
         now: Time,

@@ -15,8 +15,7 @@ impl Engine {
     /// Checks whether the nodes' votes have decided the acquire, extension or release of the lock
     /// `id`, and acts on each outcome. All such outcomes are handled through this method.
     ///
-    /// Afterwards, it resets the lock's timer, or frees the lock's state (its lease) if that is no
-    /// longer needed.
+    /// Afterwards, it resets the lease's timer, or frees the lease if it is no longer needed.
     pub(super) fn settle(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get(id) else {
             return;

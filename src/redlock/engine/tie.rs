@@ -61,8 +61,9 @@ impl Engine {
         step
     }
 
-    /// Joins the wait queues of `nodes`, or claims the turn there, ahead of a retry. A rival's release
-    /// then reserves the node, which a loop of tries would otherwise take back at once.
+    /// Joins the wait queues of `nodes`, or claims the turn there, before a retry. When a rival
+    /// releases, the node then reserves the lock for this attempt. Otherwise a rival that tries in
+    /// a loop would take the node back at once.
     fn claim_for_tie(&mut self, now: Time, id: LeaseId, by: RequestId, nodes: NodeSet) {
         let request = self.requests.get(by).filter(|_| self.settings.wait_queue);
         let Some((lease, request)) = self.leases.get_mut(id).zip(request) else {

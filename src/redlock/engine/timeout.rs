@@ -35,8 +35,8 @@ impl Engine {
 
     /// Fails a request whose deadline has passed between attempts.
     ///
-    /// If nothing is known about the lock yet, the request first gets the time that an attempt of
-    /// its own would have had, in which the nodes can reply to the request ahead of it.
+    /// If nothing is known about the lock yet, the request first waits for as long as its own
+    /// attempt could have taken. This gives the nodes time to reply to the request ahead of it.
     pub(super) fn time_out(&mut self, now: Time, id: RequestId) {
         let Some(error) = self.timeout_error(now, id) else {
             return;

@@ -76,8 +76,8 @@ pub fn split_limit(entry: &[u8]) -> (&[u8], Option<u32>) {
 /// Returns how many extra round trips an attempt may make to find a free semaphore permit.
 ///
 /// The limit is low because, after a few round trips, a later client has probably taken the permit.
-/// The attempt then backs off. The limit is higher if the attempt `adopts` (takes over) an existing
-/// permit. Such an attempt does not give way to other clients and is not retried.
+/// The attempt then backs off. The limit is higher if the attempt `adopts` an existing permit. Such
+/// an attempt does not give way to other clients and is not retried.
 pub(super) fn max_rounds(adopts: bool) -> u32 {
     if adopts { 16 } else { 4 }
 }
@@ -125,8 +125,7 @@ impl Admission {
         (self.prior, self.admitted) = Default::default();
     }
 
-    /// Starts another round of commands for the permit: the second round of an acquire, or an
-    /// extension.
+    /// Starts another round of commands for the permit: the confirmation round, or an extension.
     ///
     /// The round sets a new expiry time for this client's entry in each node's list of clients.
     /// `until` is a lower bound on that time.

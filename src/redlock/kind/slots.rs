@@ -13,9 +13,8 @@ pub(super) const PROFILE: Profile = Profile {
     ..exclusive::PROFILE
 };
 
-/// A cursor over numbered locks (slots), for a request that accepts any one of them. It tracks
-/// which slot the request is trying and how many it has tried. For other kinds of request, it has
-/// no slots.
+/// A cursor that tracks which slot a `slots` request is trying and how many it has tried. For other
+/// kinds of request, it has no slots.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SlotCursor {
     count: u16,

@@ -30,8 +30,8 @@ impl Verb {
         Self::Adopt,
     ];
 
-    /// Returns `true` for an operation by which a client first obtains a lock: an acquire, or the
-    /// takeover of another process's lock.
+    /// Returns `true` for an operation by which a client first obtains a lock: an acquire or an
+    /// adoption.
     pub fn is_claim(self) -> bool {
         matches!(self, Self::Acquire | Self::AcquireFenced | Self::Adopt)
     }

@@ -16,9 +16,9 @@ use crate::{
     types::{Fencing, FencingToken, Time},
 };
 
-/// The minimum wait for replies in a confirmation round, the second round of a fenced or semaphore
-/// acquire. After the wait, a round without a result can be repeated with other nodes. A busy
-/// machine may need this long even if all nodes are healthy.
+/// The minimum wait for replies in a confirmation round. After the wait, a round without a result
+/// can be repeated with other nodes. A busy machine may need this long even if all nodes are
+/// healthy.
 const CONFIRM_PATIENCE_MIN: Duration = Duration::from_millis(1);
 
 /// The fencing token of a lock, with the data needed to choose it, such as the counter values that
@@ -34,12 +34,10 @@ pub(super) struct FencingState {
     /// The number of fencing tokens that the acquire reserves. One is for the first holder. The
     /// others allow the lock to be handed directly to waiters in this process.
     block_len: u32,
-    /// The fencing tokens reserved for later holders. One is used each time the lock is handed
-    /// directly to a waiter in this process.
+    /// The fencing tokens reserved for later holders. Each handoff uses one.
     block: TokenBlock,
-    /// How long to wait for replies in the confirmation round, the second round of a fenced or
-    /// semaphore acquire. If more nodes have granted the lock in the meantime, the round is then
-    /// repeated to include them.
+    /// How long to wait for replies in the confirmation round. If more nodes have granted the lock
+    /// in the meantime, the round is then repeated to include them.
     patience: Duration,
 }
 
@@ -82,9 +80,8 @@ impl FencingState {
         self.token.map_or_else(|| self.fence.proposed(), |_| self.block.last())
     }
 
-    /// Returns `true` if the lock can be handed to a waiter in this process that requests fencing
-    /// `mode`. The lock must have the same mode. If fencing is on, a reserved fencing token must
-    /// also be left.
+    /// Returns `true` if the lock can be handed to a local waiter that requests fencing `mode`. The
+    /// lock must have the same mode. If fencing is on, a reserved fencing token must also be left.
     pub(super) fn can_serve(&self, mode: Fencing) -> bool {
         self.fence.mode() == mode && !self.is_used_up()
     }
@@ -115,8 +112,7 @@ impl Lease {
         self.fencing.get().is_some_and(FencingState::is_on)
     }
 
-    /// Moves on to the next reserved fencing token, because the lock is being handed to a waiter in
-    /// this process.
+    /// Moves on to the next reserved fencing token for a handoff.
     pub(super) fn advance_fencing_token(&mut self) {
         if let Some(fencing) = self.fencing.get_mut() {
             fencing.token = fencing.token.and_then(|_| fencing.block.take());
@@ -124,7 +120,7 @@ impl Lease {
     }
 
     /// Returns the operation that obtains the lock: a plain acquire, an acquire with a fencing
-    /// token, or the takeover (adoption) of a lock that another process acquired.
+    /// token, or an adoption.
     pub fn claim_verb(&self) -> Verb {
         match self.is_fenced() {
             _ if self.is_adopted() => Verb::Adopt,
@@ -170,8 +166,8 @@ impl Lease {
         Vote::Granted
     }
 
-    /// Starts or repeats the confirmation round, a second round of an acquire that goes to the
-    /// nodes that have granted the lock.
+    /// Starts or repeats the confirmation round, which goes to the nodes that have granted the
+    /// lock.
     ///
     /// For a fenced lock, the round proposes the highest counter value of those nodes as the
     /// fencing token. For a semaphore, it checks again whether there are too many holders.
@@ -204,8 +200,8 @@ impl Lease {
         Some(self.begin_round(now, deadline, self.fencing.read(|it| it.fence.members())))
     }
 
-    /// Records the vote of `node` in the second round of an acquire. If the node fails or refuses
-    /// in the current round, its grant from the first round is revoked too.
+    /// Records the vote of `node` in the confirmation round. If the node fails or refuses in the
+    /// current round, its grant from the first round is revoked too.
     pub(super) fn record_confirmation(&mut self, node: NodeId, round: u32, vote: Vote) {
         let vote = match vote {
             // The node granted the claim, so the key may exist there.
@@ -225,8 +221,8 @@ impl Lease {
         }
     }
 
-    /// Returns when to repeat the confirmation round, the second round of a fenced or semaphore
-    /// acquire. The repeat includes nodes that granted the lock too late for the current round.
+    /// Returns when to repeat the confirmation round. The repeat includes nodes that granted the
+    /// lock too late for the current round.
     ///
     /// Returns `None` if there is no such node, or if the current round already has a result.
     pub fn reconfirm_at(&self, quorum: Quorum) -> Option<Time> {
@@ -236,14 +232,14 @@ impl Lease {
     }
 
     /// Returns `true` if a node granted the lock too late to take part in the current confirmation
-    /// round, the second round of a fenced or semaphore acquire.
+    /// round.
     pub(super) fn has_late_grants(&self) -> bool {
         !self.claim.granted().without(self.fencing.read(|it| it.fence.members())).is_empty()
     }
 
     /// Returns `true` if a semaphore acquire should query the nodes again at once, after its
-    /// confirmation (second) round won no permit. One reason to do so is that the competing clients
-    /// are expected to withdraw.
+    /// confirmation round won no permit. One reason to do so is that the competing clients are
+    /// expected to withdraw.
     pub fn retries_admission(&self, now: Time) -> bool {
         matches!(self.phase, Phase::Confirming { .. })
             && self.kind.retries_admission(now, self.round, self.token(), self.is_adopted())

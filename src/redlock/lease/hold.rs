@@ -30,7 +30,7 @@ pub struct Ownership<'a> {
 }
 
 /// The timestamps and settings of a lock's current holder, such as when it got the lock. If the
-/// lock is handed to a waiter in this process, `streak` and `round_trip` carry over.
+/// lock is handed to a local waiter, `streak` and `round_trip` carry over.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
     /// When the holder got the lock: the start of the acquire attempt, or the time at which another
@@ -177,8 +177,7 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if the lock can be handed to a waiter in this process without contacting any
-    /// node.
+    /// Returns `true` if the lock can be handed to a local waiter without contacting any node.
     pub fn can_hand_off(&self, now: Time, waiter: &Request, settings: &Settings) -> bool {
         self.suits(now, waiter, settings)
             && self.hold.streak.may_continue(now, self.ttl, settings.max_handoffs)
@@ -216,8 +215,8 @@ impl Lease {
             && (spec.min_validity.max(least)..=whole).contains(&self.valid_until.since(now))
     }
 
-    /// Hands the lock to a waiter in this process, whose request is `spec`. Returns the votes on
-    /// the original acquire, to report to that waiter.
+    /// Hands the lock to a local waiter, whose request is `spec`. Returns the votes on the original
+    /// acquire, to report to that waiter.
     ///
     /// The keys and the validity stay as they are.
     pub fn hand_off(&mut self, now: Time, spec: &Spec<'_>, settings: &Settings) -> Attempt {
@@ -279,8 +278,7 @@ impl Lease {
         })
     }
 
-    /// Returns the nodes whose replies are still awaited after the lock was released, or detached
-    /// for another process to take over.
+    /// Returns the nodes whose replies are still awaited after the lease was given up.
     ///
     /// A detached lock waits for the replies to its acquire, repairs and last extension, and for
     /// the withdrawal of its offer, because any of these could still change the key. A late
@@ -339,8 +337,8 @@ impl Lease {
     }
 
     /// Returns `true` if `node` needs a release, because a command that sets the lock's key may
-    /// have reached it. Every node needs one if the lock was taken over from another process, or if
-    /// only its token is known.
+    /// have reached it. Every node needs one if the lock was adopted, or if only its token is
+    /// known.
     pub fn has_reached(&self, node: NodeId) -> bool {
         self.nodes.reached().contains(node)
     }

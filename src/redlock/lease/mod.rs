@@ -71,11 +71,10 @@ pub struct Lease {
     valid_until: Time,
     nodes: NodeStates,
     strays: Lazy<Strays>,
-    /// The nodes' votes on the first command: the acquire, or the takeover (adoption) of a lock
-    /// that another process acquired.
+    /// The nodes' votes on the first command: the acquire or adoption.
     claim: Round,
-    /// The nodes' votes on the latest command after the first: the second round of the acquire, an
-    /// extension or the release.
+    /// The nodes' votes on the latest command after the first: the confirmation round, an extension
+    /// or the release.
     change: Round,
     /// The number of voting rounds started after the first. Each command records this number, so
     /// that a late reply to an earlier round is not mistaken for a vote in the current one.
@@ -96,8 +95,7 @@ pub enum Phase {
     Offered {
         request: RequestId,
     },
-    /// The nodes are voting on the acquire, or on the takeover (adoption) of a lock that another
-    /// process acquired.
+    /// The nodes are voting on the acquire or adoption.
     Claiming {
         request: RequestId,
     },
@@ -133,8 +131,8 @@ impl Phase {
         matches!(self, Self::Held | Self::Extending { .. })
     }
 
-    /// Returns `true` if the keys are being deleted, after a release or a failed attempt. Also
-    /// returns `true` if the lock was left for another process to take over.
+    /// Returns `true` if the lock was detached, or if its keys are being deleted after a release or
+    /// a failed attempt.
     pub fn is_given_up(self) -> bool {
         matches!(self, Self::Detached | Self::Releasing { .. })
     }
@@ -189,9 +187,8 @@ struct Delays {
 impl Lease {
     /// Resets the lease for the current attempt of `request`, reusing its buffers.
     ///
-    /// `token` becomes the lock token, unless the request takes over an existing lock and supplies
-    /// its own. Validity is counted from `now`, which must be earlier than the first write to a
-    /// node.
+    /// `token` becomes the lock token, unless the request adopts a lock and supplies its own.
+    /// Validity is counted from `now`, which must be earlier than the first write to a node.
     pub fn begin(
         &mut self,
         now: Time,
@@ -255,7 +252,7 @@ impl Lease {
         &self.owner.token
     }
 
-    /// Returns `true` if this lease takes over a lock that another process originally acquired.
+    /// Returns `true` if this lease adopts its lock.
     pub fn is_adopted(&self) -> bool {
         self.owner.origin == Origin::Adopted
     }
@@ -339,7 +336,7 @@ impl Lease {
     }
 
     /// Returns the outcome of a vote in which a quorum has already granted the lock. The vote is on
-    /// an extension or on the second round of an acquire.
+    /// an extension or on the confirmation round.
     ///
     /// A semaphore permit also needs a quorum of *admitted* nodes: nodes whose replies together
     /// show that the number of holders is within the limit. Other lock kinds admit every granting
@@ -401,7 +398,7 @@ impl Lease {
     /// Returns `true` if the deadline moved.
     ///
     /// The deadline moves at most once for each acquire, extension or release, and never for the
-    /// second round of an acquire. For an acquire, it does not move beyond `request_deadline`.
+    /// confirmation round. For an acquire, it does not move beyond `request_deadline`.
     pub fn excuse(&mut self, now: Time, request_deadline: Option<Time>) -> bool {
         let (round, limit) = match self.phase {
             _ if self.deferred().is_some() => return false,

@@ -65,8 +65,8 @@ pub(super) struct NodeStates {
     refused: NodeSet,
     /// The nodes that need a release, because an acquire or repair may have reached them.
     ///
-    /// This is every node if the lock was taken over from another process, or if the lease was
-    /// rebuilt from the lock's token.
+    /// This is every node if the lock was adopted, or if the lease was rebuilt from the lock's
+    /// token.
     reached: NodeSet,
     /// The nodes on whose current connection a command that creates the key (an acquire or repair)
     /// is unanswered.
@@ -77,7 +77,7 @@ pub(super) struct NodeStates {
     /// The nodes that granted the latest extension, even after its deadline, and are sure to keep
     /// the key for its whole TTL. Excludes a node on which a delayed command could shorten it.
     fully_extended: NodeSet,
-    /// The nodes that were sent a repair, which writes a held lock to a node that lacks it.
+    /// The nodes that were sent a repair.
     repaired: NodeSet,
     /// The nodes that were repaired during their quarantine. Before its restart, such a node may
     /// have granted the lock to another client, which still relies on that grant. The node
@@ -195,8 +195,8 @@ impl NodeStates {
         self.reached = nodes;
     }
 
-    /// Records that `node` granted the acquire, or the takeover of another process's lock.
-    /// `is_late` means that the fencing token was already chosen, so the node cannot vote yet.
+    /// Records that `node` granted the acquire or adoption. `is_late` means that the fencing token
+    /// was already chosen, so the node cannot vote yet.
     #[inline]
     pub(super) fn claim_granted(&mut self, node: NodeId, is_late: bool) {
         // A denied node stays denied: an extension overtook a claim that had to be sent again.
@@ -226,7 +226,7 @@ impl NodeStates {
     }
 
     /// Records that a repair command has written the lock to `node`. `is_quarantined` is `true` if
-    /// the node was then barred from voting because of a recent restart.
+    /// the node was then quarantined.
     pub(super) fn repair_granted(&mut self, node: NodeId, is_quarantined: bool) {
         self.repaired.insert(node);
         match is_quarantined {

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The backoff timer for the repairs of one lock, and whether the lock needs an extension ahead of
-/// schedule. A repair writes a held lock to a node that lacks it.
+/// schedule.
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
     timer: RepairTimer,
@@ -51,9 +51,9 @@ impl Lease {
         nodes.filter(is_missing).collect()
     }
 
-    /// Returns `true` if the lock may be repaired, that is, written to the nodes that lack it. A
-    /// repaired node can vote only after an extension has succeeded. Repairs are therefore allowed
-    /// only if the next extension is likely to succeed.
+    /// Returns `true` if the lock may be repaired. A repaired node can vote only after an extension
+    /// has succeeded. Repairs are therefore allowed only if the next extension is likely to
+    /// succeed.
     ///
     /// If extensions are failing, the lock may have been deleted on purpose, and more nodes may be
     /// about to reply that they lack it. Repairs must not keep such a lock alive.

@@ -40,8 +40,8 @@ pub struct Fence {
     /// The value of the fencing counter that each node returned with its grant, or zero if the node
     /// has not granted the lock.
     counts: SmallVec<[u64; 7]>,
-    /// The fencing token that the second round of the acquire asks the nodes to confirm, or zero
-    /// before that round.
+    /// The fencing token that the confirmation round asks the nodes to confirm, or zero before that
+    /// round.
     proposed: u64,
     /// The nodes that had granted the lock when `propose` was last called. Only they can confirm
     /// the fencing token.
@@ -95,9 +95,9 @@ impl Fence {
         quorum.is_met_by(agreeing).then_some((FencingToken::new(highest), agreeing))
     }
 
-    /// Starts or retries the second round of an acquire, which asks the nodes to confirm a fencing
-    /// token. The proposed token is the highest counter value among the nodes that have `granted`
-    /// the lock so far.
+    /// Starts or retries the confirmation round, which asks the nodes to confirm a fencing token.
+    /// The proposed token is the highest counter value among the nodes that have `granted` the lock
+    /// so far.
     ///
     /// A retry never proposes less than the previous round, which may have raised counters already.
     pub fn propose(&mut self, granted: NodeSet) {
@@ -105,7 +105,7 @@ impl Fence {
         self.proposed = self.highest(granted).unwrap_or(0).max(self.proposed);
     }
 
-    /// Returns the fencing token that the second round of the acquire asks the nodes to confirm.
+    /// Returns the fencing token that the confirmation round asks the nodes to confirm.
     pub fn proposed(&self) -> u64 {
         self.proposed
     }

@@ -141,8 +141,8 @@ impl Schedule {
     }
 }
 
-/// The backoff timer for repairs of an automatically extended lock. A repair writes the lock to
-/// nodes that lack it. This timer paces the repairs that run between two extensions.
+/// The backoff timer for repairs of an automatically extended lock. This timer paces the repairs
+/// that run between two extensions.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RepairTimer {
     due: Option<Time>,
@@ -161,8 +161,7 @@ impl RepairTimer {
         self.due
     }
 
-    /// Returns `true` if the next repair is due, and counts it as tried. A repair writes the lock
-    /// to nodes that lack it.
+    /// Returns `true` if the next repair is due, and counts it as tried.
     ///
     /// The first repair is due at once. The delays before later ones are 1, 2, 4, ... times
     /// `round_trip`. A `round_trip` shorter than `RETRY_DELAY_MIN` is raised to that value.

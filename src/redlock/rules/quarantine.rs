@@ -54,7 +54,7 @@ impl QuarantinePolicy {
     }
 
     /// Returns an error if the node has failed over too recently for its vote to count. This
-    /// applies to votes on an extension and on an acquire's second round trip.
+    /// applies to votes on an extension and on the confirmation round.
     ///
     /// The new master's copy of this client's key may be stale. For example:
     ///

@@ -37,8 +37,7 @@ pub struct Restarts {
     /// ID, an uptime, or the key that records since when the server has been the master.
     is_identified: bool,
     /// The `run_id` of the current server process. For a node that can fail over, this is instead
-    /// an ID for the server's current period as master. That ID is read from the failover marker, a
-    /// key that clients store on the master.
+    /// an ID for the server's current period as master. That ID is read from the failover marker.
     run_id: Option<Box<str>>,
     /// Time of the node's latest reply.
     last_reply_at: Time,
@@ -159,15 +158,12 @@ impl Restarts {
     }
 
     /// Returns `true` if the current server has to go through a quarantine, whether or not that
-    /// quarantine is already over. A quarantine is the time after a start or promotion in which
-    /// this client requests no new locks from the server.
+    /// quarantine is already over.
     pub fn is_subject_to_quarantine(&self) -> bool {
         self.age.is_some()
     }
 
-    /// Returns the time left in the node's quarantine, or `None` if it is not quarantined. During
-    /// the quarantine, which follows a restart or failover, this client requests no new locks from
-    /// the node.
+    /// Returns the time left in the node's quarantine, or `None` if it is not quarantined.
     ///
     /// `longest` is how long a lock that the node has lost can stay valid.
     pub fn quarantine_remaining(&self, now: Time, longest: Duration) -> Option<Duration> {

@@ -11,8 +11,7 @@ pub struct Id<Tag> {
     tag: PhantomData<fn() -> Tag>,
 }
 
-/// Type tag for the ID of a lease: the state of one lock token on all nodes, from its acquire to
-/// its release.
+/// Type tag for the ID of a lease.
 #[derive(Debug)]
 pub enum LeaseTag {}
 

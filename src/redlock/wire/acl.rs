@@ -485,7 +485,7 @@ impl Denied {
     /// Returns an error if the ACL user lacks a permission that is specific to locks of this
     /// `kind`. This keeps the user from taking a lock that it may be unable to extend or release.
     ///
-    /// The check applies only if `verb` acquires, adopts or restores a lock. For a fenced acquire,
+    /// The check applies only if `verb` acquires, adopts or repairs a lock. For a fenced acquire,
     /// it also covers the permissions for fencing. It does not cover the permissions that all locks
     /// need.
     pub fn refusal(&self, kind: LockKind, verb: Verb) -> Option<NodeError> {

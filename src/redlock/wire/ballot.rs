@@ -29,11 +29,11 @@ pub enum Ballot {
     Granted,
     /// The lock was released, and a client that does not know the wait queue waits for it.
     Wanted,
-    /// A script granted the lock, or confirmed in an acquire's second round trip that the lock is
-    /// still held.
+    /// A script granted the lock, or confirmed in the confirmation round that the lock is still
+    /// held.
     ///
     /// `count` is the value of the node's fencing counter, or 0 for a lock without fencing tokens.
-    /// In the second round trip, the client proposes a fencing token. `count` can exceed that
+    /// In the confirmation round, the client proposes a fencing token. `count` can exceed that
     /// token, so the client must compare the two.
     Counted {
         count: u64,

@@ -38,8 +38,7 @@ pub struct CommandArgs<'a> {
     /// its minimum hold time. Zero deletes the lock at once.
     pub keep_for: Duration,
     /// The value to raise the node's fencing counter to, or zero for a lock without fencing tokens.
-    /// The second round of an acquire uses it. So does a repair, which restores the lock on a node
-    /// that lacks it.
+    /// The confirmation round uses it. So does a repair.
     pub count: u64,
     /// An ID that changes when the server restarts or fails over, so that the fencing scripts can
     /// detect either event. It identifies the server process, or the server's current term as

@@ -133,7 +133,7 @@ pub struct Entry<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Offer {
     pub token: Token,
-    /// The number of this sending of the offer, which the grant echoes.
+    /// The offer's round, which the grant echoes.
     pub round: u32,
     pub ttl: Ttl,
     /// How long after receiving the offer the node may grant it.

@@ -80,7 +80,7 @@ pub enum Purpose {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct WaitQuery {
     pub request: RequestId,
-    /// The number of the request's check, which sends one query per key to each node.
+    /// The number of the request's check.
     pub check: u32,
     /// The index of the key among the request's keys, and whether it is the last one.
     pub key_index: u8,

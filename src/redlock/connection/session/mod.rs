@@ -424,9 +424,8 @@ impl Session {
         }
     }
 
-    /// Marks the session as ready without a handshake, for a node that is a Redis Cluster.
-    /// `Cluster` has already run the handshake with each server, and `capabilities` combines the
-    /// results.
+    /// Marks the session as ready without a handshake, for a cluster node. `Cluster` has already
+    /// run the handshake with each server, and `capabilities` combines the results.
     pub fn cluster_connected(&mut self, now: Time, capabilities: NodeCapabilities) {
         self.connection.handshake_mut().set_capabilities(capabilities);
         self.connection.skip_handshake(now);

@@ -10,7 +10,6 @@ pub(crate) mod slot_record;
 /// server may not grant an acquire during its quarantine after a restart or failover. The router
 /// removes the byte before it sends the command.
 ///
-/// Two commands need the prefix, because they complete a new lock but can look like an extension.
-/// One takes over a lock from another process. The other confirms an acquire that needs a second
-/// round trip.
+/// Adoptions and confirmation rounds need the prefix, because they complete a new lock but can look
+/// like an extension.
 pub const CLAIM: u8 = b'!';

@@ -18,21 +18,18 @@ use crate::{
     },
 };
 
-/// One command of the probe, the pipeline that checks whether a cluster server is still a master
-/// and whether it has failed over.
+/// One command of a probe.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Step {
     /// `INFO replication`, which reports the role and the replication IDs.
     Replication,
-    /// The script that updates and returns the failover marker, the key that records since when the
-    /// server has been the master.
+    /// The script that updates and returns the failover marker.
     Marker,
     /// The script of `Marker`, run on a backup key that is normally in another hash slot. Both keys
     /// record since when the server has been the master. The backup preserves that time if the main
     /// key's slot migrates.
     Backup,
-    /// `GET` of the slot record, the key that lists the hash slots that clients have seen on this
-    /// master.
+    /// `GET` of the slot record.
     Record,
     /// `TIME`, which is always the last step.
     Time,
@@ -43,9 +40,8 @@ pub(crate) enum Step {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Keys {
     pub(crate) marker: Box<[u8]>,
-    /// A backup of `marker`, the key that records since when the server has been the master. It is
-    /// normally in another hash slot, so that it preserves that time if the slot of `marker`
-    /// migrates.
+    /// A backup of the failover marker. It is normally in another hash slot, so that it preserves
+    /// the marker's time if the slot of `marker` migrates.
     backup: Option<Box<[u8]>>,
     /// The key that lists the hash slots that clients have seen on this master. It is normally in
     /// the same slot as `marker`.

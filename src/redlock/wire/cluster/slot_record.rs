@@ -9,8 +9,7 @@
 
 use std::{fmt::Write, ops::RangeInclusive};
 
-/// The contents of a slot record, a key that clients maintain on each cluster master. It lists the
-/// hash slots that they have seen on that master.
+/// The contents of a slot record.
 ///
 /// A master can lose locks in a failover, and its slots can then migrate to another master. The
 /// record lets clients recognize such slots on their new master.

@@ -5,17 +5,15 @@
 
 use std::time::Duration;
 
-/// Name of the failover marker, the key in which clients record since when a server has been the
-/// master. The configured key prefix is not included, nor is the hash tag that is added in a
-/// cluster.
+/// Name of the failover marker. The configured key prefix is not included, nor is the hash tag that
+/// is added in a cluster.
 pub const MARKER_KEY: &[u8] = b"quorlock:run";
 
-/// Source of the Lua script that updates and returns the failover marker, the key that records
-/// since when the server has been the master.
+/// Source of the Lua script that updates and returns the failover marker.
 pub const MARKER_SCRIPT: &str = include_str!("../../../../lua/mark.lua");
 
-/// The contents of the failover marker, a key that clients maintain to detect failovers. It
-/// describes the server's current *run*: its uninterrupted period as the master.
+/// The contents of the failover marker. It describes the server's current *run*: its uninterrupted
+/// period as the master.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Marker {
     /// Name of the server's current period as master (its run). It is built from `run_id` and

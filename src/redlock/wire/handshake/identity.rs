@@ -17,9 +17,8 @@ pub struct Identity {
     pub persisted: bool,
     /// Whether the server evicts keys when its memory is full.
     pub evicts: bool,
-    /// The contents of the failover marker, the key that records since when this server has been
-    /// the master. `None` if the handshake did not read it, as for a node that does not fail over.
-    /// On a Redis Cluster, the markers are read outside the handshake.
+    /// The contents of the failover marker. `None` if the handshake did not read it, as for a node
+    /// that does not fail over. On a Redis Cluster, the markers are read outside the handshake.
     pub marker: Option<Marker>,
     /// Whether the server is in cluster mode, in which a command's keys must share a slot.
     pub is_cluster_mode: bool,

@@ -206,9 +206,9 @@ impl Handshake {
     /// scripts. Returns an empty string if the ID is unknown or could change while the connection
     /// is open, as it can behind a proxy.
     ///
-    /// For a Sentinel node, the ID comes from the failover marker, a key that clients maintain to
-    /// detect failovers. That ID stays valid for the whole connection, because sentinels close
-    /// client connections when they change a server's role. For a cluster node, the ID is empty.
+    /// For a Sentinel node, the ID comes from the failover marker. That ID stays valid for the
+    /// whole connection, because sentinels close client connections when they change a server's
+    /// role. For a cluster node, the ID is empty.
     pub fn run(&self) -> &str {
         let own = self.capabilities.identity.run_id.as_deref().filter(|_| self.is_direct);
         let marker = self.capabilities.identity.marker.as_ref().map(|marker| &*marker.run);
@@ -456,8 +456,7 @@ impl Handshake {
     /// Returns an error that names the missing permissions, if the ACL caused the error reply
     /// `text`. Otherwise returns `None`.
     ///
-    /// `text` must come from the script that updates the failover marker, a key that clients
-    /// maintain to detect failovers.
+    /// `text` must come from the script that updates the failover marker.
     pub fn marker_error(&self, text: &[u8]) -> Option<NodeError> {
         let denied = &self.capabilities.denied;
         let known = rules(denied.of(&LOCKS).chain(denied.of(&FAILOVER)));

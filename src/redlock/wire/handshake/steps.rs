@@ -33,9 +33,8 @@ pub struct HandshakeConfig {
     pub is_cluster_member: bool,
     /// An unused key on which to test the user's ACL permissions, or `None` to skip those tests.
     pub probe_key: Option<Box<[u8]>>,
-    /// The name of the failover marker, a key that records when the server became the master.
-    /// `None` if the handshake must not update that key, for example because the node does not fail
-    /// over.
+    /// The name of the failover marker. `None` if the handshake must not update that key, for
+    /// example because the node does not fail over.
     pub marker: Option<Box<[u8]>>,
 }
 
@@ -71,8 +70,7 @@ pub(super) enum Step {
     ClientInfo,
     /// `SCRIPT LOAD` for a commonly used script.
     Load,
-    /// The script that reads and updates the failover marker, a key that records when the server
-    /// became the master.
+    /// The script that reads and updates the failover marker.
     Mark,
     /// A test of an ACL permission that only some features need.
     Probe(Permission),
