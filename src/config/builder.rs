@@ -266,7 +266,8 @@ impl Builder {
     /// Sets whether locks get a [fencing token](crate::FencingToken), unless their request
     /// [overrides](crate::LockRequest::fencing) it.
     ///
-    /// Semaphore permits and adopted locks never have one. The default is [`Fencing::Off`].
+    /// Each fenced resource leaves a [counter](Self::counter_ttl) on the nodes. Semaphore permits and
+    /// adopted locks never have a token. The default is [`Fencing::Off`].
     pub fn fencing(mut self, fencing: Fencing) -> Self {
         self.options.fencing = fencing;
         self

@@ -171,7 +171,7 @@ impl Driver {
     }
 
     /// Returns `true` if a repair has a step that is due as soon as the event loop runs or a reply
-    /// arrives. A repair here stores an automatically extended lock on nodes that lack it.
+    /// arrives.
     pub(crate) fn has_repair_step(&self) -> bool {
         self.engine.is_spreading()
     }

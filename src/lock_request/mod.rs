@@ -353,7 +353,8 @@ impl<'a, L> LockRequest<'a, L> {
     ) -> Result<Question, InvalidRequest> {
         self.check_resources(config)?;
         let key = [&config.key_prefix, self.resource.as_ref()].concat().into();
-        Ok(Question { key, timeout, node_timeout: config.node_timeout_for(config.ttl) })
+        let ttl = config.parse_ttl(config.ttl)?;
+        Ok(Question { key, timeout, ttl, node_timeout: config.node_timeout_for(config.ttl) })
     }
 
     /// Returns the kind of lock that this request describes, without validating it.

@@ -110,6 +110,23 @@ impl Quarantines {
         self.rule(now, keys).quarantine_remaining(now, restarts)
     }
 
+    /// Returns the [`error`](Self::error) that an acquire of `key` for `ttl` would meet, without
+    /// recording that TTL.
+    pub(super) fn error_for_ttl(
+        &self,
+        now: Time,
+        node: NodeId,
+        key: &[u8],
+        ttl: Ttl,
+    ) -> Option<NodeError> {
+        let rule = QuarantinePolicy {
+            longest_ttl: self.rule.longest_ttl.max(ttl),
+            ..self.rule(now, [key])
+        };
+        let stays_away = rule.quarantine_remaining(now, &self.nodes[node.index()])?;
+        Some(NodeError::Restarted { stays_away })
+    }
+
     /// Returns the error to report for `node` if it is quarantined.
     pub(super) fn error<'a>(
         &self,

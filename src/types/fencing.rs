@@ -76,6 +76,13 @@ impl FencingToken {
         self.0
     }
 
+    /// Returns the fencing token as a signed integer, as for an SQL `BIGINT`.
+    ///
+    /// Every issued token fits. One that was made from a larger number saturates.
+    pub fn to_i64(self) -> i64 {
+        self.0.try_into().unwrap_or(i64::MAX)
+    }
+
     pub(crate) const fn new(count: u64) -> Self {
         debug_assert!(count <= Self::COUNT_MAX);
         Self(count)

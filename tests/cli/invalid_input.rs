@@ -322,7 +322,12 @@ const FILE_MISTAKES: &[(&str, &str, &str)] = &[
     (
         "[group.a]\nfencing = true\n",
         "",
-        r#":2: unknown key "fencing"; it cannot be set in the file; use --fencing or QUORLOCK_FENCING"#,
+        r#":2: invalid value "true" for fencing: expected "off", "confirmed" or "one-round-trip""#,
+    ),
+    (
+        "[group.a]\nquiet = true\n",
+        "",
+        r#":2: unknown key "quiet"; it cannot be set in the file; use --quiet or QUORLOCK_QUIET"#,
     ),
     (
         "[group.a]\npassword = 'hunter2'\n",

@@ -41,6 +41,10 @@ fn boolean_variables_accept_common_spellings() {
         assert_eq!(setting("repair", value), expected);
     }
     assert_eq!(setting("label", "yes"), "yes");
+    assert_eq!(
+        ["1", "any", "no"].map(|value| setting("fencing", value)),
+        ["confirmed", "confirmed", "off"]
+    );
 }
 
 #[test]

@@ -30,7 +30,7 @@ pub fn book(
     [from, to]: [&str; 2],
     amount: i64,
 ) -> Result<bool> {
-    let fence = i64::try_from(fence.get())?;
+    let fence = fence.to_i64();
     let change = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
     let taken = change.execute(TAKE, params![fence, amount, from])?;
     let given = change.execute(GIVE, params![fence, amount, to])?;

@@ -13,15 +13,13 @@ use crate::Result;
 /// Reads the settings with the token of a shared lock. Returns `None` if a later writer has changed
 /// them.
 pub fn read(database: &Connection, fence: FencingToken) -> Result<Option<String>> {
-    let fence = i64::try_from(fence.get())?;
-    Ok(database.query_row(READ, [fence], |row| row.get("value")).optional()?)
+    Ok(database.query_row(READ, [fence.to_i64()], |row| row.get("value")).optional()?)
 }
 
 /// Changes the settings with the token of an exclusive lock. Returns `false` if a later holder has
 /// read or changed them.
 pub fn change(database: &Connection, fence: FencingToken, value: &str) -> Result<bool> {
-    let fence = i64::try_from(fence.get())?;
-    Ok(database.execute(CHANGE, params![fence, value])? == 1)
+    Ok(database.execute(CHANGE, params![fence.to_i64(), value])? == 1)
 }
 
 const READ: &str = "UPDATE settings SET reader = CASE WHEN reader < $1 THEN $1 ELSE reader END WHERE fence <= $1 RETURNING value;";

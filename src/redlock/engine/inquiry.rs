@@ -16,7 +16,7 @@ use crate::{
         connection::session::InquiryRead,
         util::{InquiryId, InquiryTag, NodeId, NodeSet, Slab, Timers},
     },
-    types::{KeyState, LockState, Time, node_timeout::widen},
+    types::{KeyState, LockState, Time, Ttl, node_timeout::widen},
 };
 
 /// A caller's question whether a key is locked.
@@ -26,6 +26,8 @@ pub struct Question {
     /// How long to wait for the key to become free, or `None` to report the first verdict.
     pub timeout: Option<Duration>,
     pub node_timeout: Duration,
+    /// The TTL to assume for a lock that a restarted node may have lost.
+    pub ttl: Ttl,
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +41,7 @@ pub(super) struct Inquiries {
 struct Inquiry {
     key: Box<[u8]>,
     node_timeout: Duration,
+    ttl: Ttl,
     callers: BTreeMap<u64, Caller>,
     /// The earliest deadline of the callers that wait.
     deadline: Option<Time>,
@@ -121,7 +124,12 @@ impl Engine {
         let Inquiries { open, by_key, .. } = &mut self.inquiries;
         let id = *by_key.entry(question.key.clone()).or_insert_with(|| {
             let (id, inquiry) = open.claim();
-            *inquiry = Inquiry { key: question.key.clone(), node_timeout, ..Inquiry::default() };
+            *inquiry = Inquiry {
+                key: question.key.clone(),
+                node_timeout,
+                ttl: question.ttl,
+                ..Inquiry::default()
+            };
             id
         });
         if let Some(inquiry) = open.get_mut(id) {
@@ -188,14 +196,9 @@ impl Engine {
         }
         if let Some(round) = inquiry.round.as_mut().filter(|_| inquiry.number == read.round) {
             round.unanswered.remove(node);
+            let quarantine = self.quarantines.error_for_ttl(now, node, &inquiry.key, inquiry.ttl);
             round.states[node.index()] =
-                match self.quarantines.remaining(now, node, [&*inquiry.key]) {
-                    // The node may have lost the lock.
-                    Some(stays_away) if is_free => {
-                        KeyState::Unknown(NodeError::Restarted { stays_away })
-                    }
-                    _ => state,
-                };
+                quarantine.filter(|_| is_free).map_or(state, KeyState::Unknown);
         }
         self.settle_inquiry(now, read.inquiry);
     }

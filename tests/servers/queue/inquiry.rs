@@ -3,11 +3,11 @@
 use std::{thread, time::Duration};
 
 use quorlock::{AcquireError, InvalidRequest, ShardedLocker, testing::Data};
-use test_support::{block_on, is_ready, ms, on_all};
+use test_support::{block_on, is_ready, ms, on_all, unhurried};
 
 use crate::queue::{
     client::connect,
-    nodes::{KEY, LIMIT, Nodes, RESOURCE, wait_until},
+    nodes::{KEY, LIMIT, Nodes, PREFIX, RESOURCE, TTL, wait_until},
     residue::tracked_names,
     watching::{assert_no_residue, requests},
 };
@@ -60,7 +60,9 @@ fn callers_share_their_reads_and_stop_when_dropped(nodes: &Nodes) {
 on_nodes!(many_keys_and_expiry: plain);
 fn many_keys_and_expiry(nodes: &mut Nodes) {
     nodes.stop_monitors();
-    let locker = ShardedLocker::builder().settings(nodes.builder()).group("a", &nodes.urls);
+    let locker = ShardedLocker::builder()
+        .settings(unhurried().key_prefix(PREFIX).ttl(TTL))
+        .group("a", &nodes.urls);
     let locker = locker.connect().unwrap();
     let _held = locker.lock("7").acquire().unwrap();
     let asked: Vec<_> = (0..10_000).map(|key| locker.is_locked_async(key.to_string())).collect();

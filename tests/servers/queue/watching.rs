@@ -94,7 +94,7 @@ fn watch_is_silent_and_leaves_nothing(nodes: &Nodes) {
         assert!(!guard.wanted().wait_until(Instant::now() + ms(300)));
         let commands = (0..nodes.servers().len()).flat_map(|it| nodes.take_commands(it));
         let commands: Vec<_> = commands.collect();
-        let reads = commands.iter().filter(|it| it.contains("MGET") && it.contains(QUEUE_KEY));
+        let reads = commands.iter().filter(|it| it.contains("\"MGET\"") && it.contains(QUEUE_KEY));
         assert_eq!(reads.count(), nodes.urls.len(), "{commands:#?}");
         drop(guard);
         assert_eq!(locker.flush(LIMIT), 0);

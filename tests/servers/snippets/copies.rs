@@ -61,7 +61,7 @@ mod fenced_service {
 
     async fn deposit(locker: Locker, account: Arc<Mutex<Account>>) -> Result<u64, Error> {
         let request = locker.lock("accounts/7").fencing(Fencing::Confirmed);
-        let guard = request.keep_alive(KeepAlive::default()).acquire_async().await?;
+        let guard = request.keep_alive(KeepAlive::default()).await?;
         let fence = guard.fencing_token().expect("fencing is enabled").get();
         // `run` cancels the work if the lock is lost, and releases the lock afterwards.
         guard.run(async {
@@ -72,7 +72,7 @@ mod fenced_service {
 
     #[tokio::main]
     async fn main() -> Result<(), Error> {
-        let locker = Locker::builder().nodes([crate::snippets::node()]).connect_async().await?;
+        let locker = Locker::connect_async([crate::snippets::node()]).await?;
         let account = Arc::new(Mutex::default());
         let tasks = [(); 4].map(|()| tokio::spawn(deposit(locker.clone(), account.clone())));
         for task in tasks {

@@ -12,29 +12,24 @@ const WRITE: &str = "UPDATE orders SET fence = $1, state = $2 WHERE id = $3 AND 
 
 impl Orders for postgres::Client {
     fn read(&mut self, id: &str, fence: FencingToken) -> Result<Option<String>> {
-        let row = self.query_opt(READ, &[&number(fence)?, &id])?;
+        let row = self.query_opt(READ, &[&fence.to_i64(), &id])?;
         Ok(row.map(|row| row.get("state")))
     }
 
     fn write(&mut self, id: &str, fence: FencingToken, state: &str) -> Result<bool> {
-        Ok(self.execute(WRITE, &[&number(fence)?, &state, &id])? == 1)
+        Ok(self.execute(WRITE, &[&fence.to_i64(), &state, &id])? == 1)
     }
 }
 
 impl Orders for rusqlite::Connection {
     fn read(&mut self, id: &str, fence: FencingToken) -> Result<Option<String>> {
-        let state = self.query_row(READ, params![number(fence)?, id], |row| row.get("state"));
+        let state = self.query_row(READ, params![fence.to_i64(), id], |row| row.get("state"));
         Ok(state.optional()?)
     }
 
     fn write(&mut self, id: &str, fence: FencingToken, state: &str) -> Result<bool> {
-        Ok(self.execute(WRITE, params![number(fence)?, state, id])? == 1)
+        Ok(self.execute(WRITE, params![fence.to_i64(), state, id])? == 1)
     }
-}
-
-/// Converts a fencing token to a `BIGINT` value.
-fn number(fence: FencingToken) -> Result<i64> {
-    Ok(fence.get().try_into()?)
 }
 
 #[test]

@@ -41,7 +41,8 @@ pub(super) fn settings(
     }
     for key in KEYS.into_iter().filter(|key| !overridden.contains_key(*key)) {
         let variable = format!("QUORLOCK_{}", key.to_ascii_uppercase());
-        let value = text(&variable)?;
+        let value =
+            if key == "fencing" { fencing_mode(&variable).into() } else { text(&variable)? };
         if !value.is_empty() {
             let settings = setting(key, &value);
             let settings = settings.map_err(|error| {
@@ -52,6 +53,15 @@ pub(super) fn settings(
         }
     }
     Ok(layers)
+}
+
+/// Translates the variable of `--fencing`, which any value but false enables, into the setting.
+fn fencing_mode(variable: &str) -> &'static str {
+    match value(variable).map(|value| boolean(&value.to_string_lossy())) {
+        None => "",
+        Some(Some(false)) => "off",
+        Some(_) => "confirmed",
+    }
 }
 
 /// Returns the password for nodes whose URL does not include one.
@@ -126,12 +136,6 @@ pub(super) fn text(variable: &str) -> Result<String, Failure> {
 
 /// Parses `value` as the type of setting `key`.
 fn setting(key: &str, value: &str) -> Result<Settings, toml::de::Error> {
-    // `QUORLOCK_FENCING` is also the variable of `--fencing`, which any value but false enables.
-    let value = match key {
-        "fencing" if boolean(value) == Some(false) => "off",
-        "fencing" => "confirmed",
-        _ => value,
-    };
     let read = |value| toml::Table::from_iter([(key.into(), value)]).try_into();
     read(toml::Value::String(value.into())).or_else(|error: toml::de::Error| {
         // A duration may be in quotes, but it does not take TOML's other ways to write a number.
@@ -223,7 +227,7 @@ mod tests {
         let defaults = toml::Table::try_from(Settings::defaults()).unwrap();
         assert!(defaults.keys().all(|key| KEYS.contains(&&**key)), "{defaults}");
         for key in KEYS {
-            let read = ["1s", "1", "true", "always"].map(|value| setting(key, value).is_ok());
+            let read = ["1s", "1", "true", "off"].map(|value| setting(key, value).is_ok());
             assert!(read.contains(&true), "{key}");
         }
         let error = setting("no_such_key", "").unwrap_err().to_string();

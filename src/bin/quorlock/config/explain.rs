@@ -18,6 +18,10 @@ pub(super) fn file_error(text: &str, error: &toml::de::Error) -> String {
         Some((key, text.get(span)?.trim_matches(['"', '\''])))
     });
     match assignment {
+        Some(("fencing", given)) => format!(
+            r#"invalid value {} for fencing: expected "off", "confirmed" or "one-round-trip""#,
+            value(given)
+        ),
         Some((key, given)) if KEYS.contains(&key) && !given.is_empty() => {
             format!("invalid value {} for {key}: {}", value(given), reason(message))
         }
