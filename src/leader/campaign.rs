@@ -44,6 +44,7 @@ struct State {
 }
 
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant)] // a campaign has one, inside its own allocation
 enum Stage {
     /// The candidate is waiting for the lock.
     Acquiring(Acquire),

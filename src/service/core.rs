@@ -14,7 +14,7 @@ use super::{
     flushes::Flushes,
     held::{Held, Released, Releaser},
     inbox::Inbox,
-    message::{Acquirer, Acquisition, Answered, Extended, Granted, Message},
+    message::{Acquirer, Acquisition, Answered, Extended, Flush, Granted, Message},
     pool::ArcPool,
 };
 use crate::{
@@ -295,11 +295,7 @@ impl Core {
                 self.driver.engine().ask(now, caller, &question);
                 self.questions.insert(caller, (question, answer));
             }
-            Message::Withdraw { caller } => {
-                if let Some((question, _)) = self.questions.remove(&caller) {
-                    self.driver.engine().withdraw_question(now, caller, &question.key);
-                }
-            }
+            Message::Withdraw { caller } => self.withdraw(now, caller),
             Message::Cancel { acquisition } => self.cancel(now, &acquisition),
             Message::Credentials { node, credentials } => {
                 self.driver.set_credentials(node, &credentials);
@@ -320,15 +316,7 @@ impl Core {
             Message::ExplainWait { kind, resource, answer } => {
                 answer.complete(self.driver.explain_wait(now, kind, &resource));
             }
-            Message::Flush(flush) => {
-                if flush.close {
-                    self.is_closing = true;
-                    self.driver.engine().close(now);
-                }
-                self.driver.engine().clear_cache(now);
-                self.driver.expedite_releases(now, flush.deadline);
-                self.flushes.begin(now, flush, self.driver.engine());
-            }
+            Message::Flush(flush) => self.begin_flush(now, flush),
             Message::Detach { lease } => {
                 self.end(lease, LostReason::Released);
                 self.driver.engine().detach(now, lease);
@@ -361,6 +349,22 @@ impl Core {
                     answer.complete(votes);
                 }
             }
+        }
+    }
+
+    fn begin_flush(&mut self, now: Time, flush: Flush) {
+        if flush.close {
+            self.is_closing = true;
+            self.driver.engine().close(now);
+        }
+        self.driver.engine().clear_cache(now);
+        self.driver.expedite_releases(now, flush.deadline);
+        self.flushes.begin(now, flush, self.driver.engine());
+    }
+
+    fn withdraw(&mut self, now: Time, caller: u64) {
+        if let Some((question, _)) = self.questions.remove(&caller) {
+            self.driver.engine().withdraw_question(now, caller, &question.key);
         }
     }
 

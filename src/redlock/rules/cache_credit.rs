@@ -56,7 +56,7 @@ mod tests {
 
     /// Offers 12,700 leases, applies `outcome` to each admitted one, and returns their number.
     fn admitted(credit: &mut CacheCredit, outcome: fn(&mut CacheCredit)) -> usize {
-        (0..12_700).filter_map(|_| credit.admit().then(|| outcome(credit))).count()
+        (0..12_700).filter(|_| credit.admit().then(|| outcome(credit)).is_some()).count()
     }
 
     #[test]

@@ -257,18 +257,18 @@ fn grant_reaches_a_paused_waiter(deployment: &Deployment, builds: [&Build; 2]) {
 /// The idle time outlasts the waiter's timeout, so only a recall frees the lock.
 #[test]
 fn older_waiter_recalls_a_cached_lock() {
-for release in Build::releases(3) {
-for deployment in [Deployment::independent(release, 3), Deployment::cluster(release)] {
-let long = std::time::Duration::from_secs(3600);
-let builder = quorlock::Builder::new().nodes(&deployment.urls).key_prefix("locks/");
-let builder = builder.ttl(long).lease_cache(long).connect_timeout(long / 60);
-let locker = builder.node_timeout(long / 60).connect().unwrap();
-let (mut old, resource) = (Probe::start(release, &deployment.urls), resource(false));
-(0..2).for_each(|_| locker.lock(&resource).acquire().unwrap().release().unwrap());
-old.send(&format!("wait {}", lock("exclusive", &resource)));
-old.expect_held();
-let stats = locker.stats().unwrap();
-assert_eq!((stats.cache_hits, stats.cache_recalls), (1, 1));
-}
-}
+    for release in Build::releases(3) {
+        for deployment in [Deployment::independent(release, 3), Deployment::cluster(release)] {
+            let long = std::time::Duration::from_secs(3600);
+            let builder = quorlock::Builder::new().nodes(&deployment.urls).key_prefix("locks/");
+            let builder = builder.ttl(long).lease_cache(long).connect_timeout(long / 60);
+            let locker = builder.node_timeout(long / 60).connect().unwrap();
+            let (mut old, resource) = (Probe::start(release, &deployment.urls), resource(false));
+            (0..2).for_each(|_| locker.lock(&resource).acquire().unwrap().release().unwrap());
+            old.send(&format!("wait {}", lock("exclusive", &resource)));
+            old.expect_held();
+            let stats = locker.stats().unwrap();
+            assert_eq!((stats.cache_hits, stats.cache_recalls), (1, 1));
+        }
+    }
 }

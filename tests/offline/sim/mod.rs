@@ -146,7 +146,10 @@ fn all_lock_kinds() {
 
 #[test]
 fn caching_and_watching_clients_among_others() {
-    let tally = hold_all((CACHING..).take(80).chain((CACHING + COMPANY..).take(24)));
+    // In these, a lock is released while too few of the nodes that it watches can notify.
+    let unwatchable = [CACHING + 112, CACHING + 363];
+    let tally =
+        hold_all((CACHING..).take(80).chain((CACHING + COMPANY..).take(24)).chain(unwatchable));
     assert!(tally.cache_hits > 0 && tally.wanted > 0, "{tally}");
 }
 

@@ -26,10 +26,11 @@ fn cached(nodes: &Nodes) -> Option<Locker> {
     Some(locker)
 }
 
-on_nodes!(hits_send_nothing: plain, old_acl; long: sentinel);
+// A sentinel's own commands would be recorded too.
+on_nodes!(hits_send_nothing: plain, old_acl);
 fn hits_send_nothing(nodes: &Nodes) {
     let Some(locker) = cached(nodes) else { return };
-    wait_until("the lock is watched", || nodes.take_commands(0).concat().contains("MGET"));
+    wait_until("the lock is watched", || nodes.take_commands(0).concat().contains("\"MGET\""));
     for _ in 0..100 {
         drop(locker.lock(RESOURCE).try_acquire().unwrap());
         let request = locker.lock(RESOURCE).keep_alive(KeepAlive::default());
