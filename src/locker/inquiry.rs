@@ -27,8 +27,8 @@ impl Locker {
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::NoQuorum`] if too few nodes replied. A quarantined node does not count as
-    ///   free, except within a Redis Cluster.
+    /// - [`AcquireError::NoQuorum`] if too few nodes replied. Its votes show a free node as
+    ///   granted. A quarantined node does not count as free, except within a Redis Cluster.
     /// - [`AcquireError::InvalidRequest`] if the resource name is invalid.
     /// - [`AcquireError::Closed`] if the locker is closed.
     ///
@@ -62,7 +62,8 @@ impl Locker {
     /// a lock that passes from waiter to waiter as free.
     ///
     /// The nodes [notify](crate::Builder::tracking) the locker of a release. It also reads them four
-    /// times a second, however many callers wait for the resource.
+    /// times a second, however many callers wait for the resource. Each read recalls the lock from any
+    /// [lease cache](crate::Builder::lease_cache).
     ///
     /// # Errors
     ///

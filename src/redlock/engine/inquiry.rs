@@ -13,8 +13,9 @@ use super::{
 use crate::{
     error::{AcquireError, Attempt, Ending, NodeError, Vote},
     redlock::{
-        connection::session::InquiryRead,
+        connection::session::{self, InquiryRead},
         util::{InquiryId, InquiryTag, NodeId, NodeSet, Slab, Timers},
+        wire::queue::Ticket,
     },
     types::{KeyState, LockState, Time, Ttl, node_timeout::widen},
 };
@@ -169,6 +170,8 @@ impl Engine {
         read: InquiryRead,
         state: KeyState,
     ) {
+        let inquiry = self.inquiries.open.get(read.inquiry);
+        let is_cached_here = inquiry.is_some_and(|it| self.is_cached_here(&it.key));
         let Some(inquiry) = self.inquiries.open.get_mut(read.inquiry) else {
             return;
         };
@@ -182,6 +185,17 @@ impl Engine {
                 inquiry.outdate(node.into());
             }
             return self.settle_inquiry(now, read.inquiry);
+        }
+        let may_be_cached = matches!(state, KeyState::Held { .. }) && !is_cached_here;
+        if may_be_cached && inquiry.deadline.is_some() && self.settings.wait_queue {
+            // This deletes an empty queue, which recalls the lock from another locker's cache.
+            session.leave_queues(
+                now,
+                [&*inquiry.key],
+                Ticket::NONE,
+                session::Caller::None,
+                overdue,
+            );
         }
         // A server remembers a tracked name until that key changes, so only a present key is tracked.
         let is_present = !is_free && !matches!(state, KeyState::Unknown(_));

@@ -45,6 +45,8 @@ pub(super) struct Watched {
     resting: (NodeSet, Time),
     /// The nodes on which other data under a watched name is too large to read.
     unreadable: NodeSet,
+    /// The nodes that have granted the lock, but on which a read has not found it.
+    absent: NodeSet,
     /// When to read the nodes that report no changes.
     poll_at: Time,
     /// The hashes of the lock's keys, and those of their queues.
@@ -158,7 +160,8 @@ impl Engine {
         let Some((lease, watched)) = self.leases.get(id).zip(by_slot.get_mut(&id.slot())) else {
             return;
         };
-        let Watched { watch, signal, resting, poll_at, queues, unreadable, .. } = watched;
+        let Watched { watch, signal, resting, poll_at, queues, unreadable, absent, .. } = watched;
+        *absent = absent.within(lease.watchable());
         let has_signal = *signal != Signal::Off;
         if watch.is_recalled() && !has_signal {
             return;
@@ -167,7 +170,7 @@ impl Engine {
             session if has_signal => session.is_ready(),
             session => session.can_report_waiters(),
         };
-        let nodes = lease.watchable().without(*unreadable).filter(is_useful).collect();
+        let nodes = lease.watchable().without(*unreadable | *absent).filter(is_useful).collect();
         watch.confine_to(nodes);
         if has_signal && *poll_at <= now {
             *poll_at = now.after(POLL_INTERVAL);
@@ -234,7 +237,8 @@ impl Engine {
             watched.watch.read_ended(node);
         }
         if read.lacks_lock {
-            lease.record_absence(node);
+            watched.absent = (watched.absent | node.into()).within(lease.watchable());
+            lease.record_absence(watched.absent, self.quorum);
             // A repair or a repeated acquire may follow.
             watched.watch.invalidate(node.into());
         }

@@ -4,10 +4,7 @@ use std::time::Duration;
 
 use super::{Lease, acquire::FencingState, hold::least_validity};
 use crate::{
-    redlock::{
-        request::Spec,
-        util::{NodeId, NodeSet},
-    },
+    redlock::{quorum::Quorum, request::Spec, util::NodeSet},
     types::{Drift, Time, Ttl},
 };
 
@@ -93,11 +90,13 @@ impl Lease {
         self.nodes.holders()
     }
 
-    /// Records that a read has not found the lock on `node`. That is a refusal only if the node's
-    /// grant came first.
-    pub fn record_absence(&mut self, node: NodeId) {
-        if self.nodes.holders().contains(node) {
-            self.deny(node);
+    /// Counts the `absent` nodes, on which a read has not found the lock, as refusals if that loses it.
+    ///
+    /// Otherwise they are left to the next extension. A refusal starts a repair, which would undo an
+    /// operator's deletion on each node before it reaches the next.
+    pub fn record_absence(&mut self, absent: NodeSet, quorum: Quorum) {
+        if quorum.is_met_by(absent | self.nodes.refused()) {
+            absent.for_each(|node| self.deny(node));
         }
     }
 }

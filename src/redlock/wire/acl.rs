@@ -222,7 +222,7 @@ pub const FEATURES: &[Feature] = &[
         name: "waiter listing",
         scope: Scope::All,
         needs: &[P::Getrange],
-        without: "`quorlock status` cannot list the node's waiters. `is_locked` cannot read the node.",
+        without: "`quorlock status` cannot list the node's waiters. `is_locked` and `wait_until_free` cannot read it.",
     },
     Feature {
         name: "lock listing",

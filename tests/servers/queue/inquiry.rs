@@ -51,7 +51,8 @@ fn callers_share_their_reads_and_stop_when_dropped(nodes: &Nodes) {
     let waiting = locker.wait_until_free_async(RESOURCE, LIMIT);
     wait_until("the key is tracked", || !nodes.can_track() || tracked_names(server) == 1);
     drop(waiting);
-    locker.is_locked(RESOURCE).unwrap();
+    // The second round trip covers a script that is sent again after `NOSCRIPT`.
+    (0..2).for_each(|_| assert!(locker.is_locked(RESOURCE).unwrap()));
     nodes.take_commands(0);
     thread::sleep(ms(600));
     assert_eq!(nodes.take_commands(0), [""; 0]);
@@ -91,8 +92,8 @@ fn failed_nodes_never_count_as_free(nodes: &mut Nodes) {
     block_on(freed).unwrap();
 }
 
-on_nodes!(own_cached_lock_is_free: plain);
-fn own_cached_lock_is_free(nodes: &Nodes) {
+on_nodes!(cached_lock_is_free_for_its_locker_and_recalled_by_a_wait: plain);
+fn cached_lock_is_free_for_its_locker_and_recalled_by_a_wait(nodes: &Nodes) {
     if !nodes.can_track() {
         return;
     }
@@ -103,7 +104,9 @@ fn own_cached_lock_is_free(nodes: &Nodes) {
     drop(guard);
     block_on(freed).unwrap();
     assert_eq!(locker.stats().unwrap().cached, 1);
-    assert!(connect(nodes.builder()).is_locked(RESOURCE).unwrap());
+    let other = connect(nodes.builder());
+    assert!(other.is_locked(RESOURCE).unwrap());
+    other.wait_until_free(RESOURCE, LIMIT / 3).unwrap();
 }
 
 on_nodes!(bad_names_and_closing_end_the_question: single);
@@ -119,4 +122,12 @@ fn bad_names_and_closing_end_the_question(nodes: &Nodes) {
     locker.clone().close(LIMIT).unwrap();
     assert!(matches!(block_on(freed), Err(AcquireError::Closed)));
     assert!(matches!(locker.is_locked(RESOURCE), Err(AcquireError::Closed)));
+}
+
+on_nodes!(missing_permission_ends_a_wait_at_once: old_acl);
+fn missing_permission_ends_a_wait_at_once(nodes: &Nodes) {
+    on_all(nodes.servers(), &["ACL", "SETUSER", "quorlock", "-getrange"]);
+    let error = connect(nodes.builder()).wait_until_free(RESOURCE, LIMIT / 3).unwrap_err();
+    assert!(matches!(error, AcquireError::NoQuorum(_)), "{error}");
+    assert!(error.to_string().to_lowercase().contains("getrange"), "{error}");
 }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use quorlock::{LockRequest, Locker, LostReason};
+use quorlock::{KeepAlive, LockRequest, Locker, LostReason};
 use test_support::{block_on, ms, on_all};
 
 use crate::queue::{
@@ -70,11 +70,13 @@ on_nodes!(deleted_lock_is_lost_without_an_extension: plain; long: sentinel, with
 fn deleted_lock_is_lost_without_an_extension(nodes: &Nodes) {
     let locker = connect(nodes.builder());
     for request in requests(&locker) {
-        let guard = request.acquire().unwrap();
+        let guard = request.keep_alive(KeepAlive::default()).acquire().unwrap();
         let wanted = guard.wanted();
         test_support::all_have(nodes.servers(), KEY);
         on_all(&nodes.servers()[..1], &["DEL", KEY]);
         assert_eq!(guard.lost_signal().wait_until(Instant::now() + ms(50)), None);
+        // A prompt repair would keep an operator from breaking the lock node by node.
+        assert_eq!(nodes.servers()[0].get(KEY).unwrap(), None);
         on_all(nodes.servers(), &["DEL", KEY]);
         let reason = guard.lost_signal().wait_until(Instant::now() + LIMIT);
         assert_eq!((reason, wanted.wait()), (Some(LostReason::Refused), false));

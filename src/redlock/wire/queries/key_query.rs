@@ -8,6 +8,7 @@ use super::key_list::HolderList;
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::wire::{
+        cluster::router_error,
         resp::{
             decode::{Reply, ReplyKind},
             encode::command,
@@ -57,11 +58,16 @@ pub(crate) fn parse_value(reply: Reply<'_>) -> Result<Value, NodeError> {
 
 /// Parses the reply to `GETRANGE` from the start of a lock's key. The state has no expiry times.
 pub(crate) fn parse_start(reply: Reply<'_>) -> Result<KeyState, ProtocolError> {
-    match parse_value(reply) {
-        Ok(Value::Token(value)) if value.is_empty() => Ok(KeyState::Free),
-        Ok(value) => Ok(state(value, -1)),
-        Err(NodeError::Protocol(error)) => Err(error),
-        Err(error) => Ok(KeyState::Unknown(error)),
+    match (parse_value(reply), reply.kind()) {
+        (_, ReplyKind::Bulk([])) => Ok(KeyState::Free),
+        (Ok(value), _) => Ok(state(value, -1)),
+        (Err(_), ReplyKind::Error(text) | ReplyKind::BulkError(text)) => {
+            let routed = router_error::parse(text).map(|(_, error)| error);
+            Ok(KeyState::Unknown(
+                routed.unwrap_or_else(|| ServerError::classify(text).to_node_error(text)),
+            ))
+        }
+        (Err(_), _) => Err(ProtocolError::UnexpectedReply),
     }
 }
 
