@@ -30,7 +30,7 @@ pub struct Ownership<'a> {
 }
 
 /// The timestamps and settings of a lock's current holder, such as when it got the lock. If the
-/// lock is handed to a local waiter, `streak` and `round_trip` carry over.
+/// lock is handed to a local waiter, the streak and the round trip carry over.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
     /// When the holder got the lock: the start of the acquire attempt, or the time at which another
@@ -46,7 +46,7 @@ pub(super) struct Hold {
     is_downgrading: bool,
     pub(super) retention: Retention,
     /// How long the nodes took to grant the lock.
-    round_trip: Duration,
+    round_trip_nanos: u64,
 }
 
 impl Hold {
@@ -61,7 +61,7 @@ impl Hold {
     }
 
     pub(super) fn set_round_trip(&mut self, round_trip: Duration) {
-        self.round_trip = round_trip;
+        self.round_trip_nanos = round_trip.as_nanos().try_into().unwrap_or(u64::MAX);
     }
 }
 
@@ -122,7 +122,7 @@ impl Lease {
 
     /// Returns how long the nodes took to grant the lock.
     pub fn round_trip(&self) -> Duration {
-        self.hold.round_trip
+        Duration::from_nanos(self.hold.round_trip_nanos)
     }
 
     /// Returns how long the keys must remain on the nodes if the lock is released at `now`. This is

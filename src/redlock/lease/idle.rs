@@ -12,14 +12,15 @@ use crate::{
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Retention {
     /// The latest holder's `lease_cache` setting.
-    cache_for: Ttl,
+    cache_millis: u32,
     is_forbidden: bool,
     is_idle: bool,
 }
 
 impl Retention {
     pub(super) fn begin_hold(&mut self, spec: &Spec<'_>) {
-        self.cache_for = if spec.is_cached() { spec.lease_cache } else { Ttl::NONE };
+        let millis = if spec.is_cached() { spec.lease_cache.millis() } else { 0 };
+        self.cache_millis = millis.try_into().unwrap_or(u32::MAX);
         self.is_idle = false;
     }
 }
@@ -32,7 +33,7 @@ impl Lease {
 
     /// Returns `true` if the latest holder has asked for the lease cache.
     pub fn is_cached(&self) -> bool {
-        self.hold.retention.cache_for != Ttl::NONE
+        self.hold.retention.cache_millis > 0
     }
 
     /// Returns `true` if the lease may become or stay idle.
@@ -53,7 +54,7 @@ impl Lease {
             && self.extensions.read(|it| it.awaited(self.phase)) == 0
             && !self.fencing.read(FencingState::is_used_up);
         let least = least_validity(self.ttl.validity(drift), self.schedule().is_some());
-        let idle_end = now.after(self.hold.retention.cache_for.duration());
+        let idle_end = now.after(Duration::from_millis(self.hold.retention.cache_millis.into()));
         Some(idle_end.min(self.valid_until.before(least))).filter(|end| is_reusable && now < *end)
     }
 

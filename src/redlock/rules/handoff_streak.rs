@@ -49,7 +49,6 @@ impl HandoffStreak {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
     use crate::types::Drift;
 

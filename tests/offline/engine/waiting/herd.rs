@@ -47,6 +47,8 @@ struct Node {
     commands: usize,
     /// The clients to notify when the lock's key changes.
     trackers: Vec<usize>,
+    /// The holders to notify when its queue changes.
+    watchers: Vec<usize>,
     tracking: Vec<Tracking>,
 }
 
@@ -61,6 +63,8 @@ impl Node {
         self.commands += 1;
         let is_tracked = self.tracking[client].tracks_next_command();
         let before = self.server.keys.get(KEY).cloned();
+        let queue = [KEY, b":wait-queue"].concat();
+        let watched = (!self.watchers.is_empty()).then(|| self.server.read(now, &queue));
         let reply = match command {
             Command::Track(track) => self.tracking[client].apply(*track).into(),
             Command::Subscribe { channel } => self.server.pubsub.subscribe(client, channel),
@@ -71,8 +75,18 @@ impl Node {
         if self.server.keys.get(KEY) != before.as_ref() {
             pushes.extend(self.trackers.drain(..).map(|tracker| (tracker, invalidation(KEY))));
         }
+        if watched.is_some_and(|before| before != self.server.read(now, &queue)) {
+            pushes.extend(self.watchers.drain(..).map(|watcher| (watcher, invalidation(&queue))));
+        }
+        let is_watch = matches!(command, Command::Watch { .. });
+        if is_tracked && is_watch && !self.watchers.contains(&client) {
+            self.watchers.push(client);
+        }
         if is_tracked && !self.trackers.contains(&client) {
-            assert!(matches!(command, Command::Remaining { .. }), "{command:?} is tracked");
+            assert!(
+                is_watch || matches!(command, Command::Remaining { .. }),
+                "{command:?} is tracked"
+            );
             self.trackers.push(client);
         }
         pushes.extend(self.server.pubsub.take_pushes());
@@ -102,6 +116,7 @@ impl Herd {
             free_at: now,
             commands: 0,
             trackers: Vec::new(),
+            watchers: Vec::new(),
             tracking: vec![Tracking::default(); clients],
         };
         let engine = |client: usize| {

@@ -51,6 +51,9 @@ impl World {
                 return;
             }
         }
+        if self.plan.company && self.plan.caches(c) && self.rng.coin() && self.retake(c) {
+            return;
+        }
         if self.plan.bursts && self.rng.coin() {
             return self.burst(c);
         }
@@ -87,6 +90,23 @@ impl World {
             (0, 1..4) if roll < 92 => self.acquire(c),
             _ => {}
         }
+    }
+
+    /// Releases an exclusive lock and requests it again, which may hit the cache. Among all lock kinds,
+    /// that rarely happens by chance. Returns `false` if the client has other requests or locks.
+    fn retake(&mut self, c: usize) -> bool {
+        let lock = match (&*self.clients[c].pending, &*self.clients[c].holds) {
+            ([], []) if !matches!(self.plan.mode, Mode::Deleted) => Lock::on(0),
+            ([], &[hold]) if hold.lock.kind == LockKind::Exclusive => {
+                self.release(c, 0, true);
+                hold.lock
+            }
+            _ => return false,
+        };
+        let ttl = self.longest_ttl();
+        let care = self.care(ttl);
+        self.ask(c, lock, ttl, None, Duration::ZERO, care);
+        true
     }
 
     /// Asks for the wanted signal of the client's latest lock that can have one.
