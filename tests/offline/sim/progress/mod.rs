@@ -109,7 +109,9 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 30] = [
+const HAZARDS: [(u64, Scene); 31] = [
+    // A cache starts to watch only after several ordinary handoffs.
+    (11_021_892_915_479_555_076, Scene::Crowd),
     // One write leaves a locker's readers in single file.
     (0, Scene::Steady),
     // A loop retakes the lock before a distant waiter can.

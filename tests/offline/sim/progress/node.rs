@@ -136,6 +136,9 @@ impl World {
         };
         let reply = if is_resp2 && reply == b"_\r\n" { b"$-1\r\n".into() } else { reply };
         self.trace(|| format!("  p{} to n{n}: {}", self.links[l].process, shown(words, &reply)));
+        if matches!(command, Command::Watch { .. }) {
+            self.observe_watch(&reply);
+        }
         self.output(l, &reply);
         for (receiver, push) in self.nodes[n].server.pubsub.take_pushes() {
             self.trace(|| format!("    to p{}: {}", self.links[receiver].process, text(&push)));

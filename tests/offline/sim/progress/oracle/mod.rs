@@ -80,6 +80,8 @@ struct Key {
     stranded_until: u64,
     /// The token of the latest exclusive holder, the number of its handoffs, and its first grant.
     streak: Option<(Token, u32, u64)>,
+    /// When a node first ran a watch for that token or, if earlier, its handoffs exceeded the limit.
+    watched_at: Option<u64>,
 }
 
 /// A caller's wait for a lock. It continues if the caller asks again right after a failure.

@@ -25,11 +25,13 @@ impl World {
     /// Checks the grant of `hold` to caller `c` against every waiter for its keys.
     pub(super) fn check_order(&mut self, c: usize, hold: &Hold) {
         // A local handoff keeps the token, and has a limit of its own.
-        let streak = &mut self.oracle.keys[hold.lock.keys.trailing_zeros() as usize].streak;
-        let earlier = streak.filter(|(token, ..)| *token == hold.token);
+        let key = &mut self.oracle.keys[hold.lock.keys.trailing_zeros() as usize];
+        let earlier = key.streak.filter(|(token, ..)| *token == hold.token);
         let (handoffs, began) =
             earlier.map_or((0, self.now), |(_, count, began)| (count + 1, began));
-        *streak = Some((hold.token, handoffs, began));
+        key.streak = Some((hold.token, handoffs, began));
+        let exceeded_at = (handoffs > self.plan.hand_overs).then_some(self.now);
+        key.watched_at = earlier.and(key.watched_at).or(exceeded_at);
         if handoffs > self.plan.hand_overs && !self.may_exceed_handoffs(c, hold.lock, began) {
             self.violated(Check::Overtaking, format!("c{c} is handoff number {handoffs}"));
         } else if handoffs == 0 {

@@ -14,13 +14,23 @@ impl World {
     /// `began` then.
     pub(super) fn may_exceed_handoffs(&self, c: usize, lock: Lock, began: u64) -> bool {
         let caches = self.plan.processes[self.callers[c].habit.process].lease_cache > 0;
-        // A cache does not wait for the first reply to its watch, which follows the first hold.
-        let first_hold = self.rivals(c).chain([c]).map(|it| self.callers[it].habit.hold).max();
-        let watched_from = if caches { began + first_hold.unwrap_or(0) } else { 0 };
+        // A cache does not wait for the first reply to its watch, which starts when the lock is idle.
+        let watched_at = self.oracle.keys[lock.keys.trailing_zeros() as usize].watched_at;
+        let watched_from = watched_at.filter(|_| caches).unwrap_or(0);
         let waited = self.known_waiter(c, lock).map(|since| since.max(watched_from));
         self.plan.hand_overs > 0
             && (caches || self.now <= began + LOCAL_MAX + self.oracle.round_trip)
             && waited.is_none_or(|since| self.now <= since + self.oracle.round_trip)
+    }
+
+    /// Records that a node has sent `reply` to a watch.
+    pub fn observe_watch(&mut self, reply: &[u8]) {
+        let reply = String::from_utf8_lossy(reply);
+        for key in &mut self.oracle.keys {
+            if key.streak.is_some_and(|(token, ..)| reply.contains(token.as_str())) {
+                key.watched_at.get_or_insert(self.now);
+            }
+        }
     }
 
     /// Checks that the signal of caller `c` has fired if its lock has had a waiter for long enough.
