@@ -65,7 +65,6 @@ for build in "${builds[@]}"; do
     started=$SECONDS
     if [ "$build" = contention ]; then
         scripts/bench-contention.sh build
-        programs[contention]=scripts/bench-contention.sh
         echo "== built $build in $((SECONDS - started)) s" >&2
         continue
     elif [ "$build" = peers ]; then
@@ -86,9 +85,9 @@ done
 
 # Runs one benchmark. The timeout ends a hung benchmark together with its servers.
 run() { # name, program, arguments...
-    local command=("${programs[$2]}")
+    local command=("${programs[$2]:-}")
     case $1 in
-    contention) command=(env QUORLOCK_BENCH_IS_BUILT=1 "${command[0]}") ;;
+    contention) command=(env QUORLOCK_BENCH_IS_BUILT=1 scripts/bench-contention.sh) ;;
     throughput-valkey) command=(env "QUORLOCK_SERVER=$PWD/.tools/bin/valkey-server" "${command[0]}") ;;
     esac
     timeout --kill-after=10 1500 "${command[@]}" "${@:3}" </dev/null > >(tee "target/bench/$1.log") 2>&1 &
