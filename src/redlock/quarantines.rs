@@ -16,9 +16,8 @@ use crate::{
 
 /// Each node's restart history, and the TTLs of the locks that a node may have forgotten.
 ///
-/// After a restart or failover, a node can be *quarantined*. It then may not grant new locks until
-/// those TTLs have run out. A minimum hold time counts only for its own keys, so each query names
-/// the `keys` of the lock in question.
+/// A node's quarantine lasts until those TTLs have run out. A minimum hold time counts only for its
+/// own keys, so each query names the `keys` of the lock in question.
 #[derive(Debug)]
 pub(super) struct Quarantines {
     rule: QuarantinePolicy,

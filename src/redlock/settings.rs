@@ -23,8 +23,8 @@ pub struct Settings {
     pub recheck: Duration,
     /// How long a fencing counter lives after its last increment.
     pub counter_ttl: Duration,
-    /// The number of times in a row that a lock may pass directly between holders in this process.
-    /// After that it goes back to the nodes. With zero, each holder acquires it from the nodes.
+    /// The maximum number of consecutive handoffs of a lock. After that it goes back to the nodes.
+    /// With zero, each holder acquires it from the nodes.
     pub max_handoffs: u32,
     pub restart_guard: RestartGuard,
     /// The longest time for which clients may still use a node's old master after a failover.
@@ -32,10 +32,9 @@ pub struct Settings {
     /// The initial estimate of the longest TTL that any client uses. The engine raises the estimate
     /// if its own callers use longer TTLs.
     ///
-    /// After a node restarts, the engine requests no new locks from it until its old locks have
-    /// expired. The estimate determines how long that takes.
+    /// The estimate determines the length of a restarted node's quarantine.
     pub longest_ttl: Ttl,
-    /// `true` if held locks are restored on nodes that lack them.
+    /// `true` if held locks are repaired.
     pub repair: bool,
     /// `true` if waiting requests use the wait queues on the nodes.
     pub wait_queue: bool,

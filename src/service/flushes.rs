@@ -23,7 +23,7 @@ pub(super) struct Flushes {
     nodes: Vec<(QuorumWait, Promise<ConnectResult>)>,
 }
 
-/// A caller that waits for the nodes to acknowledge lock releases.
+/// A caller that waits for a flush.
 pub(super) struct ActiveFlush {
     flush: Flush,
     wait: ReleaseWait,

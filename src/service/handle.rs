@@ -148,8 +148,8 @@ impl Handle {
         completion.wait()
     }
 
-    /// Starts a wait of at most `timeout` for the nodes to acknowledge the pending lock releases.
-    /// `wait_for` selects which nodes must do so. If `close` is set, this also closes the locker.
+    /// Starts a flush that lasts at most `timeout`. `wait_for` selects which nodes must acknowledge
+    /// the releases. If `close` is set, this also closes the locker.
     pub(crate) fn begin_flush(
         &self,
         close: bool,
@@ -219,5 +219,5 @@ impl fmt::Debug for Handle {
 }
 
 /// How long `Handle::linger` keeps blocking after its deadline. This gives the event loop time to
-/// report the result of the pending lock releases.
+/// report the result of the flush.
 const RESULT_GRACE: Duration = Duration::from_millis(100);

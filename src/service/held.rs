@@ -44,7 +44,7 @@ pub(crate) struct Held {
 /// The result of releasing a lock.
 pub(crate) type Released = Result<(), ReleaseError>;
 
-/// The one-shot sender through which the event loop delivers the result of releasing a lock.
+/// The promise for the result of releasing a lock.
 pub(crate) type Releaser = Promise<Released, Held>;
 
 /// The outcome of a lock's most recent extensions.

@@ -21,15 +21,15 @@ use crate::{
     types::Time,
 };
 
-/// A locker's thread-safe message queue. It also records which thread or task must run the event
-/// loop, and can wake each of them.
+/// A locker's thread-safe message queue. It also records who owns the event loop, and can wake each
+/// possible owner.
 pub(super) struct Inbox {
     ownership: Mutex<LoopOwnership<Message, Poller>>,
-    /// Wakes the caller that is running the event loop.
+    /// Wakes the caller that owns the event loop.
     caller: PollerWaker,
     /// Wakes the background thread.
     background: PollerWaker,
-    /// Wakes the tokio task that can run the event loop. Set when that task first checks for work.
+    /// Wakes the runtime task. Set when that task first checks for work.
     runtime: OnceLock<Waker>,
 }
 
@@ -141,8 +141,8 @@ impl Inbox {
         }
     }
 
-    /// Locks the message queue and the record of which thread runs the event loop. Each critical
-    /// section is short and runs no user code.
+    /// Locks the message queue and the ownership state. Each critical section is short and runs no
+    /// user code.
     fn ownership(&self) -> MutexGuard<'_, LoopOwnership<Message, Poller>> {
         self.ownership.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -150,8 +150,8 @@ impl Inbox {
 
 #[cfg(feature = "tokio")]
 impl Inbox {
-    /// Returns the next action for the locker's tokio task: run the event loop, wait or exit. The
-    /// task calls this when it is polled. The first call registers the task and its `waker`.
+    /// Returns the next action for the runtime task: run the event loop, wait or exit. The task
+    /// calls this when it is polled. The first call registers the task and its `waker`.
     pub(super) fn runtime_check(&self, waker: &Waker) -> Action {
         self.runtime.get_or_init(|| {
             self.ownership().attach_runtime();
@@ -160,10 +160,10 @@ impl Inbox {
         self.ownership().runtime_check()
     }
 
-    /// Tries to mark the locker's tokio task as idle after it has run an event loop iteration.
-    /// Returns `false` if the task must run another iteration.
+    /// Tries to mark the runtime task as idle after it has run an event loop iteration. Returns
+    /// `false` if the task must run another iteration.
     ///
-    /// The task stays responsible for the loop only if callers are still waiting (`others_wait`).
+    /// The task remains the owner only if callers are still waiting (`others_wait`).
     pub(super) fn runtime_try_idle(&self, others_wait: bool) -> bool {
         let idle = self.ownership().runtime_try_idle(others_wait);
         idle.map(|wake| self.wake(wake)).is_some()

@@ -73,7 +73,7 @@ pub(crate) enum Message {
         answer: Promise<Option<AcquireError>>,
     },
     Flush(Flush),
-    /// Stops tracking a lock without releasing it, so that another process can take it over.
+    /// Detaches a lock.
     Detach {
         lease: LeaseId,
     },
@@ -134,9 +134,8 @@ impl Message {
     /// Returns the message that gives back a lock that was granted after the caller stopped
     /// waiting.
     ///
-    /// The message normally releases the lock. If the request adopted the lock from another
-    /// process, the message only makes the event loop stop tracking it. The lock then stays with
-    /// its previous holder.
+    /// The message normally releases the lock. If the request adopted the lock, the message
+    /// detaches it instead, so that it stays with its previous holder.
     pub(crate) fn decline(undelivered: Granted) -> Self {
         let Granted { grant: Grant { lease, kind, token, adopted, .. }, held: names } = undelivered;
         if adopted {
@@ -186,7 +185,7 @@ thread_local! {
 }
 
 /// The state of one acquire request that the caller and the event loop share: the resource name,
-/// and the one-shot channel that receives the result.
+/// and the completion that receives the result.
 #[derive(Debug, Default)]
 pub(crate) struct Acquisition {
     resource: Vec<u8>,
@@ -195,7 +194,7 @@ pub(crate) struct Acquisition {
     pub(super) request: OnceLock<RequestId>,
 }
 
-/// The one-shot sender through which the event loop delivers the result of an acquire request.
+/// The promise for the result of an acquire request.
 pub(crate) type Acquirer = Promise<Acquired, Acquisition>;
 
 /// The result of an acquire request.
@@ -211,7 +210,7 @@ pub(crate) struct Granted {
 
 impl Acquisition {
     /// Creates the `Acquisition` for a new request to lock `resource`, and returns it with the
-    /// sender for the request's result. Reuses a pooled allocation if possible.
+    /// promise for the request's result. Reuses a pooled allocation if possible.
     pub(crate) fn for_resource(resource: &[u8]) -> (Acquirer, Arc<Self>) {
         let init = |pooled: &mut Self| {
             pooled.resource.clear();

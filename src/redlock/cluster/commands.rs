@@ -122,8 +122,7 @@ pub(super) struct Commands {
     end: u64,
     /// Number of commands with `is_detoured` set, that is, those being delayed or redirected.
     detoured: usize,
-    /// Number of commands in `Status::Held`. Their replies have arrived, but may not count as votes
-    /// on a lock until the servers have been checked.
+    /// Number of commands in `Status::Held`.
     held: usize,
     /// Number of final replies that wait for the reply to an earlier command.
     blocked: usize,
@@ -203,8 +202,7 @@ impl Commands {
         })
     }
 
-    /// Stores the reply to command `number` without returning it yet. The reply counts as a vote on
-    /// a lock only after checks, such as whether the server is still a master.
+    /// Stores the reply to command `number` and holds it back until it is known to count as a vote.
     pub(super) fn hold(&mut self, now: Time, number: CommandNumber, route: Route, reply: &[u8]) {
         self.held += 1;
         let command = self.get(number);

@@ -44,8 +44,8 @@ pub(super) struct History {
     /// The time of a failover that the client assumes without proof.
     ///
     /// If the server appears promoted or restarted, the assumption lasts until the client has read
-    /// the server's failover marker key. With `RestartGuard::Always` or `TrustPersisted`, the
-    /// client assumes a failover for every server, even after reading that key.
+    /// the server's failover marker. With `RestartGuard::Always` or `TrustPersisted`, the client
+    /// assumes a failover for every server, even after reading the marker.
     pub(super) assumed_failover: Option<Moment>,
     /// Whether the server appeared in place of a master that has left the slot map.
     pub(super) is_replacement: bool,
@@ -54,16 +54,15 @@ pub(super) struct History {
     /// `true` if the client has read the failover marker since the server's replication ID last
     /// changed.
     pub(super) has_marker: bool,
-    /// An ID for the server's current uninterrupted period as master, and the time at which clients
-    /// first saw that period. Both come from the last read of the server's failover marker key.
+    /// The ID of the server's current run as master, and the time at which clients first saw that
+    /// run. Both come from the last read of the failover marker.
     run: Option<(Box<str>, Moment)>,
     /// The server's `run_id` when its role was last checked.
     process: Box<str>,
     /// The server's `master_replid` when its role was last checked.
     replication_id: Option<Box<str>>,
-    /// This client's copy of the slot record. That key lists the server's hash slots, with the
-    /// failovers that may have affected them before they migrated here. The copy can have changes
-    /// that are not stored on the server yet.
+    /// This client's copy of the slot record. It can have changes that are not stored on the server
+    /// yet.
     record: Option<SlotRecord>,
     /// The encoded slot record as last read from the server.
     stored: Option<Vec<u8>>,
@@ -72,10 +71,9 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Updates the history with the `findings` of one check of the server. A check covers the
-    /// replication state and the keys in which clients record failovers and hash slots.
+    /// Updates the history with the `findings` of one probe.
     ///
-    /// `process` is the server's `run_id`. The check ran at some time in the range `during`.
+    /// `process` is the server's `run_id`. The probe ran at some time in the range `during`.
     pub(super) fn update(
         &mut self,
         findings: Findings,
@@ -148,21 +146,20 @@ impl History {
         self.record.as_ref()?.latest_inherited().map(|time| self.client_time(time))
     }
 
-    /// Returns the time of the latest failover anywhere in the cluster, according to the slot
-    /// record that clients store on this server.
+    /// Returns the time of the latest failover anywhere in the cluster, according to this server's
+    /// slot record.
     pub(super) fn latest_recorded(&self) -> Option<Moment> {
         self.record.as_ref()?.latest_failover.map(|time| self.client_time(time))
     }
 
-    /// Replaces the recorded list of this server's hash slots with `slots`. Each slot that is new
-    /// to the list is marked as having possibly lost locks at the time `failover`.
+    /// Replaces the slots in the slot record with `slots`. Each slot that is new to the record is
+    /// marked as having possibly lost locks at the time `failover`.
     pub(super) fn record_slots(&mut self, slots: &[RangeInclusive<u16>], failover: Option<Moment>) {
         let failover = failover.map(|moment| self.server_time(moment));
         self.record = Some(self.record.take().unwrap_or_default().with_slots(slots, failover));
     }
 
-    /// Adds `latest`, the time of the cluster's latest known failover, to the slot record. That is
-    /// the key in which clients list this server's hash slots.
+    /// Adds `latest`, the time of the cluster's latest known failover, to the slot record.
     ///
     /// Returns the value to write to the key, or `None` if there is no record or it equals the
     /// value last read.

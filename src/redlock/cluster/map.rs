@@ -152,7 +152,7 @@ impl Cluster {
     /// Sets the hash slots that one server owns.
     ///
     /// If `slots` is empty, the server is no longer a master. This then forgets that other servers
-    /// named it as a master, and discards the cached copy of the slot list that is stored on it.
+    /// named it as a master, and discards the cached copy of its slot record.
     fn set_slots(&mut self, id: ServerId, slots: &[RangeInclusive<u16>]) {
         let server = &mut self.servers[id.index()];
         if server.slots == slots {
@@ -222,5 +222,5 @@ impl Cluster {
 /// server's cost of producing a map and short compared with a failover.
 ///
 /// Two kinds of map request are exempt: those made while first connecting to the cluster, and those
-/// made to update the slot list that is stored on a master.
+/// made to update a master's slot record.
 const MAP_INTERVAL_MIN: Duration = Duration::from_millis(100);

@@ -104,8 +104,8 @@ pub struct Cluster {
     prefix: Option<CommandNumber>,
     /// The latest `CLIENT TRACKING` command passed to `write`. It is sent again on new connections.
     tracking: Vec<u8>,
-    /// The policy that determines how long a server may not vote after a restart or failover, as
-    /// passed to the last `write`.
+    /// The policy that determines the length of a server's quarantine, as passed to the last
+    /// `write`.
     quarantine_policy: QuarantinePolicy,
     /// Number of observed restarts of servers that are no longer in `servers`. A server's count is
     /// added here when its entry is reused for another address.
@@ -228,8 +228,8 @@ impl Cluster {
     /// accepted. Returns zero if the cluster is not open, or if a server's write buffer is too
     /// full.
     ///
-    /// `quarantine_policy` determines how long a server is quarantined after a restart or failover,
-    /// and `min_holds` lengthens that time for some keys.
+    /// `quarantine_policy` determines how long a server is quarantined, and `min_holds` lengthens
+    /// that time for some keys.
     pub fn write(
         &mut self,
         now: Time,

@@ -1,5 +1,4 @@
-//! Schedules and sends probes, which read a master's role and failover marker, and applies their
-//! results.
+//! Schedules and sends probes, and applies their results.
 
 use std::{mem, ops::RangeInclusive};
 
@@ -16,8 +15,7 @@ use crate::{
 /// Tracks the probes of one cluster server: the last result, the probe in flight, and whether
 /// another is needed.
 ///
-/// A probe detects failovers while the connection stays open. It reads a master's role, failover
-/// marker and slot record.
+/// A probe detects failovers while the connection stays open.
 #[derive(Debug, Default)]
 pub(super) struct Probe {
     /// The send time and outcome of the last probe. `None` if no probe has completed or the last
@@ -28,14 +26,13 @@ pub(super) struct Probe {
     /// Whether to write the slot record after the next successful probe. The write is skipped if
     /// the key had the same value when it was last read.
     pub(super) stores_record: bool,
-    /// The send time of the probe in flight, and the hash slot of the failover marker key that it
-    /// uses.
+    /// The send time of the probe in flight, and the hash slot of the failover marker that it uses.
     pub(super) in_flight: Option<(Time, Option<u16>)>,
     /// The time since which the server must have been probed for a failover. A probe that was sent
     /// earlier is too old, so a new one is needed.
     pub(super) needed_since: Option<Time>,
-    /// The names of the keys that clients store on this master to detect failovers and slot
-    /// migrations. `None` if the master has no usable hash slot for those keys.
+    /// The key names of this master's failover marker and slot record. `None` if the master has no
+    /// usable hash slot for those keys.
     pub(super) keys: Option<Keys>,
     /// The hash slots that appear to be migrating, because the server redirected an access to one
     /// of `self.keys` there. New names for `self.keys` avoid these slots.
@@ -43,25 +40,23 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// Requests a probe of the server's role and failover history, unless one was sent at or after
-    /// `since`.
+    /// Requests a probe, unless one was sent at or after `since`.
     pub(super) fn request_since(&mut self, since: Time) {
         self.needed_since = self.needed_since.max(Some(since));
     }
 
     /// Handles a change of the server's hash slots to `slots`. Forgets which slots were migrating,
-    /// and chooses new names for the keys that detect failovers on this server.
+    /// and chooses new names for its failover marker and slot record.
     ///
-    /// `marker` is the name, without a hash tag, of the key that records since when the server has
-    /// been the master.
+    /// `marker` is the name of the failover marker, without a hash tag.
     pub(super) fn set_slots(&mut self, slots: &[RangeInclusive<u16>], marker: Option<&[u8]>) {
         self.migrating.clear();
         self.choose_keys(slots, marker);
     }
 
-    /// Chooses names for the keys that detect failovers and slot migrations on this server. Each
-    /// name hashes to one of `slots`, avoiding any slot that is known to be migrating. If the names
-    /// change, the last probe's result is discarded.
+    /// Chooses names for this server's failover marker and slot record. Each name hashes to one of
+    /// `slots`, avoiding any slot that is known to be migrating. If the names change, the last
+    /// probe's result is discarded.
     pub(super) fn choose_keys(&mut self, slots: &[RangeInclusive<u16>], marker: Option<&[u8]>) {
         let slots = self.migrating.iter().fold(slots.to_vec(), |left, slot| without(&left, *slot));
         let marker = marker.filter(|_| self.migrating.len() < MIGRATING_SLOTS_MAX);
@@ -77,8 +72,8 @@ impl Probe {
         self.keys.is_some() && self.last.is_some()
     }
 
-    /// Returns `true` if the server's role and failover history need a new probe: none is in
-    /// flight, and the last result is missing or older than requested.
+    /// Returns `true` if the server needs a new probe: none is in flight, and the last result is
+    /// missing or older than requested.
     pub(super) fn is_due(&self) -> bool {
         let is_current = self.last.as_ref().is_some_and(|(at, _)| Some(*at) >= self.needed_since);
         self.in_flight.is_none() && !is_current
@@ -88,9 +83,8 @@ impl Probe {
 impl Cluster {
     /// Sends a probe if one is due.
     ///
-    /// A new master is probed even if no command needs the result. The master must wait out a
-    /// quarantine before it may grant locks. That quarantine starts only when a probe writes the
-    /// master's failover marker key.
+    /// A new master is probed even if no command needs the result. Its quarantine starts only when
+    /// a probe writes its failover marker.
     pub(super) fn send_probe(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
         let is_needed = server.has_master_handshake || server.probe.needed_since.is_some();

@@ -103,7 +103,7 @@ pub(super) enum Purpose {
     Discard,
     /// A request for the slot map, sent at the given time.
     Map(Time),
-    /// One command of the pipeline that checks the server's role and failover history.
+    /// One command of a probe.
     Probe(Step),
 }
 
@@ -301,8 +301,7 @@ impl Server {
         (self.active_at, self.is_stalled) = (now, false);
     }
 
-    /// Resets the reconnect backoff and marks the server as reachable, after it has passed the
-    /// check of its role and failover history.
+    /// Resets the reconnect backoff and marks the server as reachable, after it has passed a probe.
     pub(super) fn succeeded(&mut self) {
         self.connection.backoff_mut().record_success();
         self.is_unreachable = false;

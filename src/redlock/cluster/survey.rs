@@ -38,10 +38,10 @@ impl Cluster {
         }
     }
 
-    /// Starts a survey if the master `id` has just reported hash slots that differ from its stored
-    /// list of slots.
+    /// Starts a survey if the master `id` has just reported hash slots that differ from its slot
+    /// record.
     ///
-    /// A survey checks every master for failovers. A new slot may have migrated from any of them,
+    /// A survey probes every master for failovers. A new slot may have migrated from any of them,
     /// and may have lost locks in a failover there.
     pub(super) fn start_survey(&mut self, now: Time, id: ServerId) {
         let server = &self.servers[id.index()];
@@ -53,14 +53,13 @@ impl Cluster {
         }
     }
 
-    /// Continues the survey for the server `id`. A survey checks every master for failovers after
-    /// the hash slots of one server have changed.
+    /// Continues the survey for the server `id`.
     ///
-    /// The survey ends when each master has been checked, or skipped as unavailable. It then stores
-    /// the new list of slots for `id`. Each new slot is marked with the latest failover found,
-    /// because it may have come from any master.
+    /// The survey ends when each master has been probed, or skipped as unavailable. It then stores
+    /// the new slot record of `id`. Each new slot is marked with the latest failover found, because
+    /// it may have come from any master.
     ///
-    /// If `id` had a list of slots before, a skipped master is assumed to have just failed over.
+    /// If `id` had a slot record before, a skipped master is assumed to have just failed over.
     pub(super) fn continue_survey(&mut self, now: Time, id: ServerId) {
         let Some(survey) = self.servers[id.index()].survey.take() else {
             return;

@@ -41,7 +41,7 @@ pub(super) enum Verdict {
 /// The evidence that is still needed before a cluster server's reply can be trusted as a vote.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Missing {
-    /// A recent check of the server's role and failover history.
+    /// A recent probe of the server.
     Probe,
     /// The history of the command's hash slot, which shows whether the slot underwent a failover
     /// before it migrated to its current master. Each master stores this in its slot record. The
@@ -116,9 +116,7 @@ impl Cluster {
         self.quarantine(failover, effect, min_hold, now).map_or(Ok(()), Err)
     }
 
-    /// Reviews all held-back replies. A reply is held back while there is too little evidence to
-    /// trust it as a vote. Each reply is accepted or rejected if the evidence now suffices.
-    /// Otherwise the missing evidence is requested.
+    /// Calls `review` for each held-back reply.
     pub(super) fn review_held(&mut self, now: Time) {
         for number in self.commands.numbers() {
             if !self.commands.has_held() {
@@ -172,8 +170,7 @@ impl Cluster {
     /// known.
     ///
     /// A failover can be assumed without proof, for example if a master appears to have been
-    /// promoted. Such a failover counts here only once that master's failover marker key has been
-    /// read.
+    /// promoted. Such a failover counts here only once that master's failover marker has been read.
     pub fn quarantine_remaining(
         &self,
         now: Time,
@@ -215,8 +212,8 @@ impl Cluster {
         Some(NodeError::Restarted { stays_away })
     }
 
-    /// Converts the time of a failover to the [`Restarts`] value that determines how long a server
-    /// may not vote. Returns `None` if there is no failover or the restart guard is off.
+    /// Converts the time of a failover to the [`Restarts`] value that determines a server's
+    /// quarantine. Returns `None` if there is no failover or the restart guard is off.
     fn restart_state(&self, failover: Option<Moment>, at: Time) -> Option<Restarts> {
         let guard = self.settings.restart_guard;
         let failover = failover.filter(|_| guard != RestartGuard::Off)?;
@@ -224,9 +221,9 @@ impl Cluster {
     }
 }
 
-/// How long a check of a server's role and failover history stays valid. During this time the
-/// server's replies need no new check. A failover goes unnoticed only if a master is replaced,
-/// resynchronized and promoted again within this time.
+/// How long a probe's result stays valid. During this time the server's replies need no new probe.
+/// A failover goes unnoticed only if a master is replaced, resynchronized and promoted again within
+/// this time.
 ///
 /// This is also a rate limit for slot map requests. It applies to those that are sent because a
 /// master's slot record disagrees with the known slot map.

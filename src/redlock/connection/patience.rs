@@ -31,7 +31,7 @@ impl Patience {
     }
 
     /// Ends the extra time soon if the latest round trip of `timer` shows that the server has
-    /// recovered. The commands of the next `timeout` still get it.
+    /// recovered. Commands that are sent within the next `timeout` still get the extra time.
     #[inline]
     pub(crate) fn record_reply(&mut self, now: Time, timer: &RoundTripTimer, timeout: Duration) {
         if now < self.until && timer.latest().is_some_and(|it| it < timeout / DELAY_GROWTH) {
@@ -43,7 +43,8 @@ impl Patience {
     fn allow(&mut self, now: Time, wanted: Duration, timeout: Duration) {
         let longest = wanted.min(timeout.saturating_mul(GROWTH_MAX));
         if longest > timeout {
-            // The jitter keeps a crowd from reconnecting at once. The clock's low digits suffice.
+            // The jitter keeps many clients from reconnecting at once. The clock's low digits are
+            // random enough for that.
             let jitter = longest / 8000 * u32::try_from(now.as_nanos() % 997).unwrap_or(0);
             self.extra =
                 self.extend(now).since(now).max((longest - jitter).saturating_sub(timeout));
@@ -62,9 +63,9 @@ impl Patience {
 /// accepts a connection and never serves it.
 const GROWTH_MAX: u32 = 8;
 
-/// How much slower than the last reply the next may be. A crowd's joins cost a server many times as
-/// much as the commands before them.
+/// The factor by which the next reply may be slower than the last. When many waiters join a wait
+/// queue, their joins cost the server many times as much as the commands before them.
 const DELAY_GROWTH: u32 = 32;
 
-/// For how many times its own length a longer timeout applies.
+/// How long a raised timeout stays in effect, as a multiple of that timeout.
 const MEMORY: u32 = 4;

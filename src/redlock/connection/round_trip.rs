@@ -62,8 +62,8 @@ impl RoundTripTimer {
 
     /// Abandons the measurement in progress, because no input was read after `polled_at`.
     ///
-    /// The round trip took at least until then. That stands in for the estimate until a whole round
-    /// trip has been measured.
+    /// The round trip took at least until `polled_at`. That lower bound serves as the estimate
+    /// until a whole round trip has been measured.
     pub(crate) fn interrupt(&mut self, polled_at: Time) {
         if let (Some((_, sent)), None) = (self.timed.take(), self.latest) {
             self.shortest = self.shortest.max(polled_at.nanos_since(sent));
@@ -103,7 +103,8 @@ impl RoundTripTimer {
     fn replace_estimate(&mut self, now: Time, sample: u64) {
         self.shortest = self.latest.map_or(sample, |previous| previous.min(sample));
         self.has_changed = true;
-        // If the previous round trip has overruled this one, the next may still raise the estimate.
+        // If the previous sample was less than half as long, the estimate stays expired, so that a
+        // second long sample can raise it.
         if sample <= self.shortest.saturating_mul(2) {
             self.expires_at = now.after(MINIMUM_LIFETIME);
         }
@@ -113,7 +114,8 @@ impl RoundTripTimer {
 /// The stream offset that stands for the handshake. No command ends there.
 const HANDSHAKE: u64 = 0;
 
-/// Longer than the default connect timeout, after which a silent connection is closed anyway.
+/// How long the shortest round trip remains the estimate. This is longer than the default connect
+/// timeout, after which a silent connection is closed anyway.
 const MINIMUM_LIFETIME: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

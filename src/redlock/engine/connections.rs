@@ -228,7 +228,7 @@ impl Engine {
         self.nodes().filter(|node| self.sessions[node.index()].is_disconnected()).collect()
     }
 
-    /// Returns the time until a restarted node may grant new locks, or `None` if it may now. A
+    /// Returns the time until the quarantine of `node` ends, or `None` if it is not quarantined. A
     /// resource with a minimum hold time may have to wait for longer.
     pub fn quarantine_remaining(&self, now: Time, node: NodeId) -> Option<Duration> {
         self.quarantines.remaining(now, node, [])

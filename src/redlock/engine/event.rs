@@ -87,7 +87,7 @@ pub struct Grant {
 
 impl Grant {
     /// Returns the name of the locked resource. `requested` is the name in the request, or the
-    /// encoded list of names if the request was for any one of several locks.
+    /// encoded list of names if the request was a `slots` request.
     pub fn resource<'a>(&self, requested: &'a [u8]) -> &'a [u8] {
         slots::select(self.kind, requested, self.slot).1
     }

@@ -187,8 +187,7 @@ impl Engine {
         }
     }
 
-    /// Returns the connected nodes that lack the held lock `id` and should be sent a repair
-    /// command, which writes the lock there.
+    /// Returns the connected nodes that lack the held lock `id` and should be repaired.
     fn repair_targets(&self, id: LeaseId) -> NodeSet {
         let lease =
             self.leases.get(id).filter(|it| self.settings.repair && it.can_repair(self.quorum));
@@ -217,7 +216,7 @@ impl Engine {
             self.emit(Event::Lost { lease: id, reason });
             self.waiting().hold_ended(now, id, None);
         }
-        // These follow `Event::Lost`, because they do not carry the reason.
+        // These events follow `Event::Lost`, because only that event says why the lock was lost.
         for _ in 0..failed_extensions {
             let is_closed = reason == LostReason::Closed;
             let result = Err(if is_closed { ExtendError::Closed } else { ExtendError::Expired });

@@ -114,7 +114,8 @@ impl ReleaseWait {
             session => Some(session.silent_since().unwrap_or(confirmed_at)),
         };
         let latest = lease.pending_nodes().filter_map(waits_since).max()?;
-        // A node that was silent for as long as the quorum may be only a little slower than it.
+        // Wait at least `self.patience` after the confirmation. If the quorum was slow too, a node
+        // that has been silent for just as long may be about to reply.
         let until = latest.after(patience).max(confirmed_at.after(self.patience));
         (now < until).then_some(until)
     }

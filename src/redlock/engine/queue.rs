@@ -212,7 +212,7 @@ impl Engine {
                     self.replace_offer(now, request);
                 }
             }
-            // A try keeps to its own schedule.
+            // A try that leads a tie retries on its own schedule, so it ignores the notice.
             Notice::Place(_) if self.is_leading_tie(ticket) => {}
             // An entry without a waiter was left behind by a winner or by a lost command.
             Notice::Place(place) => {
@@ -250,7 +250,8 @@ impl Engine {
             return self.settle(now, id);
         };
         let Some(request) = self.requests.get_mut(by).filter(|_| counts) else {
-            // The token occupies the node without counting.
+            // The node has written the token, but its grant does not count. Release the token and
+            // stop offering.
             self.waiting().offer_failed(by);
             return self.replace_offer(now, by);
         };

@@ -17,8 +17,8 @@ use crate::{
 };
 
 impl Engine {
-    /// Takes the next step of the contended attempt `id` of request `by`, unless that is to fail.
-    /// Returns the step.
+    /// Chooses and returns the next step of the contended attempt `id` of request `by`. Also takes
+    /// that step, unless it is `TieStep::Fail`.
     pub(super) fn settle_tie(&mut self, now: Time, id: LeaseId, by: RequestId) -> TieStep {
         let (distance, nodes, sessions) = (self.distance(), self.nodes(), &self.sessions);
         let request = self.requests.get(by).filter(|request| request.is_try());
@@ -46,7 +46,7 @@ impl Engine {
                 let verb = lease.claim_verb();
                 let targets = self.exclude_quarantined(now, id, by, nodes);
                 self.claim_for_tie(now, id, by, targets);
-                // The occupants are known by the time that the refusals arrive.
+                // Query the occupants first, so that they are known when the refusals arrive.
                 self.query_occupants(now, id, targets);
                 self.broadcast(now, id, verb, targets);
                 self.query_waiters(now, id);
@@ -72,7 +72,8 @@ impl Engine {
         let ticket = Ticket::of_try(self.waiters.locker(), id.slot().into());
         let entry = queue_entry(now, request, &self.settings);
         let operation = match lease.phase() {
-            // The nodes already list the permit. A waiter for the whole key keeps newcomers out.
+            // The nodes already list the permit. Joining as an exclusive waiter keeps later tries
+            // out of their lists.
             Phase::Confirming { .. } => {
                 Operation::Join(Entry { sharing: Sharing::None, ..entry }, None)
             }
@@ -117,8 +118,9 @@ impl Engine {
         }
     }
 
-    /// Looks for waiters on the nodes of a leader that has joined other nodes' queues. A waiter
-    /// ranks ahead of it there, so each would wait for the other.
+    /// Asks the nodes that have granted the leader of a tie whether they have waiters, once the
+    /// leader has joined the queues of other nodes. A waiter ranks ahead of the leader in those
+    /// queues, so each would wait for the other.
     fn query_waiters(&mut self, now: Time, id: LeaseId) {
         let Some(lease) = self.leases.get(id).filter(|lease| lease.is_queued_for_tie()) else {
             return;

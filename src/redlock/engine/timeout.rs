@@ -2,9 +2,9 @@
 //! unavailable.
 //!
 //! Contention needs evidence, because callers take it to mean that another client does the work.
-//! The evidence is a refusal, a reply to a check, or a holder on this locker. The requests for
-//! one key share it. A node that the deadline left too little time to reply is no evidence against
-//! that.
+//! The evidence is a refusal, a reply to a check, or a holder on this locker. The requests for one
+//! key share it. A missing reply does not outweigh that evidence if the deadline left the node too
+//! little time.
 
 use std::time::Duration;
 
@@ -104,7 +104,8 @@ impl Engine {
             let head = self.waiters.head(request.kind(), request.key());
             let head = head.and_then(|head| self.requests.get(head));
             if request.is_deferred() || head.is_some_and(Request::is_deferred) {
-                // An overdue minority is not why the request was held back.
+                // Flow control held the request back, so report that instead of a minority of
+                // overdue nodes.
                 let backlog = |vote: &Vote| match vote {
                     Vote::NotSent(_) => vote.clone(),
                     _ => Vote::NotSent(NodeError::Backlog),

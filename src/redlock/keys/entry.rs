@@ -134,8 +134,9 @@ impl Entry {
         self.is_blocked = is_blocked;
     }
 
-    /// Returns `true` if `position` has an inherited rank that is older than all active ones. A loop of
-    /// short timeouts would starve if it had to wait for a later request each time.
+    /// Returns `true` if `position` has an inherited rank that is older than all active ones. A
+    /// caller that retries with short timeouts would starve if each of its requests had to wait for
+    /// a later one.
     fn precedes_head(&self, position: Position) -> bool {
         self.active.first().is_some_and(|(rank, _)| position.rank < *rank)
     }
@@ -180,7 +181,7 @@ impl Entry {
     }
 
     /// Keeps the `standing` of a request that has stopped waiting, for a caller that asks again. A
-    /// loop of short timeouts would otherwise never reach the front.
+    /// caller that retries with short timeouts would otherwise never reach the front.
     pub(crate) fn vacate(&mut self, now: Time, standing: Standing) {
         self.vacated_until = now.after(MEMORY);
         self.vacated.push(Reverse((standing, self.vacated_until)));

@@ -30,8 +30,8 @@ pub(super) struct Keys {
     /// The same bytes can be one key, a list of keys that are all needed, or a list of which any one
     /// is enough. Each meaning has its own table.
     tables: [HashMap<Vec<u8>, Box<Entry>, KeyHasher>; 3],
-    /// The exclusive locks of which the engine learns when they end, by the hash of the key that each
-    /// lease stores. If two hashes collide, the waiters for the older lock ask the nodes instead.
+    /// The supervised exclusive locks, whose end the engine always notices, by the hash of each
+    /// lease's key. If two hashes collide, the waiters for the older lock ask the nodes instead.
     holders: HashMap<u64, LeaseId, KeyHasher>,
     spare_buffers: Spares<Vec<u8>>,
     spare_entries: Spares<Box<Entry>>,
@@ -48,7 +48,7 @@ impl Keys {
         Self { tables, holders, spare_buffers, spare_entries, lingering: VecDeque::new() }
     }
 
-    /// Returns the one of `leases` that is recorded as the holder of `key`.
+    /// Returns the ID of the lease that is recorded as the holder of `key`.
     pub(super) fn holder(
         &self,
         leases: &Slab<Lease, LeaseTag>,

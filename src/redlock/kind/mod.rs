@@ -67,7 +67,7 @@ struct Profile {
     /// `true` if the lock's name is a list of resource names, encoded by [`names`].
     has_many_keys: bool,
     /// `true` if the `acquire_fenced` script can reserve several fencing tokens. The spare tokens
-    /// are for waiters in this process that are later handed the lock without a new acquire.
+    /// are for later handoffs.
     reserves_tokens: bool,
     /// `true` if a quorum of grants is not enough to hold the lock. Each grant also names the other
     /// clients on that node, and there must not be too many of them. See [`semaphore`].
@@ -107,7 +107,7 @@ impl LockKind {
     }
 
     /// Returns `true` if one acquire can reserve several fencing tokens. The spare tokens are for
-    /// waiters in this process that are later handed the lock without a new acquire.
+    /// later handoffs.
     pub fn reserves_tokens(self) -> bool {
         self.profile().reserves_tokens
     }

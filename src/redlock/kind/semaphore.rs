@@ -86,7 +86,7 @@ pub(super) fn max_rounds(adopts: bool) -> u32 {
 /// reply also names the other clients on that list.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Listing {
-    /// The sequence number of the round of commands that this reply answers.
+    /// The sequence number of the round that this reply answers.
     pub round: u32,
     pub others: SmallVec<[Rival; 4]>,
 }
@@ -109,10 +109,9 @@ pub struct Admission {
     /// which that list entry can expire.
     entries: Vec<(NodeId, Time)>,
     /// The nodes that have had this client on the semaphore's list since before the current round
-    /// of commands was sent.
+    /// was sent.
     prior: NodeSet,
-    /// Each node's reply to the current round of commands, which lists the semaphore's other
-    /// clients.
+    /// Each node's reply to the current round, which lists the semaphore's other clients.
     answers: Vec<(NodeId, Listing)>,
     admitted: NodeSet,
 }
@@ -125,7 +124,7 @@ impl Admission {
         (self.prior, self.admitted) = Default::default();
     }
 
-    /// Starts another round of commands for the permit: the confirmation round, or an extension.
+    /// Starts another round for the permit: the confirmation round, or an extension.
     ///
     /// The round sets a new expiry time for this client's entry in each node's list of clients.
     /// `until` is a lower bound on that time.
@@ -156,8 +155,8 @@ impl Admission {
         self.admitted.remove(node);
     }
 
-    /// Records the other clients that `node` listed in the current round of commands. The semaphore
-    /// has `limit` permits.
+    /// Records the other clients that `node` listed in the current round. The semaphore has `limit`
+    /// permits.
     ///
     /// The replies so far may show a permit available on a quorum of nodes. If any of those nodes
     /// is not yet in `admitted` (the nodes that count towards the permit), they become the new

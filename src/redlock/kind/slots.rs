@@ -53,8 +53,7 @@ impl SlotCursor {
         (self.count > 0).then_some(self.current.into())
     }
 
-    /// Returns `true` if the current pass through the request's candidate locks has some left to
-    /// try.
+    /// Returns `true` if the current pass through the request's slots has some left to try.
     pub fn has_more(&self) -> bool {
         self.tried < self.count
     }

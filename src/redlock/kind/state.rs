@@ -51,9 +51,8 @@ pub struct ScriptArgs {
     /// How long the client has been waiting. If semaphore clients compete for the last permit, the
     /// longest waiter keeps trying and the others withdraw.
     pub waited: Duration,
-    /// The number of the lock's current round. A round sends one command, such as an acquire or an
-    /// extension, to the nodes. Semaphore scripts echo the number, so that a reply to an earlier
-    /// round can be recognized.
+    /// The number of the lock's current round. Semaphore scripts echo the number, so that a reply
+    /// to an earlier round can be recognized.
     pub round: u32,
     /// The number of fencing tokens to reserve. Zero is treated as one.
     pub fencing_block_len: u32,
@@ -154,7 +153,7 @@ impl KindState {
         &mut self.details.force().admission
     }
 
-    /// Starts another round of commands, which keeps a semaphore's entries until at least `until`.
+    /// Starts another round, which keeps a semaphore's entries until at least `until`.
     pub fn begin_round(&mut self, until: Time) {
         if let Some(details) = self.details.get_mut() {
             details.admission.begin_round(until);
@@ -179,7 +178,7 @@ impl KindState {
     /// Raises the assumed number of semaphore permits if a node lists more clients than that. For
     /// example, if `entry` lists two clients besides this one, there are at least three permits.
     ///
-    /// This is needed after taking over a permit whose entry does not record the real number. It is
+    /// This is needed after adopting a permit whose entry does not record the real number. It is
     /// safe because no node lists more clients than there are permits, as long as all clients use
     /// the same number.
     pub fn infer_max_holders(&mut self, entry: &Listing) {
@@ -204,7 +203,7 @@ impl KindState {
     ///
     /// - Enough of the other clients have waited less than it has, so they are expected to
     ///   withdraw.
-    /// - It is taking over an existing permit (`adopts`).
+    /// - It is adopting a permit (`adopts`).
     pub fn retries_admission(&self, now: Time, round: u32, token: &Token, adopts: bool) -> bool {
         self.kind.has_admission_rule()
             && round < semaphore::max_rounds(adopts)

@@ -7,10 +7,9 @@ pub enum Verb {
     Acquire,
     /// Acquires the lock and increments its fencing counter.
     AcquireFenced,
-    /// Takes over a lock that another process acquired, by extending it with the same lock token.
+    /// Adopts a lock that another process acquired.
     Adopt,
-    /// Runs the second round trip of an acquire, in which the granting nodes confirm a fencing
-    /// token or a semaphore permit.
+    /// Runs the confirmation round for a fencing token or a semaphore permit.
     Confirm,
     Extend,
     Release,

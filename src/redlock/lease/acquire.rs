@@ -32,7 +32,7 @@ pub(super) struct FencingState {
     /// The fencing token of the current holder.
     token: Option<FencingToken>,
     /// The number of fencing tokens that the acquire reserves. One is for the first holder. The
-    /// others allow the lock to be handed directly to waiters in this process.
+    /// others are for handoffs.
     block_len: u32,
     /// The fencing tokens reserved for later holders. Each handoff uses one.
     block: TokenBlock,

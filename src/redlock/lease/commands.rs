@@ -21,8 +21,8 @@ use crate::{
 };
 
 impl Lease {
-    /// Creates a `Command` for the operation `verb` in the current voting round. It is used later
-    /// to match a node's reply to this lease, operation and round. `id` is this lease's ID.
+    /// Creates a `Command` for the operation `verb` in the current round. It is used later to match
+    /// a node's reply to this lease, operation and round. `id` is this lease's ID.
     pub fn command(&self, id: LeaseId, verb: Verb) -> Command {
         Command { lease: id, kind: self.kind(), verb, round: self.round, key_hash: self.key_hash }
     }
@@ -133,8 +133,8 @@ impl Lease {
         now.after(connect_timeout.max(self.node_timeout.saturating_mul(rounds + 1)))
     }
 
-    /// Starts a new vote among the nodes, and returns the nodes to send its command to. The vote is
-    /// on an extension, on the release, or on confirming an acquire that takes two rounds.
+    /// Starts a new round, and returns the nodes to send its command to. The round is an extension,
+    /// the release or a confirmation round.
     ///
     /// The result contains each node in `candidates` that the acquire command may have reached.
     /// Every other node is recorded at once as having refused or failed.
@@ -163,7 +163,8 @@ impl Lease {
         match command.verb {
             Verb::Release => self.nodes.release_pending().contains(node),
             _ if now >= self.valid_until => false,
-            // Also if the lock was won without this node, so that it is not left on a bare quorum.
+            // Send it even if the lock was won without this node, so that more than a bare quorum
+            // has the lock.
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => {
                 !matches!(self.phase, Phase::Releasing { .. }) && self.claim.is_pending(node)
             }
@@ -172,7 +173,8 @@ impl Lease {
                 self.phase.is_held()
                     && !(self.nodes.holders() | self.nodes.setting()).contains(node)
             }
-            // Also if the other nodes have decided it, or the key would expire on the slowest node.
+            // Send it even if the other nodes have decided the extension. Otherwise the key would
+            // expire on the slowest node.
             Verb::Extend => {
                 self.phase.is_held() && command.round == self.round && self.change.is_pending(node)
             }
@@ -205,8 +207,7 @@ impl Lease {
 
     /// Records the outcome of `command` on `node`, whether it arrives in time or late.
     ///
-    /// `quarantine` is set if the node granted an extension or repair while it was quarantined
-    /// after a recent restart or failover.
+    /// `quarantine` is set if the node granted an extension or repair while it was quarantined.
     #[inline(always)] // A caller with a constant vote keeps only the code for that vote.
     pub fn record_vote(
         &mut self,
@@ -281,8 +282,8 @@ impl Lease {
     /// Records the other semaphore holders that `node` listed in its reply. The lease uses these
     /// lists to decide whether a permit is left for this client.
     ///
-    /// A list from an earlier voting round does not count. Neither does a list from a node that
-    /// stored this client's permit late and cannot vote yet.
+    /// A list from an earlier round does not count. Neither does a list from a node that stored
+    /// this client's permit late and cannot vote yet.
     pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
         if self.is_adopted() {
             self.kind.infer_max_holders(&entry);

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Only a token that the nodes' wait queues may grant starts as `Offered`. `Confirming` is skipped
-//! unless a fencing token or a permit needs a second round. A failed adoption ends as `Lost`,
+//! unless a fencing token or a permit needs a confirmation round. A failed adoption ends as `Lost`,
 //! because it must not release the lock. A `Lost` lease can be released.
 
 mod acquire;
@@ -76,8 +76,8 @@ pub struct Lease {
     /// The nodes' votes on the latest command after the first: the confirmation round, an extension
     /// or the release.
     change: Round,
-    /// The number of voting rounds started after the first. Each command records this number, so
-    /// that a late reply to an earlier round is not mistaken for a vote in the current one.
+    /// The number of rounds started after the first. Each command records this number, so that a
+    /// late reply to an earlier round is not mistaken for a vote in the current one.
     round: u32,
     delays: Lazy<Delays>,
     fencing: Lazy<FencingState>,
@@ -99,8 +99,8 @@ pub enum Phase {
     Claiming {
         request: RequestId,
     },
-    /// A quorum has granted the lock. A second round now makes the nodes agree on the fencing
-    /// token, or checks that a semaphore does not have too many holders.
+    /// A quorum has granted the lock. The confirmation round now makes the nodes agree on the
+    /// fencing token, or checks that a semaphore does not have too many holders.
     Confirming {
         request: RequestId,
     },
@@ -110,8 +110,8 @@ pub enum Phase {
     Extending {
         until: Time,
     },
-    /// The lock was left on the nodes for another process to take over. The lease remains until the
-    /// nodes have answered its outstanding commands, or the lock's validity ends.
+    /// The lock was detached. The lease remains until the nodes have answered its outstanding
+    /// commands, or the lock's validity ends.
     Detached,
     /// The lock must not be relied on, and the engine is about to free the lease.
     ///
@@ -150,8 +150,8 @@ enum Origin {
     /// This engine generated the lock token. For an exclusive lock, the engine therefore knows the
     /// exact value in the key: the token plus the engine's configured label.
     Acquired,
-    /// Another process acquired the lock, and this engine took it over. That process still knows
-    /// the lock token, and any node may have the key.
+    /// This engine adopted the lock. The process that acquired it still knows the lock token, and
+    /// any node may have the key.
     Adopted,
     /// A caller supplied the lock token only in order to release the lock.
     Recovered,

@@ -34,9 +34,9 @@ pub enum Membership {
     Absent,
     /// The node refused to grant, confirm or extend the lock, and has not been repaired since.
     Denied,
-    /// The node has the lock, but cannot vote on extensions yet. Either a repair command wrote the
-    /// lock to it afterwards, or the fencing token was chosen without this node. Another client may
-    /// have held the lock on this node in the meantime.
+    /// The node has the lock, but cannot vote on extensions yet. Either it was repaired, or the
+    /// fencing token was chosen without this node. Another client may have held the lock on this
+    /// node in the meantime.
     Late,
     /// The node was `Late`: it had the lock but could not vote. An extension has begun since then.
     /// If the other nodes' votes make that extension succeed, this node may vote on later ones.
@@ -190,7 +190,7 @@ impl NodeStates {
     }
 
     /// Sets the nodes on which the key may exist. Normally this follows from the commands that were
-    /// sent, but not always. For example, any node may have a lock that another process acquired.
+    /// sent, but not always. For example, any node may have an adopted lock.
     pub(super) fn set_reached(&mut self, nodes: NodeSet) {
         self.reached = nodes;
     }
@@ -225,8 +225,8 @@ impl NodeStates {
         self.set_membership(nodes, Membership::Absent);
     }
 
-    /// Records that a repair command has written the lock to `node`. `is_quarantined` is `true` if
-    /// the node was then quarantined.
+    /// Records that `node` was repaired. `is_quarantined` is `true` if the node was then
+    /// quarantined.
     pub(super) fn repair_granted(&mut self, node: NodeId, is_quarantined: bool) {
         self.repaired.insert(node);
         match is_quarantined {
@@ -236,7 +236,7 @@ impl NodeStates {
         self.set_membership(NodeSet::from(node).without(self.holders()), Membership::Late);
     }
 
-    /// Prepares for a new vote on confirming, extending or releasing the lock. The `Late` nodes,
+    /// Prepares for a new round that confirms, extends or releases the lock. The `Late` nodes,
     /// which have the lock but cannot vote yet, become [`Membership::Joining`].
     pub(super) fn begin_round(&mut self) {
         self.changing = NodeSet::default();
@@ -245,12 +245,12 @@ impl NodeStates {
 
     /// Returns the vote to record for a node that has granted an extension.
     ///
-    /// The grant counts towards the quorum only if the node is [`Membership::Voting`]. If a repair
-    /// wrote the lock to the node during a quarantine, that quarantine must also have ended.
+    /// The grant counts towards the quorum only if the node is [`Membership::Voting`]. If the node
+    /// was repaired during a quarantine, that quarantine must also have ended.
     ///
     /// `quarantine` is set while the node is quarantined after a restart. `may_be_unknown` is
-    /// `true` if the node can have the lock without this lease having counted a grant: another
-    /// process acquired it, or the node's wait queue granted it.
+    /// `true` if the node can have the lock without this lease having counted a grant: the lock was
+    /// adopted, or the node's wait queue granted it.
     pub(super) fn count_grant(
         &mut self,
         node: NodeId,

@@ -82,7 +82,7 @@ impl Lease {
     }
 
     /// Plans the next step towards having every connected node hold the lock and vote on its
-    /// extensions. Returns `true` if the lock should now be written to the `missing` nodes.
+    /// extensions. Returns `true` if the `missing` nodes should now be repaired.
     ///
     /// Also moves the next extension forward if that could give a vote to one of these nodes:
     ///
@@ -115,7 +115,7 @@ impl Lease {
         is_due
     }
 
-    /// Resets the backoff between repairs. Call this when no node is left to write the lock to.
+    /// Resets the backoff between repairs. Call this when no node is left to repair.
     ///
     /// For a semaphore, the backoff is kept while some node stores this client's permit but does
     /// not count towards its quorum yet.
@@ -126,8 +126,7 @@ impl Lease {
     }
 
     /// Returns `true` if the lock is extended automatically and the newly connected `node` lacks
-    /// it. In that case it also resets the retry delay, so that the lock is written to that node
-    /// promptly.
+    /// it. In that case it also resets the retry delay, so that the node is repaired promptly.
     pub fn node_connected(&mut self, node: NodeId) -> bool {
         let lacks_lock = self.schedule().is_some() && !self.nodes.holders().contains(node);
         if lacks_lock {

@@ -138,7 +138,8 @@ impl Lease {
         nodes
     }
 
-    /// Returns the nodes on which later tries can still be listed beside this unconfirmed permit.
+    /// Returns the nodes that list this unconfirmed permit, and do not yet keep later tries out of
+    /// their lists.
     pub fn lists_open_to_newcomers(&self) -> NodeSet {
         match self.phase {
             Phase::Confirming { .. } => {
@@ -179,12 +180,12 @@ impl Lease {
         self.delays.get_mut().map(|it| std::mem::take(&mut it.tie.queued)).unwrap_or_default()
     }
 
-    /// Returns the key because of which `node` has refused the attempt.
+    /// Returns the key that made `node` refuse the attempt.
     pub fn refused_key(&self, node: NodeId) -> Option<&[u8]> {
         self.keys().nth(self.kind.conflict_index(node))
     }
 
-    /// Records who is in the key because of which `node` has refused the attempt.
+    /// Records the occupants of the key that made `node` refuse the attempt.
     pub fn record_occupants(&mut self, node: NodeId, occupants: &Occupants) {
         let ids = occupants.ids.iter().copied();
         let can_share = !self.kind().is_exclusive() && occupants.sharing == self.kind().sharing();

@@ -12,11 +12,11 @@
 //! - An attempt that starts after another has taken its token gets a higher one, because the shared
 //!   node grants it later.
 //!
-//! A [confirmed](Fencing::Confirmed) token needs a second round, which is sent only to nodes whose
-//! grants the client has already read. A node that confirms held the lock both before and after the
-//! second round was sent, so the attempt held a whole quorum at that one instant. Tokens are
-//! ordered by these instants. Without the second round, a slow attempt can take a low token after a
-//! fast attempt has taken a higher one, even though the slow attempt really holds a quorum.
+//! A [confirmed](Fencing::Confirmed) token needs a confirmation round, which is sent only to nodes
+//! whose grants the client has already read. A node that confirms held the lock both before and
+//! after that round was sent, so the attempt held a whole quorum at that one instant. Tokens are
+//! ordered by these instants. Without the confirmation round, a slow attempt can take a low token
+//! after a fast attempt has taken a higher one, even though the slow attempt really holds a quorum.
 //!
 //! None of this depends on timing, but it all fails if a counter ever decreases. For that reason
 //! `lua/parts/count.lua` raises a counter to the server's clock if increments may have been lost.
@@ -77,8 +77,8 @@ impl Fence {
         }
     }
 
-    /// Returns a fencing token if one can be issued without a second round trip to confirm it. Also
-    /// returns the nodes whose counters equal that token.
+    /// Returns a fencing token if one can be issued without a confirmation round. Also returns the
+    /// nodes whose counters equal that token.
     ///
     /// `granted` contains the nodes whose grants are valid. A quorum of them must agree on the
     /// highest counter value, and the mode must be [`Fencing::OneRoundTrip`].
@@ -95,9 +95,8 @@ impl Fence {
         quorum.is_met_by(agreeing).then_some((FencingToken::new(highest), agreeing))
     }
 
-    /// Starts or retries the confirmation round, which asks the nodes to confirm a fencing token.
-    /// The proposed token is the highest counter value among the nodes that have `granted` the lock
-    /// so far.
+    /// Starts or retries the confirmation round. The proposed fencing token is the highest counter
+    /// value among the nodes that have `granted` the lock so far.
     ///
     /// A retry never proposes less than the previous round, which may have raised counters already.
     pub fn propose(&mut self, granted: NodeSet) {
@@ -144,8 +143,8 @@ impl Fence {
 
 /// A range of consecutive fencing tokens that one attempt has reserved.
 ///
-/// If the lock passes directly to another holder in this process, that holder takes the next
-/// fencing token, so that the protected resource can distinguish the holders.
+/// After a handoff, the new holder takes the next fencing token, so that the protected resource can
+/// distinguish the holders.
 ///
 /// A quorum of nodes had their fencing counters at exactly the last token of the range (rule R in
 /// the module documentation). Each grant increases the node's counter by the length of the range,

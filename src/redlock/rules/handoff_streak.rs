@@ -1,4 +1,4 @@
-//! The limit on consecutive handoffs of a lock between holders in one process.
+//! The limit on consecutive handoffs of a lock.
 //!
 //! A handoff contacts no node, so it passes over the waiters in other processes. After a few of
 //! them the lock must go back to the nodes, whose wait queue decides who is next.
@@ -23,8 +23,8 @@ impl HandoffStreak {
         Self { began: now, handoffs: 0, exempt_micros: 0 }
     }
 
-    /// Returns `true` if the lock may be handed to one more holder in this process. A streak ends
-    /// after `limit` handoffs or one `ttl`.
+    /// Returns `true` if the lock may be handed off once more. A streak ends after `limit` handoffs
+    /// or one `ttl`.
     pub fn may_continue(self, now: Time, ttl: Ttl, limit: u32) -> bool {
         let age = now.since(self.began);
         let is_exempt = limit > 0 && age < Duration::from_micros(self.exempt_micros.into());

@@ -48,8 +48,8 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    /// Creates the schedule for a new holder. `at` is when its acquire attempt started, or when the
-    /// previous holder in this process handed it the lock.
+    /// Creates the schedule for a new holder. `at` is when its acquire attempt started, or the time
+    /// of the handoff.
     pub fn new(params: KeepAliveParams, at: Time) -> Self {
         let end = params.max_hold.map(|hold| at.after(hold));
         let next = Some(at.after(params.interval));
@@ -155,8 +155,7 @@ impl RepairTimer {
         Self { due: None, tries: 2 }
     }
 
-    /// Returns the time of the next try to restore the lock on nodes that lack it, if one is
-    /// planned.
+    /// Returns the time of the next repair, if one is planned.
     pub fn due(&self) -> Option<Time> {
         self.due
     }
@@ -179,8 +178,7 @@ impl RepairTimer {
         self.tries = self.tries.min(2);
     }
 
-    /// Cancels the planned try to restore the lock, without resetting the growing delay between
-    /// tries.
+    /// Cancels the planned repair, without resetting the backoff.
     pub fn cancel(&mut self) {
         self.due = None;
     }

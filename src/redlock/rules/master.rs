@@ -66,8 +66,8 @@ impl<Address: PartialEq> MasterReports<Address> {
     /// Returns the tenure of `master`: how long a majority of the sentinels has been naming it.
     /// Only reports that were requested less than `trusted_for` ago count.
     ///
-    /// After a failover, a new master must not vote for a while. The tenure can be deducted from
-    /// that wait, even if no client was connected. This is safe because no client can have seen a
+    /// After a failover, a new master is quarantined. The tenure can be deducted from the
+    /// quarantine, even if no client was connected. This is safe because no client can have seen a
     /// majority for another master during the tenure.
     pub fn tenure(&self, master: &Address, now: Time, trusted_for: Duration) -> Duration {
         let trusted = self.naming(master).filter(|it| now < it.requested_at.after(trusted_for));

@@ -11,8 +11,7 @@ use crate::{
     types::{Drift, Time, Ttl, max_lifetime},
 };
 
-/// The parameters that determine the length of a node's quarantine. After a restart or failover,
-/// the client sends the node no acquires until the quarantine ends. The quarantine must outlast
+/// The parameters that determine the length of a node's quarantine. The quarantine must outlast
 /// every lock that the node may have lost.
 #[derive(Clone, Copy, Debug)]
 pub struct QuarantinePolicy {
@@ -45,9 +44,7 @@ impl Default for QuarantinePolicy {
 }
 
 impl QuarantinePolicy {
-    /// Returns the time left in the node's quarantine, or `None` if it is not quarantined. A
-    /// quarantined node may have lost locks in a restart or failover, so it must not be sent new
-    /// acquires.
+    /// Returns the time left in the node's quarantine, or `None` if it is not quarantined.
     #[inline]
     pub fn quarantine_remaining(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
         restarts.is_subject_to_quarantine().then(|| self.remaining(now, restarts, true))?
@@ -101,9 +98,8 @@ const TICK: Duration = Duration::from_nanos(1);
 
 /// The longest TTLs to which this client has extended locks, each with the time of its first use.
 ///
-/// These TTLs can lengthen a quarantine, in which a restarted node gets no acquires until the locks
-/// that it lost have expired. A TTL matters only if it was in use before the restart. For example,
-/// an extension to one hour after the restart does not lengthen the quarantine.
+/// These TTLs can lengthen a quarantine. A TTL matters only if it was in use before the restart.
+/// For example, an extension to one hour after the restart does not lengthen the quarantine.
 ///
 /// Old records are merged, which can only make a quarantine longer.
 #[derive(Clone, Copy, Debug, Default)]

@@ -34,7 +34,7 @@ pub struct Restarts {
     /// Whether the node's master can be replaced by a failover, as with Sentinel or a cluster.
     fails_over: bool,
     /// Whether any handshake has reported data that can reveal a later restart. This can be a run
-    /// ID, an uptime, or the key that records since when the server has been the master.
+    /// ID, an uptime, or the failover marker.
     is_identified: bool,
     /// The `run_id` of the current server process. For a node that can fail over, this is instead
     /// an ID for the server's current period as master. That ID is read from the failover marker.
@@ -129,8 +129,8 @@ impl Restarts {
         changed && (has_both_run_ids || uptime + UPTIME_PRECISION < silence)
     }
 
-    /// Records the failover marker that a handshake read: the key that shows since when the server
-    /// has been the master. Returns `true` if the master has restarted or been replaced.
+    /// Records the failover marker that a handshake read. Returns `true` if the master has
+    /// restarted or been replaced.
     fn record_marker(&mut self, now: Time, marker: &Marker) -> bool {
         self.record_reply(now);
         self.is_identified = true;
@@ -235,9 +235,8 @@ mod tests {
     }
 
     /// Uptimes are whole seconds, so they cannot always show whether a server has restarted. In
-    /// such a case, the client requests no new locks from the node, as after a restart. But
-    /// `record_handshake` returns `false`, because the old process may still run commands that it
-    /// received earlier.
+    /// such a case, the node is quarantined, as after a restart. But `record_handshake` returns
+    /// `false`, because the old process may still run commands that it received earlier.
     #[test]
     fn uncertain_restart_is_quarantined_but_not_reported() {
         let unnamed = |uptime| Identity { run_id: None, ..identity("", uptime) };

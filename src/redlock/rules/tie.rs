@@ -25,7 +25,7 @@ use crate::{
     types::Time,
 };
 
-/// The part of an attempt that cannot reach a quorum with its votes so far.
+/// The role in a tie of an attempt that cannot reach a quorum with its votes so far.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Role {
     Leads,
@@ -51,7 +51,7 @@ impl Role {
     }
 }
 
-/// The clients because of which nodes have refused an attempt.
+/// The clients that occupy the key on the nodes that have refused an attempt.
 #[derive(Clone, Debug, Default)]
 pub struct Rivals {
     /// Sorted by rival.

@@ -76,8 +76,9 @@ impl Watch {
         self.current = self.current.without(nodes);
     }
 
-    /// Records that a wait queue has changed on `node`. That recalls the lock without another read,
-    /// which would cost the waiter a round trip. During a read, the change may be an old one.
+    /// Records that a wait queue has changed on `node`. The change recalls the lock at once,
+    /// because another read would cost the waiter a round trip. It does not recall the lock while a
+    /// read is unanswered, because the change may then predate that read.
     pub fn queue_changed(&mut self, node: NodeId) {
         self.is_recalled |= self.tracking.without(self.reading).contains(node);
         self.invalidate(node.into());

@@ -19,7 +19,7 @@ pub enum LeaseTag {}
 #[derive(Debug)]
 pub enum RequestTag {}
 
-/// Type tag for the ID of the open questions about one key.
+/// Type tag for the ID of an inquiry.
 #[derive(Debug)]
 pub enum InquiryTag {}
 

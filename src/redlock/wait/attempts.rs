@@ -57,7 +57,8 @@ impl Waiting<'_> {
         let (pace, is_miss) = (&mut waiter.pace, cause != Cause::Schedule);
         pace.misses = match now.since(pace.missed_at) < MISSES_FORGOTTEN {
             true => pace.misses + u32::from(is_miss),
-            // An isolated refusal by all nodes may follow an extension instead of a lost race.
+            // This is the first failure for a while. If no node granted the attempt, the holder may
+            // have extended the lock, so that does not count as a lost race.
             false => u32::from(is_miss && attempt.granted() > 0),
         };
         (pace.missed_at, pace.round_trip) = (now, attempt.elapsed);
@@ -104,8 +105,9 @@ impl Waiting<'_> {
     /// Chooses the queues of a request that needs several keys, after its `attempt` has failed.
     ///
     /// Such a request waits for the one key that refused it, and leaves the others to anybody. Only
-    /// if it then misses its turn, because another key is taken, does it reserve them all. The holder
-    /// of one key may be waiting for another, so that ends after a period, which doubles each time.
+    /// if it then misses its turn, because another key is taken, does it reserve them all. The
+    /// holder of one key may be waiting for another, so the reservation ends after a period, which
+    /// doubles each time.
     fn choose_keys(&mut self, now: Time, id: RequestId, attempt: &Attempt, is_miss: bool) {
         let prefix = self.settings.key_prefix.len();
         let (request, waiter) = self.parts(id);

@@ -104,7 +104,7 @@ impl Waiting<'_> {
         }
         let (waiter, timeout) =
             (self.waiters.by_request.at(id.slot()), request.spec().node_timeout);
-        // The replies bring this forward if a queued waiter has to poll.
+        // If a queued waiter has to poll, the replies move this poll to an earlier time.
         let poll = if matches!(access, Access::None) { delay } else { delay.max(timeout) };
         let (recheck, shortest) = (&mut waiter.pace.recheck, self.settings.recheck);
         if recheck.is_zero() || waiter.timers.is_due(Timer::Recheck, now) {
@@ -138,7 +138,8 @@ impl Waiting<'_> {
         let (nodes, mut asked) = (self.nodes(), NodeSet::default());
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         let skipped = match access {
-            // Only their replies show whether nodes that have timed out are overloaded.
+            // Ask the nodes that have timed out too, because only their replies show whether they
+            // are overloaded.
             Access::None if waiter.had_timeout => NodeSet::default(),
             Access::None => waiter.failing,
             _ => waiter.membership.rejected_by,

@@ -34,14 +34,16 @@ impl Pace {
     fn adapt_pause(&mut self, limit: Duration) -> Duration {
         let Congestion { distance, pause } = self.congestion;
         let delay = self.round_trip.saturating_sub(distance.unwrap_or(self.round_trip) * 2);
-        // A short delay may be jitter, unless lost races show that there is a crowd. A long one
-        // fails the attempts of clients with default settings, whatever this locker would tolerate.
+        // A short delay may be jitter, so it is tolerated unless lost races show that many clients
+        // compete. A delay above the default timeout for nearby nodes is never tolerated, whatever
+        // this locker's own timeout, because it fails the attempts of clients with default
+        // settings.
         let tolerance = if self.misses > 0 { PATIENCE_MIN } else { NEARBY_TIMEOUT_MAX };
         let wanted = match delay > tolerance {
             // One slow reply may be due to a stall, which is over.
             true if pause.is_zero() => PATIENCE_MIN,
             true => pause.max(delay) * 4,
-            // A quicker reply may be due to the crowd's pauses, so they shrink gradually.
+            // A reply may be quicker only because the waiters pause, so shrink the pause gradually.
             false if delay > PATIENCE_MIN => pause,
             false if pause > PATIENCE_MIN => pause / 2,
             false => Duration::ZERO,
@@ -65,7 +67,8 @@ impl Waiting<'_> {
     /// Adapts to the time in which a quorum has answered the check of request `id`.
     pub(super) fn adapt_to_load(&mut self, now: Time, id: RequestId) {
         let Waiter { state, pace, .. } = self.waiters.by_request.at(id.slot());
-        // A crowd loads all nodes, and the slowest has yet to reply.
+        // Report the time to every session: many waiters load all nodes alike, and the slowest node
+        // has yet to reply.
         self.sessions.iter_mut().for_each(|it| it.record_reply_time(now, pace.round_trip));
         let recheck = self.settings.recheck;
         let (limit, survey) = match state {
@@ -93,8 +96,9 @@ impl Waiting<'_> {
 /// It is proportional to the position, so that the front answers its calls in time, and the checks
 /// per second grow only with the logarithm of the queue's length.
 fn longest_pause(place: Place, recheck: Duration) -> Duration {
-    // Calls lapse on an overloaded node, which then tells every caller that it is next. A waiter with
-    // a subscription will hear if that is true.
+    // On an overloaded node, called waiters miss their turns, so the node reports every waiter as
+    // next in line. A subscribed waiter can still pause, because it is notified when its turn
+    // really comes.
     let may_be_far_back = place.is_subscribed && place.state == queue::State::Reserved;
     let shortest = if may_be_far_back { recheck } else { Duration::ZERO };
     (PATIENCE_MIN * place.position.into()).clamp(shortest, recheck * RECHECK_GROWTH)

@@ -77,7 +77,8 @@ impl Waiting<'_> {
         is_active
     }
 
-    /// Keeps request `id`, which is in no queue, out of them for `delay` or until its last attempt.
+    /// Keeps request `id` out of the local queue and the wait queues for `delay`, or until its last
+    /// attempt. The request must not be in any of them.
     fn stay_away(&mut self, now: Time, id: RequestId, delay: Duration) {
         let (request, waiter) = self.parts(id);
         let at = now.after(delay).min(request.latest_retry(now).unwrap_or(now));
@@ -85,7 +86,8 @@ impl Waiting<'_> {
         self.timers.set(id.slot(), at);
     }
 
-    /// Ends the delay of request `id`. If that makes it active, its start is due.
+    /// Ends the delay of request `id`. If the request becomes active in the local queue, it is
+    /// scheduled to start at once.
     pub(super) fn join_at_the_back(&mut self, now: Time, id: RequestId) {
         if self.join_locally(id, now) {
             self.waiter(id).timers.set(Timer::Start, now);
@@ -131,7 +133,8 @@ impl Waiting<'_> {
         if let Some(joined_at) = membership.joined_at.filter(|_| lease.is_some()) {
             self.stats.queue_waits.add(now.since(joined_at));
         }
-        // A grant has removed the entry. The other nodes should still grant the token.
+        // If the lock came from this request's offer, each grant has removed the request's entry on
+        // that node. The remaining entries stay, so that their nodes still grant the token.
         if lease.and_then(Lease::ticket).is_none_or(|ticket| Some(ticket) != membership.ticket) {
             self.occupy(now, id, 0..0);
         }
@@ -207,7 +210,8 @@ impl Waiting<'_> {
         waiter.membership.ticket = None;
         self.waiters.keys.open(request.kind(), request.key()).leave(id, waiter.position);
         self.advance_queue(now, id, false);
-        // One pause of the process is no reason to expect the same again.
+        // The first forfeit may be due to a single pause of the process, so only a repeated one is
+        // followed by a backoff.
         let is_repeated = std::mem::replace(&mut self.waiter(id).has_forfeited, true);
         let delay = if is_repeated { self.backoff(id) } else { Duration::ZERO };
         self.stay_away(now, id, delay);
@@ -287,10 +291,10 @@ impl Waiting<'_> {
         Succession::Follow { request, step, joins }
     }
 
-    /// Wakes the local waiters that no node would tell that the hold `id` has ended, except for a
-    /// `successor` that the engine starts itself.
+    /// Wakes the local waiters that no node would notify of the end of the hold `id`. Skips the
+    /// `successor`, which the engine starts itself.
     ///
-    /// A hold ends with a release, a loss, a downgrade or a transfer to another process.
+    /// A hold ends with a release, a loss, a downgrade or a detach.
     pub(crate) fn hold_ended(&mut self, now: Time, id: LeaseId, successor: Option<RequestId>) {
         let leases = self.leases;
         let Some(lease) = leases.get(id) else {

@@ -120,7 +120,8 @@ impl Waiting<'_> {
                 |node: NodeId| self.sessions[node.index()].server_micros(waiter.position.rank);
             let mut times: SmallVec<[u64; 7]> = usable.filter_map(clock).collect();
             times.sort_unstable();
-            // The median of all clocks outvotes a wrong one, but a slow node is not waited for twice.
+            // Wait for all clocks, because their median outvotes a wrong one. Do not wait for a
+            // node that was already asked, or whose reply is overdue.
             let overdue = now.before(request.spec().node_timeout);
             let is_awaited = |node: NodeId| {
                 clock(node).is_none() && !self.sessions[node.index()].has_queue_call_before(overdue)
@@ -136,7 +137,7 @@ impl Waiting<'_> {
         waiter.membership.ticket.map_or(Access::Unranked(usable), |it| Access::Ranked(usable, it))
     }
 
-    /// Asks those of `nodes` for the time whose clocks are unknown, so that later requests can have a
+    /// Reads the clock of each of `nodes` whose clock is unknown, so that later requests can have a
     /// ticket at once.
     pub(super) fn read_clocks(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
         let request = waiting(self.requests, id);

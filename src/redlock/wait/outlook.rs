@@ -79,8 +79,8 @@ impl View {
 
     /// Returns when the waiter must start to track the key, if it does not yet.
     ///
-    /// Every waiter does in the end, because those ahead may be paused, and a holder may not serve
-    /// the queue or not be allowed to publish.
+    /// Every waiter tracks the key eventually, because the waiters ahead may be paused, and a
+    /// holder may not serve the queue or not be allowed to publish.
     pub(super) fn watch_at(&self) -> Option<Time> {
         match (self.status, self.tracking) {
             (Status::Taken { place, at }, Tracking::Off) if place.is_subscribed => {
@@ -133,7 +133,7 @@ fn will_be_called(place: Place) -> bool {
     place.is_subscribed && place.is_managed
 }
 
-/// Returns how long a waiter leaves it to those ahead of it to move the queue.
+/// Returns how long a waiter relies on the waiters ahead of it to keep the queue moving.
 fn backup_delay(place: Place) -> Duration {
     BACKUP_STEP * place.position.into()
 }

@@ -33,7 +33,8 @@ impl Waiting<'_> {
         }
         let jitter = match outlook.due {
             Some(due) if is_polling => polling::max_jitter(pace, ttl, due > now),
-            // A queued waiter that has not been called must catch the lock before an outsider does.
+            // A called waiter has a reservation, so it can afford a delay. Any other queued waiter
+            // must take the lock before a client outside the queue does.
             _ if outlook.is_open => queued::max_jitter(pace, ttl),
             _ => Duration::ZERO,
         };

@@ -52,7 +52,7 @@ pub(super) fn max_jitter(pace: &Pace, ttl: Duration, is_timed: bool) -> Duration
         0 => Duration::ZERO,
         misses => pace.jitter_unit() * (1 << (2 * misses.min(3))),
     };
-    // Frequent extensions of a short lock look like lost races.
+    // Cap the delay by the TTL, because frequent extensions of a short lock look like lost races.
     grown.min(ttl / 8).max(if is_timed { EXPIRY_JITTER } else { Duration::ZERO })
 }
 

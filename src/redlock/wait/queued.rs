@@ -254,8 +254,8 @@ impl Waiting<'_> {
 }
 
 impl Waiter {
-    /// Schedules the join that a waiter owes if its `place` is first behind a list of holders. Its
-    /// entry lapses otherwise, so later news must not postpone that join.
+    /// Schedules another join if `place` is at the front of the queue, behind a list of holders.
+    /// The waiter's entry lapses without that join, so later news must not postpone it.
     fn keep_entry(&mut self, place: Place) {
         let is_owed = place.state == queue::State::Listed && place.position == 0;
         if let Some(survey) = self.state.survey().filter(|_| is_owed) {
@@ -265,8 +265,9 @@ impl Waiter {
 }
 
 impl View {
-    /// Compares the `ttl` from which on a key is tracked with the node's earlier report, because no
-    /// notification covers the time between the two.
+    /// Compares `ttl`, which was read when tracking of the key began, with the node's earlier
+    /// report. No notification covers the time between the two, so a difference marks the key as
+    /// changed.
     pub(super) fn compare_ttl(&mut self, now: Time, ttl: RemainingTtl, round_trip: Duration) {
         let Status::Taken { place, at } = self.status else {
             return;

@@ -87,7 +87,7 @@ impl Survey {
         unchanged.for_each(|node| self.on(node).for_each(|view| view.tracking = Tracking::On));
     }
 
-    /// Returns `true` if `node` must report it should any key be freed before `until`.
+    /// Returns `true` if no key can become free on `node` before `until` without a notification.
     pub(super) fn is_watched(&mut self, node: NodeId, until: Time) -> bool {
         self.on(node).all(|view| match (view.status, view.tracking) {
             (Status::Taken { place, at }, Tracking::On) => {

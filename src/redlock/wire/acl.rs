@@ -126,8 +126,7 @@ const FENCED_HANDOFF: Feature = Feature {
     without: "A lock that this user releases takes longer to reach a fenced waiter.",
 };
 
-/// The permissions for maintaining the failover marker. That is a key in which clients record when
-/// a server became the master.
+/// The permissions for maintaining the failover marker.
 pub const FAILOVER: Feature = Feature {
     name: "failover detection",
     scope: Scope::Failover,

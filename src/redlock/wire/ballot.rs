@@ -56,7 +56,7 @@ pub enum Ballot {
     /// A script refused the command, in one of these cases:
     ///
     /// - It could not grant the lock.
-    /// - It could not confirm the lock in an acquire's second round trip.
+    /// - It could not confirm the lock in the confirmation round.
     /// - It was to extend a semaphore permit, but the permit was gone.
     RefusedByScript {
         id: [u8; ID_LEN],

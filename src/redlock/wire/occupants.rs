@@ -78,8 +78,9 @@ pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
         }
     };
     let ids = holders.iter().map(|holder| RivalId::of(holder.token.as_bytes()));
-    // An applicant for a permit can be on a quorum and still withdraw. It does not if it has been
-    // alone there, and not all do if the same ones fill each list.
+    // An applicant for a permit can be listed on a quorum and still withdraw. There are two
+    // exceptions. An applicant that has been alone on the nodes does not withdraw. If the same
+    // applicants fill each list, at least one of them stays.
     let limit = holders.iter().filter_map(|holder| holder.permits).min().unwrap_or(1);
     let is_full = u32::try_from(holders.len()).unwrap_or(u32::MAX) >= limit;
     let is_tentative =

@@ -40,8 +40,7 @@ pub const QUEUE_SUFFIX: &[u8] = b":wait-queue";
 /// The suffix that turns a wait queue's key into the key of its tail (`lua/parts/tail.lua`).
 pub const TAIL_SUFFIX: &[u8] = b":tail";
 
-/// The suffix that turns a lock's key into the key of its contention marker, by which the queue and
-/// clients that do not know it ask each other for a turn.
+/// The suffix that turns a lock's key into the key of its contention marker.
 pub const CONTENTION_SUFFIX: &[u8] = b":somebody-waits";
 
 /// The start of the name of each locker's channel. The locker's ID follows.

@@ -24,8 +24,8 @@ struct RuntimeTask {
     has_yielded: bool,
 }
 
-/// Spawns a tokio task on `runtime` that can run the event loop. The task ends when the locker
-/// closes or the runtime shuts down.
+/// Spawns the runtime task on `runtime`. The task ends when the locker closes or the runtime shuts
+/// down.
 pub(crate) fn spawn(event_loop: Arc<EventLoop>, poller: RuntimePoller, runtime: &Handle) {
     drop(runtime.spawn(RuntimeTask { event_loop, poller, has_yielded: false }));
 }

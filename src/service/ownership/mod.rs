@@ -21,9 +21,9 @@ use std::{collections::VecDeque, mem, time::Duration};
 
 use crate::types::Time;
 
-/// The message queue of an event loop, and the record of which thread or task must run that loop.
+/// The message queue of an event loop, and the record of who owns that loop.
 ///
-/// `M` is the message type. `P` is the poller on which a caller sleeps while it runs the loop.
+/// `M` is the message type. `P` is the poller on which a caller sleeps while it owns the loop.
 /// There is only one such poller, so at most one caller runs the loop at a time.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone, Eq, Hash, PartialEq))]
@@ -32,24 +32,23 @@ pub(super) struct LoopOwnership<M, P> {
     is_closed: bool,
     owner: Owner,
     /// `true` if callers have recently overlapped: a message was queued while the event loop was
-    /// busy with other calls or messages. Cleared when `enqueue_async` next finds that no thread or
-    /// task runs the event loop.
+    /// busy with other calls or messages. Cleared when `enqueue_async` next finds that the event
+    /// loop has no owner.
     is_contended: bool,
-    /// The poller on which a caller sleeps while it runs the event loop. `None` while it is lent to
+    /// The poller on which a caller sleeps while it owns the event loop. `None` while it is lent to
     /// a caller. It stays lent until that caller returns it, even if the background thread has
     /// taken over the loop.
     caller_poller: Option<P>,
-    /// `true` if the caller that runs the event loop is asleep, or about to sleep, and must be
-    /// woken for new work.
+    /// `true` if the owning caller is asleep, or about to sleep, and must be woken for new work.
     is_caller_asleep: bool,
-    /// `true` if the caller that runs the event loop must run another iteration before it sleeps.
-    /// Set when another thread handles a message without queueing it, because doing so may have
-    /// produced the result that this caller waits for.
+    /// `true` if the owning caller must run another iteration before it sleeps. Set when another
+    /// thread handles a message inline, because doing so may have produced the result that this
+    /// caller waits for.
     is_caller_notified: bool,
     background: BackgroundState,
     runtime: RuntimeState,
-    /// `true` if the event loop counts as recently used, usually because a caller or the tokio task
-    /// has used it. The background thread then does not take the loop over at its next check.
+    /// `true` if the event loop counts as recently used, usually because a caller or the runtime
+    /// task has used it. The background thread then does not take the loop over at its next check.
     has_activity: bool,
     /// Number of checks in a row in which the background thread found no new activity on the event
     /// loop. Checks are not counted while that thread runs the loop itself. If a caller is running
@@ -63,9 +62,8 @@ enum Owner {
     Vacant,
     Caller,
     Background,
-    /// The tokio task that `Builder::runtime` enables. Invariant: while this task is responsible
-    /// for the event loop, the background thread is `Awake` or `Monitoring`, so that the thread
-    /// notices a stalled runtime.
+    /// The runtime task. Invariant: while this task owns the event loop, the background thread is
+    /// `Awake` or `Monitoring`, so that the thread notices a stalled runtime.
     Runtime,
 }
 
@@ -80,7 +78,7 @@ enum BackgroundState {
     Polling(Time),
 }
 
-/// The state of the task that runs the event loop inside a tokio runtime.
+/// The state of the runtime task.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[cfg_attr(not(feature = "tokio"), allow(dead_code))] // there is no runtime task
 enum RuntimeState {
@@ -105,7 +103,7 @@ pub(super) struct Wake {
     pub(super) watch_sockets: bool,
 }
 
-/// The next step for a caller that is running the event loop while it waits for its own result.
+/// The next step for a caller that owns the event loop while it waits for its own result.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum CallerStep {
     /// Sleep until a socket event, a new message or the event loop's next deadline.
@@ -117,23 +115,21 @@ pub(super) enum CallerStep {
     Release,
 }
 
-/// The next step after waking up, for the background thread or for the tokio task that can run the
-/// event loop.
+/// The next step after waking up, for the background thread or for the runtime task.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Action {
     /// Run an iteration of the event loop. If the loop was just taken away from a sleeping caller,
     /// the [`Wake`] wakes that caller.
     Run(Wake),
     /// Do not run the event loop now. The background thread checks again after
-    /// [`MONITOR_INTERVAL`]; the tokio task waits until it is woken.
+    /// [`MONITOR_INTERVAL`]; the runtime task waits until it is woken.
     Wait,
     /// Stop, because the locker is closed.
     Exit,
 }
 
 impl<M, P> LoopOwnership<M, P> {
-    /// Creates the initial state, in which the background thread is awake and responsible for
-    /// running the event loop.
+    /// Creates the initial state, in which the background thread is awake and owns the event loop.
     pub(super) fn new(caller_poller: P) -> Self {
         Self {
             messages: VecDeque::new(),
@@ -170,9 +166,8 @@ impl<M, P> LoopOwnership<M, P> {
     /// poller (`P`) on which to sleep. The caller must then run the loop and afterwards call
     /// [`release`](Self::release).
     ///
-    /// The loop is free if no thread or task is responsible for it, or if the tokio task is
-    /// responsible but is between iterations. It is not free while an earlier caller still has the
-    /// poller.
+    /// The loop is free if it has no owner, or if the runtime task owns it but is between
+    /// iterations. It is not free while an earlier caller still has the poller.
     pub(super) fn enqueue_blocking(&mut self, message: M) -> Result<(Option<P>, Wake), M> {
         let is_free = match self.owner {
             Owner::Vacant => true,
@@ -192,9 +187,9 @@ impl<M, P> LoopOwnership<M, P> {
     /// the caller must run one iteration of the event loop and then call
     /// [`release`](Self::release).
     ///
-    /// It returns no poller if the loop is busy, if the tokio task is responsible for the loop, or
-    /// if several callers have recently used the loop at the same time. In these cases one thread
-    /// or task handles the messages of several callers, so that their commands can share a write.
+    /// It returns no poller if the loop is busy, if the runtime task owns the loop, or if several
+    /// callers have recently used the loop at the same time. In these cases one thread or task
+    /// handles the messages of several callers, so that their commands can share a write.
     pub(super) fn enqueue_async(&mut self, message: M) -> Result<(Option<P>, Wake), M> {
         let is_contended = self.owner == Owner::Vacant && mem::take(&mut self.is_contended);
         if is_contended || self.owner == Owner::Runtime {
@@ -203,15 +198,14 @@ impl<M, P> LoopOwnership<M, P> {
         self.enqueue_blocking(message)
     }
 
-    /// Records that a thread has handled its own message directly, without queueing it or running
-    /// the event loop. Returns the threads to wake.
+    /// Records that a thread has handled its own message inline. Returns the threads to wake.
     ///
     /// `is_due_earlier` is `true` if the message made the loop's next deadline earlier.
     /// `is_awaited` is `true` if callers are still waiting for replies.
     ///
-    /// A caller that is running the loop is always notified, because the message may have produced
-    /// the result that it waits for. The background thread is woken only to meet the earlier
-    /// deadline, or to monitor a caller that is running the loop.
+    /// A caller that owns the loop is always notified, because the message may have produced the
+    /// result that it waits for. The background thread is woken only to meet the earlier deadline,
+    /// or to monitor a caller that owns the loop.
     pub(super) fn after_inline(&mut self, is_due_earlier: bool, is_awaited: bool) -> Wake {
         match self.owner {
             Owner::Caller => {
@@ -247,8 +241,8 @@ impl<M, P> LoopOwnership<M, P> {
         is_awaited || !self.messages.is_empty()
     }
 
-    /// Moves the queued messages into `buffer`, which must be empty. Also marks the caller that
-    /// runs the event loop, if any, as awake.
+    /// Moves the queued messages into `buffer`, which must be empty. Also marks the owning caller,
+    /// if any, as awake.
     pub(super) fn take_messages(&mut self, buffer: &mut VecDeque<M>) {
         self.is_caller_asleep = false;
         mem::swap(&mut self.messages, buffer);
@@ -272,8 +266,8 @@ impl<M, P> LoopOwnership<M, P> {
 
 // Methods for a caller that owns the loop.
 impl<M, P> LoopOwnership<M, P> {
-    /// Decides what the caller that runs the event loop does next, after an iteration that did not
-    /// produce that caller's result.
+    /// Decides what the owning caller does next, after an iteration that did not produce that
+    /// caller's result.
     pub(super) fn caller_next_step(&mut self) -> CallerStep {
         if self.is_preempted() {
             return CallerStep::Release;
@@ -289,12 +283,12 @@ impl<M, P> LoopOwnership<M, P> {
     /// The loop's next owner is:
     ///
     /// - the background thread, if it has taken over from this caller;
-    /// - otherwise the tokio task or the background thread, if messages are queued or other callers
-    ///   are waiting (`others_wait`);
+    /// - otherwise the runtime task or the background thread, if messages are queued or other
+    ///   callers are waiting (`others_wait`);
     /// - otherwise nobody.
     ///
-    /// The background thread is woken if it has work to do now, or must start to monitor the tokio
-    /// task. It is also woken if it would sleep past `due`, the loop's next deadline.
+    /// The background thread is woken if it has work to do now, or must start to monitor the
+    /// runtime task. It is also woken if it would sleep past `due`, the loop's next deadline.
     pub(super) fn release(&mut self, poller: P, others_wait: bool, due: Option<Time>) -> Wake {
         self.caller_poller = Some(poller);
         (self.is_caller_asleep, self.is_caller_notified) = (false, false);
@@ -340,8 +334,8 @@ impl<M, P> LoopOwnership<M, P> {
     /// Returns `true` if the background thread, after an iteration, may sleep until `until` or the
     /// next socket event. If it returns `false`, the thread must call `background_check` again.
     ///
-    /// If no replies are awaited (`is_awaited` is `false`), the thread also stops being responsible
-    /// for the event loop, so that the next caller can run the loop itself.
+    /// If no replies are awaited (`is_awaited` is `false`), the thread also gives up ownership of
+    /// the event loop, so that the next caller can run the loop itself.
     pub(super) fn background_try_poll(&mut self, is_awaited: bool, until: Time) -> bool {
         if self.has_activity || !self.messages.is_empty() {
             return false;
@@ -375,8 +369,9 @@ impl<M, P> LoopOwnership<M, P> {
     /// Marks the background thread as awake and decides what it does next.
     ///
     /// If there was no activity since the previous check, the thread takes over the event loop,
-    /// provided that the loop has no owner or belongs to the tokio task. If a caller owns the loop,
-    /// the thread takes over only after more than [`MAX_QUIET_CHECKS`] checks without activity.
+    /// provided that the loop has no owner or belongs to the runtime task. If a caller owns the
+    /// loop, the thread takes over only after more than [`MAX_QUIET_CHECKS`] checks without
+    /// activity.
     pub(super) fn background_check(&mut self) -> Action {
         self.background = BackgroundState::Awake;
         let is_quiet = !mem::take(&mut self.has_activity);
@@ -401,7 +396,7 @@ impl<M, P> LoopOwnership<M, P> {
     }
 
     /// Makes sure that the background thread checks on the event loop periodically, so that it can
-    /// take over from a stalled caller or tokio task. Returns `true` if the thread must be woken
+    /// take over from a stalled caller or runtime task. Returns `true` if the thread must be woken
     /// for that.
     fn ensure_monitoring(&mut self) -> bool {
         matches!(self.background, BackgroundState::Polling(_)) && self.wake_background().background
@@ -421,12 +416,12 @@ impl<M, P> LoopOwnership<M, P> {
 // Methods for the runtime task.
 #[cfg_attr(not(feature = "tokio"), allow(dead_code))] // there is no runtime task
 impl<M, P> LoopOwnership<M, P> {
-    /// Records that the tokio task that can run the event loop has started.
+    /// Records that the runtime task has started.
     pub(super) fn attach_runtime(&mut self) {
         self.runtime = RuntimeState::Idle;
     }
 
-    /// Decides whether the tokio task, which has just been polled, runs the event loop, waits or
+    /// Decides whether the runtime task, which has just been polled, runs the event loop, waits or
     /// exits.
     pub(super) fn runtime_check(&mut self) -> Action {
         if self.is_closed {
@@ -440,9 +435,9 @@ impl<M, P> LoopOwnership<M, P> {
         Action::Wait
     }
 
-    /// Marks the tokio task as idle after it has run an event loop iteration. The task stays
-    /// responsible for the loop only if callers are still waiting (`others_wait`). Returns `None`
-    /// if the task was notified of new work during the iteration and must run again.
+    /// Marks the runtime task as idle after it has run an event loop iteration. The task remains
+    /// the owner only if callers are still waiting (`others_wait`). Returns `None` if the task was
+    /// notified of new work during the iteration and must run again.
     pub(super) fn runtime_try_idle(&mut self, others_wait: bool) -> Option<Wake> {
         self.has_activity = true;
         if self.owner != Owner::Runtime {
@@ -462,14 +457,14 @@ impl<M, P> LoopOwnership<M, P> {
         Some(Wake::default())
     }
 
-    /// Records that the tokio task that can run the event loop has ended. If the task was
-    /// responsible for the loop, the background thread takes over.
+    /// Records that the runtime task has ended. If the task owned the loop, the background thread
+    /// takes over.
     pub(super) fn detach_runtime(&mut self) -> Wake {
         self.runtime = RuntimeState::Absent;
         if self.owner == Owner::Runtime { self.assign_to_background() } else { Wake::default() }
     }
 
-    /// Assigns the event loop to the tokio task. Assigns it to the background thread instead if
+    /// Assigns the event loop to the runtime task. Assigns it to the background thread instead if
     /// that thread is already running the loop or the task is unavailable.
     fn delegate(&mut self) -> Wake {
         let is_background_running =
@@ -486,7 +481,7 @@ impl<M, P> LoopOwnership<M, P> {
         Wake { background, runtime: before == RuntimeState::Idle, ..Wake::default() }
     }
 
-    /// Returns `true` if the event loop can be assigned to the tokio task.
+    /// Returns `true` if the event loop can be assigned to the runtime task.
     ///
     /// The task can lose the loop after being woken, before it gets to run. Its runtime may then be
     /// blocked, so the task counts as unavailable until it runs again.
@@ -497,7 +492,7 @@ impl<M, P> LoopOwnership<M, P> {
 }
 
 /// Interval at which the background thread checks whether it must take over the event loop from a
-/// caller or the tokio task. Socket events can go unread for about two intervals after the last
+/// caller or the runtime task. Socket events can go unread for about two intervals after the last
 /// caller returns.
 pub(super) const MONITOR_INTERVAL: Duration = Duration::from_millis(1);
 

@@ -37,7 +37,7 @@ const NEVER: Time = Time::from_nanos(u64::MAX);
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Mutant {
     Unchanged,
-    /// The thread or task that runs the event loop goes to sleep without checking for new messages.
+    /// The event loop's owner goes to sleep without checking for new messages.
     SleepsWithMessages,
     /// A caller remains the owner of the event loop after its call is complete.
     KeepsOwnership,
@@ -46,8 +46,8 @@ enum Mutant {
     AbandonsWaiters,
     /// The background thread never takes the event loop away from a stalled caller.
     NeverPreempts,
-    /// The background thread is not woken to monitor the caller that runs the event loop, although
-    /// other callers depend on that caller.
+    /// The background thread is not woken to monitor the owning caller, although other callers
+    /// depend on that caller.
     NeverMonitors,
     /// A caller that stops running the event loop does not report the socket events that it has
     /// polled but not handled.
@@ -63,35 +63,34 @@ enum Mutant {
     UnwatchesLate,
     /// The background thread is not woken for a deadline earlier than the end of its sleep.
     SleepsTooLong,
-    /// A caller that stops running the event loop does not wake the tokio task that should take
+    /// A caller that stops running the event loop does not wake the runtime task that should take
     /// over, although other callers are waiting for results.
     LeavesRuntimeAsleep,
-    /// The background thread never takes the event loop away from a stalled tokio task.
+    /// The background thread never takes the event loop away from a stalled runtime task.
     TrustsRuntime,
     /// The background thread is not woken to take over the event loop when the tokio runtime shuts
     /// down.
     IgnoresRuntimeExit,
-    /// The event loop is handed to a tokio task that has not run since it was last woken.
+    /// The event loop is handed to a runtime task that has not run since it was last woken.
     RenotifiesRuntime,
-    /// The background thread keeps running the event loop, although the tokio task is available to
-    /// run it.
+    /// The background thread keeps running the event loop, although the runtime task is available
+    /// to run it.
     BypassesRuntime,
-    /// A thread that handles its own message directly, bypassing the queue, does not wake the
-    /// caller that runs the event loop.
+    /// A thread that handles its own message inline does not wake the owning caller.
     InlineSkipsWake,
-    /// The caller that runs the event loop is about to sleep, and misses the notification that
-    /// another thread has handled a message directly, bypassing the queue.
+    /// The owning caller is about to sleep, and misses the notification that another thread has
+    /// handled a message inline.
     InlineSkipsNotify,
-    /// A thread bypasses the message queue and handles its message itself, which makes the event
-    /// loop's next deadline earlier. The thread does not pass that fact to `after_inline`.
+    /// A thread handles its message inline, which makes the event loop's next deadline earlier. The
+    /// thread does not pass that fact to `after_inline`.
     InlineHidesDeadline,
 }
 
 /// The step that a modelled thread or task takes next.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 enum At {
-    /// The first step: a caller has not sent its message yet, or the background thread or the tokio
-    /// task has just woken up.
+    /// The first step: a caller has not sent its message yet, or the background thread or the
+    /// runtime task has just woken up.
     Start,
     Iterate {
         has_slept: bool,
@@ -103,8 +102,7 @@ enum At {
         /// `true` if the thread that ran the iteration now has the result of its own call.
         is_done: bool,
     },
-    /// The thread has handled its own message directly, bypassing the queue, and has yet to call
-    /// `after_inline`.
+    /// The thread has handled its own message inline, and has yet to call `after_inline`.
     Inlined {
         is_due: bool,
         is_awaited: bool,
@@ -135,9 +133,8 @@ struct World {
     handled: [u8; SENDERS],
     /// Whether a socket event is pending on the caller's poller and on the background thread's.
     has_event: [bool; 2],
-    /// Whether a wakeup is pending. Index 0 is the caller that runs the event loop, 1 is the
-    /// background thread, and 2 is the tokio task. For the task, a socket event also counts as a
-    /// wakeup.
+    /// Whether a wakeup is pending. Index 0 is the owning caller, 1 is the background thread, and 2
+    /// is the runtime task. For the task, a socket event also counts as a wakeup.
     is_woken: [bool; 3],
     is_watching: bool,
 }
@@ -356,8 +353,7 @@ impl World {
         self.at[actor] = At::Finished;
     }
 
-    /// Models one step of the tokio task that can run the event loop. Returns `false` if the task
-    /// is blocked or finished.
+    /// Models one step of the runtime task. Returns `false` if the task is blocked or finished.
     ///
     /// The real task can yield to the runtime before an iteration. The model omits that yield.
     fn step_in_runtime(&mut self, mutant: Mutant) -> bool {
@@ -513,8 +509,8 @@ impl World {
 
     /// Returns `true` if the transition to `next` makes either of these mistakes:
     ///
-    /// - It hands the event loop to a tokio task that has not run since it was last woken.
-    /// - It wakes the background thread for a message that the tokio task could handle.
+    /// - It hands the event loop to a runtime task that has not run since it was last woken.
+    /// - It wakes the background thread for a message that the runtime task could handle.
     fn misuses_runtime(&self, next: &Self) -> bool {
         let (before, after) = (&self.state, &next.state);
         let is_asleep = matches!(before.background, BackgroundState::Polling(_));
@@ -585,13 +581,12 @@ fn explore(world: World, mutant: Mutant, stopped: Option<usize>) -> Result<usize
     }
 }
 
-/// Test scenarios in which no tokio task runs the event loop. Each gives the modelled threads that
-/// send a message, and the number of replies to each message.
+/// Test scenarios without a runtime task. Each gives the modelled threads that send a message, and
+/// the number of replies to each message.
 const SCENARIOS: [(&[usize], u8); 6] =
     [(&[0, 1], 1), (&[0, DROP], 1), (&[0], 2), (&[0, TASK], 2), (&[TASK, DROP], 2), (&[0, 1], 2)];
 
-/// Test scenarios in which a tokio task can run the event loop. There are only two, because each
-/// has so many states.
+/// Test scenarios with a runtime task. There are only two, because each has so many states.
 const RUNTIME_SCENARIOS: [(&[usize], u8); 2] = [(&[TASK, DROP], 1), (&[0, TASK], 1)];
 
 /// Explores every applicable scenario and returns the total number of states.

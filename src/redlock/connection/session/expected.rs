@@ -36,8 +36,7 @@ pub struct Command {
     pub lease: LeaseId,
     pub kind: LockKind,
     pub verb: Verb,
-    /// A sequence number that distinguishes the successive votes on one lock, such as its
-    /// extensions, so that a late reply is not counted in a newer vote.
+    /// The number of the lease's round, so that a late reply is not counted in a newer round.
     pub round: u32,
     /// A hash of the lock's key. Commands with equal hashes are never reordered.
     pub key_hash: u16,
@@ -55,7 +54,7 @@ pub enum Purpose {
     Permission(Permission),
     /// `PTTL` for the key of a lock that a caller is waiting for.
     Ttl(WaitQuery),
-    /// A read of the key because of which the node has refused this attempt.
+    /// A read of the key that made the node refuse this attempt.
     Occupants(LeaseId),
     /// A read of the wait queue of a key that the node has granted to this attempt.
     Waiters(LeaseId),
@@ -203,7 +202,7 @@ pub enum Output {
     Message(Message),
     /// A reply that requires no action.
     Nothing,
-    /// The clients because of which the node has refused an attempt.
+    /// The clients that occupy the key for which the node has refused an attempt.
     Occupants { lease: LeaseId, occupants: Occupants },
     /// The reply to a call of the wait queue script.
     Queue { caller: Caller, answer: Answer },

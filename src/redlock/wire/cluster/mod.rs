@@ -7,8 +7,8 @@ pub(crate) mod router_error;
 pub(crate) mod slot_record;
 
 /// A prefix byte that makes this crate's Redis Cluster router treat a command as an acquire. A
-/// server may not grant an acquire during its quarantine after a restart or failover. The router
-/// removes the byte before it sends the command.
+/// quarantined server may not grant an acquire. The router removes the byte before it sends the
+/// command.
 ///
 /// Adoptions and confirmation rounds need the prefix, because they complete a new lock but can look
 /// like an extension.

@@ -25,9 +25,8 @@ pub(crate) enum Step {
     Replication,
     /// The script that updates and returns the failover marker.
     Marker,
-    /// The script of `Marker`, run on a backup key that is normally in another hash slot. Both keys
-    /// record since when the server has been the master. The backup preserves that time if the main
-    /// key's slot migrates.
+    /// The script of `Marker`, run on a backup key that is normally in another hash slot. The
+    /// backup preserves the failover marker's time if the main key's slot migrates.
     Backup,
     /// `GET` of the slot record.
     Record,
@@ -35,16 +34,14 @@ pub(crate) enum Step {
     Time,
 }
 
-/// The names of the keys that clients store on a cluster master to detect failovers and slot
-/// migrations.
+/// The key names of a cluster master's failover marker, its backup and the slot record.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Keys {
     pub(crate) marker: Box<[u8]>,
     /// A backup of the failover marker. It is normally in another hash slot, so that it preserves
     /// the marker's time if the slot of `marker` migrates.
     backup: Option<Box<[u8]>>,
-    /// The key that lists the hash slots that clients have seen on this master. It is normally in
-    /// the same slot as `marker`.
+    /// The slot record. It is normally in the same slot as `marker`.
     pub(crate) record: Option<Box<[u8]>>,
 }
 
@@ -52,8 +49,8 @@ impl Keys {
     /// Chooses key names that hash to `slots`, so that the master which owns those slots stores
     /// them.
     ///
-    /// `marker` is the name, before a hash tag is added, of the key that records since when a
-    /// server has been the master. Returns `None` if no name within `slots` is found for that key.
+    /// `marker` is the name of the failover marker, without a hash tag. Returns `None` if no name
+    /// within `slots` is found for that key.
     pub(crate) fn within(slots: &[RangeInclusive<u16>], marker: &[u8]) -> Option<Self> {
         let prefix = marker.strip_suffix(MARKER_KEY).unwrap_or(marker);
         Some(Self {
@@ -64,11 +61,11 @@ impl Keys {
     }
 }
 
-/// Calls `send` with each command of the pipeline that checks a cluster master. The pipeline reads:
+/// Calls `send` with each command of a probe. The probe reads:
 ///
 /// - the server's role,
-/// - the marker keys in `keys`, which reveal failovers, if `reads_marker` is set,
-/// - the key that lists the server's hash slots, if `keys` has one, and
+/// - the failover marker and its backup in `keys`, if `reads_marker` is set,
+/// - the slot record, if `keys` has one, and
 /// - the server's clock.
 pub(crate) fn commands(
     keys: Option<&Keys>,
@@ -90,7 +87,7 @@ pub(crate) fn commands(
     send(Step::Time, &[b"TIME"]);
 }
 
-/// The results of one check of a cluster master's role, failover history and clock.
+/// The results of one probe.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     /// `master_replid`, which changes at every promotion and restart, and at some harmless events.
@@ -109,7 +106,7 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    /// Records the reply to `step`, one command of the pipeline that checks a cluster master.
+    /// Records the reply to `step`, one command of a probe.
     pub(crate) fn read(
         &mut self,
         step: Step,
@@ -185,8 +182,8 @@ fn millis(reply: Reply<'_>) -> Option<i64> {
     numbers.next()??.checked_mul(1000)?.checked_add(numbers.next()?? / 1000)
 }
 
-/// The limit on migrating hash slots per master when a client looks for a place for its bookkeeping
-/// keys, such as the key that reveals failovers.
+/// The limit on migrating hash slots per master when a client looks for a place for the failover
+/// marker and the slot record.
 ///
 /// The client avoids each slot that it finds to be migrating. After this many, it stops looking on
 /// that master. Resharding tools migrate only one slot at a time.

@@ -34,9 +34,8 @@ pub(crate) struct Entry {
 }
 
 impl SlotRecord {
-    /// Parses the stored list of a master's hash slots. `process` identifies the server process
-    /// from which `value` was read, and `now` is that server's time in milliseconds. Returns `None`
-    /// if `value` is malformed.
+    /// Parses a slot record. `process` identifies the server process from which `value` was read,
+    /// and `now` is that server's time in milliseconds. Returns `None` if `value` is malformed.
     ///
     /// `value` names the server process that it was written for. If that is not `process`, the slot
     /// ranges are discarded. This can happen after a migration, failover or restart. Times are

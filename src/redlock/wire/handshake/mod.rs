@@ -140,8 +140,7 @@ impl Handshake {
     }
 
     /// Sets how long sentinels have been reporting this server as the master. The next handshake
-    /// passes this duration to a script, which stores the time at which the server became the
-    /// master in a key on that server.
+    /// passes this duration to the script that updates the failover marker.
     pub fn set_tenure(&mut self, tenure: Duration) {
         self.tenure = tenure;
     }
@@ -170,8 +169,8 @@ impl Handshake {
     }
 
     /// Sets the keys that the next handshake uses. `probe_key` is for testing ACL permissions.
-    /// `marker` stores the time at which the server became the master. If a key is `None`, the
-    /// handshake skips the commands that need it.
+    /// `marker` names the failover marker. If a key is `None`, the handshake skips the commands
+    /// that need it.
     pub fn set_keys(&mut self, probe_key: Option<Box<[u8]>>, marker: Option<Box<[u8]>>) {
         (self.config.probe_key, self.config.marker) = (probe_key, marker);
     }
@@ -292,8 +291,9 @@ impl Handshake {
                 self.is_hello_refused = true;
                 Ok(Some(Pass::Main))
             }
-            // This precedes an error, which a wrong guess can cause: a server without a password
-            // rejects `AUTH`, but accepts the same credentials in `HELLO`.
+            // Test the guesses before reporting an error, because a wrong guess can cause one: a
+            // server without a password rejects `AUTH`, but accepts the same credentials in
+            // `HELLO`.
             _ if self.fallbacks.start_test() => Ok(Some(Pass::Main)),
             Some(Refusal::Node(error)) => {
                 self.fallbacks.pass_test();
