@@ -14,6 +14,7 @@
 //! - **Node**: one voter in the quorum. It is a single server, a master that sentinels monitor, or
 //!   a whole Redis Cluster (a *cluster node*).
 //! - **Session**: the engine's connection to one node, with the commands that await replies.
+//! - **Distance**: the shortest recent round-trip time to a node.
 //! - **Quarantine**: the period after a restart or failover in which this client takes no new locks
 //!   from a server, because the server may have lost earlier ones.
 //! - **Marker**: one of two helper keys that clients maintain. The *failover marker* records since
@@ -35,7 +36,8 @@
 //!   inquiries all have rounds. The *confirmation round* is the second round of an acquire, in
 //!   which the granting nodes confirm a fencing token or a semaphore permit.
 //! - **Vote**: one node's result in a round: a grant, a refusal or a failure.
-//! - **Tie**: a split vote between simultaneous tries, which `rules/tie.rs` resolves.
+//! - **Tie**: a split vote between simultaneous tries, which `rules/tie.rs` resolves. The try
+//!   that keeps its grants and asks again is the tie's *leader*.
 //! - **Adoption**: taking over a lock that another process acquired, by extending it with the same
 //!   lock token.
 //! - **Slot**: one of several numbered exclusive locks, any of which satisfies a `slots` request.
@@ -50,6 +52,7 @@
 //! - **Check**: the queries that a waiter sends between attempts, one per key to each node.
 //! - **Offer**: a lock token that a waiter leaves in the wait queues, so that the nodes can grant
 //!   it the lock as part of the previous holder's release.
+//! - **Called waiter**: a waiter whose turn has come, and for which a node briefly reserves the lock.
 //! - **Claim**: in a wait queue, the command by which a waiter takes its turn if no offer was used.
 //!   For a lease, the first round: an acquire or an adoption (`Phase::Claiming`).
 //! - **Inquiry**: the reads that find out whether a key is locked, without taking the lock or
@@ -64,6 +67,8 @@
 //!   keeps its lock token and gets a new ID.
 //! - **Idle lease**: a lease whose holder has released it, but whose keys stay on the nodes for a
 //!   later handoff. It is watched and never extended.
+//! - **Recall**: a sign of another client, such as a change of the wait queue, that ends an idle
+//!   lease and limits further handoffs.
 //! - **Detach**: to stop extending a lock without releasing it, so that another process can adopt
 //!   it.
 //! - **Given-up lease**: the lease of a lock that is being released on the nodes, of a failed

@@ -31,7 +31,7 @@ pub struct Spec<'a> {
     /// `slots` request may try each slot once.
     pub deadline: Option<Time>,
     /// The delay before the first attempt. It is ignored if the request has no deadline, or queues
-    /// behind another request in this process.
+    /// behind another local waiter.
     pub initial_delay: Duration,
     /// The backoff between attempts, used if the request cannot rely on notifications of changes to
     /// the key.
@@ -110,8 +110,9 @@ pub enum Obstacle {
     /// Other clients have the lock or are ahead in its queue. Contains the request's latest refused
     /// attempt, if it has made one.
     Holder(Option<Box<Attempt>>),
-    /// The lock was busy earlier in this request's wait. That is not passed on, or one holder would
-    /// explain every later timeout in a local queue that never empties.
+    /// The lock was busy earlier in this request's wait. Other requests do not inherit this
+    /// obstacle. Otherwise one holder would explain every later timeout in a local queue that never
+    /// empties.
     EarlierHolder,
     /// The nodes failed this attempt, which may have been made by another request for the same key.
     Nodes(Box<Attempt>),
@@ -225,7 +226,7 @@ impl Request {
         self.final_deadline.is_some_and(|deadline| deadline <= now)
     }
 
-    /// Returns `true` if the request is for a new lock and has no time to wait for it.
+    /// Returns `true` if the request is a try.
     pub fn is_try(&self) -> bool {
         self.spec.token.is_none() && self.latest_retry(self.requested_at).is_none()
     }

@@ -41,8 +41,8 @@ pub(super) enum Iteration {
     /// Any iteration of the background thread, or a blocking caller's second or later iteration. It
     /// polls the sockets and reads replies before it writes commands.
     Next,
-    /// An iteration in the tokio task that `Builder::runtime` enables. It reads replies before it
-    /// writes commands. It never busy-polls the sockets, because that would block other tasks.
+    /// An iteration in the runtime task. It reads replies before it writes commands. It never
+    /// busy-polls the sockets, because that would block other tasks.
     InRuntime,
     /// The one iteration that a caller runs when it creates a future. It writes commands, then
     /// polls the sockets once.
@@ -625,8 +625,8 @@ mod tests {
         Inbox::new(poller(), poller().waker().unwrap()).unwrap()
     }
 
-    /// The tokio task that runs the event loop must not busy-poll the sockets, because that would
-    /// block the runtime's other tasks.
+    /// The runtime task must not busy-poll the sockets, because that would block the runtime's
+    /// other tasks.
     #[test]
     fn runtime_task_does_not_spin() {
         let servers = Servers::start(1).unwrap();

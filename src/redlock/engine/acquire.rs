@@ -43,8 +43,7 @@ impl Engine {
         }
     }
 
-    /// Returns `true` if `kind` is exclusive and requests in this process are already queued for
-    /// `resource`.
+    /// Returns `true` if `kind` is exclusive and `resource` already has local waiters.
     pub fn has_queue(&mut self, kind: LockKind, resource: &[u8]) -> bool {
         kind.is_exclusive() && self.first_waiter(kind, resource).is_some()
     }
@@ -151,9 +150,8 @@ impl Engine {
 
     /// Acts on the `verdict` of the nodes' vote on an acquire. It does one of three things:
     ///
-    /// - Starts another round, to confirm a fencing token or semaphore permit.
-    /// - Grants the lock to request `by`.
-    /// - Releases the keys of the failed attempt, and then retries or fails the request.
+    /// - Starts the confirmation round. - Grants the lock to request `by`. - Releases the keys of
+    /// the failed attempt, and then retries or fails the request.
     pub(super) fn settle_claim(&mut self, now: Time, id: LeaseId, by: RequestId, verdict: Verdict) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
@@ -177,7 +175,7 @@ impl Engine {
         if is_complete && is_valid {
             let is_queue_grant = lease.is_offer();
             lease.acquired(now, attempt.elapsed);
-            // Whoever made this request wait will probably be back.
+            // The client that made this request wait will probably want the lock again.
             if matches!(request.obstacle(), Obstacle::Holder(_)) {
                 lease.forbid_idling();
             }

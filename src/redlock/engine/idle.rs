@@ -88,7 +88,8 @@ impl Engine {
         self.waiting().hold_continues(id);
         self.inquiries.key_changed(now, self.leases.get(id).map(Lease::key), NodeSet::default());
         self.open_watch(id).into_iter().for_each(|watched| watched.idle_until = until);
-        // A hit resumes keep-alive, which must not make the event loop's deadline earlier.
+        // Keep a timer at the next extension, so that a cache hit, which resumes keep-alive, does
+        // not make the event loop's deadline earlier.
         next_extension.into_iter().for_each(|at| self.watches.wake_by(id, at));
         self.settle(now, id);
         true
@@ -101,7 +102,8 @@ impl Engine {
             None if !lease.is_cached() || self.stats.cached >= CACHED_MAX => return None,
             None => lease.cacheable_until(now, self.settings.drift)?,
             Some(next) => {
-                // A new acquire takes a round trip too, and allows another streak of this length.
+                // Idle only if another streak of this length fits before `local_until`. A new
+                // acquire costs a round trip too, and allows such a streak.
                 let is_worthwhile = now.after(now.since(lease.acquired_at())) < lease.local_until();
                 let next = self.requests.get(next).filter(|_| is_worthwhile)?;
                 let is_at_limit = !lease.can_hand_off(now, next, &self.settings)

@@ -78,8 +78,7 @@ pub struct Engine {
     /// The number of given-up leases that still await replies from nodes.
     releasing: usize,
     /// The number of held locks that need an extension ahead of schedule, or may need one once a
-    /// reply in flight arrives. A node that got the lock late, for example from a repair, can vote
-    /// only after an extension.
+    /// reply in flight arrives. A repaired or late node can vote only after an extension.
     spreading: usize,
     /// The longest TTL of any lost lock. It bounds the life of the keys that the guard of such a
     /// lock releases after its lease was freed.

@@ -16,9 +16,8 @@ use crate::{
 };
 
 impl Engine {
-    /// Releases a lock: hands it directly to a local waiter or keeps it idle if possible, and
-    /// otherwise releases it on the nodes. Does nothing if the lock is unknown, or already released
-    /// or detached.
+    /// Releases a lock: hands it off or keeps it idle if possible, and otherwise releases it on the
+    /// nodes. Does nothing if the lock is unknown, or already released or detached.
     ///
     /// If `reported` is `true`, the outcome is emitted as an [`Event::Released`]. Reported or not,
     /// the engine keeps the lock's lease while the release is pending on any node.
@@ -123,7 +122,7 @@ impl Engine {
         self.release(now, part, false);
     }
 
-    /// Stops extending a lock without releasing it, so that another process can take it over.
+    /// Detaches a lock.
     ///
     /// A node that is slow to connect may not have received the original acquire yet. It is still
     /// sent that command.
@@ -142,7 +141,7 @@ impl Engine {
     }
 
     /// Releases a lock that was granted after its caller stopped waiting. An adopted lock is
-    /// instead left on the nodes for the process that acquired it.
+    /// detached instead, so that it stays with the process that acquired it.
     pub fn decline(&mut self, now: Time, grant: &Grant) {
         if grant.adopted {
             self.detach(now, grant.lease);
@@ -295,7 +294,7 @@ impl Engine {
         id
     }
 
-    /// Hands a lock to `successor`, a local waiter, without contacting any node.
+    /// Hands a lock to `successor`, a local waiter.
     pub(super) fn hand_off(
         &mut self,
         now: Time,

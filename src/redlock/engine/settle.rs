@@ -105,8 +105,8 @@ impl Engine {
 
     /// Sets the timer of a lock's lease, or frees the lease if it is no longer needed.
     ///
-    /// A lost lock is freed at once. A lock that was released or left to another process is freed
-    /// when no caller waits for the result and no reply from a node is awaited.
+    /// A lost lock is freed at once. A lock that was released or detached is freed when no caller
+    /// waits for the result and no reply from a node is awaited.
     fn rearm(&mut self, id: LeaseId) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;

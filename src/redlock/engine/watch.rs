@@ -38,8 +38,8 @@ pub(super) struct Watched {
     pub(super) signal: Signal,
     /// When to release the lease if it is still idle.
     pub(super) idle_until: Time,
-    /// The time of the lease's timer, which moves only backwards until it fires. Otherwise each
-    /// cache hit would change the event loop's deadline, and wake its thread.
+    /// The time of the lease's timer, which only moves earlier until it fires. Otherwise each cache
+    /// hit would change the event loop's deadline, and wake its thread.
     due: Option<Time>,
     /// The nodes that were read in the latest `READ_INTERVAL`, and the end of that interval.
     resting: (NodeSet, Time),
@@ -252,7 +252,7 @@ impl Engine {
     pub(super) fn watched_key_changed(&mut self, now: Time, node: NodeId, name: Option<&[u8]>) {
         self.update_watches(now, name, |watched| {
             match name.is_some_and(|name| watched.queues.contains(&names::hash(name))) {
-                // A busy queue has nothing new to tell.
+                // The holder knows of a waiter, so another change of the queue needs no read.
                 true if watched.signal == Signal::Fired && watched.watch.is_recalled() => {}
                 true => watched.watch.queue_changed(node),
                 false => watched.watch.invalidate(node.into()),

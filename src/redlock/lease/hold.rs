@@ -33,8 +33,7 @@ pub struct Ownership<'a> {
 /// lock is handed to a local waiter, the streak and the round trip carry over.
 #[derive(Debug, Default)]
 pub(super) struct Hold {
-    /// When the holder got the lock: the start of the acquire attempt, or the time at which another
-    /// holder in this process handed it over.
+    /// When the holder got the lock: the start of the acquire attempt, or the time of the handoff.
     since: Time,
     /// The time until which the lock must keep other clients out. A release before this time makes
     /// the keys expire at this time instead of deleting them.
@@ -177,13 +176,14 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if the lock can be handed to a local waiter without contacting any node.
+    /// Returns `true` if the lock can be handed off to `waiter`.
     pub fn can_hand_off(&self, now: Time, waiter: &Request, settings: &Settings) -> bool {
         self.suits(now, waiter, settings)
             && self.hold.streak.may_continue(now, self.ttl, settings.max_handoffs)
     }
 
-    /// Returns `true` if the holder has no further claim on the lock once it releases it.
+    /// Returns `true` if the lock may pass to another holder: it was not adopted, and no minimum
+    /// hold time remains.
     pub(super) fn is_transferable(&self, now: Time) -> bool {
         // Another process that knows an adopted token could release the next holder's lock.
         !self.is_adopted() && self.keep_for(now).is_zero()
@@ -232,7 +232,7 @@ impl Lease {
         Attempt { elapsed: self.round_trip(), ..self.claim.record(now, 0, &settings.names) }
     }
 
-    /// Stops extending a held lock without releasing it.
+    /// Detaches a held lock.
     pub fn detach(&mut self) {
         self.phase = Phase::Detached;
     }
@@ -296,8 +296,8 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if the lease can be freed: the lock was released or left to another process,
-    /// no caller waits for the result, and no node's reply is awaited.
+    /// Returns `true` if the lease can be freed: the lock was released or detached, no caller waits
+    /// for the result, and no node's reply is awaited.
     #[inline]
     pub fn is_finished(&self) -> bool {
         match self.phase {

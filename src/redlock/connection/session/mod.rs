@@ -407,7 +407,7 @@ impl Session {
     }
 
     /// Sets how long the server has been the master according to the sentinels. The next handshake
-    /// passes `tenure` to the script that records the time of the server's last failover.
+    /// passes `tenure` to the script that updates the failover marker.
     pub fn set_tenure(&mut self, tenure: Duration) {
         self.connection.handshake_mut().set_tenure(tenure);
     }

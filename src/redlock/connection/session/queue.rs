@@ -118,7 +118,8 @@ impl Session {
         if matches!(call.operation, Operation::Join(..) | Operation::Claim(..)) {
             self.subscribe(call.ticket.locker, deadline);
         }
-        // A crowd's first calls would otherwise all carry the script, which the server usually has.
+        // Try `EVALSHA` first. Otherwise many new clients would each send the script's source,
+        // which the server usually has.
         if matches!(call.operation, Operation::Time) {
             self.current.queue.is_cached_from.get_or_insert(now);
         }
@@ -235,7 +236,8 @@ impl Session {
                 if let Some((key, FollowUp::Time)) = &follow_up {
                     let call = Call { key, ticket: Ticket::NONE, operation: Operation::Time };
                     if self.call_queue(now, call, caller, deadline) {
-                        // A server that has never had the script is no sign of a faulty peer.
+                        // This `NOSCRIPT` only shows that the script was never loaded, so later
+                        // calls may use `EVALSHA`.
                         self.current.queue.is_cached_from = Some(now);
                         return None;
                     }

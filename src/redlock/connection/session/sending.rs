@@ -120,7 +120,7 @@ impl Session {
         Ok(end)
     }
 
-    /// Asks who is in `key`, because of which the node has refused the attempt `lease`.
+    /// Reads the occupants of `key`, which made the node refuse the attempt `lease`.
     pub fn query_occupants(&mut self, now: Time, lease: LeaseId, key: &[u8], deadline: Time) {
         if self.accepts_optional_commands() {
             if !self.has_pending_replies() {
