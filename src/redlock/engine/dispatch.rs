@@ -4,13 +4,13 @@ use super::Engine;
 use crate::{
     error::{NodeError, ProtocolError, Vote},
     redlock::{
-        connection::session::{Caller, Command, Delivery},
+        connection::session::{Command, Delivery},
         kind::{Verb, exclusive, script::Script},
         lease::Lease,
         util::{LeaseId, NodeId, NodeSet},
         wire::{
-            acl::Permission, ballot::Ballot, command::Invocation, queue::Ticket,
-            resp::encode::replace_last_word, server_error::ServerError,
+            acl::Permission, ballot::Ballot, command::Invocation, resp::encode::replace_last_word,
+            server_error::ServerError,
         },
     },
     text::quoted,
@@ -98,7 +98,7 @@ impl Engine {
                 sent.remove(node);
                 record_delivery(lease, node, command, delivery);
             } else if serves && by != Invocation::Serving {
-                session.leave_queues(now, lease.keys(), Ticket::NONE, Caller::None, overdue);
+                session.serve_queues(now, lease.keys(), overdue);
             }
         }
         lease.command_sent(sent, verb);
@@ -166,7 +166,7 @@ impl Engine {
                 lease.command_sent(node.into(), command.verb);
                 // Any earlier call of the queue script found the lock still held.
                 if self.settings.wait_queue && !lease.frees(command.verb, node.into()).is_empty() {
-                    session.leave_queues(now, lease.keys(), Ticket::NONE, Caller::None, overdue);
+                    session.serve_queues(now, lease.keys(), overdue);
                 }
             }
             Err(error) => self.record_vote(now, node, command, Vote::NotSent(error)),

@@ -13,9 +13,8 @@ use super::{
 use crate::{
     error::{AcquireError, Attempt, Ending, NodeError, Vote},
     redlock::{
-        connection::session::{self, InquiryRead},
+        connection::session::InquiryRead,
         util::{InquiryId, InquiryTag, NodeId, NodeSet, Slab, Timers},
-        wire::queue::Ticket,
     },
     types::{KeyState, LockState, Time, Ttl, node_timeout::widen},
 };
@@ -186,16 +185,10 @@ impl Engine {
             }
             return self.settle_inquiry(now, read.inquiry);
         }
+        // Recall the lock in case it is idle in another locker's cache.
         let may_be_cached = matches!(state, KeyState::Held { .. }) && !is_cached_here;
         if may_be_cached && inquiry.deadline.is_some() && self.settings.wait_queue {
-            // This deletes an empty queue, which recalls the lock from another locker's cache.
-            session.leave_queues(
-                now,
-                [&*inquiry.key],
-                Ticket::NONE,
-                session::Caller::None,
-                overdue,
-            );
+            session.serve_queues(now, [&*inquiry.key], overdue);
         }
         // A server remembers a tracked name until that key changes, so only a present key is tracked.
         let is_present = !is_free && !matches!(state, KeyState::Unknown(_));

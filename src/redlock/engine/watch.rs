@@ -10,14 +10,11 @@ use smallvec::SmallVec;
 use super::{Engine, Event};
 use crate::{
     redlock::{
-        connection::session::{Caller, Reading, Watcher},
+        connection::session::{Reading, Watcher},
         lease::{Lease, Phase},
         rules::Watch,
         util::{LeaseId, NodeId, NodeSet, Timers, names},
-        wire::{
-            occupants::RivalId,
-            queue::{Ticket, queue_key},
-        },
+        wire::{occupants::RivalId, queue::queue_key},
     },
     types::Time,
 };
@@ -218,8 +215,7 @@ impl Engine {
         if let Some(lease) = self.leases.get(id).filter(|_| self.settings.wait_queue) {
             let overdue = lease.overdue(now, self.settings.connect_timeout);
             for node in nodes {
-                let session = &mut self.sessions[node.index()];
-                session.leave_queues(now, lease.keys(), Ticket::NONE, Caller::None, overdue);
+                self.sessions[node.index()].serve_queues(now, lease.keys(), overdue);
             }
         }
     }

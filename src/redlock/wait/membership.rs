@@ -145,13 +145,7 @@ impl Waiting<'_> {
         for node in nodes {
             let session = &mut self.sessions[node.index()];
             if session.server_micros(now).is_none() && !session.has_queue_call_before(Time::NEVER) {
-                session.leave_queues(
-                    now,
-                    request.keys().take(1),
-                    Ticket::NONE,
-                    Caller::None,
-                    overdue,
-                );
+                session.serve_queues(now, request.keys().take(1), overdue);
             }
         }
     }

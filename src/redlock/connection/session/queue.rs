@@ -112,9 +112,7 @@ impl Session {
         let Some(key) = key else {
             return false;
         };
-        if !self.has_pending_replies() {
-            self.silent_since = now;
-        }
+        self.begin_command(now);
         if matches!(call.operation, Operation::Join(..) | Operation::Claim(..)) {
             self.subscribe(call.ticket.locker, deadline);
         }
@@ -163,6 +161,17 @@ impl Session {
                 deadline,
             );
         }
+    }
+
+    /// Serves the queue of each of `keys`, and deletes it if it is empty. That recalls a watched lock,
+    /// and ends the tracking of the queue.
+    pub fn serve_queues<'a>(
+        &mut self,
+        now: Time,
+        keys: impl IntoIterator<Item = &'a [u8]>,
+        deadline: Time,
+    ) {
+        self.leave_queues(now, keys, Ticket::NONE, Caller::None, deadline);
     }
 
     /// Asks whether anybody waits for `key`, which the node has granted to the attempt `lease`.

@@ -39,9 +39,7 @@ impl Session {
         may_batch: bool,
         deadline: Time,
     ) -> Delivery {
-        if !self.has_pending_replies() {
-            self.silent_since = now;
-        }
+        self.begin_command(now);
         // A stale connection closes once all replies have arrived, so it takes no new commands.
         if !self.is_ready() || self.current.stale.is_some() || self.has_denied_permissions() {
             if let Some(delivery) = self.withhold(now, command) {
@@ -122,10 +120,7 @@ impl Session {
 
     /// Reads the occupants of `key`, which made the node refuse the attempt `lease`.
     pub fn query_occupants(&mut self, now: Time, lease: LeaseId, key: &[u8], deadline: Time) {
-        if self.accepts_optional_commands() {
-            if !self.has_pending_replies() {
-                self.silent_since = now;
-            }
+        if self.begin_optional_command(now) {
             let write = |out: &mut BytesMut| occupants::encode(out, key);
             self.expect(Purpose::Occupants(lease), Invocation::Digest, deadline, write);
         }
@@ -166,6 +161,19 @@ impl Session {
     pub fn accepts_optional_commands(&self) -> bool {
         let has_backlog = self.outgoing().len() > UNWRITTEN_BYTES_MAX;
         self.is_ready() && self.current.stale.is_none() && !has_backlog
+    }
+
+    /// Prepares to send a command that no lock depends on. Returns `false` if it may not be sent.
+    pub(super) fn begin_optional_command(&mut self, now: Time) -> bool {
+        self.accepts_optional_commands().then(|| self.begin_command(now)).is_some()
+    }
+
+    /// Starts to measure the node's silence, unless it already owes a reply.
+    #[inline]
+    pub(super) fn begin_command(&mut self, now: Time) {
+        if !self.has_pending_replies() {
+            self.silent_since = now;
+        }
     }
 
     /// Sends `SCRIPT LOAD` before the first call of a script that the handshake does not load.

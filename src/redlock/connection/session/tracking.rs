@@ -37,11 +37,8 @@ impl Session {
         query: WaitQuery,
         deadline: Time,
     ) -> bool {
-        if !self.accepts_optional_commands() {
+        if !self.begin_optional_command(now) {
             return false;
-        }
-        if !self.has_pending_replies() {
-            self.silent_since = now;
         }
         if tracks && self.supports_tracking() {
             self.track_next(deadline);
@@ -60,11 +57,8 @@ impl Session {
         read: InquiryRead,
         deadline: Time,
     ) -> bool {
-        if !self.accepts_optional_commands() {
+        if !self.begin_optional_command(now) {
             return false;
-        }
-        if !self.has_pending_replies() {
-            self.silent_since = now;
         }
         if read.tracks {
             self.track_next(deadline);

@@ -65,11 +65,8 @@ impl Session {
         let is_cluster_mode = self.identity().is_cluster_mode;
         let mut keys =
             keys.filter_map(|key| Some((key, queue_key(key, is_cluster_mode)?))).peekable();
-        if !self.accepts_optional_commands() || keys.peek().is_none() {
+        if keys.peek().is_none() || !self.begin_optional_command(now) {
             return false;
-        }
-        if !self.has_pending_replies() {
-            self.silent_since = now;
         }
         let (by, deadline) = (Invocation::Digest, now.after(watcher.timeout));
         let watcher = Watcher { tracks: watcher.tracks && self.can_report_waiters(), ..watcher };
