@@ -8,7 +8,7 @@ use crate::sim::{
     run,
     schedule::Mode,
     tally::Tally,
-    world::{CACHING, COMPANY, World},
+    world::{CACHING, COMPANY, STICKY, World},
 };
 
 /// Covers fault C9.
@@ -183,6 +183,22 @@ fn failover_with_quarantine_keeps_exclusion() {
 fn failover_keeps_fencing_tokens_unique() {
     let tally = hold_this(Mode::FencedFailover, Check::Fencing, 0);
     assert!(tally.failovers > SCHEDULES && tally.fenced > SCHEDULES, "{tally}");
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn cache_hits_keep_the_guarantees() {
+    let sound = hold_all((STICKY..).take(COMPANIES).chain((STICKY + COMPANY..).take(COMPANIES)));
+    let forgetful = [
+        (Mode::Guarded, Check::Exclusion),
+        (Mode::FencedAmnesia, Check::Fencing),
+        (Mode::FailedOver, Check::Exclusion),
+        (Mode::FencedFailover, Check::Fencing),
+    ]
+    .map(|(mode, check)| hold_only(mode, check, (STICKY..).take(COMPANIES)));
+    for tally in forgetful.into_iter().chain([sound]) {
+        assert!(tally.cache_hits > tally.schedules, "{tally}");
+    }
 }
 
 #[test]

@@ -39,7 +39,7 @@ use oracle::{Check, Violation};
 use quorlock::testing::{model, random};
 use schedule::Mode;
 use tally::Tally;
-use world::{CACHING, COMPANY, World};
+use world::{CACHING, COMPANY, STICKY, World};
 
 /// Returns the mode of a seed. Most are `Sound`; the rest add fencing tokens, lost keys or deleted
 /// keys. Seeds with the bit [`COMPANY`] use all lock kinds.
@@ -154,6 +154,12 @@ fn caching_and_watching_clients_among_others() {
 }
 
 #[test]
+fn cache_hits_among_faults_and_rivals() {
+    let tally = hold_all((STICKY..).take(48).chain((STICKY + COMPANY..).take(16)));
+    assert!(tally.cache_hits > tally.schedules && tally.fenced > 0, "{tally}");
+}
+
+#[test]
 fn restarts_and_failovers() {
     for (mode, check) in [
         (Mode::Guarded, Check::Exclusion),
@@ -190,7 +196,7 @@ fn soak() {
             }
             // Switch every eight seeds, because eight consecutive seeds cover all modes.
             let company = if i / 8 % 4 == 0 { COMPANY } else { 0 };
-            let caching = if i / 32 % 3 == 0 { CACHING } else { 0 };
+            let caching = [CACHING, 0, STICKY, 0, 0][(i / 32 % 5) as usize];
             tally.add(&hold(first + i + company + caching));
         }
         total.lock().unwrap().add(&tally);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorlock::Drift;
+use quorlock::{Drift, Fencing};
 
 use crate::sim::{
     clock::{Clock, MS},
@@ -117,6 +117,8 @@ pub struct Plan {
     pub permits: u32,
     /// Whether the clients with an even index use the lease cache, and some holders watch their locks.
     pub caching: bool,
+    /// If set, the first client keeps retaking one lock in this mode, and the others are mostly idle.
+    pub sticky: Option<Fencing>,
     /// Whether every request is for a permit of the same semaphore.
     pub only_permits: bool,
     /// Whether a client holds several locks and changes them in one write, which forms batches.
@@ -228,6 +230,7 @@ impl Plan {
             mode,
             company: false,
             caching: false,
+            sticky: None,
             permits: 0,
             only_permits: false,
             bursts: false,
@@ -276,6 +279,17 @@ impl Plan {
             crowded: rng.permille(100),
             hand_overs: rng.pick(&[0, 1, 7, 7, 1_000_000]),
         }
+    }
+
+    /// Turns on everything that the first client's cache needs. Faults can still disable it.
+    pub fn make_sticky(&mut self, rng: &mut Random) {
+        let fencing = rng.pick(&[Fencing::Confirmed, Fencing::OneRoundTrip]);
+        self.sticky = Some(if self.mode.is_fenced() { fencing } else { Fencing::Off });
+        self.tracking = true;
+        self.hand_overs = self.hand_overs.max(1);
+        self.wait_queue |= 1;
+        // The first node of several may stay unable to notify.
+        self.plain &= u8::from(self.nodes > 2);
     }
 
     pub fn caches(&self, c: usize) -> bool {

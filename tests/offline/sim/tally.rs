@@ -37,9 +37,9 @@ tally! {
     released,
     /// Local handoffs between the callers of one client.
     handed_over,
-cache_hits,
-/// Signals to a holder that another request waits.
-wanted,
+    cache_hits,
+    /// Signals to a holder that another request waits.
+    wanted,
     adopted,
     /// Kept-alive locks that were seen to outlive a minority of nodes.
     survived,

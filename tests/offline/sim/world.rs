@@ -108,6 +108,9 @@ impl World {
         let mut rng = Random(seed);
         let mut plan = Plan::draw(mode, seed & COMPANY != 0, &mut rng);
         plan.caching = seed & CACHING != 0;
+        if seed & STICKY == STICKY {
+            plan.make_sticky(&mut rng);
+        }
         let mut world = Self {
             seed,
             rng,
@@ -295,6 +298,9 @@ pub const COMPANY: u64 = 1 << 62;
 
 /// The bit of a seed with which some clients use the lease cache and watch their locks.
 pub const CACHING: u64 = 1 << 63;
+
+/// The bits of a seed with which most requests come from one caching client, so hits are frequent.
+pub const STICKY: u64 = CACHING | 1 << 61;
 
 /// The time limit of `World::until`. It exceeds the longest reconnection backoff, which is 30 s.
 const BOUND: u64 = 120_000 * MS;

@@ -42,6 +42,9 @@ impl World {
         if self.plan.caching && self.rng.permille(150) {
             self.watch(c);
         }
+        if self.plan.sticky.is_some_and(|fencing| self.act_sticky(c, fencing)) {
+            return;
+        }
         if self.plan.to_the_end {
             let over = |hold: &Hold| !hold.is_believed(self.now);
             if let Some(i) = self.clients[c].holds.iter().position(over) {
@@ -89,32 +92,6 @@ impl World {
             }
             (0, 1..4) if roll < 92 => self.acquire(c),
             _ => {}
-        }
-    }
-
-    /// Releases an exclusive lock and requests it again, which may hit the cache. Among all lock kinds,
-    /// that rarely happens by chance. Returns `false` if the client has other requests or locks.
-    fn retake(&mut self, c: usize) -> bool {
-        let lock = match (&*self.clients[c].pending, &*self.clients[c].holds) {
-            ([], []) if !matches!(self.plan.mode, Mode::Deleted) => Lock::on(0),
-            ([], &[hold]) if hold.lock.kind == LockKind::Exclusive => {
-                self.release(c, 0, true);
-                hold.lock
-            }
-            _ => return false,
-        };
-        let ttl = self.longest_ttl();
-        let care = self.care(ttl);
-        self.ask(c, lock, ttl, None, Duration::ZERO, care);
-        true
-    }
-
-    /// Asks for the wanted signal of the client's latest lock that can have one.
-    fn watch(&mut self, c: usize) {
-        let (now, client) = (self.clients[c].time(self.now), &mut self.clients[c]);
-        if let Some(hold) = client.holds.iter().rfind(|hold| hold.watched) {
-            client.engine.watch(now, hold.lease);
-            self.carry(c);
         }
     }
 

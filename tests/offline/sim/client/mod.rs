@@ -4,6 +4,7 @@
 //! reaches the end of the validity, it is notified of a loss, or it releases the lock.
 
 mod adoption;
+mod caching;
 mod callers;
 mod driver;
 mod lock_kinds;
