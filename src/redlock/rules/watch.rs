@@ -62,7 +62,9 @@ impl Watch {
     pub fn key_read(&mut self, node: NodeId, has_waiter: bool, is_tracked: bool) {
         self.is_recalled |= has_waiter;
         if !is_tracked {
+            // The node is polled from now on, so a notification during the read needs no other read.
             self.tracking.remove(node);
+            self.current.insert(node);
         }
     }
 
@@ -80,8 +82,11 @@ impl Watch {
     /// because another read would cost the waiter a round trip. It does not recall the lock while a
     /// read is unanswered, because the change may then predate that read.
     pub fn queue_changed(&mut self, node: NodeId) {
-        self.is_recalled |= self.tracking.without(self.reading).contains(node);
-        self.invalidate(node.into());
+        // On a polled node, the change may be this client's own clean-up after a read.
+        if self.tracking.contains(node) {
+            self.is_recalled |= !self.reading.contains(node);
+            self.invalidate(node.into());
+        }
     }
 
     /// Forgets `node`, whose connection has closed.

@@ -45,6 +45,8 @@ pub struct Server {
     pub is_full: bool,
     /// The latest key that a script has written, even without changing it, for a model of key tracking.
     pub touched: Option<Vec<u8>>,
+    /// The absent wait queue that was last created and deleted again, to end its tracking.
+    pub touched_queue: Option<Vec<u8>>,
 }
 
 impl Server {
@@ -64,6 +66,7 @@ impl Server {
             has_compare_commands: false,
             is_full: false,
             touched: None,
+            touched_queue: None,
         }
     }
 

@@ -26,17 +26,21 @@ pub(crate) fn tracked_names(server: &Server) -> usize {
 }
 
 #[test]
-fn waiter_that_leaves_removes_the_name_of_an_absent_key_from_the_tracking_table() {
+fn waiter_that_leaves_removes_the_names_of_absent_keys_from_the_tracking_table() {
     let server = Server::builder().start().unwrap();
     if lacks(&server, TRACKING) {
         return;
     }
     let mut watcher = TcpStream::connect((Ipv4Addr::LOCALHOST, server.port())).unwrap();
-    write!(watcher, "HELLO 3\r\nCLIENT TRACKING ON\r\nPTTL {KEY}\r\n").unwrap();
-    wait_until("the name is tracked", || tracked_names(&server) == 1);
-    let (script, ticket) = (Script::Queue.source(), "1".repeat(40));
-    server.command(&["EVAL", script, "2", KEY, QUEUE_KEY, "leave", &ticket, ""]).unwrap();
-    assert_eq!((tracked_names(&server), server.get(KEY).unwrap()), (0, None));
+    for memory in ["0", "1"] {
+        server.command(&["CONFIG", "SET", "maxmemory", memory]).unwrap();
+        write!(watcher, "HELLO 3\r\nCLIENT TRACKING ON\r\nMGET {KEY} {QUEUE_KEY}\r\n").unwrap();
+        wait_until("the names are tracked", || tracked_names(&server) == 2);
+        let (script, ticket) = (Script::Queue.source(), "1".repeat(40));
+        server.command(&["EVAL", script, "2", KEY, QUEUE_KEY, "leave", &ticket, ""]).unwrap();
+        let values = [KEY, QUEUE_KEY].map(|key| server.get(key).unwrap());
+        assert_eq!((tracked_names(&server), values), (0, [None, None]), "maxmemory {memory}");
+    }
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn watch_is_silent_and_leaves_nothing(nodes: &Nodes) {
         assert!(!guard.wanted().wait_until(Instant::now() + ms(300)));
         let commands = (0..nodes.servers().len()).flat_map(|it| nodes.take_commands(it));
         let commands: Vec<_> = commands.collect();
-        let reads = commands.iter().filter(|it| it.contains("\"MGET\"") && it.contains(QUEUE_KEY));
+        let reads = commands.iter().filter(|it| is_read(it));
         assert_eq!(reads.count(), nodes.urls.len(), "{commands:#?}");
         drop(guard);
         assert_eq!(locker.flush(LIMIT), 0);
@@ -138,4 +138,32 @@ fn full_node_tracks_no_name_of_a_lock_that_it_refuses(nodes: &Nodes) {
     drop(guard);
     assert_eq!(locker.flush(LIMIT), 0);
     assert_no_residue(nodes);
+}
+
+on_nodes!(node_that_fills_during_a_hold_tracks_no_name_afterwards: plain);
+fn node_that_fills_during_a_hold_tracks_no_name_afterwards(nodes: &Nodes) {
+    if !nodes.can_track() {
+        return;
+    }
+    let (locker, full) = (connect(nodes.builder()), &nodes.servers()[0]);
+    for request in requests(&locker) {
+        let guard = request.acquire().unwrap();
+        test_support::all_have(nodes.servers(), KEY);
+        full.command(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
+        let (started, wanted) = (Instant::now(), guard.wanted());
+        assert!(!wanted.wait_until(started + ms(300)));
+        // The full node has no queue to track, so it is read four times a second.
+        let reads = nodes.take_commands(0).into_iter().filter(|it| is_read(it)).count();
+        assert!(reads as u128 <= 1 + started.elapsed().as_millis() / 250, "{reads} reads");
+        drop(guard);
+        assert_eq!(locker.flush(LIMIT), 0);
+        assert_no_residue(nodes);
+        full.command(&["CONFIG", "SET", "maxmemory", "0"]).unwrap();
+        nodes.take_commands(0);
+    }
+}
+
+/// Returns `true` if `command` is a watch's read of [`RESOURCE`].
+fn is_read(command: &str) -> bool {
+    command.contains("\"MGET\"") && command.contains(QUEUE_KEY)
 }

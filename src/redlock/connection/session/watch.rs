@@ -86,7 +86,8 @@ impl Session {
         true
     }
 
-    /// Makes the node forget that it tracks the absent lock `key`, and deletes an empty queue.
+    /// Makes the node forget that it tracks the lock `key` or its queue, whichever is absent. Also
+    /// deletes an empty queue.
     pub fn untrack(&mut self, now: Time, key: &[u8], deadline: Time) {
         // Any `leave` with a ticket does both.
         self.leave_queues(now, [key], Ticket::new(0, 0, 1), Caller::None, deadline);
@@ -108,8 +109,9 @@ impl Session {
                 reading.has_waiter = waiters.iter().flatten().any(|it| Some(*it) != watcher.ticket);
                 reading.is_tracked =
                     watcher.tracks && waiters.is_some() && self.sends_notifications();
-            } else if watcher.tracks {
-                // No release cleans up here.
+            }
+            // No release ends the tracking of an absent key. A full node cannot create the queue.
+            if watcher.tracks && (reading.lacks_lock || waiters.is_none()) {
                 self.untrack(now, &key, now.after(watcher.timeout));
             }
         }

@@ -32,7 +32,7 @@ impl QueueCall {
             return without_queue(server);
         }
         let is_leaving = self.waiter().is_none() && self.ticket != Ticket::NONE;
-        if is_leaving && !server.is_full && server.live(now, &self.key).is_none() {
+        if is_leaving && server.live(now, &self.key).is_none() {
             server.touched = Some(self.key.clone());
         }
         if server.live(now, &self.queue).is_some() {
@@ -43,6 +43,7 @@ impl QueueCall {
         }
         let stored = server.queues.remove(&self.queue).filter(|(_, until)| now <= *until);
         if stored.is_none() && self.waiter().is_none() {
+            server.touched_queue = is_leaving.then(|| self.queue.clone());
             return without_queue(server);
         }
         let (mut queue, until) = stored.unwrap_or_else(|| (Queue::default(), now));

@@ -145,9 +145,10 @@ impl World {
             self.output(receiver, &push);
         }
         // The first letter of every key is the name of its lock.
-        let touched = self.nodes[n].server.touched.take();
+        let server = &mut self.nodes[n].server;
+        let touched = [server.touched.take(), server.touched_queue.take()];
         self.invalidate(n, |node, tracked| {
-            touched.as_ref() == Some(&tracked.name)
+            touched.iter().flatten().any(|name| *name == tracked.name)
                 || keys.iter().any(|key| key[0] == tracked.name[0])
                     && node.state(now, &tracked.name, tracked.role) != tracked.state
         });

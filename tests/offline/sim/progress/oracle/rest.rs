@@ -46,8 +46,7 @@ impl World {
         }
         self.oracle.is_finished = true;
         // A join creates the lock's key before the waiter tracks it. If joins fail, the waiter
-        // tracks a key that may be absent, and no command makes a server forget such a name.
-        // The same happens to the queue of a holder that starts to watch a node that has filled since.
+        // tracks a key that may be absent, and has no queue to leave.
         let has_filled = self.plan.fills_memory();
         for n in 0..self.nodes.len() {
             let (node, now) = (&self.nodes[n], time(self.now));
@@ -55,11 +54,11 @@ impl World {
             let queues =
                 node.server.queues.iter().map(|(name, (_, until))| ("queue", name, *until));
             let markers = node.server.queue_markers.iter().map(|(name, it)| ("marker", name, *it));
-            let names = node.tracked.iter().filter(|_| !has_filled);
             // Only its own leave removes the name of an absent key that a waiter has tracked.
             let is_killed = |l: &usize| {
                 matches!(self.processes[self.links[*l].process].life, Life::Killed { .. })
             };
+            let names = node.tracked.iter().filter(|it| !(has_filled && it.name.len() == 1));
             let names = names.filter(|it| !(it.name.len() == 1 && it.links.iter().all(is_killed)));
             let names = names.map(|tracked| ("tracked name", &tracked.name, now));
             let left = keys.chain(queues).chain(markers).chain(names);
