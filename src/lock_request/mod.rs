@@ -328,9 +328,10 @@ impl<'a, L> LockRequest<'a, L> {
             supervision: keep_alive
                 .map_or(Supervision::Holder, |_| Supervision::Engine { keep_alive }),
             fencing: self.fencing.unwrap_or(config.fencing),
-            lease_cache: Ttl::round_up(
-                self.lease_cache.unwrap_or(config.lease_cache).min(ttl.duration()),
-            ),
+            lease_cache: match self.lease_cache.unwrap_or(config.lease_cache) {
+                Duration::ZERO => Ttl::NONE,
+                idle => Ttl::round_up(idle).min(ttl),
+            },
         })
     }
 

@@ -122,6 +122,7 @@ impl<T> Completion<T> {
     /// Polls for the result. Yields `None` if the [`Promise`] was dropped or the result was already
     /// taken.
     #[allow(clippy::needless_pass_by_ref_mut)] // matches `Future::poll`
+    #[inline]
     pub(crate) fn poll(&self, context: &mut Context<'_>) -> Poll<Option<T>> {
         let mut state = self.lock();
         match &mut *state {
@@ -139,6 +140,7 @@ impl<T> Completion<T> {
     /// Stops waiting for the result. Returns `Ready`, with any result not yet taken, if the wait
     /// had already ended. Otherwise returns `Pending`, and a later [`Promise::offer`] hands the
     /// result back to the sender.
+    #[inline]
     pub(crate) fn abandon(&self) -> Poll<Option<T>> {
         let before = mem::replace(&mut *self.lock(), State::Done(None));
         match before {

@@ -131,6 +131,7 @@ impl Handle {
     ///
     /// For a blocking caller this may block until the result is ready. It can also return earlier,
     /// so the caller must still wait on `answer`.
+    #[inline]
     pub(crate) fn request<T>(&self, message: Message, answer: &Completion<T>, caller: CallerKind) {
         match caller {
             _ if self.is_inherited() => {}

@@ -190,6 +190,7 @@ impl Held {
     }
 
     /// Wakes all threads and tasks that wait for news.
+    #[inline(always)] // Every release calls this, usually with nobody to wake.
     fn notify(&self, mut state: MutexGuard<'_, State>) {
         let wakers =
             state.wakers.as_mut().map(|it| it.iter_mut().filter_map(Option::take).collect());
