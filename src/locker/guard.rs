@@ -88,8 +88,10 @@ impl LockGuard {
     /// While the lock is watched, the [lost signal](Self::lost_signal) also reports deleted keys
     /// without waiting for an extension.
     ///
-    /// The watch sends each node three commands per resource, and repeats them after each change of
-    /// the lock. A node that cannot [notify](crate::Builder::tracking) is read four times a second.
+    /// Each watching guard sends every node three commands per resource. It repeats them after each
+    /// change of the lock, at most 100 times a second. Any holder's acquire, extension or release
+    /// is such a change, so watching is expensive for a lock with many readers or permits. A guard
+    /// reads a node that cannot [notify](crate::Builder::tracking) four times a second.
     ///
     /// # Examples
     ///
