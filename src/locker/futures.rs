@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use super::guard::LockGuard;
+use super::{budget::Charge, guard::LockGuard};
 use crate::{
     driver::clock,
     error::{AcquireError, ExtendError, InvalidRequest, LostReason, ReleaseError},
@@ -61,6 +61,7 @@ pub struct Acquire {
     acquisition: Arc<Acquisition>,
     /// The request's parameters, without the resource name, which `acquisition` stores.
     spec: Spec<'static>,
+    charge: Charge,
 }
 
 impl Acquire {
@@ -93,7 +94,7 @@ impl Acquire {
                 Spec::default()
             }
         };
-        Self { handle: handle.clone(), acquisition, spec }
+        Self { handle: handle.clone(), acquisition, charge: Charge::new(spec.is_cached()), spec }
     }
 
     pub(super) fn wait(mut self) -> Result<LockGuard, AcquireError> {
@@ -147,6 +148,7 @@ impl Future for Acquire {
     type Output = Result<LockGuard, AcquireError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        ready!(self.charge.poll_pay(context));
         let guard = ready!(self.poll_unchecked(context))?;
         if delivery::is_acceptable(&self.spec, guard.validity()) {
             return Poll::Ready(Ok(guard));

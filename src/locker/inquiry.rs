@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use super::Locker;
+use super::{Locker, budget::Charge};
 use crate::{
     error::AcquireError,
     service::{Answered, CallerKind, Completion, Handle, Message, Promise},
@@ -61,9 +61,10 @@ impl Locker {
     /// together, and none has a place in the wait queue. They can miss a brief release, and never see
     /// a lock that passes from waiter to waiter as free.
     ///
-    /// The nodes [notify](crate::Builder::tracking) the locker of a release. It also reads them four
-    /// times a second, however many callers wait for the resource. Each read recalls the lock from any
-    /// [lease cache](crate::Builder::lease_cache).
+    /// The nodes [notify](crate::Builder::tracking) the locker of a release. It also reads them
+    /// when a call starts or times out, and four times a second in between. The callers that wait
+    /// for one resource share these reads. Each read recalls the lock from any [lease
+    /// cache](crate::Builder::lease_cache).
     ///
     /// # Errors
     ///
@@ -97,8 +98,7 @@ impl Locker {
         resource: R,
         timeout: Duration,
     ) -> impl Future<Output = Result<(), AcquireError>> + Send + 'static + use<R> {
-        let asked = self.ask(resource.as_ref(), Some(timeout), CallerKind::Task);
-        asked.freed()
+        self.ask(resource.as_ref(), Some(timeout), CallerKind::Task).freed()
     }
 
     fn ask(&self, resource: &[u8], timeout: Option<Duration>, kind: CallerKind) -> Asked {
@@ -128,6 +128,8 @@ impl Asked {
     }
 
     async fn answered(self) -> Answered {
+        let mut charge = Charge::new(true);
+        future::poll_fn(|context| charge.poll_pay(context)).await;
         let answer = future::poll_fn(|context| self.completion.poll(context)).await;
         answer.unwrap_or(Err(AcquireError::Closed))
     }

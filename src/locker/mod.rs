@@ -3,6 +3,7 @@
 //! These types are a front end: they send messages to the event loop in `crate::service` and wait
 //! for the results.
 
+mod budget;
 mod connect;
 mod futures;
 mod guard;

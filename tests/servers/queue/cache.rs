@@ -1,12 +1,14 @@
 //! The lease cache. Its idle time exceeds the tests' limit, so only a recall frees a lock.
 
 use std::{
+    future::poll_fn,
+    pin::pin,
     sync::atomic::{AtomicBool, Ordering},
     thread,
 };
 
 use quorlock::{Fencing, FindingKind, KeepAlive, LockGuard, Locker, ShardedLocker, Stats};
-use test_support::{all_have, ms, on_all, secs, unhurried};
+use test_support::{all_have, block_on, ms, on_all, secs, unhurried};
 
 use crate::queue::{
     client::connect,
@@ -41,6 +43,34 @@ fn hits_send_nothing(nodes: &Nodes) {
     let Stats { cache_hits, acquired, released, cached, lost, .. } = stats(&locker);
     assert_eq!((cache_hits, acquired, released, cached, lost), (200, 201, 201, 0, 0));
     assert_no_residue(nodes);
+}
+
+on_nodes!(task_that_only_uses_the_cache_still_yields: in_process);
+fn task_that_only_uses_the_cache_still_yields(nodes: &Nodes) {
+    fn yields(task: impl Future<Output = ()>) -> usize {
+        let (mut task, mut polls) = (pin!(task), 0);
+        block_on(poll_fn(|context| {
+            polls += 1;
+            task.as_mut().poll(context)
+        }));
+        polls - 1
+    }
+    let Some(locker) = cached(nodes) else { return };
+    let hits = yields(async {
+        for _ in 0..3200 {
+            drop(locker.lock(RESOURCE).await.unwrap());
+        }
+    });
+    let questions = yields(async {
+        for _ in 0..3200 {
+            let answer = locker.is_locked_async(RESOURCE);
+            // This waits for the event loop, so the answer is ready.
+            assert_eq!(stats(&locker).cached, 1);
+            assert!(!answer.await.unwrap());
+        }
+    });
+    assert!(hits >= 100 && questions >= 100, "{hits} and {questions} yields");
+    assert_eq!(stats(&locker).cache_hits, 3200);
 }
 
 on_nodes!(waiter_of_any_kind_recalls_the_lease: plain, old_acl, in_process; long: sentinel, cluster);
