@@ -7,7 +7,9 @@ use std::{
     thread,
 };
 
-use quorlock::{Fencing, FindingKind, KeepAlive, LockGuard, Locker, ShardedLocker, Stats};
+use quorlock::{
+    Fencing, FindingKind, KeepAlive, LockGuard, Locker, ShardedLocker, Stats, testing::Server,
+};
 use test_support::{all_have, block_on, ms, on_all, secs, unhurried};
 
 use crate::queue::{
@@ -201,6 +203,17 @@ fn lease_ends_with_its_keys_or_its_watch(nodes: &mut Nodes) {
     assert_eq!(stats(&locker).cached, 1);
     nodes.server_mut(1).kill().unwrap();
     wait_until("the cache is empty", || stats(&locker).cached == 0);
+}
+
+on_nodes!(waiter_recalls_the_lease_after_a_slot_migration: ; long: cluster);
+fn waiter_recalls_the_lease_after_a_slot_migration(nodes: &mut Nodes) {
+    nodes.stop_monitors();
+    let Some(locker) = cached(nodes) else { return };
+    let has_queue = |server: &Server| matches!(server.get(QUEUE_KEY), Ok(Some(_)));
+    wait_until("the lock is watched", || nodes.servers().iter().any(has_queue));
+    nodes.move_slot();
+    let _guard = connect(nodes.builder().timeout(LIMIT)).lock(RESOURCE).acquire().unwrap();
+    assert_eq!(stats(&locker).cached, 0);
 }
 
 on_nodes!(idle_time_and_close_release_the_lease: plain);

@@ -162,6 +162,13 @@ impl Nodes {
         }
     }
 
+    /// Migrates the hash slot of [`KEY`] to the cluster's other master.
+    pub(crate) fn move_slot(&self) {
+        let Backend::Cluster(cluster) = &self.backend else { panic!("not a cluster node") };
+        let slot = quorlock::internal::hash_slot::slot_of(KEY.as_bytes());
+        cluster.move_slots(&[slot], 1 - cluster.owner(slot));
+    }
+
     pub(crate) fn server_mut(&mut self, index: usize) -> &mut Server {
         let Backend::Plain(servers) = &mut self.backend else { panic!("not a plain node") };
         &mut servers[index]

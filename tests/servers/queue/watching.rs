@@ -104,7 +104,7 @@ fn watch_is_silent_and_leaves_nothing(nodes: &Nodes) {
     }
 }
 
-on_nodes!(watch_resumes_after_reconnects: plain);
+on_nodes!(watch_resumes_after_reconnects: plain; long: sentinel, cluster);
 fn watch_resumes_after_reconnects(nodes: &mut Nodes) {
     nodes.stop_monitors();
     let holder = connect(nodes.builder());
