@@ -200,12 +200,15 @@ impl Report {
 
     pub fn cache(&mut self, Cache { comparisons, singles, .. }: &Cache) {
         self.section.paragraph(format!(
-"The lease cache, with an idle time of {} s and the many-key load on {} keys. Each locker owns \
+            "The lease cache, with an idle time of {} s and the many-key load on {} keys. Each locker owns \
              an equal share of the keys, and affinity is the share of its requests for those. The targets \
              for hits and recalls compare medians of {} rounds with a free acquire, which took {:.2} ms \
              and counts as one round trip.",
-cache::IDLE.as_secs(), cache::LOAD.keys(), cache::ROUNDS, millis(singles.free)
-));
+            cache::IDLE.as_secs(),
+            cache::LOAD.keys(),
+            cache::ROUNDS,
+            millis(singles.free)
+        ));
         let mut rows = Vec::new();
         for it in comparisons {
             self.section.summary_row(
