@@ -4,7 +4,7 @@ use std::{
     ffi::OsString,
     fs,
     io::{self, Write},
-    net::{Ipv4Addr, TcpListener},
+    net::{Ipv4Addr, TcpListener, UdpSocket},
     os::unix::fs::{DirBuilderExt, FileTypeExt},
     path::{Path, PathBuf},
     process::{Child, Command},
@@ -35,6 +35,8 @@ pub struct Server {
     tls: bool,
     dir: PathBuf,
     port: u16,
+    /// Keeps other test servers from answering on the port while this one is stopped.
+    reservation: Option<UdpSocket>,
     /// The server's process, or `None` after it was stopped.
     process: Option<Process>,
     /// The shell that runs the server, and that kills it and removes its directory if the test
@@ -290,9 +292,11 @@ impl Server {
     /// Starts a new server in a new directory on a free port, with `args` as extra arguments.
     fn launch(binary: PathBuf, args: Vec<OsString>, tls: bool) -> io::Result<Self> {
         let dir = new_dir()?;
-        let mut server = Self { binary, args, tls, dir, port: 0, process: None, shell: None };
+        let mut server =
+            Self { binary, args, tls, dir, port: 0, reservation: None, process: None, shell: None };
         for _ in 0..PORTS_TRIED_MAX {
-            server.port = free_port()?;
+            let (port, reservation) = free_port()?;
+            (server.port, server.reservation) = (port, Some(reservation));
             match server.run() {
                 // Another process took the port after `free_port` checked it.
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
@@ -428,20 +432,27 @@ fn new_dir() -> io::Result<PathBuf> {
     Ok(dir)
 }
 
-/// Returns a free loopback port below the ephemeral range. An ephemeral port could be taken by an
-/// outgoing connection while the server restarts.
-fn free_port() -> io::Result<u16> {
+/// Returns a free loopback port below the ephemeral range, with its reservation. An ephemeral port
+/// could be taken by an outgoing connection while the server restarts.
+fn free_port() -> io::Result<(u16, UdpSocket)> {
     let mut last = Err(io::ErrorKind::AddrInUse.into());
     for _ in 0..PORTS_TRIED_MAX {
         let mut random = [0; 2];
         getrandom::fill(&mut random)?;
         let port = 10_000 + u16::from_le_bytes(random) % 22_000;
-        last = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map(|_| port);
+        last = reserve(port).map(|reservation| (port, reservation));
         if last.is_ok() {
             break;
         }
     }
     last
+}
+
+/// Reserves the TCP `port` among the test servers of all processes, by binding its UDP counterpart.
+fn reserve(port: u16) -> io::Result<UdpSocket> {
+    let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, port))?;
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+    Ok(reservation)
 }
 
 fn has_ipv6() -> bool {
@@ -458,3 +469,15 @@ const PORTS_TRIED_MAX: u32 = 20;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const PORT_RETRY_DELAY: Duration = Duration::from_millis(100);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_of_a_stopped_server_is_not_reused() {
+        let mut server = Server::start().unwrap();
+        server.kill().unwrap();
+        assert_eq!(reserve(server.port()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
+}
