@@ -20,9 +20,9 @@ struct Terminal {
 impl Terminal {
     fn start(test: &str, servers: &Servers) -> Option<Self> {
         let scratch = Scratch::new(test);
-        let mut script = Command::new("script");
+        let mut script = with_nodes(servers, Command::new("script"));
         script.args(["-qefc", "exec bash --norc --noprofile --noediting -i", "seen"]);
-        script.env("QUORLOCK_NODES", servers.tcp_urls().join(",")).env("PS1", "$ ");
+        script.env("PS1", "$ ");
         script.env("Q", env!("CARGO_BIN_EXE_quorlock")).current_dir(scratch.path(""));
         script.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let Ok(mut child) = script.spawn() else {

@@ -228,9 +228,13 @@ fn idle_time_and_close_release_the_lease(nodes: &Nodes) {
 on_nodes!(cache_is_bounded_and_stops_without_locality: single);
 fn cache_is_bounded_and_stops_without_locality(nodes: &mut Nodes) {
     nodes.stop_monitors();
-    let Some(locker) = cached(nodes) else { return };
+    if !nodes.can_track() {
+        return;
+    }
+    // A lease stays cached for an eighth of its TTL, which must outlast the test.
+    let locker = connect(nodes.builder().ttl(TTL * 100).lease_cache(TTL * 100));
     let lock = |name: String| drop(locker.lock(name).acquire().unwrap());
-    (0..1000).for_each(|index| lock(format!("once/{index}")));
+    (0..=1000).for_each(|index| lock(format!("once/{index}")));
     assert_eq!(stats(&locker).cached, 16 + 985 / 127);
     (0..3 * 1500).for_each(|index| lock(format!("thrice/{}", index / 3)));
     assert_eq!((stats(&locker).cached, locker.flush(LIMIT)), (1024, 0));
