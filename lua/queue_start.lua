@@ -7,10 +7,8 @@ if ARGV[1] == 'leave' and tonumber(ARGV[2]) ~= 0 then
     if redis.pcall('PTTL', KEYS[i]) == -2 then
       -- A full server refuses only a script's first write, and never DEL.
       redis.pcall('DEL', KEYS[i])
-      local reply = redis.pcall('SET', KEYS[i], '', 'NX', 'PX', 1000)
-      if reply and reply.ok then
-        redis.call('DEL', KEYS[i])
-      end
+      redis.pcall('SET', KEYS[i], '', 'NX', 'PX', 1000)
+      redis.pcall('DEL', KEYS[i])
     end
   end
 end
