@@ -150,8 +150,9 @@ impl Engine {
 
     /// Acts on the `verdict` of the nodes' vote on an acquire. It does one of three things:
     ///
-    /// - Starts the confirmation round. - Grants the lock to request `by`. - Releases the keys of
-    /// the failed attempt, and then retries or fails the request.
+    /// - Starts the confirmation round.
+    /// - Grants the lock to request `by`.
+    /// - Releases the keys of the failed attempt, and then retries or fails the request.
     pub(super) fn settle_claim(&mut self, now: Time, id: LeaseId, by: RequestId, verdict: Verdict) {
         let Some(lease) = self.leases.get_mut(id) else {
             return;
