@@ -109,7 +109,9 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 31] = [
+const HAZARDS: [(u64, Scene); 32] = [
+    // A thawed waiter does not know that it has left the queue, so a holder cannot hear of it yet.
+    (11_021_912_831_075_754_402, Scene::Frozen),
     // A cache starts to watch only after several ordinary handoffs.
     (11_021_892_915_479_555_076, Scene::Crowd),
     // One write leaves a locker's readers in single file.

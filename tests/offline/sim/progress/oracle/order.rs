@@ -89,7 +89,7 @@ impl World {
     /// Returns for how long waiter `c` may be absent from the queues on one occasion.
     ///
     /// A waiter that no notice reaches can miss its call, and returns with its next check.
-    fn absence(&self, c: usize) -> u64 {
+    pub(super) fn absence(&self, c: usize) -> u64 {
         let unnoticed = self.stagger(c).saturating_sub(CALL);
         self.step()
             + if self.plan.lacks_channels() { unnoticed } else { 0 }

@@ -75,7 +75,11 @@ impl World {
             let peers = self.rivals(other).map(|it| &self.callers[it]);
             let peers = peers.filter(|it| it.habit.process == habit.process);
             let since = peers.fold(wait.requested_at, |since, peer| since.max(peer.rested_at));
-            Some(since.max(self.running_since(other).filter(|_| is_queued)?) + self.step())
+            // While it was frozen, a client that may not publish can have removed it without notice.
+            let running_since = self.running_since(other).filter(|_| is_queued)?;
+            let absence =
+                if running_since > wait.requested_at { self.absence(other) } else { self.step() };
+            Some((since + self.step()).max(running_since + absence))
         };
         Some(self.rivals(c).filter_map(joined_at).min()?.max(running_since))
     }
