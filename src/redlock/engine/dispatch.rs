@@ -388,6 +388,11 @@ impl Engine {
             self.requeue_release(now, node, command);
             return self.session(node).schedule_retry(now);
         }
+        // A release that does not find its key leaves the queue alone.
+        if is_release && matches!(vote, Vote::Refused) && lease.was_watched() {
+            let overdue = lease.overdue(now, self.settings.connect_timeout);
+            self.sessions[node.index()].serve_queues(now, lease.keys(), overdue);
+        }
         let is_forbidden = is_release && error == Some(ServerError::KeyDenied);
         if is_forbidden && lease.retry_release_later(now, node, self.settings.drift) {
             lease.release_delayed(node, vote);

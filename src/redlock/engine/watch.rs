@@ -40,6 +40,8 @@ pub(super) struct Watched {
     due: Option<Time>,
     /// The nodes that were read in the latest `READ_INTERVAL`, and the end of that interval.
     resting: (NodeSet, Time),
+    /// The nodes that were ever read, and so may have an empty queue.
+    read: NodeSet,
     /// The nodes on which other data under a watched name is too large to read.
     unreadable: NodeSet,
     /// The nodes that have granted the lock, but on which a read has not found it.
@@ -157,7 +159,8 @@ impl Engine {
         let Some((lease, watched)) = self.leases.get(id).zip(by_slot.get_mut(&id.slot())) else {
             return;
         };
-        let Watched { watch, signal, resting, poll_at, queues, unreadable, absent, .. } = watched;
+        let Watched { watch, signal, resting, poll_at, queues, read, unreadable, absent, .. } =
+            watched;
         *absent = absent.within(lease.watchable());
         let has_signal = *signal != Signal::Off;
         if watch.is_recalled() && !has_signal {
@@ -187,6 +190,7 @@ impl Engine {
             // Only the release of a locker that uses the queue deletes an empty one.
             let watcher = watcher(id, lease, self.settings.wait_queue, timeout);
             resting.0.insert(node);
+            read.insert(node);
             watch.read_sent(node);
             if !session.watch(now, lease.keys(), watcher) {
                 watch.key_read(node, false, false);
@@ -206,8 +210,10 @@ impl Engine {
             self.watches.by_name.remove(&(*hash, id.slot()));
         }
         self.watches.timers.reset(id.slot());
-        let lease = self.leases.get(id).filter(|it| !matches!(it.phase(), Phase::Releasing { .. }));
-        self.delete_empty_queues(now, id, lease.map(Lease::watchable).unwrap_or_default());
+        match self.leases.get_mut(id).filter(|it| matches!(it.phase(), Phase::Releasing { .. })) {
+            Some(lease) if self.settings.wait_queue => lease.mark_watched(),
+            _ => self.delete_empty_queues(now, id, watched.read),
+        }
     }
 
     /// Deletes the queues of lease `id` on `nodes` if they are empty, which ends their tracking.

@@ -15,6 +15,7 @@ pub(super) struct Retention {
     cache_millis: u32,
     is_forbidden: bool,
     is_idle: bool,
+    was_watched: bool,
 }
 
 impl Retention {
@@ -43,6 +44,15 @@ impl Lease {
 
     pub fn forbid_idling(&mut self) {
         self.hold.retention.is_forbidden = true;
+    }
+
+    /// Returns `true` if a watch has ended that may have left empty queues for the release to delete.
+    pub fn was_watched(&self) -> bool {
+        self.hold.retention.was_watched
+    }
+
+    pub fn mark_watched(&mut self) {
+        self.hold.retention.was_watched = true;
     }
 
     /// Returns until when the cache may keep the lease if it is released at `now`. After that, it

@@ -197,6 +197,32 @@ fn cache_hits_do_not_advance_the_next_timeout() {
     }
 }
 
+/// The deletion and the end of the lock cross, so no read shows that the key is gone.
+#[test]
+fn watch_leaves_no_queue_on_a_node_that_has_lost_the_lock() {
+    let ends: [fn(&mut World, LeaseId); 2] = [
+        |world, lease| world.release(lease),
+        |world, lease| {
+            world.extended_by_all(lease).unwrap();
+            world.engine.detach(world.now, lease);
+            world.carry();
+        },
+    ];
+    for (index, end) in ends.into_iter().enumerate() {
+        let mut world = world();
+        let lease = world.acquired_by(watched("r")).lease;
+        world.engine.watch(world.now, lease);
+        world.carry();
+        world.settle();
+        let queues = |world: &World| world.nodes.iter().map(|it| it.queues.len()).sum();
+        assert_eq!(3_usize, queues(&world));
+        world.nodes[2].keys.clear();
+        end(&mut world, lease);
+        world.settle();
+        assert_eq!(0_usize, queues(&world), "{index}");
+    }
+}
+
 /// No timer runs while the process is paused.
 #[test]
 fn cached_lease_is_not_used_after_a_pause() {
