@@ -50,7 +50,7 @@ matrix: setup-tests
 fuzz:
 	SECONDS_EACH=$(or $(SECONDS),60) TARGET="$(TARGET)" RECORD="$(RECORD)" scripts/fuzz.sh
 
-# Measures everything, beside a bare loop and beside other libraries, and writes BENCHMARKS.md. Half an hour, on a
+# Measures everything, beside a bare loop and beside other libraries, and writes BENCHMARKS.md. 45 minutes, on a
 # machine that has nothing else to do; `make bench MODE=quick` shows only that everything runs.
 bench: setup
 	scripts/bench.sh $(MODE)

@@ -4,7 +4,7 @@
 #   scripts/bench.sh [quick|build] [NAME]...
 #   scripts/bench.sh page
 #
-# Takes about half an hour on a machine that has nothing else to do; `quick` takes a few minutes, and shows only
+# Takes about 45 minutes on a machine that has nothing else to do; `quick` takes a few minutes, and shows only
 # that everything runs. With names, only those benchmarks run, and the page keeps its other sections.
 # `build` only builds, and `page` only reassembles the page. A failed benchmark does not stop the others.
 set -euo pipefail
