@@ -232,8 +232,9 @@ end
 
 -- A waiter that returns with its old rank can cut a called group in two. Whoever is older than the last one admitted may
 -- still join the holders, or distant waiters would be cut off each time. Each such claim lowers that ticket, so they end.
+-- The last one admitted may claim again, because a new reservation can arrive between its claim and its acquire.
 -- A ticket that starts with 9 belongs to a try, and says nothing about its arrival.
-if own_entry and is_listed and ticket < queue.ticket and queue.ticket < '9' and has_room_for(own_entry) then
+if own_entry and is_listed and ticket <= queue.ticket and queue.ticket < '9' and has_room_for(own_entry) then
   own_notice = place(0, true, true)
 end
 

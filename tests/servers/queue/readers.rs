@@ -1,8 +1,10 @@
 //! Shared locks in the queue.
 
 use std::{
-    sync::{Arc, RwLock},
+    mem,
+    sync::{Arc, Mutex},
     thread,
+    time::Duration,
 };
 
 use test_support::{
@@ -78,9 +80,27 @@ fn readers_are_admitted_when_the_writer_before_them_gives_up(nodes: &Nodes) {
 on_nodes!(distant_reader_follows_a_later_one_past_a_returning_writer: single);
 
 fn distant_reader_follows_a_later_one_past_a_returning_writer(nodes: &Nodes) {
-    let link = Arc::new(RwLock::new(()));
+    pass_a_returning_writer(nodes, Duration::ZERO);
+}
+
+// The writer restores its reservation between the reader's claim and its acquire.
+on_nodes!(distant_reader_claims_again_if_its_acquire_is_late: single);
+
+fn distant_reader_claims_again_if_its_acquire_is_late(nodes: &Nodes) {
+    pass_a_returning_writer(nodes, secs(1));
+}
+
+/// Delays the reader's first acquire after the writer's return by `lag`.
+fn pass_a_returning_writer(nodes: &Nodes, lag: Duration) {
+    let link = Arc::new(Mutex::new(Duration::ZERO));
     let gate = Arc::clone(&link);
-    let forward = move |_: &Command| gate.read().map(|_open| Act::Forward).unwrap();
+    let forward = move |command: &Command| {
+        let mut lag = gate.lock().unwrap();
+        if command[0] == b"EVALSHA" && command[2] == b"1" {
+            thread::sleep(mem::take(&mut *lag));
+        }
+        Act::Forward
+    };
     let proxy = Fake::start(nodes.servers()[0].tcp_url(), forward).unwrap();
     let (locker, writer) = (connect(nodes.builder()), connect(nodes.builder().label("writer")));
     let _reader = request(&locker, Shared).acquire().unwrap();
@@ -90,7 +110,8 @@ fn distant_reader_follows_a_later_one_past_a_returning_writer(nodes: &Nodes) {
     waiters.queue(nodes, unhurried().node(proxy.url()).key_prefix(PREFIX).ttl(TTL), Shared);
     waiters.queue(nodes, nodes.builder(), Shared);
 
-    let delay = link.write().unwrap();
+    let mut delay = link.lock().unwrap();
+    *delay = lag;
     drop(write);
     waiters.expect(&[1]);
     let _write = request(&writer, Exclusive).acquire_async();

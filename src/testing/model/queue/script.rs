@@ -281,9 +281,9 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Lets the caller join the holders if a later waiter has been admitted before it.
+    /// Lets the caller join the holders if it or a later waiter was the last to be admitted.
     fn admit_passed_over(&mut self) {
-        let is_later = |(ticket, _): (Ticket, _)| self.call.ticket < ticket && !ticket.is_of_try();
+        let is_later = |(ticket, _): (Ticket, _)| self.call.ticket <= ticket && !ticket.is_of_try();
         let is_passed_over = self.is_listed && self.queue.admitted.is_some_and(is_later);
         let fits = self.own_mode.is_some_and(|mode| self.has_room_for(mode));
         if is_passed_over && fits {
