@@ -59,7 +59,10 @@ impl World {
                 matches!(self.processes[self.links[*l].process].life, Life::Killed { .. })
             };
             let names = node.tracked.iter().filter(|it| !(has_filled && it.name.len() == 1));
-            let names = names.filter(|it| !(it.name.len() == 1 && it.links.iter().all(is_killed)));
+            // The same goes for a holder that has tracked the absent queue of a full node.
+            let may_be_absent = |name: &[u8]| name.len() == 1 || has_filled;
+            let names =
+                names.filter(|it| !(may_be_absent(&it.name) && it.links.iter().all(is_killed)));
             let names = names.map(|tracked| ("tracked name", &tracked.name, now));
             let left = keys.chain(queues).chain(markers).chain(names);
             if let Some((what, name, _)) = left.filter(|(_, _, until)| now <= *until).min() {
