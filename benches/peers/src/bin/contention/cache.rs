@@ -17,7 +17,7 @@ use crate::{
     network::{NODES, Network, Topology},
     release::{self, Probe},
     support::samples::Samples,
-    workload::{self, Outcome},
+    workload::{Outcome, Tally},
 };
 
 pub const LOAD: Load = Load::Keys(600);
@@ -25,6 +25,9 @@ pub const IDLE: Duration = Duration::from_secs(1);
 pub const HOT_THREADS: usize = 64;
 /// The number of samples of each kind of single acquire.
 pub const ROUNDS: usize = 100;
+/// The number of turns into which each side of a comparison is split. The sides alternate, so that
+/// a change in the machine's speed affects both.
+pub const TURNS: u32 = 6;
 
 pub struct Cache {
     pub comparisons: [Comparison; 3],
@@ -80,8 +83,17 @@ impl Lock for Routed {
 
 pub fn measure(topology: Topology, time: Duration) -> Result<Cache> {
     let compare = |title, affinity, fencing| -> Result<_> {
-        let run = |idle| run(affinity, fencing, idle, topology, time);
-        Ok(Comparison { title, uncached: run(Duration::ZERO)?, cached: run(IDLE)? })
+        let deploy = |idle| Side::deploy(affinity, fencing, idle, topology);
+        let (mut uncached, mut cached) = (deploy(Duration::ZERO)?, deploy(IDLE)?);
+        for _ in 0..TURNS {
+            uncached.take_turn(time / TURNS)?;
+            cached.take_turn(time / TURNS)?;
+        }
+        Ok(Comparison {
+            title,
+            uncached: uncached.tally.outcome()?,
+            cached: cached.tally.outcome()?,
+        })
     };
     let comparisons = [
         compare("99 % affinity", Some(990), None)?,
@@ -93,23 +105,36 @@ pub fn measure(topology: Topology, time: Duration) -> Result<Cache> {
     Ok(Cache { comparisons, singles: singles(&network)?, hot_per_second: hot(&network, time / 4)? })
 }
 
-fn run(
-    affinity: Option<u32>,
-    fencing: Option<Fencing>,
-    idle: Duration,
-    topology: Topology,
-    time: Duration,
-) -> Result<Outcome> {
-    let servers = Servers::start(NODES)?;
-    let network = Network::to_nodes(&servers, topology)?;
-    let mut workers: Vec<Box<dyn Lock>> = Vec::new();
-    for client in 0..LOAD.clients() {
-        let locker = Locker::builder().nodes(network.redis_urls(client)).lease_cache(idle);
-        let lock = Quorlock { locker: locker.connect()?, fencing };
-        let worker = |_| Box::new(Routed { lock: lock.clone(), client, affinity }) as _;
-        workers.extend((0..LOAD.workers()).map(worker));
+/// One side of a comparison. The fields are dropped in order, so the servers outlive their clients.
+struct Side {
+    tally: Tally,
+    workers: Vec<Box<dyn Lock>>,
+    network: Network,
+    _servers: Servers,
+}
+
+impl Side {
+    fn deploy(
+        affinity: Option<u32>,
+        fencing: Option<Fencing>,
+        idle: Duration,
+        topology: Topology,
+    ) -> Result<Self> {
+        let servers = Servers::start(NODES)?;
+        let network = Network::to_nodes(&servers, topology)?;
+        let mut workers: Vec<Box<dyn Lock>> = Vec::new();
+        for client in 0..LOAD.clients() {
+            let locker = Locker::builder().nodes(network.redis_urls(client)).lease_cache(idle);
+            let lock = Quorlock { locker: locker.connect()?, fencing };
+            let worker = |_| Box::new(Routed { lock: lock.clone(), client, affinity }) as _;
+            workers.extend((0..LOAD.workers()).map(worker));
+        }
+        Ok(Self { tally: Tally::default(), workers, network, _servers: servers })
     }
-    workload::measure_workers(&mut workers, (&network, NODES), LOAD, time)
+
+    fn take_turn(&mut self, time: Duration) -> Result<()> {
+        self.tally.add_turn(&mut self.workers, (&self.network, NODES), LOAD, time)
+    }
 }
 
 fn singles(network: &Network) -> Result<Singles> {

@@ -201,11 +201,13 @@ impl Report {
     pub fn cache(&mut self, Cache { comparisons, singles, .. }: &Cache) {
         self.section.paragraph(format!(
             "The lease cache, with an idle time of {} s and the many-key load on {} keys. Each locker owns \
-             an equal share of the keys, and affinity is the share of its requests for those. The targets \
-             for hits and recalls compare medians of {} rounds with a free acquire, which took {:.2} ms \
-             and counts as one round trip.",
+             an equal share of the keys, and affinity is the share of its requests for those. Lockers \
+             with and without the cache alternate, in {} turns each. The targets for hits and recalls \
+             compare medians of {} rounds with a free acquire, which took {:.2} ms and counts as one \
+             round trip.",
             cache::IDLE.as_secs(),
             cache::LOAD.keys(),
+            cache::TURNS,
             cache::ROUNDS,
             millis(singles.free)
         ));

@@ -51,56 +51,89 @@ pub fn measure(
     time: Duration,
 ) -> Result<Outcome> {
     let mut deployment = contender.deploy(load, topology)?;
-    let nodes = (&deployment.network, deployment.running_nodes);
-    measure_workers(&mut deployment.workers, nodes, load, time)
+    let (nodes, mut tally) = ((&deployment.network, deployment.running_nodes), Tally::default());
+    tally.add_turn(&mut deployment.workers, nodes, load, time)?;
+    tally.outcome()
 }
 
-/// Measures connected workers, and counts the commands on the first `nodes` nodes of `network`.
-pub fn measure_workers(
-    workers: &mut [Box<dyn Lock>],
-    (network, nodes): (&Network, usize),
-    load: Load,
+/// The measurements of one set of workers, over one or more turns.
+#[derive(Default)]
+pub struct Tally {
+    records: Vec<Record>,
+    turns: u64,
     time: Duration,
-) -> Result<Outcome> {
-    let start = Instant::now() + WARM_UP;
-    let window = start..start + time;
-    let (records, (commands, lateness)) = run(workers, load, &window, || {
-        thread::sleep(window.start.saturating_duration_since(Instant::now()));
-        let before = network.commands_per_node(nodes);
-        network.take_lateness();
-        thread::sleep(window.end.saturating_duration_since(Instant::now()));
-        (network.commands_per_node(nodes) - before, network.take_lateness())
-    })?;
+    commands_per_node: Option<f64>,
+    lateness: Samples,
+}
 
-    let counts = || records.iter().map(|record| record.locks as f64);
-    let locks: f64 = counts().sum();
-    if locks == 0.0 || lateness.len() == 0 {
-        return Err("no lock was acquired in the measured time".into());
+impl Tally {
+    /// Measures `workers` for `time`, and counts the commands on the first `nodes` nodes of `network`.
+    pub fn add_turn(
+        &mut self,
+        workers: &mut [Box<dyn Lock>],
+        (network, nodes): (&Network, usize),
+        load: Load,
+        time: Duration,
+    ) -> Result<()> {
+        let start = Instant::now() + WARM_UP;
+        let window = start..start + time;
+        let first_seed = self.turns * workers.len() as u64;
+        let (records, (commands, lateness)) = run(workers, load, first_seed, &window, || {
+            thread::sleep(window.start.saturating_duration_since(Instant::now()));
+            let before = network.commands_per_node(nodes);
+            network.take_lateness();
+            thread::sleep(window.end.saturating_duration_since(Instant::now()));
+            (network.commands_per_node(nodes) - before, network.take_lateness())
+        })?;
+
+        self.records.resize_with(records.len(), Record::default);
+        for (total, record) in self.records.iter_mut().zip(records) {
+            total.waits.extend(record.waits);
+            total.locks += record.locks;
+            total.failed_releases += record.failed_releases;
+        }
+        if nodes > 0 {
+            *self.commands_per_node.get_or_insert(0.0) += commands;
+        }
+        self.lateness.extend(lateness);
+        self.turns += 1;
+        self.time += time;
+        Ok(())
     }
-    let mean = locks / records.len() as f64;
-    let mut waits = Samples::default();
-    records.iter().for_each(|record| waits.extend(record.waits.clone()));
-    Ok(Outcome {
-        waits: waits.sorted(),
-        locks_per_second: locks / time.as_secs_f64(),
-        shares: (counts().fold(locks, f64::min) / mean, counts().fold(0.0, f64::max) / mean),
-        commands: (nodes > 0).then_some(commands / locks),
-        failed_releases: records.iter().map(|record| record.failed_releases).sum(),
-        relay_lateness: lateness.sorted().p99(),
-    })
+
+    pub fn outcome(self) -> Result<Outcome> {
+        let Self { records, time, commands_per_node, lateness, .. } = self;
+        let counts = || records.iter().map(|record| record.locks as f64);
+        let locks: f64 = counts().sum();
+        if locks == 0.0 || lateness.len() == 0 {
+            return Err("no lock was acquired in the measured time".into());
+        }
+        let mean = locks / records.len() as f64;
+        let mut waits = Samples::default();
+        records.iter().for_each(|record| waits.extend(record.waits.clone()));
+        Ok(Outcome {
+            waits: waits.sorted(),
+            locks_per_second: locks / time.as_secs_f64(),
+            shares: (counts().fold(locks, f64::min) / mean, counts().fold(0.0, f64::max) / mean),
+            commands: commands_per_node.map(|commands| commands / locks),
+            failed_releases: records.iter().map(|record| record.failed_releases).sum(),
+            relay_lateness: lateness.sorted().p99(),
+        })
+    }
 }
 
 /// Runs all workers until the end of `window`, and calls `observe` while they run.
 fn run<T>(
     workers: &mut [Box<dyn Lock>],
     load: Load,
+    first_seed: u64,
     window: &Range<Instant>,
     observe: impl FnOnce() -> T,
 ) -> Result<(Vec<Record>, T)> {
     let exclusions: &Vec<_> = &(0..load.keys()).map(|_| Exclusion::default()).collect();
     let (records, observed) = thread::scope(|scope| {
         let mut threads = Vec::new();
-        for (seed, lock) in (0..).zip(workers) {
+        for (seed, lock) in (first_seed..).zip(workers) {
             // Fixed seeds give every contender the same think times and keys.
             let random = Random(seed);
             threads.push(scope.spawn(move || work(&mut **lock, load, random, window, exclusions)));
@@ -165,7 +198,7 @@ mod tests {
     fn lock_that_does_not_exclude_fails_the_run() {
         let mut workers: [Box<dyn Lock>; 2] = [Box::new(NoExclusion), Box::new(NoExclusion)];
         let window = Instant::now()..Instant::now() + Duration::from_millis(200);
-        let error = run(&mut workers, Load::Saturated(2), &window, || ()).err().unwrap();
+        let error = run(&mut workers, Load::Saturated(2), 0, &window, || ()).err().unwrap();
         assert!(error.to_string().contains("mutual exclusion"), "{error}");
     }
 }
