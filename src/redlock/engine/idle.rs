@@ -21,7 +21,7 @@ use crate::{
         request::Spec,
         util::{LeaseId, NodeSet, RequestId},
     },
-    types::Time,
+    types::{Time, Ttl},
 };
 
 impl Engine {
@@ -159,10 +159,12 @@ impl Engine {
     }
 
     /// Makes another locker's cache return the lock that the attempt `id` of request `by` was
-    /// refused. A try joins no queue, so the holder would not notice it.
+    /// refused. A try joins no queue, so the holder would not notice it. Any try with `lease_cache`
+    /// does this, even if its own lock could not be cached.
     pub(super) fn recall_for_try(&mut self, now: Time, id: LeaseId, by: RequestId) {
         let request = self.requests.get(by);
-        let is_caching_try = request.is_some_and(|it| it.is_try() && it.spec().is_cached());
+        let is_caching_try =
+            request.is_some_and(|it| it.is_try() && it.spec().lease_cache != Ttl::NONE);
         if is_caching_try && !self.waiting().is_held_here(by) {
             self.delete_empty_queues(now, id, self.nodes().collect());
         }

@@ -151,6 +151,22 @@ fn try_is_refused_but_a_caching_one_recalls(nodes: &Nodes) {
     assert_eq!(stats(&locker).cache_recalls, 1);
 }
 
+on_nodes!(caching_try_of_any_kind_recalls_the_lease: plain; long: sentinel, cluster);
+fn caching_try_of_any_kind_recalls_the_lease(nodes: &Nodes) {
+    let builder = nodes.builder().lease_cache(TTL);
+    let (other, local) = (connect(builder.clone()), builder.connect_local().unwrap());
+    let assert_recalls = |what: &str, succeeds: &dyn Fn() -> bool| {
+        let Some(locker) = cached(nodes) else { return };
+        wait_until(what, succeeds);
+        assert_eq!((stats(&locker).cache_recalls, locker.flush(LIMIT)), (1, 0), "{what}");
+        assert_eq!((other.flush(LIMIT), local.flush(LIMIT)), (0, 0));
+    };
+    for (index, request) in requests(&other).into_iter().enumerate() {
+        assert_recalls(&format!("try {index} succeeds"), &|| request.clone().try_acquire().is_ok());
+    }
+    assert_recalls("a local try succeeds", &|| local.lock(RESOURCE).try_acquire().is_ok());
+}
+
 on_nodes!(each_guard_has_a_higher_fencing_token: plain; long: sentinel, cluster);
 fn each_guard_has_a_higher_fencing_token(nodes: &Nodes) {
     let Some(locker) = cached(nodes) else { return };
