@@ -94,6 +94,19 @@ fn missing_persistence_is_a_remark_unless_the_restart_guard_is_off() {
 }
 
 #[test]
+fn lease_cache_that_cannot_work_is_a_remark() {
+    let server = start(Server::builder());
+    let command = || {
+        let mut command = check(&[server.tcp_url()], &[]);
+        command.env("QUORLOCK_HAND_OVERS", "0");
+        command
+    };
+    assert_eq!(found(&mut command()), (0, vec![]));
+    let remark = format!("remark no-lease-cache {}", name(&server.tcp_url()));
+    assert_eq!(found(command().env("QUORLOCK_LEASE_CACHE", "1s")), (0, vec![remark]));
+}
+
+#[test]
 fn unknown_host_is_a_fault() {
     assert_found("redis://no-such-host.invalid:6379", "fault unknown-host");
 }

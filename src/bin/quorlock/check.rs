@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::Args;
-use quorlock::{Builder, NodeReport, Report, Settings, Severity};
+use quorlock::{NodeReport, Report, Settings, Severity};
 use serde::Serialize;
 
 use crate::{
@@ -48,8 +48,10 @@ pub(crate) fn help() -> String {
 
 pub(crate) fn main(options: &Options) -> Result<u8, Failure> {
     let config = Config::load(&options.nodes, Settings::default())?;
+    // The command caches nothing, but a service that shares its configuration may.
+    let lease_cache = config.settings().lease_cache.unwrap_or_default();
     loop {
-        let reports = config.query_groups(Builder::inspect)?;
+        let reports = config.query_groups(|group| group.lease_cache(lease_cache).inspect())?;
         let mut text = String::new();
         for (group, report) in &reports {
             if options.json {
