@@ -336,7 +336,8 @@ impl LockGuard {
     ///
     /// For an exclusive lock, the value of each key is the token followed by the
     /// [label](crate::Builder::label). If the lock is [handed over](crate::Builder::hand_overs)
-    /// within a locker, consecutive guards have the same token.
+    /// within a locker or [cached](crate::Builder::lease_cache), consecutive guards have the same
+    /// token. To pass the lock to another process, use [`into_token`](Self::into_token).
     pub fn token(&self) -> &Token {
         &self.state.token
     }

@@ -146,9 +146,11 @@ impl LockRequest<'_, Locker> {
     /// round trip, and an ordinary guard is returned.
     ///
     /// Only the lock token has to match; the processes may have different
-    /// [labels](crate::Builder::label). The request must be for the same kind of lock, and the
-    /// previous holder must have given up its guard. The [fencing token](crate::FencingToken) is
-    /// not recovered, so pass it on separately.
+    /// [labels](crate::Builder::label). The request must be for the same kind of lock. The [fencing
+    /// token](crate::FencingToken) is not recovered, so pass it on separately.
+    ///
+    /// The previous holder must have passed the lock on. Never adopt a copy of [`LockGuard::token`]
+    /// after its guard was released: a later guard of that locker may hold the lock with that token.
     ///
     /// Adopting a semaphore permit takes at least two round trips if the semaphore has other
     /// holders. The permit's entry records the number of permits, so pass 1 if you do not know it.
