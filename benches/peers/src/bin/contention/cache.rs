@@ -27,7 +27,9 @@ pub const HOT_THREADS: usize = 64;
 pub const ROUNDS: usize = 100;
 /// The number of turns into which each side of a comparison is split. The sides alternate, so that
 /// a change in the machine's speed affects both.
-pub const TURNS: u32 = 6;
+pub const TURNS: u32 = 4;
+/// The cache empties between turns. Until its first leases end, it sends too few releases.
+const WARM_UP: Duration = IDLE.saturating_mul(2);
 
 pub struct Cache {
     pub comparisons: [Comparison; 3],
@@ -133,7 +135,7 @@ impl Side {
     }
 
     fn take_turn(&mut self, time: Duration) -> Result<()> {
-        self.tally.add_turn(&mut self.workers, (&self.network, NODES), LOAD, time)
+        self.tally.add_turn(&mut self.workers, (&self.network, NODES), LOAD, (WARM_UP, time))
     }
 }
 

@@ -52,7 +52,7 @@ pub fn measure(
 ) -> Result<Outcome> {
     let mut deployment = contender.deploy(load, topology)?;
     let (nodes, mut tally) = ((&deployment.network, deployment.running_nodes), Tally::default());
-    tally.add_turn(&mut deployment.workers, nodes, load, time)?;
+    tally.add_turn(&mut deployment.workers, nodes, load, (WARM_UP, time))?;
     tally.outcome()
 }
 
@@ -67,15 +67,16 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Measures `workers` for `time`, and counts the commands on the first `nodes` nodes of `network`.
+    /// Runs `workers` for `warm_up`, and then measures them for `time`. Counts the commands on the
+    /// first `nodes` nodes of `network`.
     pub fn add_turn(
         &mut self,
         workers: &mut [Box<dyn Lock>],
         (network, nodes): (&Network, usize),
         load: Load,
-        time: Duration,
+        (warm_up, time): (Duration, Duration),
     ) -> Result<()> {
-        let start = Instant::now() + WARM_UP;
+        let start = Instant::now() + warm_up;
         let window = start..start + time;
         let first_seed = self.turns * workers.len() as u64;
         let (records, (commands, lateness)) = run(workers, load, first_seed, &window, || {
