@@ -111,6 +111,7 @@ impl Engine {
                 is_at_limit.then(|| lease.local_until().min(now.after(lease.node_timeout())))?
             }
         };
+        let until = Some(until.min(lease.streak_end())).filter(|until| now < *until)?;
         let can_watch = |it: &Session| it.can_report_waiters() && it.accepts_optional_commands();
         let nodes =
             lease.watchable().filter(|node| can_watch(&self.sessions[node.index()])).collect();

@@ -73,6 +73,11 @@ impl Lease {
         self.acquired_at().after(self.round_trip() + LOCAL_MAX)
     }
 
+    /// Returns the time after which no watch can allow another handoff.
+    pub fn streak_end(&self) -> Time {
+        self.hold.streak.latest_end(self.ttl)
+    }
+
     pub fn was_handed_off(&self) -> bool {
         self.hold.streak.has_begun()
     }

@@ -31,6 +31,11 @@ impl HandoffStreak {
         (self.handoffs < limit || is_exempt) && age <= ttl.duration()
     }
 
+    /// Returns the time at which the streak ends even if its limit is lifted.
+    pub fn latest_end(self, ttl: Ttl) -> Time {
+        self.began.after(ttl.duration().min(Duration::from_micros(u32::MAX.into())))
+    }
+
     /// Returns `true` if the lock has been handed off at least once.
     pub fn has_begun(self) -> bool {
         self.handoffs > 0

@@ -197,6 +197,21 @@ fn cache_hits_do_not_advance_the_next_timeout() {
     }
 }
 
+/// Keep-alive leaves enough validity, but no request could get the lease after its streak has ended.
+#[test]
+fn lease_is_cached_only_until_one_ttl_after_its_acquire() {
+    for (held, cached) in [(TTL - ms(500), 1), (TTL + ms(500), 0)] {
+        let mut world = world();
+        let lease = world.acquired_by(Spec { lease_cache: ttl(TTL), ..kept("r", None) }).lease;
+        world.live(held);
+        world.release(lease);
+        assert_eq!(world.engine.counts().cached, cached, "{held:?}");
+        world.live(ms(501));
+        assert_eq!(world.engine.counts().cached, 0, "{held:?}");
+        assert!(world.nodes.iter().all(|node| node.keys.is_empty()), "{held:?}");
+    }
+}
+
 /// The deletion and the end of the lock cross, so no read shows that the key is gone.
 #[test]
 fn watch_leaves_no_queue_on_a_node_that_has_lost_the_lock() {

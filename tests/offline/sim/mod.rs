@@ -155,7 +155,8 @@ fn caching_and_watching_clients_among_others() {
 
 #[test]
 fn cache_hits_among_faults_and_rivals() {
-    let tally = hold_all((STICKY..).take(48).chain((STICKY + COMPANY..).take(16)));
+    let seeds = (STICKY..).take(48).chain((STICKY + COMPANY..).take(16));
+    let tally = hold_all(seeds.chain([STREAK_OUTLASTS_TTL]));
     assert!(tally.cache_hits > tally.schedules && tally.fenced > 0, "{tally}");
 }
 
@@ -233,6 +234,9 @@ const CLIENTS_ALTERNATE: u64 = 1_798_316_552_381_500_476;
 
 /// A schedule in which a tie's leader reads a wait queue, and gets a reply of the wrong type.
 const WRONG_REPLY_TO_LEADER: u64 = 1_798_504_884_147_335_778;
+
+/// A schedule in which a cached lock is released to a local waiter over one TTL after its acquire.
+const STREAK_OUTLASTS_TTL: u64 = 17_939_452_720_668_894_090;
 
 /// Schedules in which a permit is released between a waiter's join and the start of its tracking.
 const RELEASES_BEFORE_TRACKING: [u64; 2] = [6_410_058_859_127_925_496, 6_410_059_844_394_931_091];
