@@ -29,6 +29,8 @@ pub(super) struct Extensions {
     /// short on that node. That can happen if an earlier extension with a shorter TTL was never
     /// answered and runs late.
     accepts_shorter: bool,
+    /// The nodes that have granted the current extension, but assure only a shorter TTL.
+    shorter: NodeSet,
     /// `true` if the latest finished extension found no quorum.
     has_failed: bool,
 }
@@ -157,7 +159,7 @@ impl Lease {
         // If the last extension found no quorum for its whole TTL, keep-alive takes shorter steps.
         let fully_extended = self.nodes.take_fully_extended();
         extensions.accepts_shorter = !is_requested && !quorum.is_met_by(fully_extended);
-        extensions.is_requested = is_requested;
+        (extensions.is_requested, extensions.shorter) = (is_requested, NodeSet::default());
         let is_early = extensions.schedule.as_mut().is_some_and(Schedule::take_early);
         if is_requested {
             self.node_timeout = node_timeout;
@@ -183,6 +185,9 @@ impl Lease {
             vote = self.nodes.count_grant(node, quarantine, may_be_unknown);
         }
         let is_shorter = self.assured_ttl(node, round) < self.ttl;
+        if is_shorter && matches!(vote, Vote::Granted) && self.is_extending(round) {
+            self.extensions.force().shorter.insert(node);
+        }
         match vote {
             Vote::Granted if is_shorter && !self.extensions.read(|it| it.accepts_shorter) => {
                 vote = Vote::Failed(NodeError::LeftOut);
@@ -197,6 +202,22 @@ impl Lease {
         }
         if self.is_extending(round) {
             self.change.cast(node, vote);
+            self.leave_time_for_shorter_step();
+        }
+    }
+
+    /// Ends a keep-alive extension by the middle of the remaining validity if a retry could succeed
+    /// with a shorter TTL. A silent node could otherwise use up that validity.
+    fn leave_time_for_shorter_step(&mut self) {
+        let Some(extensions) = self.extensions.get().filter(|it| !it.shorter.is_empty()) else {
+            return;
+        };
+        let quorum = Quorum::of(self.nodes.all().len().try_into().unwrap_or(u8::MAX));
+        if !extensions.is_requested && quorum.is_met_by(extensions.shorter | self.change.granted())
+        {
+            let started = self.change.started();
+            let middle = started.after(self.valid_until.since(started) / 2);
+            self.change.reschedule(started, self.change.deadline().min(middle));
         }
     }
 

@@ -9,7 +9,7 @@ use quorlock::{
         request::Spec,
     },
 };
-use test_support::world::{TTL, World, kept, ms, secs, spec, votes};
+use test_support::world::{TTL, World, kept, ms, secs, spec, ttl, votes};
 
 use super::fencing::commands;
 
@@ -144,7 +144,7 @@ fn assert_runs_without_effect(world: &mut World, stray: Vec<u8>) {
 #[test]
 fn stray_extension_of_the_current_ttl_costs_no_vote() {
     let mut world = repairing(3);
-    let grant = world.acquired_by(Spec { ttl: test_support::world::ttl(TTL / 2), ..spec("r") });
+    let grant = world.acquired_by(Spec { ttl: ttl(TTL / 2), ..spec("r") });
     world.extended_by(grant.lease, &[0, 1]).unwrap();
     cut_off(&mut world, 2);
     world.live(ms(500));
@@ -164,6 +164,26 @@ fn keep_alive_takes_shorter_steps_if_it_needs_a_node_with_a_shorter_stray() {
         assert_survives_first_node(world, &grant);
         assert!(world.engine.valid_until(grant.lease).since(world.now) < TTL / 10);
     });
+}
+
+/// Waiting out a long node timeout would leave no validity for them.
+#[test]
+fn silent_node_does_not_prevent_the_shorter_steps() {
+    for node_timeout in [ms(50), TTL / 2, TTL] {
+        for_each_kind(|world, spec| {
+            let grant = world.acquired_by(spec);
+            world.live(ms(1));
+            world.extend(grant.lease, TTL / 10).unwrap();
+            cut_off(world, 2);
+            world.live(ms(100));
+            world.engine.extend(world.now, grant.lease, ttl(TTL), node_timeout).unwrap();
+            world.carry();
+            world.live(ms(100));
+            assert!(world.engine.valid_until(grant.lease).since(world.now) > TTL / 2);
+            (0..20).for_each(|_| world.live_on(&[1, 2], TTL / 10));
+            assert_eq!(world.lost(grant.lease), None, "{node_timeout:?}");
+        });
+    }
 }
 
 #[test]

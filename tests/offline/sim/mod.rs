@@ -139,7 +139,8 @@ fn exclusive_locks() {
 
 #[test]
 fn all_lock_kinds() {
-    let tally = hold_all((COMPANY..).take(48).chain(RELEASES_BEFORE_TRACKING));
+    let seeds = (COMPANY..).take(48).chain(RELEASES_BEFORE_TRACKING);
+    let tally = hold_all(seeds.chain([STRAY_BESIDE_SILENCE]));
     assert!(tally.permits > 0 && tally.several > 0 && tally.shared > 0, "{tally}");
     assert!(tally.claims > 0, "{tally}");
 }
@@ -237,6 +238,9 @@ const WRONG_REPLY_TO_LEADER: u64 = 1_798_504_884_147_335_778;
 
 /// A schedule in which a cached lock is released to a local waiter over one TTL after its acquire.
 const STREAK_OUTLASTS_TTL: u64 = 17_939_452_720_668_894_090;
+
+/// A schedule in which a permit needs a node with a shorter stray extension while another is silent.
+const STRAY_BESIDE_SILENCE: u64 = 6_410_238_364_616_931_139;
 
 /// Schedules in which a permit is released between a waiter's join and the start of its tracking.
 const RELEASES_BEFORE_TRACKING: [u64; 2] = [6_410_058_859_127_925_496, 6_410_059_844_394_931_091];
