@@ -215,8 +215,8 @@ impl Locker {
     ///
     /// Unlike a [semaphore](Self::semaphore) permit, a slot can have a [fencing
     /// token](crate::LockRequest::fencing), and other clients can lock it by name. However, slots
-    /// are tried one at a time from a random starting point, so each occupied slot can cost an
-    /// extra round trip.
+    /// are tried one at a time in a random order, so each occupied slot can cost an extra round
+    /// trip.
     ///
     /// # Examples
     ///

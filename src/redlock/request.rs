@@ -201,6 +201,10 @@ impl Request {
         &self.slots
     }
 
+    pub fn slots_mut(&mut self) -> &mut SlotCursor {
+        &mut self.slots
+    }
+
     /// Returns the lock kind and key that the current attempt tries to acquire. A `slots` request
     /// tries one slot per attempt, so the result describes only that lock.
     pub fn target(&self) -> (LockKind, &[u8]) {

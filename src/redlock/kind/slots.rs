@@ -21,26 +21,45 @@ pub struct SlotCursor {
     current: u16,
     /// The number of slots tried in the current pass through the list.
     tried: u16,
+    /// The distance from one slot of the current pass to the next.
+    stride: u16,
+    /// The slot at which the next pass starts, if one is known to be free.
+    first: Option<u16>,
 }
 
 impl SlotCursor {
     /// Creates the cursor for a request of `kind` on `name`.
     pub fn new(kind: LockKind, name: &[u8]) -> Self {
         let count = if kind == LockKind::AnySlot { kind.split(name).count() } else { 0 };
-        Self { count: count.try_into().unwrap_or(u16::MAX), current: 0, tried: 0 }
+        Self { count: count.try_into().unwrap_or(u16::MAX), ..Self::default() }
     }
 
     /// Moves to the slot for the next attempt.
     ///
-    /// Each pass through the list starts at a random slot, so that clients that arrive together are
-    /// less likely to collide.
+    /// Each pass through the list has a random start and stride. With equal strides, two clients
+    /// that have collided once would collide at every further slot.
     pub fn advance(&mut self, random: impl FnOnce() -> usize) {
-        if self.count > 0 {
-            let (start, is_new_pass) = (random(), self.tried == 0 || self.tried == self.count);
-            let next = if is_new_pass { start } else { usize::from(self.current) + 1 };
-            self.current = u16::try_from(next % usize::from(self.count)).unwrap_or(0);
-            self.tried = if is_new_pass { 1 } else { self.tried + 1 };
+        if self.count == 0 {
+            return;
         }
+        let (count, random) = (usize::from(self.count), random());
+        let below_count = |number: usize| u16::try_from(number % count).unwrap_or(0);
+        if self.tried == 0 || self.tried == self.count {
+            // Only a stride that shares no factor with the count reaches every slot.
+            let is_coprime = |it: &usize| (2..=count).all(|by| it % by > 0 || count % by > 0);
+            let strides = (1..=count).filter(is_coprime);
+            let stride = strides.clone().nth(random / count % strides.count()).unwrap_or(1);
+            self.current = self.first.take().unwrap_or_else(|| below_count(random));
+            (self.stride, self.tried) = (below_count(stride), 1);
+        } else {
+            self.current = below_count(usize::from(self.current) + usize::from(self.stride));
+            self.tried += 1;
+        }
+    }
+
+    /// Makes the next pass start at `slot`.
+    pub fn start_at(&mut self, slot: usize) {
+        self.first = slot.try_into().ok();
     }
 
     /// Moves to `slot` for a pass that tries no other slot.
@@ -78,15 +97,22 @@ mod tests {
 
     #[test]
     fn each_pass_tries_all_slots_from_a_random_start() {
-        let mut cursor = SlotCursor { count: 3, ..SlotCursor::default() };
-        let mut pass = |start| {
-            [(); 3].map(|()| {
-                cursor.advance(|| start);
-                (cursor.current().unwrap(), cursor.has_more())
-            })
-        };
-        assert_eq!(pass(5), [(2, true), (0, true), (1, false)]);
-        assert_eq!(pass(0), [(0, true), (1, true), (2, false)]);
+        for count in 1..=16 {
+            let mut cursor = SlotCursor { count, ..SlotCursor::default() };
+            let count = usize::from(count);
+            for random in 0..count * count {
+                let mut pass: Vec<_> = (1..=count)
+                    .map(|tried| {
+                        cursor.advance(|| random);
+                        assert_eq!(cursor.has_more(), tried < count);
+                        cursor.current().unwrap()
+                    })
+                    .collect();
+                assert_eq!(pass[0], random % count);
+                pass.sort_unstable();
+                assert!(pass.into_iter().eq(0..count), "{count} slots, {random}");
+            }
+        }
         assert!(!SlotCursor::default().has_more());
     }
 }

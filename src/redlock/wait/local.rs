@@ -320,7 +320,10 @@ impl Waiting<'_> {
             let mut listeners = self.listeners(Some(key));
             listeners.retain(|(id, index)| Some(*id) != successor && self.is_uncalled(*id, *index));
             let first = listeners.into_iter().min_by_key(|(id, _)| self.waiter(*id).position);
-            first.into_iter().for_each(|(id, _)| self.wake(now, id));
+            if let Some((id, index)) = first {
+                self.requests.get_mut(id).into_iter().for_each(|it| it.slots_mut().start_at(index));
+                self.wake(now, id);
+            }
         }
     }
 

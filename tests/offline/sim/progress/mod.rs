@@ -109,7 +109,9 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 33] = [
+const HAZARDS: [(u64, Scene); 34] = [
+    // Requests that try the slots in the same order collide at each one.
+    (1_798_553_230_935_428_920, Scene::Steady),
     // A holder is killed before it can end its tracking of the absent queue on a full node.
     (11_021_920_108_760_880_633, Scene::Crowd),
     // A thawed waiter does not know that it has left the queue, so a holder cannot hear of it yet.
