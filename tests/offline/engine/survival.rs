@@ -151,14 +151,20 @@ fn stray_extension_of_the_current_ttl_costs_no_vote() {
     world.extended_by(grant.lease, &[1, 2]).unwrap();
 }
 
+/// Acquires a lock, and loses an extension by a tenth of the TTL on its way to node 2.
+fn acquired_with_shorter_stray(world: &mut World, spec: Spec<'_>) -> Grant {
+    let grant = world.acquired_by(spec);
+    world.live(ms(1));
+    world.extend(grant.lease, TTL / 10).unwrap();
+    cut_off(world, 2);
+    world.live(ms(100));
+    grant
+}
+
 #[test]
 fn keep_alive_takes_shorter_steps_if_it_needs_a_node_with_a_shorter_stray() {
     for_each_kind(|world, spec| {
-        let grant = world.acquired_by(spec);
-        world.live(ms(1));
-        world.extend(grant.lease, TTL / 10).unwrap();
-        cut_off(world, 2);
-        world.live(ms(100));
+        let grant = acquired_with_shorter_stray(world, spec);
         world.extend(grant.lease, TTL).unwrap();
         world.live(ms(100));
         assert_survives_first_node(world, &grant);
@@ -171,11 +177,7 @@ fn keep_alive_takes_shorter_steps_if_it_needs_a_node_with_a_shorter_stray() {
 fn silent_node_does_not_prevent_the_shorter_steps() {
     for node_timeout in [ms(50), TTL / 2, TTL] {
         for_each_kind(|world, spec| {
-            let grant = world.acquired_by(spec);
-            world.live(ms(1));
-            world.extend(grant.lease, TTL / 10).unwrap();
-            cut_off(world, 2);
-            world.live(ms(100));
+            let grant = acquired_with_shorter_stray(world, spec);
             world.engine.extend(world.now, grant.lease, ttl(TTL), node_timeout).unwrap();
             world.carry();
             world.live(ms(100));
