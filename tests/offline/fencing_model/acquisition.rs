@@ -1,9 +1,12 @@
 //! A client's transitions until it holds a lock: starting confirmation rounds and taking a token.
 
-use quorlock::internal::{fence::Fence, nodes::NodeSet};
+use quorlock::{
+    Fencing,
+    internal::{fence::Fence, nodes::NodeSet},
+};
 
 use crate::fencing_model::{
-    model::{Broken, Flaw, Model, Next, Step, granted, ids, quorum, set, small},
+    model::{Broken, Flaw, Model, Next, Step, granted, ids, set, small},
     state::{ATTEMPTS, Attempt, Confirm, Lane, NODES, Phase, State},
 };
 
@@ -14,7 +17,7 @@ impl Model {
         let attempt = &state.attempts[a];
         let old = set(attempt, |lane| lane.member);
         let failed = old.without(members);
-        let is_over = !quorum().is_met_by(old.without(failed));
+        let is_over = !self.quorum().is_met_by(old.without(failed));
         let may = |lane: &Lane| granted(lane).is_some() && !lane.is_out();
         let may_all = members.without(set(attempt, may)).is_empty();
         let acts = match attempt.phase {
@@ -22,7 +25,7 @@ impl Model {
             Phase::Confirming => is_over,
             Phase::Through | Phase::Out => false,
         };
-        if !acts || !may_all || !quorum().is_met_by(members) {
+        if !acts || !may_all || !self.quorum().is_met_by(members) {
             return;
         }
         let mut fence = self.fence(attempt);
@@ -30,7 +33,7 @@ impl Model {
             fence.record_grant(node, u64::from(granted(&attempt.lanes[node.index()]).unwrap()));
         }
         if attempt.phase == Phase::Claiming {
-            if let Some((token, standing)) = fence.one_round_token(members, quorum()) {
+            if let Some((token, standing)) = fence.one_round_token(members, self.quorum()) {
                 let token = small(token.get());
                 let step = Step::TakeAtOnce { attempt: a, token, read: members };
                 return self.get_through(*state, a, step, token, standing, found);
@@ -79,7 +82,7 @@ impl Model {
             return;
         }
         let by = set(attempt, |lane| lane.confirm == Confirm::Counts);
-        if let Some(token) = self.fence(attempt).confirmed(by, quorum()) {
+        if let Some(token) = self.fence(attempt).confirmed(by, self.quorum()) {
             let token = small(token.get());
             let step = Step::Take { attempt: a, token, by };
             self.get_through(*state, a, step, token, by, found);
@@ -96,7 +99,10 @@ impl Model {
         found: &mut Vec<Next>,
     ) {
         let attempt = &mut next.attempts[a];
-        if attempt.phase == Phase::Claiming && quorum().is_met_by(set(attempt, |lane| lane.holds)) {
+        if !self.single
+            && attempt.phase == Phase::Claiming
+            && self.quorum().is_met_by(set(attempt, |lane| lane.holds))
+        {
             attempt.rank = LATEST;
         }
         let mut broken = Broken::REAL_TIME.when(token < attempt.floor + self.holders);
@@ -122,7 +128,7 @@ impl Model {
     /// Rebuilds the client's `Fence` from the replies that it has read.
     fn fence(&self, attempt: &Attempt) -> Fence {
         let mut fence = Fence::default();
-        fence.begin(self.fencing, NODES);
+        fence.begin(if self.single { Fencing::OneRoundTrip } else { self.fencing }, NODES);
         for (id, lane) in ids().zip(&attempt.lanes) {
             if let (true, Some(count)) = (lane.member || lane.earlier, granted(lane)) {
                 fence.record_grant(id, u64::from(count));
@@ -161,4 +167,4 @@ impl Model {
 }
 
 /// A rank that is later than all others.
-const LATEST: u8 = ATTEMPTS as u8 + 1;
+pub const LATEST: u8 = ATTEMPTS as u8 + 1;

@@ -7,6 +7,7 @@
 //! `make search` prints the numbers of states.
 
 mod acquisition;
+mod clocks;
 mod model;
 mod nodes;
 mod reduction;
@@ -15,7 +16,7 @@ mod search;
 mod state;
 
 use model::{Broken, Failure, Flaw, Model};
-use quorlock::Fencing::{Confirmed, OneRoundTrip};
+use quorlock::Fencing::{self, Confirmed, OneRoundTrip};
 use search::{Trace, search};
 
 /// Asserts that no reachable state violates `properties`, and returns the number of states.
@@ -183,6 +184,66 @@ fn long_node_rewound_to_an_earlier_holder_duplicates_no_token() {
     is_broken(&Model { flaw: Some(Flaw::ConfirmRestarted), ..rewound }, Broken::UNIQUE);
 }
 
+/// Returns a model in which counters start and resume from a proposal or from the node's clock.
+fn with_proposals(fencing: Fencing) -> Model {
+    Model { spread: Some(1), ..Model::new(fencing, 2) }
+}
+
+#[test]
+fn proposed_starts_keep_tokens_unique_and_in_order() {
+    holds(&with_proposals(OneRoundTrip), WITHOUT_INSTANTS);
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_proposed_starts_are_safe_after_a_lost_counter() {
+    for (fencing, properties) in MODES {
+        for failure in [Failure::Restart, Failure::Expiry] {
+            holds(&Model { failures: 1, failure, ..with_proposals(fencing) }, properties);
+        }
+    }
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_counters_may_converge_at_any_time() {
+    for (fencing, properties) in MODES {
+        let model = Model { converges: true, spread: Some(0), ..Model::new(fencing, 2) };
+        holds(&Model { holders: 2, ..model }, properties);
+        holds(&Model { readers: 1, ..model }, Broken::UNIQUE.and(Broken::REAL_TIME));
+        holds(&Model { failures: 1, ..model }, properties);
+    }
+}
+
+#[test]
+#[ignore = "takes minutes: `make search`"]
+fn convergence_that_writes_the_run_duplicates_a_token() {
+    let model = Model { converges: true, failures: 1, spread: Some(2), ..Model::new(OneRoundTrip, 2) };
+    is_broken(&Model { flaw: Some(Flaw::ConvergenceWritesRun), ..model }, Broken::UNIQUE);
+}
+
+/// A failover is a restart or a rewind here, and a grant from the queue is an acquire that runs late.
+#[test]
+fn grant_of_a_single_node_needs_no_confirmation() {
+    let single = Model { single: true, attempts: 3, failures: 1, ..with_proposals(Confirmed) };
+    holds(&Model { holders: 2, ..single }, Broken::ALL);
+    holds(&Model { failure: Failure::Expiry, ..single }, Broken::ALL);
+    holds(&Model { failure: Failure::Rewind, unknown_run: true, ..single }, TOKENS);
+    holds(&Model { readers: 2, ..single }, TOKENS);
+    is_broken(&Model { failure: Failure::LostIncrement, ..single }, Broken::UNIQUE);
+}
+
+/// A node that cannot tell its run must not bring back a key after it has granted the next one.
+#[test]
+#[ignore = "takes minutes: `make search`"]
+fn unknown_run_is_safe_unless_an_earlier_key_returns() {
+    for (fencing, properties) in MODES {
+        let model = Model { unknown_run: true, failures: 1, ..with_proposals(fencing) };
+        holds(&model, properties);
+        is_broken(&Model { failure: Failure::Rewind, ..model }, Broken::UNIQUE);
+    }
+}
+
 /// State reduction must change neither the verdict nor the length of the shortest counterexample.
 #[test]
 #[ignore = "long: `make test-all`"]
@@ -209,6 +270,9 @@ fn long_state_reduction_does_not_change_the_results() {
         assert_eq!(steps(true), steps(false), "{model:?}, {property:?}");
     }
 }
+
+/// Each mode, and the properties that it guarantees.
+const MODES: [(Fencing, Broken); 2] = [(Confirmed, Broken::ALL), (OneRoundTrip, WITHOUT_INSTANTS)];
 
 /// Each flaw, and the property that it violates.
 const FLAWS: [(Flaw, Broken); 4] = [

@@ -40,6 +40,17 @@ pub struct Model {
     pub jumps: bool,
     /// Whether held locks are repaired, and late nodes join them.
     pub repairs: bool,
+    /// If set, all counters start as missing or from another run. Such a counter resumes up to this
+    /// far above the node's own highest count, so nodes can agree, as they do on a proposed start.
+    /// Otherwise it resumes above all counts.
+    pub spread: Option<u8>,
+    /// Whether clients may raise any existing counter to a granted count, without holding the key.
+    pub converges: bool,
+    /// Whether nodes cannot tell their run, so that every grant consults the clock and no
+    /// confirmation compares runs.
+    pub unknown_run: bool,
+    /// Whether only one node is configured, whose grant is the token in either mode.
+    pub single: bool,
     /// The lease ID used in all commands.
     pub lease: LeaseId,
     /// Whether state reduction is on, which drops details that can no longer matter.
@@ -53,6 +64,8 @@ pub enum Failure {
     Restart,
     /// The node restarts with the key and counter of any earlier acquire.
     Rewind,
+    /// The counter expires or is deleted, and the key stays.
+    Expiry,
     /// The node loses its last acquire without a detectable restart.
     LostIncrement,
     /// The node loses all data without a detectable restart.
@@ -84,6 +97,8 @@ pub enum Flaw {
     UncountedReader,
     /// A repair is sent while an earlier command that sets the key may still run.
     RepairedAgain,
+    /// A convergence marks the counter as belonging to the current run.
+    ConvergenceWritesRun,
 }
 
 /// A bit set of violated properties.
@@ -163,6 +178,10 @@ pub enum Step {
         node: usize,
         count: u8,
     },
+    Converge {
+        node: usize,
+        count: u8,
+    },
     TakeAtOnce {
         attempt: usize,
         token: u8,
@@ -225,6 +244,10 @@ impl Model {
             holders: 1,
             jumps: false,
             repairs: false,
+            spread: None,
+            converges: false,
+            unknown_run: false,
+            single: false,
             lease: Slab::<(), LeaseTag>::new().claim().0,
             forgets: true,
         }
@@ -234,7 +257,10 @@ impl Model {
         let mut attempts = [Attempt::ABSENT; ATTEMPTS];
         attempts[..self.attempts].fill(Attempt::default());
         attempts[..self.readers].iter_mut().for_each(|attempt| attempt.reads = true);
-        let node = |count| Node { count, restarted: false };
+        if self.single {
+            attempts.iter_mut().for_each(|it| it.lanes[1..].fill(Attempt::ABSENT.lanes[0]));
+        }
+        let node = |count| Node { count, restarted: self.spread.is_some(), lost: 0 };
         let counts = 0..=self.leftover;
         let mut states = Vec::new();
         for first in counts {
@@ -264,8 +290,13 @@ impl Model {
             self.hold(state, a, found);
         }
         for n in 0..NODES {
+            self.converge(state, n, found);
             self.fail(state, n, found);
         }
+    }
+
+    pub fn quorum(&self) -> Quorum {
+        Quorum::of(if self.single { 1 } else { NODES as u8 })
     }
 }
 
@@ -279,13 +310,13 @@ pub fn granted(lane: &Lane) -> Option<u8> {
 impl State {
     /// If no command of attempt `a` has run yet, records the highest token so far, which it must
     /// exceed.
-    pub fn begins(&mut self, a: usize) {
+    pub fn begins(&mut self, a: usize, is_single: bool) {
         // Readers may share a token.
         let reads = self.attempts[a].reads;
         let others = self.attempts.iter().filter(|other| !(reads && other.reads));
         let taken = others.filter_map(Attempt::token).max().unwrap_or(0);
         let attempt = &mut self.attempts[a];
-        let begins = attempt.lanes.iter().all(|lane| lane.acquire == Acquire::Sent);
+        let begins = is_single || attempt.lanes.iter().all(|lane| lane.acquire == Acquire::Sent);
         if begins && attempt.phase == Phase::Claiming {
             attempt.floor = taken;
         }
@@ -298,10 +329,6 @@ pub fn tokens(state: &State) -> impl Iterator<Item = u8> {
 
 pub fn ids() -> impl ExactSizeIterator<Item = NodeId> {
     NodeId::all(NODES as u8)
-}
-
-pub fn quorum() -> Quorum {
-    Quorum::of(NODES as u8)
 }
 
 /// Returns the nodes whose lanes satisfy `is`.

@@ -4,6 +4,7 @@ use quorlock::{Vote, internal::command::Verb};
 use test_support::model::scripts::{Answer, Count, Counter, Slot};
 
 use crate::fencing_model::{
+    acquisition::LATEST,
     model::{Broken, Failure, Flaw, Model, Next, Step, granted, small},
     state::{ATTEMPTS, Acquire, Attempt, Confirm, Node, Phase, State},
 };
@@ -18,16 +19,16 @@ impl Model {
         let run = self.run(&state.nodes[n], &[Flaw::ToldEarlierRun]);
         let before = slot.counter.number();
         slot.key = None;
-        let Answer::Set(count) =
-            slot.acquire_for(self.holders.into(), a, run, || i64::from(highest(state)))
+        let clock = if self.spread.is_some() { state.nodes[n].lost } else { highest(state) };
+        let Answer::Set(count) = slot.acquire_for(self.holders.into(), a, run, || i64::from(clock))
         else {
             panic!("a free key is not granted");
         };
         let is_uncounted = self.flaw == Some(Flaw::UncountedReader) && state.attempts[a].reads;
         let count = if is_uncounted && before > 0 { before } else { count };
-        self.acquired(state, a, n, slot, small(count), found);
-        if self.jumps {
-            self.acquired(state, a, n, slot, small(count + 1), found);
+        let spread = self.spread.filter(|_| state.nodes[n].restarted || self.unknown_run);
+        for extra in 0..=spread.unwrap_or(0) + u8::from(self.jumps) {
+            self.acquired(state, a, n, slot, small(count) + extra, found);
         }
     }
 
@@ -42,10 +43,13 @@ impl Model {
     ) {
         let mut next = *state;
         next.nodes[n] = Node { count, ..node(slot) };
-        next.begins(a);
+        next.begins(a, self.single);
         let attempt = &mut next.attempts[a];
         attempt.lanes[n].acquire = Acquire::Granted(count);
         attempt.lanes[n].holds = true;
+        if self.single {
+            attempt.rank = LATEST;
+        }
         if self.repairs && attempt.phase == Phase::Through {
             self.told(attempt, n, Verb::Acquire, Vote::Granted);
         }
@@ -101,10 +105,12 @@ impl Model {
     /// if the node has restarted since its counter was last incremented.
     fn raise(&self, state: &mut State, a: usize, n: usize, number: u8) -> Option<u8> {
         let run = self.run(&state.nodes[n], &[Flaw::ToldEarlierRun, Flaw::ConfirmRestarted]);
+        let Node { count, restarted, .. } = state.nodes[n];
+        let run = if self.unknown_run && restarted && count > 0 { RUN - 1 } else { run };
         let mut slot = Slot { key: Some(a), ..slot(state, n) };
         match slot.confirm(a, run, i64::from(number)) {
             Answer::Count(count) => {
-                state.nodes[n] = node(slot);
+                state.nodes[n].count = node(slot).count;
                 Some(small(count))
             }
             Answer::Gone => None,
@@ -117,6 +123,19 @@ impl Model {
     fn run(&self, node: &Node, flaws: &[Flaw]) -> u32 {
         let is_wrong = self.flaw.is_some_and(|flaw| flaws.contains(&flaw));
         if node.restarted && is_wrong { RUN - 1 } else { RUN }
+    }
+
+    /// Adds the steps in which a client raises an existing counter and ignores the reply.
+    pub fn converge(&self, state: &State, n: usize, found: &mut Vec<Next>) {
+        if !self.converges || state.nodes[n].count == 0 {
+            return;
+        }
+        for count in state.nodes[n].count + 1..=highest(state) {
+            let mut next = *state;
+            next.nodes[n].count = count;
+            next.nodes[n].restarted &= self.flaw != Some(Flaw::ConvergenceWritesRun);
+            self.push(Step::Converge { node: n, count }, next, Broken::default(), found);
+        }
     }
 
     pub fn vanish(&self, state: &State, a: usize, n: usize, found: &mut Vec<Next>) {
@@ -136,16 +155,18 @@ impl Model {
         let mut next = *state;
         next.failures -= 1;
         let count = state.nodes[n].count;
+        let lost = self.spread.map_or(0, |_| count.max(state.nodes[n].lost));
         if let (Failure::Restart, Some(holder)) = (self.failure, holder) {
             // The node keeps the acquire but loses all later writes.
             let mut next = next;
             if let Acquire::Granted(count) = state.attempts[holder].lanes[n].acquire {
-                next.nodes[n] = Node { count, restarted: true };
+                next.nodes[n] = Node { count, restarted: true, lost };
                 let step = Step::Fail { node: n, how: self.failure, key_stays: true };
                 self.push(step, next, Broken::default(), found);
             }
         }
-        if let Some(holder) = holder {
+        let key_stays = self.failure == Failure::Expiry;
+        if let Some(holder) = holder.filter(|_| !key_stays) {
             next.attempts[holder].lanes[n].holds = false;
         }
         if self.failure == Failure::Rewind {
@@ -153,24 +174,28 @@ impl Model {
                 if let Acquire::Granted(count) = state.attempts[a].lanes[n].acquire {
                     let mut next = next;
                     next.attempts[a].lanes[n].holds = true;
-                    next.nodes[n] = Node { count, restarted: true };
+                    next.nodes[n] = Node { count, restarted: true, lost };
                     let step = Step::Fail { node: n, how: self.failure, key_stays: true };
                     self.push(step, next, Broken::default(), found);
                 }
             }
         }
         next.nodes[n] = match self.failure {
-            Failure::Restart | Failure::Rewind => Node { count: 0, restarted: true },
-            Failure::LostIncrement => Node { count: count.saturating_sub(1), restarted: false },
-            Failure::LostCounter => Node { count: 0, restarted: false },
+            Failure::Restart | Failure::Rewind | Failure::Expiry => {
+                Node { count: 0, restarted: true, lost }
+            }
+            Failure::LostIncrement => {
+                Node { count: count.saturating_sub(1), restarted: false, lost }
+            }
+            Failure::LostCounter => Node { count: 0, restarted: false, lost },
         };
-        let step = Step::Fail { node: n, how: self.failure, key_stays: false };
+        let step = Step::Fail { node: n, how: self.failure, key_stays };
         self.push(step, next, Broken::default(), found);
     }
 }
 
 pub fn slot(state: &State, n: usize) -> Slot<usize> {
-    let Node { count, restarted } = state.nodes[n];
+    let Node { count, restarted, .. } = state.nodes[n];
     let run = if restarted { RUN - 1 } else { RUN };
     let counter = Counter::Hash { count: Count::Number(i64::from(count)), run: Some(run) };
     Slot { key: state.holder(n), counter }
@@ -180,7 +205,7 @@ pub fn node(slot: Slot<usize>) -> Node {
     let Counter::Hash { count: Count::Number(count), run } = slot.counter else {
         panic!("{slot:?}");
     };
-    Node { count: small(count), restarted: run != Some(RUN) }
+    Node { count: small(count), restarted: run != Some(RUN), lost: 0 }
 }
 
 /// Returns the highest number in the state. The model assumes that a node's clock is above it.
@@ -190,7 +215,7 @@ pub fn highest(state: &State) -> u8 {
         counts.unwrap_or(0).max(attempt.number).max(attempt.stale).max(attempt.floor)
     };
     let of_attempts = state.attempts.iter().map(of_attempt);
-    of_attempts.chain(state.nodes.map(|node| node.count)).max().unwrap()
+    of_attempts.chain(state.nodes.map(|node| node.count.max(node.lost))).max().unwrap()
 }
 
 /// The current run ID of every node.

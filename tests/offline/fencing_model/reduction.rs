@@ -3,7 +3,7 @@
 use quorlock::Fencing;
 
 use crate::fencing_model::{
-    model::{Broken, Failure, Flaw, Model, Next, Step, granted, quorum, set, tokens},
+    model::{Broken, Failure, Flaw, Model, Next, Step, granted, set, tokens},
     state::{ATTEMPTS, Acquire, Attempt, Confirm, Lane, Node, Phase, State},
 };
 
@@ -42,7 +42,7 @@ impl Model {
                 return false;
             };
             let has = set(attempt, |lane| lane.holds && (lane.stands || anywhere));
-            quorum().is_met_by(has) && tokens(state).any(|other| other > token)
+            self.quorum().is_met_by(has) && tokens(state).any(|other| other > token)
         })
     }
 
@@ -109,13 +109,13 @@ impl Model {
 
     fn can_get_through(&self, attempt: &Attempt, may_return: bool) -> bool {
         let may_hold = |lane: &Lane| may_hold(lane, may_return) && !lane.is_out();
-        let asks_again = quorum().is_met_by(set(attempt, may_hold));
+        let asks_again = self.quorum().is_met_by(set(attempt, may_hold));
         match attempt.phase {
-            Phase::Claiming => asks_again || self.fencing == Fencing::OneRoundTrip,
+            Phase::Claiming => asks_again || self.single || self.fencing == Fencing::OneRoundTrip,
             Phase::Confirming => {
                 let counts = |lane: &Lane| lane.confirm != Confirm::None;
                 let keeps = self.flaw == Some(Flaw::EarlierRound);
-                keeps || asks_again || quorum().is_met_by(set(attempt, counts))
+                keeps || asks_again || self.quorum().is_met_by(set(attempt, counts))
             }
             Phase::Through => true,
             Phase::Out => false,

@@ -20,7 +20,7 @@ use quorlock::{
 use test_support::model::scripts::Answer;
 
 use crate::fencing_model::{
-    model::{Broken, Flaw, Model, Next, Step, ids, quorum, set},
+    model::{Broken, Flaw, Model, Next, Step, ids, set},
     nodes::{node, slot},
     state::{Acquire, Attempt, NODES, Phase, State},
 };
@@ -48,7 +48,7 @@ impl Model {
             && state.holder(n).is_some_and(|holder| holder != a)
         {
             let mut next = *state;
-            next.begins(a);
+            next.begins(a, self.single);
             next.attempts[a].lanes[n].acquire = Acquire::Done;
             self.push(Step::Refuse { attempt: a, node: n }, next, Broken::default(), found);
         }
@@ -87,7 +87,7 @@ impl Model {
 
     fn settle_extension(&self, state: &State, a: usize, found: &mut Vec<Next>) {
         let by = set(&state.attempts[a], |lane| lane.extended);
-        if !quorum().is_met_by(by) {
+        if !self.quorum().is_met_by(by) {
             return;
         }
         let mut next = *state;
@@ -111,7 +111,7 @@ impl Model {
             return; // The repair stays in flight and may run later.
         }
         let mut next = *state;
-        next.nodes[n] = node(slot);
+        next.nodes[n].count = node(slot).count;
         next.attempts[a].lanes[n].holds = true;
         next.attempts[a].lanes[n].repair = false;
         self.told(&mut next.attempts[a], n, Verb::Repair, Vote::Granted);

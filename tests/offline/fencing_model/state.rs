@@ -19,6 +19,8 @@ pub struct Node {
     pub count: u8,
     /// Whether the node has restarted since the counter was last incremented.
     pub restarted: bool,
+    /// The highest count that the node has lost since then, in models with a `spread`.
+    pub lost: u8,
 }
 
 /// One acquire attempt: the client's state and all its messages.
@@ -181,11 +183,17 @@ fn reorder(word: u128, order: [usize; NODES]) -> u128 {
 
 impl Node {
     fn pack(self) -> u128 {
-        bits(self.count, COUNT_BITS) | u128::from(self.restarted) << COUNT_BITS
+        bits(self.count, COUNT_BITS)
+            | u128::from(self.restarted) << COUNT_BITS
+            | bits(self.lost, COUNT_BITS) << (COUNT_BITS + 1)
     }
 
     fn unpack(word: u128) -> Self {
-        Self { count: take(word, 0, COUNT_BITS), restarted: flag(word, COUNT_BITS) }
+        Self {
+            count: take(word, 0, COUNT_BITS),
+            restarted: flag(word, COUNT_BITS),
+            lost: take(word, COUNT_BITS + 1, COUNT_BITS),
+        }
     }
 }
 
@@ -306,7 +314,7 @@ const LANE_BITS: usize = COUNT_BITS + 11;
 const LANE_MASK: u128 = (1 << LANE_BITS) - 1;
 const LANES_END: usize = NODES * LANE_BITS;
 const NODE_AT: usize = LANES_END + 4 + 3 * COUNT_BITS;
-const FAILURES_AT: usize = NODE_AT + COUNT_BITS + 1;
+const FAILURES_AT: usize = NODE_AT + 2 * COUNT_BITS + 1;
 const READS_AT: usize = FAILURES_AT + 2;
 
 const ORDERS: [[usize; NODES]; 6] =
