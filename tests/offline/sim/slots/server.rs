@@ -147,7 +147,7 @@ impl Server {
                     "role:{role}\r\nslave_read_only:1\r\nmaster_replid:a{id}\r\nmaster_replid2:{id}"
                 ))
             }
-            [b"EVAL", _, _, key, b"part"] => self.mark(key, clock),
+            [b"EVAL", _, _, key, b"part", _] => self.mark(key, clock),
             [b"GET", key] if self.notes.contains_key(key) => bulk(&self.notes[key]),
             [b"SET", key, value] => {
                 self.notes.insert(key.into(), String::from_utf8(value.into()).unwrap());
