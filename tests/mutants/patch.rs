@@ -98,6 +98,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 const SOURCES: [&str; 4] = ["lua", "src", "tests/offline/sim", "tests/support/watchdog.rs"];
 
 /// The patch files that need other schedules, each with the variable that selects those.
-pub const FAMILIES: [(&str, &str); 2] = [("lock_kinds.toml", "COMPANY"), ("cache.toml", "CACHING")];
+pub const FAMILIES: [(&str, &str); 3] =
+    [("lock_kinds.toml", "COMPANY"), ("cache.toml", "CACHING"), ("endpoint.toml", "ENDPOINTS")];
 
 pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");

@@ -13,6 +13,7 @@
 
 mod client;
 mod clock;
+mod endpoints;
 mod faults;
 mod link;
 mod long;
@@ -109,7 +110,7 @@ fn fresh() -> u64 {
 }
 
 #[test]
-#[ignore = "needs SEED, SLOTS or PROGRESS: `make replay`"]
+#[ignore = "needs SEED, ENDPOINT, SLOTS or PROGRESS: `make replay`"]
 fn replay() {
     if let Some(seed) = number("SLOTS") {
         return slots::run(seed, None, true).unwrap();
@@ -118,7 +119,10 @@ fn replay() {
         let grants = progress::run(seed, true).unwrap_or_else(|violation| panic!("{violation}"));
         return println!("{grants} locks");
     }
-    let seed = number("SEED").expect("set SEED, SLOTS or PROGRESS");
+    if let Some(seed) = number("ENDPOINT") {
+        return run(endpoints::mode(seed), seed, true).0.unwrap();
+    }
+    let seed = number("SEED").expect("set SEED, ENDPOINT, SLOTS or PROGRESS");
     let (result, tally) = run(mode(seed), seed, true);
     println!("{tally}");
     if let Err(violation) = result {

@@ -3,7 +3,7 @@
 use std::panic::{catch_unwind, set_hook, take_hook};
 
 use crate::sim::{
-    mode, number,
+    endpoints, mode, number,
     oracle::{Check, Violation},
     progress, slots,
     world::{CACHING, COMPANY, World},
@@ -14,9 +14,11 @@ use crate::sim::{
 fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
     let first = if std::env::var_os("COMPANY").is_some() { COMPANY } else { 0 };
     let caching = if std::env::var_os("CACHING").is_some() { CACHING } else { 0 };
+    let is_endpoint = std::env::var_os("ENDPOINTS").is_some();
+    let mode = if is_endpoint { endpoints::mode } else { mode };
     (0..seeds).find_map(|seed| {
         let result = catch_unwind(|| {
-            if only.is_none() && first == 0 && seed < PROGRESS_SCHEDULES {
+            if only.is_none() && first == 0 && !is_endpoint && seed < PROGRESS_SCHEDULES {
                 progress::run(caching + seed, false)
                     .map_err(|violation| format!("{:?}", violation.check))?;
             }
@@ -40,7 +42,7 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
 
 /// Prints `caught N CHECK` if schedule N fails a check, and with the `WRITE` variable, `doubled N`
 /// if schedule N has two simultaneous holders. With `COMPANY`, schedules use all lock kinds.
-/// With `CACHING`, they use the lease cache.
+/// With `CACHING`, they use the lease cache. With `ENDPOINTS`, their nodes are managed endpoints.
 #[test]
 #[ignore = "for mutated builds: `make mutants`"]
 fn report_first_violation() {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorlock::{Drift, Fencing};
+use quorlock::{Drift, Fencing, RestartGuard};
 
 use crate::sim::{
     clock::{Clock, MS},
@@ -40,6 +40,9 @@ pub enum Mode {
     /// Nodes fail over and are quarantined, but clients use the old master for longer than assumed.
     /// This breaks exclusion on purpose.
     Divided,
+    /// Each node is a primary and a replica behind one address, and fails over. Most locks have
+    /// fencing tokens, and clients use this guard.
+    Endpoint(RestartGuard),
     /// Clocks drift by more than the configured allowance. This breaks exclusion on purpose.
     Drift,
     /// There are no faults, and all pending requests are cancelled at `step`.
@@ -139,6 +142,8 @@ pub struct Plan {
     pub spikes_permille: u32,
     pub partial_permille: u32,
     pub node_timeout: Duration,
+    /// Whether the node timeout is a default, which distance and stalls can raise.
+    pub adaptive: bool,
     pub connect_timeout: Duration,
     pub retry: (Duration, Duration),
     /// The interval after which a waiter rechecks a key without a notification.
@@ -180,7 +185,11 @@ pub const NEVER: Duration = Duration::from_secs(3600);
 impl Mode {
     pub fn is_fenced(self) -> bool {
         use Mode::{Fenced, FencedAmnesia, FencedFailover, Repaired};
-        matches!(self, Fenced | Repaired | FencedAmnesia | FencedFailover)
+        matches!(self, Fenced | Repaired | FencedAmnesia | FencedFailover) || self.is_endpoint()
+    }
+
+    pub fn is_endpoint(self) -> bool {
+        matches!(self, Self::Endpoint(_))
     }
 
     pub fn fails_over(self) -> bool {
@@ -220,7 +229,7 @@ impl Plan {
     }
 
     fn of_plain_locks(mode: Mode, rng: &mut Random) -> Self {
-        let ttl_ms = rng.pick(&[20, 40, 100, 200, 500]);
+        let ttl_ms = rng.pick(&[20, 40, 100, 200, 500]) * if mode.is_endpoint() { 5 } else { 1 };
         let ttl = ttl_ms * MS;
         let latency = ttl / rng.pick(&[1000, 300, 100, 30, 12]);
         let share = |part: u64| Duration::from_nanos(ttl / part);
@@ -234,6 +243,7 @@ impl Plan {
             mode,
             company: false,
             caching: false,
+            adaptive: false,
             keeps_tokens: false,
             sticky: None,
             permits: 0,
@@ -296,6 +306,40 @@ impl Plan {
         self.wait_queue |= 1;
         // The first node of several may stay unable to notify.
         self.plain &= u8::from(self.nodes > 2);
+    }
+
+    /// Lets the node timeout adapt, and shortens it so that the time for a stall can exceed it.
+    pub fn make_adaptive(&mut self) {
+        self.adaptive = true;
+        self.node_timeout = Duration::from_nanos(self.latency * 8);
+    }
+
+    /// Favours a single node, and makes room for quarantines to end and for clients to be idle
+    /// from a failover until the failback.
+    pub fn make_endpoint(&mut self, rng: &mut Random) {
+        self.nodes = rng.pick(&[1, 1, 1, 3]);
+        self.steps *= 6;
+        self.op_gap *= rng.pick(&[1, 4, 12]);
+        self.fault_gap *= rng.pick(&[2, 6]);
+        self.faults.push(Fault::FailOver);
+        // The default guard does not cover a promotion before the client has connected.
+        if self.mode == Mode::Endpoint(RestartGuard::AfterChange) {
+            self.faults.retain(|fault| *fault != Fault::ClientCrash);
+        } else {
+            self.faults.push(Fault::ClientCrash);
+        }
+    }
+
+    /// Returns the longest time for one round of an attempt. Distance can raise an adaptive timeout
+    /// to a fifth of the TTL, which is more than a stall gets.
+    pub fn round_timeout(&self) -> Duration {
+        let raised = Duration::from_millis(if self.adaptive { self.ttls_ms[2] } else { 0 }) / 5;
+        self.node_timeout.max(raised)
+    }
+
+    /// Returns the longest time for a release. That of a lost lock has no TTL to limit a stall.
+    pub fn release_timeout(&self) -> Duration {
+        self.round_timeout().max(Duration::from_secs(self.adaptive.into()))
     }
 
     pub fn caches(&self, c: usize) -> bool {

@@ -61,6 +61,10 @@ tally! {
     /// Master replacements. `heirs_votes` counts the grants made by a promoted master.
     failovers,
     heirs_votes,
+    /// Promotions of an endpoint's earlier primary.
+    failbacks,
+    /// Connections to a replica that were open at its promotion.
+    promoted_links,
     refusals,
     errors,
     wrong_replies,
@@ -121,7 +125,8 @@ impl Tally {
     /// Asserts that enough locks were acquired and extended, and that every counter is nonzero,
     /// except for those in `others` and those of data loss and failovers.
     pub fn assert_enough_was_done(&self, others: &[&str]) {
-        let elsewhere = ["crashes_amnesia", "failovers", "heirs_votes"];
+        let elsewhere =
+            ["crashes_amnesia", "failovers", "heirs_votes", "failbacks", "promoted_links"];
         for (name, count) in self.counts() {
             let must = !elsewhere.contains(&name) && !others.contains(&name);
             assert!(count > 0 || !must, "no {name} in {} schedules", self.schedules);

@@ -95,10 +95,13 @@ impl World {
             }
             members.iter().for_each(|member| self.queue_command(l, member, end, members.len()));
             let local = self.clients[c].clock.local(self.now);
-            // `AUTH` has the same timeout as a handshake.
+            // `AUTH` and a role check have the same timeout as a handshake.
             let (connecting, answering) = (self.plan.connect_timeout, self.plan.node_timeout);
-            let is_login = self.links[l].queue.back().is_some_and(|it| it.command == Command::Auth);
-            let patience = if is_login { connecting } else { connecting.max(answering) };
+            let is_setup = self.links[l]
+                .queue
+                .back()
+                .is_some_and(|it| matches!(it.command, Command::Auth | Command::Info));
+            let patience = if is_setup { connecting } else { connecting.max(answering) };
             self.links[l].asked.push_back(local + patience.as_nanos() as u64);
         }
         let link = &mut self.links[l];

@@ -181,7 +181,7 @@ fn read(words: &[&[u8]]) -> Command {
             px: options.iter().position(|word| *word == b"PX").map(|at| number(options[at + 1])),
         },
         [b"EVAL" | b"EVALSHA", _, b"0"] => Command::Probe,
-        [b"EVAL", script, b"1", _] if script == MARKER_SCRIPT.as_bytes() => Command::Mark,
+        [b"EVAL", script, b"1", ..] if script == MARKER_SCRIPT.as_bytes() => Command::Mark,
         [eval @ (b"EVAL" | b"EVALSHA"), body, ref rest @ ..] => {
             let (script, by_source) = (script(body), eval == b"EVAL");
             if script == Script::Queue {

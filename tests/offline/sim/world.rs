@@ -114,6 +114,12 @@ impl World {
         if seed & STICKY == STICKY {
             plan.make_sticky(&mut rng);
         }
+        if seed % 5 == 2 {
+            plan.make_adaptive();
+        }
+        if mode.is_endpoint() {
+            plan.make_endpoint(&mut rng);
+        }
         let mut world = Self {
             seed,
             rng,
@@ -146,6 +152,9 @@ impl World {
             world.processes += 1;
             world.nodes.push(Node::new(world.plan.node_clocks[n], plain, world.processes));
             world.nodes[n].server.pubsub.is_denied = world.plan.no_channels & (1 << n) != 0;
+            if mode.is_endpoint() {
+                world.replace_replica(n);
+            }
         }
         for c in 0..world.plan.clients {
             let client = Client::new(&world.plan, c, &mut world.rng);

@@ -210,7 +210,7 @@ impl World {
     /// Passes a request to the engine of client `c`.
     pub(super) fn submit(&mut self, c: usize, lock: Lock, spec: Spec<'_>) {
         let now = self.clients[c].time(self.now);
-        let Spec { supervision, deadline, fencing, node_timeout, .. } = spec;
+        let Spec { supervision, deadline, fencing, .. } = spec;
         trace!(self, "c{c} acquires: {spec:?}");
         let hits = self.clients[c].engine.counts().cache_hits;
         let id = self.clients[c].engine.acquire(now, spec);
@@ -226,9 +226,18 @@ impl World {
         let waits = deadline.is_some();
         // A permit can tie in its second round, without any refusal.
         let may_tie = lock.kind == LockKind::Permit;
-        let mut pending =
-            Pending { id, lock, watched, kept_alive, waits, may_tie, settled_by: now, fencing };
-        let one_attempt = self.takes(now, node_timeout * pending.timeouts());
+        let mut pending = Pending {
+            id,
+            lock,
+            watched,
+            kept_alive,
+            waits,
+            may_tie,
+            may_repeat: false,
+            settled_by: now,
+            fencing,
+        };
+        let one_attempt = self.takes(now, self.plan.round_timeout() * pending.timeouts());
         pending.settled_by = spec.final_deadline(now).unwrap_or(one_attempt);
         self.clients[c].pending.push(pending);
         self.carry(c);
@@ -236,9 +245,17 @@ impl World {
 
     /// Gives the tries of client `c`, which has just been refused, the time to settle a tie.
     pub fn allow_for_tie(&mut self, c: usize) {
-        let tie = self.plan.node_timeout * Pending::TIE_TIMEOUTS;
+        let tie = self.plan.round_timeout() * Pending::TIE_TIMEOUTS;
         for pending in self.clients[c].pending.iter_mut().filter(|it| !it.waits && !it.may_tie) {
             (pending.may_tie, pending.settled_by) = (true, pending.settled_by.after(tie));
+        }
+    }
+
+    /// Gives the tries of client `c`, whose connection has just closed, the time for one more attempt.
+    pub(super) fn allow_for_repeat(&mut self, c: usize) {
+        for pending in self.clients[c].pending.iter_mut().filter(|it| !it.waits && !it.may_repeat) {
+            let attempt = self.plan.round_timeout() * pending.timeouts();
+            (pending.may_repeat, pending.settled_by) = (true, pending.settled_by.after(attempt));
         }
     }
 
@@ -287,7 +304,7 @@ impl World {
         };
         let lease = self.clients[c].engine.release_owned(now, hold.lease, own, reported);
         if reported {
-            let settled_by = self.takes(now, node_timeout);
+            let settled_by = self.takes(now, self.plan.release_timeout());
             self.clients[c].releasing.push((lease, hold.token, settled_by));
         }
         self.carry(c);

@@ -2,7 +2,7 @@
 
 use crate::sim::{
     clock::At,
-    link::Link,
+    link::{Link, Said},
     oracle::Check,
     world::{self, World, trace},
 };
@@ -32,6 +32,7 @@ impl World {
             trace!(self, "c{c} learns that link {l} is over");
             self.links[l].client_open = false;
             self.clients[c].links[self.links[l].node] = None;
+            self.allow_for_repeat(c);
             let error = quorlock::NodeError::Closed;
             self.clients[c].engine.handle_disconnected(now, id, error);
             self.carry(c);
@@ -41,20 +42,41 @@ impl World {
     fn feed(&mut self, c: usize, l: usize) {
         let Link { fed, here, .. } = self.links[l];
         let mut wrong = false;
-        if self.rng.permille(50) {
+        if self.plan.mode.is_endpoint() {
+            wrong = self.read_singly(c, l);
+        } else if self.rng.permille(50) {
             let split = fed + self.rng.below((here - fed) as u64) as usize;
             wrong = self.read(c, l, split);
             if self.clients[c].engine.poll_close().is_some() {
                 self.close(c, l);
             }
         }
-        if self.links[l].client_open {
+        if self.links[l].client_open && self.links[l].fed < here {
             wrong |= self.read(c, l, here);
         }
         self.carry(c);
         if wrong && self.links[l].client_open {
             self.violated(Check::Connection, format!("c{c} goes on after a wrong reply"));
         }
+    }
+
+    /// Reads one reply at a time, so that the oracle counts none that the client discards when it
+    /// finds a failover. Returns `true` if one of them must close the connection.
+    fn read_singly(&mut self, c: usize, l: usize) -> bool {
+        let next = |link: &Link| {
+            link.replies.front().copied().filter(|it| it.end <= link.here && link.client_open)
+        };
+        let mut wrong = false;
+        while let Some(reply) = next(&self.links[l]) {
+            wrong |= self.read(c, l, reply.end);
+            if self.clients[c].engine.poll_close().is_some() {
+                if let Said::Granted(t) | Said::Counted(t, _) = reply.said {
+                    self.oracle.tokens[t].discard_grant(self.links[l].node);
+                }
+                self.close(c, l);
+            }
+        }
+        wrong
     }
 
     /// Passes the replies up to `end` to the oracle and the engine. Returns `true` if one of them
@@ -103,6 +125,9 @@ impl World {
     pub fn close(&mut self, c: usize, l: usize) {
         trace!(self, "c{c} closes link {l}");
         self.check_close(l);
+        if self.plan.mode.is_endpoint() {
+            self.allow_for_repeat(c);
+        }
         self.clients[c].closed_at = self.now;
         self.links[l].client_open = false;
         self.clients[c].links[self.links[l].node] = None;
@@ -152,9 +177,9 @@ impl World {
         self.clients[c].asleep_until = 0;
         // After a pause the engine waits one more node timeout, and further rounds may follow that.
         let now = self.clients[c].time(self.now);
-        let later = now.after(self.plan.node_timeout);
+        let later = now.after(self.plan.release_timeout());
         for pending in self.clients[c].pending.iter_mut().filter(|pending| !pending.waits) {
-            let later = now.after(self.plan.node_timeout * pending.timeouts());
+            let later = now.after(self.plan.round_timeout() * pending.timeouts());
             pending.settled_by = pending.settled_by.max(later);
         }
         // Releases also get one more node timeout.

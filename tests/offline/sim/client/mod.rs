@@ -22,7 +22,7 @@ use quorlock::{
     internal::{
         Credentials,
         engine::{Engine, SendWindow, Settings},
-        failover::marker::MARKER_KEY,
+        failover::marker::{MARKER_KEY, PLAIN_MARKER_KEY},
         handshake::HandshakeConfig,
         ids::{LeaseId, RequestId},
         kind::LockKind,
@@ -83,6 +83,8 @@ pub struct Pending {
     /// Whether the request retries until a deadline.
     waits: bool,
     may_tie: bool,
+    /// Whether a connection has closed during the request, which allows a try a second attempt.
+    may_repeat: bool,
     /// The time by which the request must complete if the client is not suspended.
     settled_by: Time,
     fencing: Fencing,
@@ -92,9 +94,11 @@ impl Pending {
     /// A tie has four retries, and pauses that add less than one more node timeout.
     const TIE_TIMEOUTS: u32 = 5;
 
-    /// Returns the number of node timeouts that one attempt may take.
+    /// Returns the number of node timeouts that a try may take.
     fn timeouts(&self) -> u32 {
-        2 - u32::from(self.has_one_round()) + if self.may_tie { Self::TIE_TIMEOUTS } else { 0 }
+        let attempt =
+            2 - u32::from(self.has_one_round()) + if self.may_tie { Self::TIE_TIMEOUTS } else { 0 };
+        attempt * (1 + u32::from(self.may_repeat))
     }
 
     fn has_one_round(&self) -> bool {
@@ -233,6 +237,7 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         max_handoffs: plan.hand_overs,
         restart_guard: match plan.mode {
             Mode::Guarded => RestartGuard::Always,
+            Mode::Endpoint(guard) => guard,
             Mode::Unguarded => RestartGuard::Off,
             mode if mode.fails_over() => RestartGuard::AfterChange,
             _ => RestartGuard::Off,
@@ -257,13 +262,17 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         is_cluster_member: false,
         probe_key: None,
         marker: plan.mode.fails_over().then(|| [PREFIX, MARKER_KEY].concat().into()),
-        plain_marker: None,
+        plain_marker: plan.mode.is_endpoint().then(|| [PREFIX, PLAIN_MARKER_KEY].concat().into()),
     };
     let greetings = (0..plan.nodes).map(|_| greeting());
-    Engine::new(
+    let mut engine = Engine::new(
         settings,
         greetings,
         rng.bytes(),
         Time::from_nanos(plan.client_clocks[c].local(now)),
-    )
+    );
+    if plan.adaptive {
+        engine.nodes().for_each(|node| engine.adapt_timeout_to(node));
+    }
+    engine
 }

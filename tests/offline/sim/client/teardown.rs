@@ -24,6 +24,9 @@ impl World {
         }
         trace!(self, "all faults heal");
         self.heal();
+        if self.plan.mode.is_endpoint() {
+            return self.finish_on_endpoints();
+        }
         self.check_survival_after_faults();
         for c in 0..self.plan.clients {
             self.check_repairs(c);
@@ -56,6 +59,21 @@ impl World {
             }
             self.check_survival_after_contention();
             self.check_cache();
+        }
+    }
+
+    /// Checks that idle clients find every primary, and that locks work there.
+    fn finish_on_endpoints(&mut self) {
+        (0..self.plan.clients).for_each(|c| self.let_go(c));
+        self.until("connection to every primary", |world| {
+            let mut links = world.clients.iter().flat_map(|it| &it.links[..world.plan.nodes]);
+            links.all(|l| l.is_some_and(|l| !world.links[l].is_former))
+        });
+        self.pass(ROLE_POLL + self.plan.longest_life());
+        for c in 0..self.plan.clients {
+            if self.until_quiet() && self.oracle.violation.is_none() {
+                self.make_progress(c);
+            }
         }
     }
 
@@ -228,6 +246,9 @@ impl World {
         }
     }
 }
+
+/// The interval at which an idle client checks the role of a replicated node.
+const ROLE_POLL: u64 = 3000 * MS;
 
 /// The longest time for which a wait queue reserves a lock without hearing from a waiter.
 const BLOCK: Duration = Duration::from_millis(750);

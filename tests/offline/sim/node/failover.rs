@@ -13,12 +13,12 @@ use crate::sim::{
     world::{Event, World, trace},
 };
 
-/// A master that a failover has replaced.
+/// A master that a failover has replaced, or the replica of an endpoint.
 #[derive(Debug)]
 pub struct Former {
-    server: Node,
+    pub(super) server: Node,
     /// The time at which each client stops using it.
-    left_at: [At; CLIENTS_MAX],
+    pub(super) left_at: [At; CLIENTS_MAX],
 }
 
 /// The failover marker, which records the master's process and when a client first saw it.
@@ -78,7 +78,11 @@ impl World {
         let left_at = self.formers[n].as_ref().map(|former| former.left_at[c]);
         if let Some(left_at) = left_at.filter(|at| *at > self.now) {
             self.links[l].is_former = true;
-            self.push(left_at, Event::Leave(l));
+            if self.plan.mode.is_endpoint() {
+                self.links[l].excused = true;
+            } else {
+                self.push(left_at, Event::Leave(l));
+            }
         }
     }
 
@@ -120,10 +124,11 @@ impl World {
     pub(super) fn mark(&mut self, l: usize) {
         let n = self.links[l].node;
         let now_ms = self.nodes[n].now_ms(self.now);
-        let Node { process, is_heir, marker, .. } = &mut self.nodes[n];
-        let known = marker.filter(|known| known.process == *process);
+        let process = self.nodes[n].run();
+        let Node { is_heir, marker, .. } = &mut self.nodes[n];
+        let known = marker.filter(|known| known.process == process);
         let is_heir = marker.is_some() || *is_heir;
-        let new = Marker { process: *process, since_ms: now_ms, is_heir };
+        let new = Marker { process, since_ms: now_ms, is_heir };
         let Marker { since_ms, is_heir, .. } = *marker.insert(known.unwrap_or(new));
         let (age, kind) = (now_ms - since_ms, if is_heir { "again" } else { "first" });
         let reply = bulk(&format!("n{n}-{process:08} {age} {kind}"));

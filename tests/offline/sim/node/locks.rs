@@ -82,7 +82,7 @@ impl World {
         // A repair replaces a reservation.
         let there = self.holder(n, key).filter(|it| *it != RESERVATION || script != Script::Repair);
         let mut both = Slot { key: there, counter: self.nodes[n].counters[slot] };
-        let (run, count) = (self.nodes[n].process, count as i64);
+        let (run, count) = (self.nodes[n].script_run, count as i64);
         let answer = match script {
             Script::Acquire => both.acquire_for(count, token, run, || self.wall_clock(n)),
             Script::Confirm => both.confirm(token, run, count),
@@ -118,9 +118,13 @@ impl World {
 
     /// Checks that a command names the node's current process. With a stale run ID, the script
     /// would continue from a counter that may have lost increments.
+    ///
+    /// On an endpoint, a command runs before its client has read the role check ahead of it. The
+    /// script then uses the stale ID, and the oracle checks the tokens that result.
     pub(super) fn check_process(&mut self, n: usize, told: Option<u32>) {
-        let process = self.nodes[n].process;
-        if let Some(told) = told.filter(|told| *told != process) {
+        let process = self.nodes[n].run();
+        self.nodes[n].script_run = told.unwrap_or(process);
+        if let Some(told) = told.filter(|told| *told != process && !self.plan.mode.is_endpoint()) {
             self.violated(Check::Fencing, format!("n{n} is taken for {told}, and is {process}"));
         }
     }

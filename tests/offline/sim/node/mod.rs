@@ -6,6 +6,7 @@
 //! TTL, and it runs commands that it received on a connection that has since closed.
 
 mod batches;
+mod endpoint;
 mod failover;
 mod lock_kinds;
 mod locks;
@@ -14,6 +15,7 @@ mod refusals;
 mod tracking;
 mod watch;
 
+pub use endpoint::Replication;
 pub use failover::{Former, Marker};
 pub use lock_kinds::{Holder, name};
 pub use refusals::Refusal;
@@ -46,6 +48,9 @@ pub struct Node {
     pub scripts: u32,
     /// The ID of the server process, which changes with each restart.
     pub process: u32,
+    pub replication: Replication,
+    /// The run that the current script compares with a counter's.
+    script_run: u32,
     /// The time of the last restart, if there was one.
     pub started: Option<At>,
     pub up: bool,
@@ -90,6 +95,8 @@ impl Node {
             subscribers: Vec::new(),
             scripts: 0,
             process,
+            replication: Replication::new(process),
+            script_run: process,
             started: None,
             is_heir: false,
             marker: None,
@@ -129,6 +136,7 @@ impl Node {
     /// Resets the state that does not survive a restart.
     pub fn restart(&mut self) {
         self.up = true;
+        self.replication = Replication::new(self.process);
         self.scripts = 0;
         self.refusing = None;
         self.error_next = false;
@@ -185,6 +193,7 @@ impl World {
             self.run_or_refuse(l, sent, is_remembered);
         }
         self.notify_queue_trackers(n, l);
+        self.replicate(n, 60);
         let link = &mut self.links[l];
         self.tally.echoes += link.echoes.len() as u64;
         link.insert_echoes(if self.nodes[n].is_modern() { link.down.len() } else { before_reply });
@@ -308,7 +317,10 @@ impl World {
         // The node measures its uptime with its own clock.
         let local = |at| clock.local(at) / 1_000_000_000;
         let uptime = started.map_or(1000, |at| local(self.now) - local(at));
-        let info = format!("uptime_in_seconds:{uptime:04}\r\nrun_id:n{n}-{process:08}\r\n");
+        let mut info = format!("uptime_in_seconds:{uptime:04}\r\nrun_id:n{n}-{process:08}\r\n");
+        if self.plan.mode.is_endpoint() {
+            info += &self.nodes[n].replication.info();
+        }
         self.links[l].say(&bulk(&info), Said::Courtesy);
     }
 }

@@ -188,7 +188,7 @@ impl World {
         }
         let mut counter = node.counters[slot];
         if let Counter::Hash { run: Some(run), .. } = &mut counter {
-            *run = if *run == node.process { RUN } else { RUN + 1 };
+            *run = if *run == node.script_run { RUN } else { RUN + 1 };
         }
         node.server.counters.extend(call.counter.clone().map(|name| (name, counter)));
     }
@@ -209,7 +209,7 @@ impl World {
         node.keys[slot] = Some(Key { token, ends_ms: until.as_nanos() / MS });
         if count > 0 {
             let count = Count::Number(count as i64);
-            node.counters[slot] = Counter::Hash { count, run: Some(node.process) };
+            node.counters[slot] = Counter::Hash { count, run: Some(node.script_run) };
         }
     }
 }

@@ -199,6 +199,11 @@ impl Token {
         *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
     }
 
+    /// Records that the client has closed its connection instead of accepting the grant of node `n`.
+    pub fn discard_grant(&mut self, n: usize) {
+        self.heard_granted &= !(1 << n);
+    }
+
     fn begin_extension(&mut self) {
         self.joined_before = self.joined;
         self.extended = 0;
@@ -306,7 +311,10 @@ impl Oracle {
 impl World {
     pub fn violated(&mut self, check: Check, what: String) {
         let looked_for = self.oracle.only.is_none_or(|only| only == check);
-        if looked_for && self.oracle.violation.is_none() {
+        // A failover takes keys from their holders, and brings back offers that were granted.
+        let is_void =
+            self.plan.mode.is_endpoint() && matches!(check, Check::Support | Check::Token);
+        if looked_for && !is_void && self.oracle.violation.is_none() {
             trace!(self, "VIOLATED {check:?}: {what}");
             self.oracle.violation = Some(Violation { check, what });
         }

@@ -10,7 +10,10 @@ use quorlock::{
     internal::{
         Credentials,
         ballot::{Ballot, ballot},
-        cluster::{CLAIM, Cluster, Endpoint, Event as Told, IoAction, ServerId, Settings},
+        cluster::{
+            CLAIM, Cluster, Endpoint, Event as Told, IoAction, POSTPONED, RESUMED, ServerId,
+            Settings,
+        },
         command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
         handshake::HandshakeConfig,
         hash_slot::sibling_key,
@@ -52,6 +55,8 @@ pub struct Client {
     token: Token,
     written: Vec<u8>,
     expected: VecDeque<(Verb, Token)>,
+    /// The number of commands at the front of `expected` whose replies the router has postponed.
+    postponed: usize,
     decoder: Decoder,
 }
 
@@ -96,8 +101,13 @@ impl Client {
             connect_timeout: Duration::from_secs(1),
             node_timeout: Duration::from_millis(50),
         };
+        let mut cluster = Cluster::new(settings);
+        if place > 0 {
+            cluster.adapt_timeout(super::FAILOVERS.ttl);
+        }
         Self {
-            cluster: Cluster::new(settings),
+            cluster,
+            postponed: 0,
             waiting_since: None,
             lines: BTreeMap::new(),
             count: 0,
@@ -306,6 +316,7 @@ impl World {
             Some(Told::Ended(_)) => {
                 let client = &mut self.clients[place];
                 client.expected.clear();
+                client.postponed = 0;
                 client.written.clear();
                 client.decoder.reset();
                 // Commands that were lost with the connection may or may not have run.
@@ -369,11 +380,24 @@ impl World {
 
 impl Client {
     fn next_reply(&mut self) -> Option<(Verb, Token, Ballot)> {
-        let reply = self.decoder.decode().unwrap()?;
-        assert!(!matches!(reply.kind(), decode::ReplyKind::Push(_)));
-        let (verb, token) = self.expected.pop_front().expect("a question");
-        let ballot =
-            ballot(LockKind::Exclusive, verb, Invocation::Digest, reply).expect("an answer to it");
-        Some((verb, token, ballot))
+        let mut index = self.postponed;
+        loop {
+            let reply = self.decoder.decode().unwrap()?;
+            assert!(!matches!(reply.kind(), decode::ReplyKind::Push(_)));
+            match reply.raw() {
+                POSTPONED => (self.postponed, index) = (self.postponed + 1, index + 1),
+                RESUMED => (self.postponed, index) = (self.postponed - 1, 0),
+                _ => {
+                    let (verb, token) = self.expected.remove(index).expect("a command");
+                    let mut overtaken = self.expected.iter().take(index);
+                    assert!(
+                        overtaken.all(|(_, it)| it.as_bytes() != token.as_bytes()),
+                        "replies for one lock are out of order"
+                    );
+                    let ballot = ballot(LockKind::Exclusive, verb, Invocation::Digest, reply);
+                    return Some((verb, token, ballot.expect("a reply to that command")));
+                }
+            }
+        }
     }
 }
