@@ -291,6 +291,7 @@ impl World {
         let hold = self.clients[c].holds.swap_remove(i);
         trace!(self, "c{c} releases t{}", hold.token);
         self.tally.released += 1;
+        self.oracle.tokens[hold.token].was_released_valid = hold.is_believed(self.now);
         self.keep_token(c, hold);
         let now = self.clients[c].time(self.now);
         let (resource, node_timeout) = (hold.lock.names(), self.plan.node_timeout);

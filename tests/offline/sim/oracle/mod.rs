@@ -137,6 +137,10 @@ pub struct Token {
     /// The nodes that were asked again after a refusal, and have not granted the lock since.
     retried_refusals: u8,
     release_written: u8,
+    /// The link on which the release was first written to each node.
+    released_on: [Option<usize>; NODES_MAX],
+    /// Whether the lock was valid when its caller released it.
+    pub was_released_valid: bool,
     /// The nodes to which an offer was written, and those whose wait queue has granted it.
     offered: u8,
     pub admitted: u8,

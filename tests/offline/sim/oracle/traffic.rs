@@ -74,7 +74,10 @@ impl World {
             // This releases one resource of a multi-resource lock, and the rest stays held.
             Command::Run { key, .. } if token.parts_released & (1 << key) != 0 => {}
             _ if self.clients[c].holds.iter().any(|hold| hold.token == t) => {}
-            _ => token.release_written |= bit,
+            _ => {
+                token.release_written |= bit;
+                token.released_on[n].get_or_insert(l);
+            }
         }
         t
     }
@@ -201,6 +204,12 @@ impl World {
             | Said::Extended(t)
             | Said::Repaired(t) => {
                 self.oracle.tokens[t].granted_on[self.links[l].node] = Some(l);
+            }
+            // A release whose reply was lost with its connection may have deleted the key.
+            Said::Absent(t) => {
+                let (token, n) = (&mut self.oracle.tokens[t], self.links[l].node);
+                let is_repeated = token.released_on[n].is_some_and(|first| first != l);
+                token.heard_deleted |= u8::from(is_repeated && token.was_released_valid) << n;
             }
             _ => {}
         }
