@@ -98,6 +98,7 @@ impl World {
                 let kept = if self.rng.coin() { 0 } else { self.rng.next() as u32 };
                 self.nodes[n].scripts &= kept;
             }
+            Fault::ClockJump => self.jump_clocks(n, time * 4),
             Fault::Delete => self.delete(n),
             Fault::Lose => self.lose_key(),
             Fault::Marker => {
@@ -110,6 +111,16 @@ impl World {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Moves the clock of node `n`, or those of all nodes, by up to `time`.
+    fn jump_clocks(&mut self, n: usize, time: u64) {
+        let (everywhere, forwards) = (self.rng.coin(), self.rng.permille(750));
+        for n in (0..self.plan.nodes).filter(|other| everywhere || *other == n) {
+            let (clock, wall) = (&mut self.nodes[n].clock.offset, &mut self.plan.wall_clocks[n]);
+            let moved = if forwards { *wall + time } else { wall.saturating_sub(time) };
+            (*clock, *wall) = (*clock + moved - *wall, moved);
         }
     }
 

@@ -23,6 +23,7 @@ mod oracle;
 mod progress;
 mod schedule;
 mod slots;
+mod store;
 mod tally;
 mod transport;
 mod wire;

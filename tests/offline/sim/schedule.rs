@@ -45,6 +45,9 @@ pub enum Mode {
     Endpoint(RestartGuard),
     /// Clocks drift by more than the configured allowance. This breaks exclusion on purpose.
     Drift,
+    /// Holders update a fenced store with tokens from one round trip, while they pause and the
+    /// nodes' clocks jump. This breaks exclusion on purpose.
+    Store { checks_reads: bool },
     /// There are no faults, and all pending requests are cancelled at `step`.
     Cancel { step: u32 },
 }
@@ -85,6 +88,8 @@ pub enum Fault {
     Lose,
     /// A client that does not know the wait queue sets a contention marker.
     Marker,
+    /// A node's clock jumps forwards or backwards. Only `Mode::Store` has this fault.
+    ClockJump,
 }
 
 impl Fault {
@@ -272,6 +277,7 @@ impl Plan {
             steps: rng.between(100, 180) as u32
                 * match mode {
                     Mode::Repaired => 2,
+                    Mode::Store { .. } => 3,
                     // Run long enough for some quarantines to end.
                     _ if mode.fails_over() => 4,
                     _ => 1,
@@ -366,6 +372,8 @@ fn faults(mode: Mode, rng: &mut Random) -> Vec<Fault> {
         Fault::FailOver => mode.fails_over(),
         Fault::Delete => mode == Mode::Deleted,
         Fault::Lose => mode == Mode::Repaired,
+        // A lost counter would resume from a clock that has jumped, which breaks A5.
+        Fault::CrashLong => !matches!(mode, Mode::Store { .. }),
         _ => true,
     });
     // Use only a few kinds per schedule. With all of them, no client would ever get a lock.
@@ -376,6 +384,7 @@ fn faults(mode: Mode, rng: &mut Random) -> Vec<Fault> {
     }
     match mode {
         Mode::Amnesia | Mode::FencedAmnesia | Mode::Guarded => faults.push(Fault::CrashAmnesia),
+        Mode::Store { .. } => faults.extend([Fault::ClockJump, Fault::ClockJump, Fault::Pause]),
         Mode::Deleted => faults.push(Fault::Delete),
         _ if mode.fails_over() => faults.push(Fault::FailOver),
         // Lost keys and late grants give the engine something to repair.

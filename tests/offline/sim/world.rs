@@ -13,6 +13,7 @@ use crate::sim::{
     oracle::{Check, Oracle, Violation},
     random::Random,
     schedule::{Mode, NODES_MAX, Plan},
+    store::Store,
     tally::Tally,
 };
 
@@ -42,6 +43,8 @@ pub enum Event {
     Expire(usize),
     /// The client learns that the link leads to a replaced master.
     Leave(usize),
+    /// The next operation of a holder reaches the fenced store.
+    Store(usize),
 }
 
 impl Event {
@@ -86,6 +89,7 @@ pub struct World {
     pub calm: bool,
     /// Whether a wait for progress has failed, which ends all further waits.
     pub hopeless: bool,
+    pub store: Store,
     pub oracle: Oracle,
     pub tally: Tally,
     /// Whether to print a trace.
@@ -140,6 +144,7 @@ impl World {
             steps: 0,
             calm: false,
             hopeless: false,
+            store: Store::default(),
             oracle: Oracle::default(),
             tally: Tally::default(),
             traced,
@@ -253,6 +258,7 @@ impl World {
             Event::Op(c) => self.op(c),
             Event::Fault => self.fault(),
             Event::Expire(n) => self.expire(n),
+            Event::Store(job) => self.access_store(job),
             Event::Leave(l) => self.leave(l),
         }
         true

@@ -174,6 +174,8 @@ impl World {
         let fencing = if self.plan.mode.is_fenced() && lock.kind != LockKind::Permit {
             use Fencing::{Confirmed, Off, OneRoundTrip};
             self.rng.pick(&[Confirmed, Confirmed, OneRoundTrip, OneRoundTrip, Off])
+        } else if matches!(self.plan.mode, Mode::Store { .. }) && lock.kind != LockKind::Permit {
+            Fencing::OneRoundTrip
         } else {
             Fencing::Off
         };
@@ -385,6 +387,7 @@ impl World {
         self.oracle.tokens[token].text = Some(grant.token);
         self.check_grant(c, token, grant);
         self.check_fencing(token, lock, fencing, grant.fencing_token);
+        self.use_store(lock, grant.fencing_token);
         let end = self.clients[c].clock.at(grant.valid_until.as_nanos());
         let Grant { lease, token: own_token, valid_until: until, .. } = *grant;
         let (lost, extending) = (false, 0);

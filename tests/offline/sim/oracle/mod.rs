@@ -71,6 +71,8 @@ pub enum Check {
     Extension,
     /// A kept-alive lock of any kind survives the loss of any minority of nodes.
     Survival,
+    /// A fenced store accepts no write between two accepted operations of another holder.
+    Isolation,
 }
 
 #[derive(Debug)]
