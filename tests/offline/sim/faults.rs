@@ -78,9 +78,7 @@ impl World {
                 self.tally.crashes_amnesia += 1;
                 self.crash(n, time / 16, true);
             }
-            Fault::FailOver if self.nodes[n].up && self.plan.mode.is_endpoint() => {
-                self.promote_replica(n)
-            }
+            Fault::FailOver if self.plan.mode.is_endpoint() => self.promote_replica(n),
             Fault::FailOver if self.nodes[n].up => {
                 self.tally.failovers += 1;
                 self.fail_over(n);

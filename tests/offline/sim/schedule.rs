@@ -325,6 +325,10 @@ impl Plan {
     pub fn make_endpoint(&mut self, rng: &mut Random) {
         self.nodes = rng.pick(&[1, 1, 1, 3]);
         self.steps *= 6;
+        // Such a timeout can outlast a failover and the failback.
+        if !self.adaptive && rng.coin() {
+            self.node_timeout = Duration::from_millis(self.ttls_ms[0]);
+        }
         self.op_gap *= rng.pick(&[1, 4, 12]);
         self.fault_gap *= rng.pick(&[2, 6]);
         self.faults.push(Fault::FailOver);

@@ -32,6 +32,8 @@ pub enum Event {
     /// A connection breaks shortly after a write.
     Cut(usize),
     Restart(usize),
+    /// An endpoint returns to its previous primary.
+    FailBack(usize),
     NodeWake(usize),
     ClientWake(usize),
     /// A timer of the client's engine fires.
@@ -246,6 +248,7 @@ impl World {
                 }
             }
             Event::Cut(l) => self.cut(l),
+            Event::FailBack(n) => self.promote_replica(n),
             Event::Restart(n) => self.restart(n),
             Event::NodeWake(n) => {
                 if self.nodes[n].stuck_until <= self.now {

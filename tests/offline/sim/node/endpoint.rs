@@ -3,10 +3,13 @@
 //! The replica takes the place of the node's [`Former`] master. A failover swaps the two servers,
 //! and each connection stays with its process. The old primary is dead or demoted from that moment.
 
-use std::mem;
+use std::{mem, time::Duration};
+
+use quorlock::internal::keep_alive::Supervision;
 
 use super::{Former, Node, Refusal};
 use crate::sim::{
+    client::Lock,
     clock::{At, MS},
     model::{scripts::Counter, server::RUN},
     schedule::CLIENTS_MAX,
@@ -93,7 +96,8 @@ impl World {
 
     /// Promotes the replica of node `n`, which may lack recent writes.
     pub fn promote_replica(&mut self, n: usize) {
-        if self.now < self.formers[n].as_ref().unwrap().server.replication.eligible_at {
+        let eligible_at = self.formers[n].as_ref().unwrap().server.replication.eligible_at;
+        if self.calm || !self.nodes[n].up || self.now < eligible_at {
             return;
         }
         self.replicate(n, 200);
@@ -111,9 +115,14 @@ impl World {
             link.is_former = !link.is_former;
             link.excused = true;
         }
+        let c = self.rng.below(self.plan.clients as u64) as usize;
         let has_crashed = self.rng.permille(300);
         if has_crashed {
             self.replace_replica(n);
+        } else if self.rng.permille(400) {
+            // One client's commands are delayed until just after an early failback.
+            self.blocked[c][n][0] = self.now + FAILBACK_MIN + MS;
+            self.push(self.now + FAILBACK_MIN, Event::FailBack(n));
         }
         // For some clients, the address leads to the replica for a while longer.
         for at in &mut self.formers[n].as_mut().unwrap().left_at {
@@ -124,6 +133,10 @@ impl World {
             "n{n} promotes its replica: run {}, crash: {has_crashed}",
             self.nodes[n].run()
         );
+        // A request is most dangerous before its client can know of the failover.
+        if !self.clients[c].sleeps(self.now) && self.rng.coin() {
+            self.ask(c, Lock::on(0), self.longest_ttl(), None, Duration::ZERO, Supervision::Holder);
+        }
     }
 }
 

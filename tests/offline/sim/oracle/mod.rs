@@ -166,6 +166,8 @@ pub struct Token {
     heard_failed: u8,
     heard_denied: u8,
     heard_deleted: u8,
+    /// The nodes whose grant the client may have rejected, because it took them for replicas.
+    discarded: u8,
     /// Whether a quorum had denied the lock before a repair. A loss is permanent.
     lost: bool,
     /// The nodes that denied the lock and were then repaired, by the number of extensions that have
@@ -205,9 +207,9 @@ impl Token {
         *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
     }
 
-    /// Records that the client has closed its connection instead of accepting the grant of node `n`.
+    /// Records that the client has closed its connection on reading the grant of node `n`.
     pub fn discard_grant(&mut self, n: usize) {
-        self.heard_granted &= !(1 << n);
+        self.discarded |= 1 << n;
     }
 
     fn begin_extension(&mut self) {

@@ -49,7 +49,7 @@ impl World {
                 // A client may discount a wait queue's grant, for example if it names an old round.
                 let is_there = token.heard_granted
                     & !(token.heard_denied | token.read_absent)
-                    & !token.admitted
+                    & !(token.admitted | token.discarded)
                     & bit
                     != 0;
                 let may_come = |link: &Link| {
