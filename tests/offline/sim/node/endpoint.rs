@@ -13,6 +13,7 @@ use crate::sim::{
     clock::{At, MS},
     model::{scripts::Counter, server::RUN},
     schedule::CLIENTS_MAX,
+    wire::Command,
     world::{Event, World, trace},
 };
 
@@ -94,10 +95,24 @@ impl World {
         }
     }
 
+    /// Returns `true` if a command is on its way to the replica of node `n` with no role check ahead
+    /// of it. The guarantees exclude a failback before such a command has run.
+    fn has_unchecked_command(&self, n: usize) -> bool {
+        self.links[..self.links_used].iter().any(|link| {
+            let is_open = link.node == n && link.is_former && link.client_open && link.node_open;
+            is_open
+                && link.ready
+                && link.queue.front().map_or(link.full, |it| it.command != Command::Info)
+        })
+    }
+
     /// Promotes the replica of node `n`, which may lack recent writes.
     pub fn promote_replica(&mut self, n: usize) {
         let eligible_at = self.formers[n].as_ref().unwrap().server.replication.eligible_at;
         if self.calm || !self.nodes[n].up || self.now < eligible_at {
+            return;
+        }
+        if eligible_at > 0 && self.has_unchecked_command(n) {
             return;
         }
         self.replicate(n, 200);
