@@ -6,9 +6,9 @@ use quorlock::testing::Server;
 
 use crate::{Result, nodes::Deployment, phase, process::Generator};
 
-/// The quarantine after a failover: the default TTL, its drift allowance and 5 s. It is the
+/// The quarantine after a failover: the default TTL and its drift allowance. It is the
 /// library's own time, so `--test` cannot shorten it.
-const QUARANTINE: Duration = Duration::from_millis(15_200);
+const QUARANTINE: Duration = Duration::from_millis(10_200);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
@@ -37,7 +37,7 @@ impl Event {
     }
 
     /// Returns how long no requests arrive during the event. A failover thus leaves the backlog of
-    /// a stall. At half the peak rate, that of a whole quarantine would take as long again to clear.
+    /// a stall. At half the peak rate, that of a whole quarantine would take as long to clear.
     pub fn arrival_gap(self) -> Duration {
         match self {
             Self::Calm | Self::Hold | Self::Stall => Duration::ZERO,

@@ -9,7 +9,7 @@ mod regression;
 
 use std::time::Instant;
 
-use crate::{Result, cells::Cell, nodes::Deployment, phase, table::Row};
+use crate::{Result, cells::Cell, event::Event, nodes::Deployment, phase, table::Row};
 
 /// Measures a cell on servers of its own. No optional sample starts after `deadline`.
 pub fn check(cell: &Cell, deadline: Instant, row: &mut Row) -> Result<()> {
@@ -19,6 +19,10 @@ pub fn check(cell: &Cell, deadline: Instant, row: &mut Row) -> Result<()> {
     let peak = collapse::check(workload, &nodes, deadline - reserve, row)?;
     let recovered = recovery::check(workload, &mut nodes, cell.event, peak / 2.0, row);
     row.record(recovered);
+    if matches!(cell.event, Event::Failover) {
+        // Both versions need servers with the same history, and a failover leaves its marker.
+        nodes = Deployment::start(cell.nodes)?;
+    }
     regression::check(workload, [nodes, Deployment::start(cell.nodes)?], peak / 2.0, deadline, row)
 }
 
