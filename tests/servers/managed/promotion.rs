@@ -10,10 +10,10 @@ use test_support::{
 
 use super::requests::assert_quarantined;
 
-/// Short, because the tests wait for quarantines to end.
-const TTL: Duration = secs(2);
-/// The TTL and 5 s, with a margin for the drift.
-const QUARANTINE: Duration = secs(8);
+/// Long enough to observe a quarantine on a busy machine, and short enough to wait for its end.
+const TTL: Duration = secs(4);
+/// The TTL, with a margin for the drift.
+const QUARANTINE: Duration = secs(5);
 
 fn builder(endpoint: &Endpoint) -> Builder {
     unhurried().node(endpoint.url()).ttl(TTL).timeout(secs(60))
