@@ -1,6 +1,9 @@
 //! The first operation on a connection that was closed without the locker noticing.
 
-use quorlock::testing::{Proxy, Server};
+use quorlock::{
+    ReleaseError,
+    testing::{Proxy, Server},
+};
 use test_support::proxy::{Cut, Flow, Plan};
 
 use super::node::{Node, TTL, builder};
@@ -32,4 +35,17 @@ fn connection_that_closes_at_the_next_write_fails_no_operation() {
     let guard = locker.lock("r").try_acquire().unwrap();
     drop_connections();
     guard.extend(TTL).unwrap();
+}
+
+#[test]
+fn release_whose_reply_is_lost_reports_no_lost_lock() {
+    let server = Server::start().unwrap();
+    let proxy = Proxy::start(server.tcp_url()).unwrap();
+    let locker = builder(proxy.url()).connect().unwrap();
+    locker.lock("warm-up").acquire().unwrap().release().unwrap();
+    let guard = locker.lock("r").acquire().unwrap();
+    proxy.set_live(Plan::down(Flow { cut_after: Some((0, Cut::Rst)), ..Flow::default() }));
+    proxy.set(Plan::default());
+    let result = guard.release();
+    assert!(matches!(result, Ok(()) | Err(ReleaseError::NoQuorum(_))), "{result:?}");
 }

@@ -6,7 +6,7 @@ use std::thread;
 use quorlock::{Locker, RestartGuard};
 use test_support::{
     endpoint::{Endpoint, Restriction},
-    secs, unhurried,
+    eventually, info, secs, unhurried,
 };
 
 use super::requests::{assert_quarantined, next_token};
@@ -57,4 +57,18 @@ fn token_increases_on_an_idle_connection(mut endpoint: Endpoint) {
     idle();
     let third = next_token(&locker);
     assert!(first < second && second < third, "{first} {second} {third}");
+}
+
+cases!(token_increases_after_the_server_has_forgotten_its_promotion:
+    direct = Endpoint::start(), proxied = Endpoint::restricted(&[Restriction::NoGetRedir]));
+fn token_increases_after_the_server_has_forgotten_its_promotion(mut endpoint: Endpoint) {
+    let builder = unhurried().node(endpoint.url());
+    next_token(&builder.clone().connect().unwrap());
+    let lost = lose(&mut endpoint, next_token);
+    endpoint.primary.command(&["CONFIG", "SET", "repl-backlog-ttl", "1"]).unwrap();
+    eventually("the backlog is freed", || {
+        info(&endpoint.primary, "replication").contains("repl_backlog_active:0")
+    });
+    let next = next_token(&builder.connect().unwrap());
+    assert!(lost < next, "{lost} {next}");
 }
