@@ -22,6 +22,7 @@ use crate::{
             handshake::HandshakeConfig,
         },
     },
+    telemetry::Nodes,
     types::{Time, Token, Ttl},
 };
 
@@ -103,6 +104,13 @@ impl Driver {
 
 /// Creates a driver that is not connected yet.
 pub(crate) fn driver(config: &Config, now: Time) -> Result<Driver, ConnectError> {
+    let mut driver = unobserved_driver(config, now)?;
+    driver.nodes = Nodes::new(&driver.engine.counts().nodes);
+    Ok(driver)
+}
+
+/// Creates a driver whose connections do not appear in traces or metrics.
+pub(super) fn unobserved_driver(config: &Config, now: Time) -> Result<Driver, ConnectError> {
     let link = |(node, tls): (&NodeConfig, _)| {
         Ok(LinkConfig {
             address: node.address().clone(),

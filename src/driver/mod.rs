@@ -90,7 +90,7 @@ impl Driver {
         if telemetry::IS_ENABLED {
             engine.report_attempts();
         }
-        let nodes = Nodes::new(&engine.counts().nodes);
+        let nodes = Nodes::default();
         let (checked_at, process) = (clock::now(), std::process::id());
         let cache = CacheTelemetry::default();
         Ok(Self { engine, network, clusters, nodes, cache, spin, checked_at, process })

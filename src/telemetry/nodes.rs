@@ -6,7 +6,7 @@ use std::{mem, time::Duration};
 use super::{metrics, traces};
 use crate::types::NodeStats;
 
-/// The telemetry state of a locker's nodes, in the configured order.
+/// The telemetry state of a locker's nodes, in the configured order. The default records nothing.
 #[derive(Debug, Default)]
 pub struct Nodes(Vec<Node>);
 
@@ -41,7 +41,7 @@ impl Nodes {
     /// Records that the connection to the node at index `node` was established, ended or failed, or
     /// that the node replied to a login.
     pub fn changed(&mut self, node: usize, stats: &NodeStats) {
-        let node = &mut self.0[node];
+        let Some(node) = self.0.get_mut(node) else { return };
         let state = match node.state {
             _ if stats.ready => State::Ready,
             State::Ready => State::Disconnected,
@@ -57,6 +57,8 @@ impl Nodes {
 
     /// Records the round-trip time of one command to the node at index `node`.
     pub(crate) fn record_round_trip(&self, node: usize, elapsed: Duration) {
-        self.0[node].metrics.record_round_trip(elapsed);
+        if let Some(node) = self.0.get(node) {
+            node.metrics.record_round_trip(elapsed);
+        }
     }
 }

@@ -204,7 +204,7 @@ Exit codes:
   {NO_QUORUM:<3}  too few nodes could be read; with --all, the list may be incomplete
   {SYSTEM:<3}  operating system error, such as a failure to write the output
 
---all scans each node for up to five seconds or 10000 locks, and lists only
+--all scans each node for up to 30 seconds or 10000 locks, and lists only
 quorlock's locks. `status` changes nothing on the nodes."
     )
 }
@@ -220,7 +220,7 @@ Exit codes:
   {NO_QUORUM:<3}  no quorum: too few nodes can vote, so locking does not work
   {SYSTEM:<3}  operating system error, such as a failure to write the output
 
-`check` tests the ACL user's permissions on a key with a random name, and then
-deletes that key. It changes nothing else on the nodes."
+`check` tries a lock of each kind under a random name, and then deletes its keys.
+Like any client, it may also update the keys that record a failover."
     )
 }

@@ -21,7 +21,11 @@ use crate::{
         },
         server_error::ServerError,
     },
-    types::{Clock, NodeReport, Reached, node_report::Counters, node_timeout::widen},
+    types::{
+        Clock, NodeReport, Reached,
+        node_report::{Counters, LockFeature},
+        node_timeout::widen,
+    },
 };
 
 /// Runs all health checks on the node reports and returns the findings, most severe first.
@@ -507,11 +511,12 @@ fn lone_replica(node: &NodeReport) -> Option<Finding> {
     })
 }
 
-/// Reports a node that cannot wake waiters by pub/sub, unless a missing permission explains that.
+/// Reports a node that cannot wake waiters by pub/sub, unless another finding explains that.
 fn slow_handoff(node: &NodeReport) -> Option<Finding> {
     let mut needs = FAST_HANDOFF.needs.iter().chain(WAIT_QUEUE.needs);
     let is_denied = needs.any(|permission| lacks(node, *permission));
-    if node.fast_handoff? || is_denied {
+    let has_no_queue = node.failures.iter().any(|(feature, _)| *feature == LockFeature::Queue);
+    if node.fast_handoff? || is_denied || has_no_queue {
         return None;
     }
     let (what, remedy) = match (node.cluster, node.tells) {

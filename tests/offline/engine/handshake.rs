@@ -49,7 +49,7 @@ fn handshake(
 }
 
 /// The probes for the commands that extend and release a lock.
-const PROBE: [&str; 8] = [
+const PROBE: [&str; 9] = [
     "GET nobody",
     "PEXPIRE nobody 1",
     "DEL nobody",
@@ -58,6 +58,7 @@ const PROBE: [&str; 8] = [
     "EVAL return 1 0",
     "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0",
     "EVAL return 1 2 nobody0 nobody1",
+    concat!("EVAL ", include_str!("../../../lua/hidden.lua"), " 1 nobody"),
 ];
 
 /// The commands that identify the client library to the server.

@@ -399,3 +399,25 @@ fn reconnects_back_off_if_a_node_refuses_a_release_and_disconnects() {
         ["a", "b"].iter().all(|resource| server.get(resource).unwrap().is_none())
     });
 }
+
+/// The first reader needs no `TIME` to acquire, but could not extend its lock.
+#[test]
+fn lock_that_needs_a_hidden_command_fails_at_the_acquire_with_its_name() {
+    for (command, refused) in [("HSET", 1), ("TIME", 3)] {
+        let servers = without(&[command], 1);
+        let locker = patient_shared(servers.tcp_urls());
+        let fenced = locker.lock("r").fencing(Fencing::Confirmed);
+        let requests =
+            [fenced, locker.lock("r").shared(), locker.semaphore("r", 2), locker.lock("r")];
+        for (index, request) in requests.into_iter().enumerate() {
+            let result = request.timeout(secs(600)).acquire();
+            if index < refused {
+                let error = no_quorum(result.unwrap_err()).to_string();
+                assert!(error.contains(&format!("not let scripts call {command},")), "{error}");
+            } else {
+                result.unwrap().release().unwrap();
+            }
+        }
+        assert_eq!(locker.stats().unwrap().nodes[0].missing_rights, []);
+    }
+}

@@ -27,7 +27,7 @@ pub(super) fn run(
 ) -> Result<(), NodeError> {
     let started = clock::now();
     let deadline = started.after(timeout);
-    let mut driver = connect::driver(config, started).map_err(connect_error)?;
+    let mut driver = connect::unobserved_driver(config, started).map_err(connect_error)?;
     driver.await_quorum(started, timeout).map_err(connect_error)?;
     let terms = Spec {
         ttl: Ttl::round_up(config.ttl),

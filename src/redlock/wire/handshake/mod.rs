@@ -395,6 +395,9 @@ impl Handshake {
         }
         self.is_read_denied |= step == Step::Read && error == ServerError::KeyDenied;
         let text = if step == Step::Mark { strip_script_wrapper(text) } else { text };
+        if step == Step::Hidden {
+            return self.capabilities.denied.read_hidden(text);
+        }
         self.is_sharded |= step == Step::CrossSlot && error == ServerError::CrossSlot;
         if step == Step::Mark && self.config.marker.is_none() {
             // A server that cannot write for now may have been promoted a moment ago.
@@ -435,6 +438,7 @@ impl Handshake {
             | (Step::Probe(_), _)
             | (Step::Read, ReplyKind::Null)
             | (Step::Expire, ReplyKind::Integer(0))
+            | (Step::Hidden, ReplyKind::Integer(1))
             | (Step::CrossSlot | Step::RunDigest | Step::RunSource, ReplyKind::Integer(1)) => {}
             (Step::Delete, ReplyKind::Integer(0)) => self.is_write_allowed = true,
             (Step::DelEx, ReplyKind::Integer(0)) => *delete_command = Some(Invocation::DelEx),
@@ -517,6 +521,8 @@ impl Handshake {
             }
             // `SET` is the only command of the script that is not probed.
             ServerError::Denied => format!("{LACKS} +set, or scripts cannot call INFO or TIME"),
+            // The script catches a denial of `INFO`, and then fails because it has no IDs.
+            ServerError::Unknown if denied.contains(Permission::Info) => format!("{LACKS} {known}"),
             _ => return None,
         };
         let text = format!("cannot write the failover marker (quorlock:run): {cause}");
@@ -604,6 +610,7 @@ impl Handshake {
             | Step::Delete
             | Step::Expire
             | Step::Hello
+            | Step::Hidden
             | Step::Info
             | Step::Load
             | Step::Read => vec![step],

@@ -71,6 +71,8 @@ pub(super) enum Step {
     /// A test of the permission for `PEXPIRE`, which the scripts call on a lock's key.
     Expire,
     Hello,
+    /// The script that finds the commands that scripts cannot call, whatever the ACL allows.
+    Hidden,
     Info,
     /// `CLIENT SETNAME` or `CLIENT SETINFO`, which are optional.
     ClientInfo,
@@ -125,7 +127,7 @@ impl Step {
             Self::Info => "INFO",
             Self::ClientInfo | Self::GetRedir | Self::Track => "CLIENT",
             Self::Load => "SCRIPT",
-            Self::CrossSlot | Self::Mark | Self::RunSource => "EVAL",
+            Self::CrossSlot | Self::Hidden | Self::Mark | Self::RunSource => "EVAL",
             Self::Probe(permission) => permission.command(),
             Self::Read => "GET",
             Self::RunDigest => "EVALSHA",
@@ -176,6 +178,9 @@ impl HandshakeConfig {
         if let Some(key) = self.probe_key.as_deref().filter(|_| !self.is_cluster_member) {
             let [one, other] = [b"0", b"1"].map(|suffix| [key, suffix].concat());
             emit(Step::CrossSlot, &[b"EVAL", PROBE.as_bytes(), b"2", &one, &other]);
+        }
+        if let Some(key) = &self.probe_key {
+            emit(Step::Hidden, &[b"EVAL", HIDDEN_SCRIPT.as_bytes(), b"1", key]);
         }
         if use_resp2 {
             emit(Step::ClientInfo, &[b"CLIENT", b"SETNAME", self.client_name.as_bytes()]);
@@ -300,3 +305,5 @@ pub fn login(credentials: &Credentials) -> Option<SmallVec<[&[u8]; 3]>> {
     let user = user.filter(|user| *user != b"default");
     Some([Some(&b"AUTH"[..]), user, Some(password)].into_iter().flatten().collect())
 }
+
+const HIDDEN_SCRIPT: &str = include_str!("../../../../lua/hidden.lua");
