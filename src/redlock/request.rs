@@ -11,7 +11,7 @@ use super::kind::{
 };
 use crate::{
     config::RetryPolicy,
-    error::{AcquireError, Attempt},
+    error::{AcquireError, Attempt, NodeError, Vote},
     redlock::{
         quorum::Verdict,
         rules::{Supervision, Terms},
@@ -105,8 +105,9 @@ pub struct Request {
     obstacle: Obstacle,
     /// The duration of the latest failed attempt.
     elapsed: Duration,
-    /// The number of the first attempt during which a working connection has closed.
-    interrupted: Option<u32>,
+    /// The number of the first attempt during which a working connection has closed, and the deadline
+    /// that it had then.
+    interrupted: Option<(u32, Time)>,
 }
 
 /// The latest known reason why a waiting request does not have its lock. It becomes the cause in
@@ -313,18 +314,26 @@ impl Request {
     }
 
     /// Records that a connection has closed during the current attempt, and is being reopened.
-    pub fn record_interruption(&mut self) {
-        self.interrupted.get_or_insert(self.attempts);
+    pub fn record_interruption(&mut self, deadline: Time) {
+        self.interrupted.get_or_insert((self.attempts, deadline));
     }
 
     /// Returns `true` if the latest attempt may be repeated because a connection has closed. That
     /// is allowed once, even for a try.
     pub fn is_interrupted(&self) -> bool {
-        self.interrupted == Some(self.attempts)
+        self.interrupted.is_some_and(|(number, _)| number == self.attempts)
     }
 
-    /// Forgets which slots the request has tried.
-    pub fn rewind_slots(&mut self) {
+    /// Returns the deadline of the interrupted attempt, if the current one is that or repeats it.
+    /// A waiter's attempts have their own deadlines.
+    pub fn shared_deadline(&self) -> Option<Time> {
+        let (number, deadline) = self.interrupted.filter(|_| self.spec.deadline.is_none())?;
+        (self.attempts <= number + 1).then_some(deadline)
+    }
+
+    /// Prepares to repeat the interrupted `attempt`.
+    pub fn prepare_repeat(&mut self, attempt: Attempt) {
+        self.obstacle.update(Obstacle::Nodes(Box::new(attempt)));
         self.slots = SlotCursor::new(self.kind(), &self.key);
     }
 
@@ -388,7 +397,18 @@ impl Request {
     }
 
     /// Returns the error for a request that does not wait, after `attempt` failed with `verdict`.
-    pub fn error(&self, verdict: Verdict, attempt: Attempt) -> AcquireError {
+    pub fn error(&self, verdict: Verdict, mut attempt: Attempt) -> AcquireError {
+        // A node that a repeat has not reached in time may still have run the first acquire.
+        if let (Obstacle::Nodes(first), Some(_)) = (&self.obstacle, self.interrupted) {
+            let merge = |votes: (&Vote, &Vote)| match votes {
+                (
+                    vote @ Vote::Unknown(_),
+                    Vote::NotSent(NodeError::Connecting | NodeError::Timeout),
+                )
+                | (_, vote) => vote.clone(),
+            };
+            attempt.votes = first.votes.iter().zip(attempt.votes.iter()).map(merge).collect();
+        }
         let attempt = Box::new(attempt);
         let spare = attempt.votes.len() - attempt.quorum();
         match verdict {

@@ -302,8 +302,11 @@ impl Engine {
             }
             return self.take_step(now, id, step);
         }
-        if verdict == Verdict::NoQuorum && request.is_interrupted() && !request.is_over(now) {
-            request.rewind_slots();
+        let has_time = !request.is_over(now)
+            && (request.shared_deadline().is_none_or(|it| now < it)
+                || !self.adaptive_nodes.is_empty());
+        if verdict == Verdict::NoQuorum && request.is_interrupted() && has_time {
+            request.prepare_repeat(attempt);
             return self.attempt_or_defer(now, id);
         }
         let timeout = waits.then(|| request.timeout_error()).flatten();

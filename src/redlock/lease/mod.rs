@@ -220,7 +220,12 @@ impl Lease {
         self.longest_ttl = spec.ttl;
         self.valid_until = valid_until(now, spec.ttl, settings.drift);
         self.nodes = NodeStates::new(settings.names.len());
-        self.claim.begin(self.nodes.all(), now, request.attempt_deadline(now));
+        let shared = request.shared_deadline().map(|deadline| deadline.max(now));
+        self.claim.begin(
+            self.nodes.all(),
+            now,
+            shared.unwrap_or_else(|| request.attempt_deadline(now)),
+        );
         self.round = 0;
         if let Some(fencing) = self.fencing.get_mut_if(spec.fencing != Fencing::Off) {
             fencing.begin(request, settings);
@@ -281,6 +286,11 @@ impl Lease {
 
     pub fn node_timeout(&self) -> Duration {
         self.node_timeout
+    }
+
+    /// Returns the deadline for the votes on the acquire or adoption.
+    pub fn claim_deadline(&self) -> Time {
+        self.claim.deadline()
     }
 
     pub fn valid_until(&self) -> Time {

@@ -218,7 +218,8 @@ fn long_counters_may_converge_at_any_time() {
 #[test]
 #[ignore = "takes minutes: `make search`"]
 fn convergence_that_writes_the_run_duplicates_a_token() {
-    let model = Model { converges: true, failures: 1, spread: Some(2), ..Model::new(OneRoundTrip, 2) };
+    let model =
+        Model { converges: true, failures: 1, spread: Some(2), ..Model::new(OneRoundTrip, 2) };
     is_broken(&Model { flaw: Some(Flaw::ConvergenceWritesRun), ..model }, Broken::UNIQUE);
 }
 

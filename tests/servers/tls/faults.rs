@@ -44,7 +44,7 @@ impl Scene {
 const REPLY: usize = 27;
 
 #[test]
-fn truncated_reply_is_unknown_and_released_on_the_next_connection() {
+fn truncated_reply_is_released_and_repeated_on_the_next_connection() {
     let scene = Scene::start();
     let locker = scene.connect(unhurried());
     for read in 0..=REPLY {
@@ -59,11 +59,8 @@ fn truncated_reply_is_unknown_and_released_on_the_next_connection() {
             result.unwrap().release().unwrap();
             continue;
         }
-        let attempt = no_quorum(result.unwrap_err());
-        for (_, vote) in attempt.votes().take(2) {
-            let broke = matches!(vote, Vote::Unknown(NodeError::Closed | NodeError::Io(_)));
-            assert!(broke, "{read} bytes: {attempt}");
-        }
+        // The repeat can succeed only after the first attempt's keys are released.
+        assert_eq!(result.unwrap().attempt().number(), 2, "{read} bytes");
         scene.comes_to_rest(&locker);
         eventually("all are back", || {
             locker.lock("r").try_acquire().is_ok_and(|guard| guard.attempt().failed() == 0)
@@ -73,7 +70,7 @@ fn truncated_reply_is_unknown_and_released_on_the_next_connection() {
 }
 
 #[test]
-fn truncated_request_is_unknown_and_not_executed() {
+fn truncated_request_is_repeated_and_not_executed() {
     let scene = Scene::start();
     let locker = scene.connect(unhurried());
     for sent in [1, 4, 5, 6, 60, 100] {
@@ -83,13 +80,13 @@ fn truncated_request_is_unknown_and_not_executed() {
             proxy.set_live(Plan::up(Flow { cut_after, ..Flow::default() }));
             proxy.set(Plan::default());
         }
-        let attempt = no_quorum(locker.lock("r").ttl(secs(3600)).try_acquire().unwrap_err());
-        assert!(
-            attempt.votes().take(2).all(|(_, vote)| matches!(vote, Vote::Unknown(_))),
-            "{attempt}"
-        );
-        assert_eq!([0, 1].map(|node: usize| calls(&scene.servers[node], "set")), [0, 0]);
+        let guard = locker.lock("r").ttl(secs(3600)).try_acquire().unwrap();
+        assert_eq!(guard.attempt().number(), 2);
+        drop(guard);
         scene.comes_to_rest(&locker);
+        // Only the repeat has run, on at least one of the two.
+        let sets = [0, 1].map(|node: usize| calls(&scene.servers[node], "set"));
+        assert_eq!(sets.into_iter().max(), Some(1));
         eventually("all are back", || {
             locker.lock("r").try_acquire().is_ok_and(|guard| guard.attempt().failed() == 0)
         });

@@ -123,7 +123,8 @@ fn t5_partial_progress_does_not_extend_the_deadline() {
     let servers = Servers::start(1).unwrap();
     let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
     let locker = LocalLocker::connect([proxy.url()]).unwrap();
-    proxy.set_live(Plan::down(Flow { trickle: Some(ms(40)), ..Flow::default() }));
+    // The five bytes of the reply take longer than a stall may last.
+    proxy.set_live(Plan::down(Flow { trickle: Some(ms(400)), ..Flow::default() }));
     let attempt = no_quorum(locker.lock("r").try_acquire().unwrap_err());
     assert_eq!(said(&attempt), ["timed out after sending"]);
     proxy.set_live(Plan::default());
