@@ -199,7 +199,8 @@ impl Restarts {
 pub const STALE_MASTER_WINDOW: Duration = Duration::from_secs(5);
 
 /// How long a check of a replicated server's role remains valid. A failover goes unnoticed only if
-/// a master is replaced, resynchronized and promoted again within this time.
+/// a master is replaced, resynchronized and promoted again within this time, plus the time for which
+/// a command to a plain node is on its way.
 pub const ROLE_VALIDITY: Duration = Duration::from_millis(500);
 
 /// The amount to subtract from a server's reported uptime. The uptime can be up to one second too

@@ -152,7 +152,11 @@ fn s2_demoted_server_is_reconnected_and_its_release_stays_pending() {
 
     on_all(&servers[..2], &["REPLICAOF", "NO", "ONE"]);
     eventually("the releases are done", || values(&servers, "held") == [None, None, None]);
-    locker.lock("r").timeout(secs(10)).acquire().unwrap().release().unwrap();
+    // A promoted server may have lost locks.
+    eventually("both promotions are seen", || {
+        locker.stats().unwrap().nodes[..2].iter().all(|it| it.restarts == 1 && it.ready)
+    });
+    assert!(locker.lock("r").try_acquire().unwrap_err().to_string().contains("quarantined"));
     locker.close(secs(1)).unwrap();
     assert_eq!(values(&servers, "r"), [None, None, None]);
 }

@@ -161,6 +161,8 @@ fn refused_release_is_retried_until_it_succeeds() {
         }
         // The node timeout must expire for paused nodes but not for busy ones.
         let builder = Builder::new().nodes(servers.tcp_urls()).connect_timeout(secs(30));
+        // Ending a demotion is a promotion, whose quarantine would last for the whole TTL.
+        let builder = builder.restart_guard(quorlock::RestartGuard::Off);
         let locker = builder.node_timeout(secs(2)).connect().unwrap();
         eventually("all are connected", || is_ready(&locker));
         let guard = locker.lock("held").ttl(secs(600)).try_acquire().unwrap();
@@ -251,17 +253,15 @@ fn node_without_scripting_is_excluded_before_any_grant() {
     assert_eq!(calls(lame, "set"), 0);
 }
 
-/// The error is permanent, so the request does not wait.
 #[test]
-fn fencing_fails_if_info_is_disabled() {
+fn fencing_follows_the_clock_if_info_is_disabled() {
     let servers = without(&["INFO"], 3);
     let locker = patient_shared(servers.tcp_urls());
-    locker.lock("r").try_acquire().unwrap().release().unwrap();
-    let fenced = locker.lock("r").fencing(Fencing::Confirmed).timeout(secs(600)).acquire();
-    let attempt = no_quorum(fenced.unwrap_err());
-    let named =
-        said(&attempt).iter().filter(|said| said.contains("the script needs +del +exists")).count();
-    assert!(named >= 2, "{attempt}");
+    let [first, second] = [(); 2].map(|()| {
+        let guard = locker.lock("r").fencing(Fencing::Confirmed).acquire().unwrap();
+        guard.fencing_token().unwrap().get()
+    });
+    assert!(second > first + 8, "{first}, {second}");
 }
 
 /// A user must not acquire a lock that it could not release.

@@ -649,7 +649,7 @@ impl Session {
 
     /// Ends the oldest command with `output`, and returns the event for the engine, if any.
     fn complete(&mut self, now: Time, output: Output) -> Result<Option<Output>, NodeError> {
-        self.reject_replica_grant(&output)?;
+        self.verify_role(&output)?;
         self.complete_oldest(now);
         self.record_output(now, &output);
         Ok(match output {

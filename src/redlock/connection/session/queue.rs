@@ -141,6 +141,7 @@ impl Session {
         self.begin_command(now);
         self.forget_queue(names::hash(call.key));
         if matches!(call.operation, Operation::Join(..) | Operation::Claim(..)) {
+            self.check_role_for_claim(now);
             self.subscribe(call.ticket.locker, deadline);
         }
         // Try `EVALSHA` first. Otherwise many new clients would each send the script's source,

@@ -17,6 +17,7 @@ use crate::{
             failover::replication::{self, Replication},
             queue::Answer,
             resp::decode::{Reply, ReplyKind},
+            server_error::ServerError,
         },
     },
     types::Time,
@@ -33,12 +34,14 @@ pub(super) struct RoleChecks {
     pub(super) poll_at: Time,
     /// The end of the period that the answered checks cover.
     known_until: Time,
+    /// The stream offset at which the latest check ends.
+    end: u64,
 }
 
 impl Default for RoleChecks {
     fn default() -> Self {
         let never = Time::NEVER;
-        Self { sent_at: never, expires_at: never, poll_at: never, known_until: never }
+        Self { sent_at: never, expires_at: never, poll_at: never, known_until: never, end: 0 }
     }
 }
 
@@ -65,6 +68,19 @@ impl Session {
         }
     }
 
+    /// Sends a check with each write that can take a lock through a proxy. The proxy can move the
+    /// connection to a promoted replica at any moment, so no demoted server would refuse the lock.
+    #[inline]
+    pub(super) fn check_role_for_claim(&mut self, now: Time) {
+        if self.current.role.poll_at != Time::NEVER
+            && !self.connection.handshake().is_direct()
+            && self.identity().replication.id().is_some()
+            && self.current.role.end <= self.connection.written()
+        {
+            self.send_role_check(now);
+        }
+    }
+
     /// Sends a check if a replicated node has had none for a while.
     pub fn poll_role(&mut self, now: Time) {
         if self.current.role.poll_at <= now {
@@ -77,6 +93,7 @@ impl Session {
         self.current.role.sent_at = now;
         self.schedule_role_check();
         self.send_args(Purpose::Role, now.after(self.connect_timeout), replication::COMMAND);
+        self.current.role.end = self.connection.position();
     }
 
     fn schedule_role_check(&mut self) {
@@ -109,15 +126,27 @@ impl Session {
                 self.current.stale = Some(NodeError::Server(READ_ONLY.into()));
             }
             Some(found) => self.connection.handshake_mut().set_replication(found),
-            None => {}
+            None => {
+                // The error shows nothing, so the next command needs another check.
+                self.current.role.expires_at = Time::default();
+                return Ok(());
+            }
         }
         self.confirm_role();
         Ok(())
     }
 
-    /// Fails if a server that was a replica in the handshake may have granted a lock in `output`.
-    pub(super) fn reject_replica_grant(&self, output: &Output) -> Result<(), NodeError> {
+    /// Fails if `output` contradicts the known role: a replicated master has replied as a replica,
+    /// or a replica may have granted a lock.
+    pub(super) fn verify_role(&self, output: &Output) -> Result<(), NodeError> {
         let is_grant = match output {
+            Output::Reply { ballot: Ballot::Failed(error), .. }
+                if self.current.role.poll_at != Time::NEVER
+                    && !self.identity().replication.is_replica
+                    && ServerError::from_node_error(error) == Some(ServerError::Replica) =>
+            {
+                return Err(changed_role("replica"));
+            }
             _ if !self.identity().replication.is_replica => false,
             Output::Reply { ballot, .. } => {
                 matches!(ballot, Ballot::Granted | Ballot::Counted { .. } | Ballot::Listed { .. })

@@ -45,6 +45,9 @@ impl Session {
                 return delivery;
             }
         }
+        if command.verb.is_claim() {
+            self.check_role_for_claim(now);
+        }
         match self.send(bytes, command, by, may_batch, deadline) {
             Ok(end) => {
                 self.connection.timer_mut().start(now, end);
