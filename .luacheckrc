@@ -8,25 +8,14 @@ files["lua/parts"] = { ignore = { "211" } }
 
 -- These files predate luacheck. Do not add to the list.
 exclude_files = {
-  "lua/acquire.lua",
-  "lua/acquire_counted.lua",
-  "lua/acquire_one.lua",
-  "lua/acquire_shared.lua",
-  "lua/acquire_shared_among.lua",
   "lua/batch.lua",
-  "lua/confirm.lua",
-  "lua/confirm_one.lua",
-  "lua/confirm_shared.lua",
   "lua/extend.lua",
   "lua/extend_all.lua",
   "lua/extend_listed.lua",
   "lua/extend_permit.lua",
   "lua/mark.lua",
-  "lua/parts/count.lua",
   "lua/parts/entered.lua",
   "lua/parts/list.lua",
-  "lua/parts/raise.lua",
-  "lua/parts/run.lua",
   "lua/parts/vacant.lua",
   "lua/parts/waiters.lua",
   "lua/permit.lua",
@@ -37,6 +26,5 @@ exclude_files = {
   "lua/release_any.lua",
   "lua/release_listed.lua",
   "lua/release_listed_among.lua",
-  "lua/repair.lua",
   "lua/repair_listed.lua",
 }

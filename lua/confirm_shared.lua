@@ -1,9 +1,22 @@
--- As confirm.lua, for one who reads. All who read at a time raise their counter for each other: he may have the proposal where the
--- counter stands at that or above.
-local id = string.sub(ARGV[1], 1, 8)
-local list = read(redis.call('GET', KEYS[1]) or '', string.sub(ARGV[1], 1, 40))
-if not list.own or list.own.kind ~= 'r' then
+-- Raises the fencing counter of a read lock to a proposed token, if the client is still a reader.
+--
+-- KEYS: the lock and its counter.
+-- ARGV: value          the token and the label
+--       proposal       the fencing token to confirm
+--       counter_ttl    in milliseconds
+--       run            the server's run, or empty
+-- Reply: "count COUNT ID" or "gone ID". ID is the start of the token.
+--   A higher COUNT also confirms the proposal, because other readers increment the same counter.
+-- luacheck: read globals UNKNOWN_RUN raise read run_of
+local value, proposal, counter_ttl, run = unpack(ARGV)
+local id = string.sub(value, 1, 8)
+-- include parts/list
+local own = read(redis.call('GET', KEYS[1]) or '', string.sub(value, 1, 40)).own
+if not own or own.kind ~= 'r' then
   return 'gone ' .. id
 end
-local number, failed = raise(2, ARGV[2], ARGV[3])
-return failed or number and 'count ' .. number .. ' ' .. id or 'gone ' .. id
+
+-- include parts/expiry
+-- include parts/run
+-- include parts/raise
+return raise(2, proposal, counter_ttl, run_of(run) or UNKNOWN_RUN, id)

@@ -134,7 +134,11 @@ local function grant(entry, offer)
   end
   local is_ok, number = true, '0'
   if block ~= '0' then
-    is_ok, number = pcall(count, 4, counter_ttl, run, tonumber(block))
+    -- If the run is unknown here, the waiter's own acquire may still be able to name it.
+    is_ok, number = pcall(run_of, run)
+    if is_ok and number then
+      is_ok, number = pcall(count, 4, counter_ttl, number, tonumber(block), 0)
+    end
   end
   if is_ok and number then
     redis.call('SET', KEYS[1], entry.label == '' and token or token .. ' ' .. entry.label, 'PX', ttl)

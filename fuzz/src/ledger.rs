@@ -110,6 +110,8 @@ struct NodeHistory {
     release_done: bool,
     /// Whether a release found the token.
     released: bool,
+    /// Whether a connection closed before the reply to a release, which may have deleted the key.
+    release_lost: bool,
     /// The send time and TTL in milliseconds of the last command that the node granted.
     held: Option<(Time, u64)>,
     /// The TTLs of extensions that were sent and got no reply. They may have run or may still run.
@@ -321,7 +323,8 @@ impl Ledger {
             _ if matches!(meaning, Meaning::NoScript | Meaning::Deferred) => {}
             _ => {
                 on.release_done = true;
-                on.released |= meaning == Meaning::Granted;
+                on.released |=
+                    meaning == Meaning::Granted || on.release_lost && meaning == Meaning::Refused;
             }
         }
     }
@@ -331,6 +334,7 @@ impl Ledger {
         for claim in self.by_key.values_mut() {
             claim.on[node].may_have_lost_offer |= has_unwritten && claim.is_offer();
             claim.on[node].setting = false;
+            claim.on[node].release_lost |= claim.on[node].releasing || has_unwritten;
         }
     }
 
@@ -494,7 +498,7 @@ impl TokenHistory {
             (Some(moment), nodes(&supports))
         });
         let at_once = (None, nodes(&|on| on.counts.contains(&token)));
-        let at_once = Some(at_once).filter(|_| fencing == Fencing::OneRoundTrip);
+        let at_once = Some(at_once).filter(|_| fencing == Fencing::OneRoundTrip || quorum == 1);
         let ways: Vec<_> = rounds.chain(at_once).filter(|way| way.1.len() >= quorum).collect();
         assert!(!ways.is_empty(), "no quorum supports {token} of {self:#?}");
         let moment = ways.iter().find_map(|way| way.0);

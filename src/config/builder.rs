@@ -92,6 +92,8 @@ pub(crate) struct Options {
 /// a crash.
 pub(super) const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
+pub(super) const DEFAULT_COUNTER_TTL: Duration = Duration::from_secs(600);
+
 /// A wrapper that makes a tokio `Handle` unwind safe. Before tokio 1.45, `Handle` does not
 /// implement `UnwindSafe` or `RefUnwindSafe` itself.
 #[cfg(feature = "tokio")]
@@ -113,7 +115,7 @@ impl Builder {
             drift: Drift::default(),
             retry: RetryPolicy::default(),
             recheck: Duration::from_secs(5),
-            counter_ttl: Duration::from_secs(7 * 24 * 60 * 60),
+            counter_ttl: DEFAULT_COUNTER_TTL,
             hand_overs: 7,
             lease_cache: Duration::ZERO,
             keep_alive: None,
@@ -527,11 +529,12 @@ impl Builder {
     /// counter after the lock was last acquired.
     ///
     /// Each counter uses 150 to 250 bytes of memory on every node, plus the resource name. After a
-    /// counter expires, the node starts a new one at its current wall-clock time, as it does after
-    /// a server restart. The clocks of the nodes must therefore differ by less than this duration.
+    /// counter expires, the node starts a new one from its wall clock. A counter that is ahead of
+    /// that clock is therefore kept for longer, by up to seven days. A node's clock must not step
+    /// back by more than this duration.
     ///
-    /// The default is 7 days, and the valid range is 1 minute to 365 days. The value must also be
-    /// at least as long as a restarted node is kept from voting. That time is
+    /// The default is 10 minutes, or the restart quarantine if that is longer. Any other value must
+    /// be 1 minute to 365 days, and at least as long as the quarantine. That time is
     /// [`ttl_max`](Self::ttl_max) plus the drift allowance. If `ttl_max` is not set,
     /// [`ttl`](Self::ttl) takes its place.
     pub fn counter_ttl(mut self, ttl: Duration) -> Self {

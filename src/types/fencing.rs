@@ -28,8 +28,9 @@ pub enum Fencing {
     /// No fencing token. The nodes store no counter for the lock.
     #[default]
     Off,
-    /// A fencing token that normally takes two round trips. A later holder gets a higher token,
-    /// within the limits described for [`FencingToken`]. Concurrent readers may get the same token.
+    /// A fencing token that takes two round trips, or one on a single node. A later holder gets a
+    /// higher token, within the limits described for [`FencingToken`]. Concurrent readers may get
+    /// the same token.
     ///
     /// The first round trip acquires the lock. In the second, a quorum of the nodes that granted
     /// the lock accepts the proposed fencing token. The node timeout applies to each round trip.
@@ -38,7 +39,8 @@ pub enum Fencing {
     /// since, the locker repeats the second round trip to include them. Before repeating it, the
     /// locker waits twice as long as the first round trip took, and at least 1 ms.
     Confirmed,
-    /// A fencing token that usually takes one round trip, with a weaker ordering guarantee.
+    /// A fencing token that usually takes one round trip, with a weaker ordering guarantee. This
+    /// is the recommended mode for an exclusive lock whose store checks every operation.
     ///
     /// A second round trip is needed only if the nodes' counters disagree. Tokens are unique,
     /// except among concurrent readers.

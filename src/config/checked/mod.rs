@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    builder::{Builder, DEFAULT_TTL, Options},
+    builder::{Builder, DEFAULT_COUNTER_TTL, DEFAULT_TTL, Options},
     credentials::{Credentials, Secret},
     node::NodeConfig,
     tls::Tls,
@@ -131,7 +131,7 @@ impl Config {
 impl Builder {
     /// Validates all settings that can be checked without a connection.
     pub(crate) fn parse(self) -> Result<Config, ConfigError> {
-        let Self { nodes, credentials, password_file, tls, ttl, ttl_max, options } = self;
+        let Self { nodes, credentials, password_file, tls, ttl, ttl_max, mut options } = self;
         let mut nodes = nodes?;
         for node in nodes.iter_mut().filter(|node| !node.has_login()) {
             node.credentials = credentials.clone();
@@ -158,7 +158,8 @@ impl Builder {
         check_drift(drift, ttl)?;
         options.retry.parse().map_err(|reason| ConfigError::setting("retry", reason))?;
         RECHECK.check("recheck", options.recheck)?;
-        check_counter_ttl(options.counter_ttl, ttl_max.unwrap_or(ttl), drift)?;
+        options.counter_ttl =
+            parse_counter_ttl(options.counter_ttl, ttl_max.unwrap_or(ttl), drift)?;
         check_len("key_prefix", options.key_prefix.len(), KEY_PREFIX_LEN_MAX)?;
         check_client_name(&options.client_name)?;
         check_word("label", &options.label)?;
@@ -259,27 +260,27 @@ fn parse_ttl_max(max: Duration, ttl: Duration, drift: Drift) -> Result<Ttl, Conf
     Ttl::parse(max, drift).map_err(|error| ConfigError::setting("ttl_max", error.to_string()))
 }
 
-/// Validates that `counter_ttl` is at least as long as the restart quarantine. `counter_ttl` is the
-/// TTL of the counters that generate fencing tokens. The quarantine is the time for which a
-/// restarted node may not vote.
+/// Returns the TTL of the fencing counters, which must be at least as long as the restart quarantine.
+/// The default is raised to that time, and any other shorter value is an error.
 ///
 /// A node loses a counter if the counter expires or the node restarts. It then starts a new counter
 /// at its wall-clock time, so tokens keep increasing only if the nodes' clocks roughly agree. The
 /// tolerated clock skew depends on the quarantine after a restart, and on `counter_ttl` after an
 /// expiry. This check ensures that the second tolerance is no smaller than the first.
-fn check_counter_ttl(
+fn parse_counter_ttl(
     counter_ttl: Duration,
     longest: Duration,
     drift: Drift,
-) -> Result<(), ConfigError> {
+) -> Result<Duration, ConfigError> {
     COUNTER_TTL.check("counter_ttl", counter_ttl)?;
     match Ttl::parse(longest, drift).map(|longest| max_lifetime(longest, drift)) {
+        Ok(quarantine) if counter_ttl == DEFAULT_COUNTER_TTL => Ok(counter_ttl.max(quarantine)),
         Ok(quarantine) if counter_ttl < quarantine => {
             let reason =
                 format!("{counter_ttl:?} is shorter than the restart quarantine, {quarantine:?}");
             Err(ConfigError::setting("counter_ttl", reason))
         }
-        _ => Ok(()),
+        _ => Ok(counter_ttl),
     }
 }
 

@@ -29,7 +29,9 @@ fn defaults_are_as_documented() {
     assert_eq!(config.connect_timeout, ms(1000));
     assert_eq!((config.drift.ppm, config.drift.constant), (10_000, ms(2)));
     assert_eq!((config.retry.min, config.retry.max), (ms(50), ms(250)));
-    assert_eq!((config.recheck, config.counter_ttl), (ms(5_000), DAY * 7));
+    assert_eq!((config.recheck, config.counter_ttl), (ms(5_000), ms(600_000)));
+    let long = Builder::from(crate::Settings::defaults()).node("redis://a").ttl(HOUR);
+    assert_eq!(long.parse().unwrap().counter_ttl, ms(3_636_002));
     assert_eq!((config.hand_overs, config.wait_queue), (7, true));
     assert_eq!(&*config.key_prefix, b"");
     assert_eq!(&*config.client_name, "quorlock");

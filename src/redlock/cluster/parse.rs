@@ -107,6 +107,7 @@ impl<'a> ParsedCommand<'a> {
                 Some(
                     // Cluster nodes get no offers, so the queue script grants nothing there.
                     Script::Queue
+                    | Script::Align
                     | Script::Release
                     | Script::ReleaseAll
                     | Script::ReleaseAny

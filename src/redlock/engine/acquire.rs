@@ -108,6 +108,9 @@ impl Engine {
         self.stats.attempts += 1;
         let (verb, token) = (lease.claim_verb(), *lease.token());
         let has_deadline = request.spec().deadline.is_some();
+        if lease.needs_agreement() {
+            self.propose_counter_start(now, lease_id);
+        }
         let targets = self.exclude_quarantined(now, lease_id, id, nodes);
         if has_deadline {
             let was_queued = self.waiters.has_joined(id);

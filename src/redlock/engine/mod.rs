@@ -22,6 +22,7 @@ mod acquire;
 mod backlog;
 mod cache;
 mod connections;
+mod counters;
 mod dispatch;
 mod event;
 mod extend;

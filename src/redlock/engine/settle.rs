@@ -54,7 +54,11 @@ impl Engine {
                     self.settle_claim(now, id, request, Verdict::Contended);
                 }
                 (_, None) => {
-                    if lease.can_spread() {
+                    let can_spread = lease.can_spread();
+                    if lease.needs_agreement() {
+                        self.align_counters(now, id);
+                    }
+                    if can_spread {
                         self.spread(now, id);
                     }
                     break;

@@ -11,6 +11,7 @@ pub mod rwlock;
 pub mod script;
 pub mod semaphore;
 pub mod slots;
+mod source;
 mod state;
 mod verb;
 

@@ -1,5 +1,6 @@
 //! The catalogue of Lua scripts, with their sources and digests. Several kinds share some scripts.
 
+use super::source::{assembled, lua};
 use crate::redlock::util::sha1;
 
 /// A Lua script that servers cache and run with `EVALSHA`.
@@ -7,6 +8,8 @@ use crate::redlock::util::sha1;
 pub enum Script {
     Acquire,
     AcquireShared,
+    /// Raises fencing counters that lag behind those of other nodes.
+    Align,
     /// Releases one exclusive lock, or extends and releases several, and serves the wait queues of
     /// those that it has released.
     Batch,
@@ -27,36 +30,16 @@ pub enum Script {
     RepairListed,
 }
 
-/// Concatenates the named files in `lua/` into the source of one script.
-macro_rules! lua {
-    ($($file:literal)+) => {
-        concat!($(include_str!(concat!("../../../lua/", $file, ".lua"))),+)
-    };
-}
-
-/// Removes the comments and spaces from the source of a long script. A connection
-/// sends such a script when it first needs it.
-macro_rules! compacted {
-    ($source:expr) => {{
-        const SOURCE: &str = $source;
-        const COMPACT: ([u8; SOURCE.len()], usize) = compact(SOURCE.as_bytes());
-        match std::str::from_utf8(COMPACT.0.split_at(COMPACT.1).0) {
-            Ok(source) => source,
-            Err(_) => panic!("only comments and ASCII spaces are removed"),
-        }
-    }};
-}
-
 /// The one implementation of the wait queue's rules, which two scripts contain.
 macro_rules! queue_rules {
     () => {
-        lua!("parts/run" "parts/count" "parts/list" "parts/waiters" "parts/tail" "parts/notices" "queue")
+        lua!("parts/expiry" "parts/run" "parts/count" "parts/list" "parts/waiters" "parts/tail" "parts/notices" "queue")
     };
 }
 
-const QUEUE: &str = compacted!(concat!(lua!("queue_start"), queue_rules!()));
+const QUEUE: &str = assembled!(concat!(lua!("queue_start"), queue_rules!()));
 
-const BATCH: &str = compacted!(concat!(
+const BATCH: &str = assembled!(concat!(
     lua!("serve_start"),
     "local function run_queue(KEYS, ARGV, stored)\n",
     queue_rules!(),
@@ -64,51 +47,11 @@ const BATCH: &str = compacted!(concat!(
     lua!("serve" "batch")
 ));
 
-/// Removes the comments and the needless spaces of a script, and keeps its line numbers. Returns a
-/// buffer and the length of the result in it. String literals must use single quotes, and contain none.
-const fn compact<const N: usize>(source: &[u8]) -> ([u8; N], usize) {
-    let (mut out, mut len, mut at) = ([0; N], 0, 0);
-    let (mut is_string, mut is_comment, mut last) = (false, false, b'\n');
-    while at < source.len() {
-        let byte = source[at];
-        at += 1;
-        let is_kept = match byte {
-            b'\n' => {
-                is_comment = false;
-                true
-            }
-            _ if is_comment => false,
-            b'\'' => {
-                is_string = !is_string;
-                true
-            }
-            b'-' if !is_string && source[at] == b'-' => {
-                is_comment = true;
-                false
-            }
-            b' ' if !is_string => matches!(
-                (last, source[at]),
-                (b'0'..=b'9', b'.')
-                    | (b'-', b'-')
-                    | (
-                        b'0'..=b'9' | b'A'..=b'Z' | b'_' | b'a'..=b'z',
-                        b'0'..=b'9' | b'A'..=b'Z' | b'_' | b'a'..=b'z'
-                    )
-            ),
-            _ => true,
-        };
-        if is_kept {
-            (out[len], last) = (byte, byte);
-            len += 1;
-        }
-    }
-    (out, len)
-}
-
 impl Script {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::Acquire,
         Self::AcquireShared,
+        Self::Align,
         Self::Batch,
         Self::Confirm,
         Self::ConfirmShared,
@@ -158,15 +101,12 @@ impl Script {
 
     pub const fn source(self) -> &'static str {
         match self {
-            Self::Acquire => {
-                lua!("acquire_one" "acquire" "parts/run" "parts/count" "acquire_counted")
-            }
-            Self::AcquireShared => {
-                lua!("acquire_shared" "parts/run" "parts/count" "parts/list" "acquire_shared_among")
-            }
+            Self::Acquire => assembled!(lua!("acquire")),
+            Self::AcquireShared => assembled!(lua!("acquire_shared")),
+            Self::Align => assembled!(lua!("align")),
             Self::Batch => BATCH,
-            Self::Confirm => lua!("confirm_one" "parts/run" "parts/raise" "confirm"),
-            Self::ConfirmShared => lua!("parts/run" "parts/raise" "parts/list" "confirm_shared"),
+            Self::Confirm => assembled!(lua!("confirm")),
+            Self::ConfirmShared => assembled!(lua!("confirm_shared")),
             Self::Extend => lua!("extend"),
             Self::ExtendAll => lua!("extend_all"),
             Self::ExtendListed => lua!("parts/list" "extend_listed"),
@@ -177,7 +117,7 @@ impl Script {
             Self::ReleaseAll => lua!("release_all"),
             Self::ReleaseAny => lua!("release_any"),
             Self::ReleaseListed => lua!("release_listed" "parts/list" "release_listed_among"),
-            Self::Repair => lua!("parts/vacant" "repair"),
+            Self::Repair => assembled!(lua!("repair")),
             Self::RepairListed => lua!("parts/list" "parts/vacant" "repair_listed"),
         }
     }
@@ -196,7 +136,7 @@ impl Script {
                 }
             };
         }
-        digest!(Acquire AcquireShared Batch Confirm ConfirmShared Extend ExtendAll ExtendListed
+        digest!(Acquire AcquireShared Align Batch Confirm ConfirmShared Extend ExtendAll ExtendListed
             ExtendPermit Permit Queue Release ReleaseAll ReleaseAny ReleaseListed Repair RepairListed)
     }
 
@@ -220,7 +160,8 @@ impl Script {
             | Self::Queue
             | Self::Repair
             | Self::RepairListed => true,
-            Self::Batch
+            Self::Align
+            | Self::Batch
             | Self::Confirm
             | Self::ConfirmShared
             | Self::Extend
@@ -258,16 +199,4 @@ pub const PROBE: &str = "return 1";
 pub fn probe_digest() -> &'static [u8; 40] {
     static DIGEST: [u8; 40] = sha1::hex_digest(PROBE.as_bytes());
     &DIGEST
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn compaction_keeps_code_and_line_numbers() {
-        let (out, len) =
-            compact::<64>(b"-- a's\nif x then\n  y = '-- c' .. 1 .. z - -1 -- b\nend\n");
-        assert_eq!(&out[..len], b"\nif x then\ny='-- c'..1 ..z- -1\nend\n");
-    }
 }

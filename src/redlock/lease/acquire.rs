@@ -39,6 +39,8 @@ pub(super) struct FencingState {
     /// How long to wait for replies in the confirmation round. If more nodes have granted the lock
     /// in the meantime, the round is then repeated to include them.
     patience: Duration,
+    /// The start that the acquire proposes for a new counter, or zero.
+    start: u64,
 }
 
 impl FencingState {
@@ -46,6 +48,7 @@ impl FencingState {
     pub(super) fn begin(&mut self, request: &Request, settings: &Settings) {
         self.fence.begin(request.spec().fencing, settings.names.len());
         self.counter_key.clear();
+        self.start = 0;
         (self.token, self.block_len, self.block) = (None, 1, TokenBlock::default());
         if self.is_on() {
             let (kind, key) = request.target();
@@ -73,10 +76,12 @@ impl FencingState {
         self.block_len
     }
 
-    /// Returns the fencing counter value to send to the nodes. During the acquire this is the
-    /// proposed fencing token. Afterwards it is the highest reserved token, which a repair writes
-    /// to a node that lacks the lock.
-    pub(super) fn count(&self) -> u64 {
+    /// Returns the fencing counter value to send with `verb`: the proposed start for an acquire,
+    /// the proposed token for a confirmation, and the highest reserved token for a repair.
+    pub(super) fn count(&self, verb: Verb) -> u64 {
+        if verb.is_claim() {
+            return self.start;
+        }
         self.token.map_or_else(|| self.fence.proposed(), |_| self.block.last())
     }
 
@@ -110,6 +115,23 @@ impl Lease {
 
     pub(super) fn is_fenced(&self) -> bool {
         self.fencing.get().is_some_and(FencingState::is_on)
+    }
+
+    /// Returns `true` if counters that agree would save the acquire a round.
+    #[inline]
+    pub fn needs_agreement(&self) -> bool {
+        self.fencing.get().is_some_and(|it| it.fence.needs_agreement())
+    }
+
+    pub fn set_counter_start(&mut self, start: u64) {
+        self.fencing.force().start = start;
+    }
+
+    /// See [`Fence::take_lagging`]. Returns `None` while the lock has no fencing token.
+    pub fn take_lagging(&mut self) -> Option<(u64, NodeSet)> {
+        let pending = self.claim.pending().within(self.nodes.setting());
+        let fencing = self.fencing.get_mut().filter(|it| it.token.is_some())?;
+        fencing.fence.take_lagging(self.claim.granted(), pending)
     }
 
     /// Moves on to the next reserved fencing token for a handoff.

@@ -81,7 +81,7 @@ impl Lease {
             label: &settings.label,
             ttl: self.ttl,
             keep_for: self.keep_for(now),
-            count: self.fencing.read(FencingState::count),
+            count: self.fencing.read(|it| it.count(command.verb)),
             run_id: session.run(),
             script_args: ScriptArgs {
                 lacks_hincrby: session.lacks_hincrby(),

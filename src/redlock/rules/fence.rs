@@ -17,6 +17,7 @@
 //! after that round was sent, so the attempt held a whole quorum at that one instant. Tokens are
 //! ordered by these instants. Without the confirmation round, a slow attempt can take a low token
 //! after a fast attempt has taken a higher one, even though the slow attempt really holds a quorum.
+//! A single node needs no such round, because its grant is that instant.
 //!
 //! None of this depends on timing, but it all fails if a counter ever decreases. For that reason
 //! `lua/parts/count.lua` raises a counter to the server's clock if increments may have been lost.
@@ -73,7 +74,7 @@ impl Fence {
     /// 1.
     pub fn record_grant(&mut self, node: NodeId, count: u64) {
         if let Some(slot) = self.counts.get_mut(node.index()) {
-            *slot = count;
+            *slot = count.max(*slot);
         }
     }
 
@@ -81,13 +82,14 @@ impl Fence {
     /// nodes whose counters equal that token.
     ///
     /// `granted` contains the nodes whose grants are valid. A quorum of them must agree on the
-    /// highest counter value, and the mode must be [`Fencing::OneRoundTrip`].
+    /// highest counter value, and the mode must be [`Fencing::OneRoundTrip`] unless there is only
+    /// one node.
     pub fn one_round_token(
         &self,
         granted: NodeSet,
         quorum: Quorum,
     ) -> Option<(FencingToken, NodeSet)> {
-        if self.mode != Fencing::OneRoundTrip {
+        if self.mode != Fencing::OneRoundTrip && self.counts.len() > 1 {
             return None;
         }
         let highest = self.highest(granted)?;
@@ -130,6 +132,24 @@ impl Fence {
     /// Returns the proposed fencing token if the nodes that confirmed it, `by`, form a quorum.
     pub fn confirmed(&self, by: NodeSet, quorum: Quorum) -> Option<FencingToken> {
         quorum.is_met_by(by).then_some(FencingToken::new(self.proposed))
+    }
+
+    /// Returns `true` if counters that agree would save this kind of attempt a round.
+    pub fn needs_agreement(&self) -> bool {
+        self.mode == Fencing::OneRoundTrip && self.counts.len() > 1
+    }
+
+    /// Returns the highest count so far and the nodes to raise to it, if the counters have
+    /// disagreed. Call this only after the attempt has taken its token.
+    ///
+    /// The `pending` nodes are included, so that they are raised before the next holder's grant.
+    pub fn take_lagging(&mut self, granted: NodeSet, pending: NodeSet) -> Option<(u64, NodeSet)> {
+        let highest = self.highest(granted)?.max(self.proposed);
+        granted.into_iter().find(|node| self.count(*node) < highest)?;
+        let behind: NodeSet = (granted | pending).filter(|it| self.count(*it) < highest).collect();
+        behind.for_each(|node| self.record_grant(node, highest));
+        let is_confirmed = highest == self.proposed;
+        Some((highest, if is_confirmed { behind.without(self.members) } else { behind }))
     }
 
     fn highest(&self, nodes: NodeSet) -> Option<u64> {

@@ -2,6 +2,7 @@
 
 mod cache_credit;
 mod cache_pauses;
+pub(crate) mod counter_start;
 pub mod fence;
 pub mod handoff_streak;
 pub mod keep_alive;

@@ -650,9 +650,9 @@ mod tests {
     #[test]
     fn queue_script_calls_only_commands_of_its_features() {
         let source = Script::Queue.source();
-        // The counter is advanced inside Lua's `pcall`, so the commands of its two parts are optional.
+        // The counter is advanced inside Lua's `pcall`, so the commands of its three parts are optional.
         assert!(source.contains("pcall(count,") && source.matches("count(").count() == 1);
-        let (start, rest) = source.split_once("local function run_of(").unwrap();
+        let (start, rest) = source.split_once("local function clock_micros(").unwrap();
         let required = [start, rest.split_once("local function clock(").unwrap().1].concat();
         assert_eq!(&calls(&required, "redis.call") - &rules_of([&LOCKS]), rules_of([&WAIT_QUEUE]));
         let all = rules_of([&LOCKS, &WAIT_QUEUE, &LONG_QUEUES, &FAST_HANDOFF, &FENCED_HANDOFF]);

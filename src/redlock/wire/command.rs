@@ -38,7 +38,8 @@ pub struct CommandArgs<'a> {
     /// its minimum hold time. Zero deletes the lock at once.
     pub keep_for: Duration,
     /// The value to raise the node's fencing counter to, or zero for a lock without fencing tokens.
-    /// The confirmation round uses it. So does a repair.
+    /// The confirmation round uses it. So does a repair. For an acquire, it is the proposed start
+    /// of a new counter, or zero.
     pub count: u64,
     /// An ID that changes when the server restarts or fails over, so that the fencing scripts can
     /// detect either event. It identifies the server process, or the server's current term as
@@ -104,27 +105,26 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
         Script::Acquire | Script::Repair if counter.is_empty() => {
             run_with(&[value, ttl().as_bytes()])
         }
-        Script::Acquire if fencing_block_len > 1 || skips_short_path => {
-            let numbers = [ttl(), counter_ttl(), number(fencing_block_len.max(1))];
-            let [ttl, counter_ttl, block_len] = numbers.each_ref().map(Decimal::as_bytes);
-            match skips_short_path {
-                false => run_with(&[value, ttl, counter_ttl, block_len, run]),
-                true => run_with(&[value, ttl, counter_ttl, block_len, b"0", run]),
-            }
+        Script::Acquire => {
+            let numbers = [ttl(), counter_ttl(), number(fencing_block_len.max(1)), count()];
+            let [ttl, counter_ttl, step, start] = numbers.each_ref().map(Decimal::as_bytes);
+            let has_shortcut = if skips_short_path { b"0" } else { b"1" };
+            run_with(&[value, ttl, counter_ttl, step, start, has_shortcut, run]);
         }
-        Script::Acquire => run_with(&[value, ttl().as_bytes(), counter_ttl().as_bytes(), run]),
         Script::AcquireShared => {
-            // A fourth argument without a fifth only turns off the script's `SET NX`.
-            let len = if counter.is_empty() { 3 + usize::from(checks_key) } else { 5 };
-            let (ttl, max, counter_ttl) = (ttl(), number(max_holders), counter_ttl());
-            run_with(&[value, ttl.as_bytes(), max.as_bytes(), counter_ttl.as_bytes(), run][..len]);
+            let len = if counter.is_empty() { 3 + usize::from(checks_key) } else { 7 };
+            let numbers = [ttl(), number(max_holders), counter_ttl(), count()];
+            let [ttl, limit, counter_ttl, start] = numbers.each_ref().map(Decimal::as_bytes);
+            run_with(&[value, ttl, limit, b"1", counter_ttl, start, run][..len]);
         }
         Script::Permit => {
             let numbers = [ttl(), number(max_holders), millis(waited), number(round)];
             let [ttl, max, waited, round] = numbers.each_ref().map(Decimal::as_bytes);
             run_with(&[value, ttl, max, waited, round, b"1"][..5 + usize::from(checks_key)]);
         }
-        Script::Confirm | Script::ConfirmShared => run_with(&[value, count().as_bytes(), run]),
+        Script::Confirm | Script::ConfirmShared => {
+            run_with(&[value, count().as_bytes(), counter_ttl().as_bytes(), run])
+        }
         Script::Extend | Script::ExtendAll | Script::ExtendListed => match script_args.source {
             None => run_with(&[token, ttl().as_bytes()]),
             Some(source) => run_with(&[token, ttl().as_bytes(), source.as_bytes()]),
@@ -139,12 +139,28 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             true => run_with(&[token]),
             false => run_with(&[token, millis(keep_for).as_bytes()]),
         },
-        Script::Batch | Script::Queue => unreachable!("no lock kind uses this script for a verb"),
+        Script::Align | Script::Batch | Script::Queue => unreachable!("no verb uses this script"),
         Script::Repair => {
             let (ttl, count, counter_ttl) = (ttl(), count(), counter_ttl());
             run_with(&[value, ttl.as_bytes(), count.as_bytes(), counter_ttl.as_bytes()]);
         }
     }
+}
+
+/// Appends a call of `lua/align.lua`. `keys` are the locks, followed by their counters.
+pub fn encode_alignment<'a>(
+    out: &mut impl BufMut,
+    keys: impl Iterator<Item = &'a [u8]> + Clone,
+    token: &Token,
+    highest: u64,
+    counter_ttl: Duration,
+) {
+    let numbers = [number(keys.clone().count()), number(highest), millis(counter_ttl)];
+    let [len, highest, counter_ttl] = numbers.each_ref().map(Decimal::as_bytes);
+    let mut words =
+        SmallVec::<[&[u8]; WORDS]>::from_slice(&[b"EVALSHA", Script::Align.digest(), len]);
+    keys.for_each(|key| words.push(key));
+    command_from_parts(out, &words, &[token.as_bytes(), highest, counter_ttl]);
 }
 
 /// Appends the acquire of an exclusive lock without fencing: `SET key value NX PX ttl`.

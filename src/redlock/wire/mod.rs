@@ -6,6 +6,7 @@
 pub mod acl;
 pub mod ballot;
 pub mod batch;
+pub(crate) mod clock;
 pub(crate) mod cluster;
 pub mod command;
 pub mod compare_commands;

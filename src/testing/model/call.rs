@@ -8,7 +8,7 @@ use super::{
     command::ID_LEN,
     list::{List, millis},
     number,
-    scripts::{Answer, Count, Counter},
+    scripts::{Answer, Count, Counter, resume_from},
     server::{RUN, Server},
     signed,
 };
@@ -61,6 +61,7 @@ impl Call {
                 Some(own) if own.kind == 'r' => self.raise(server),
                 _ => self.reply(Answer::Gone),
             },
+            Script::Align => self.align(now, server),
             Script::Permit => self.permit(now, server),
             Script::ExtendListed => self.extend_listed(now, server),
             Script::ReleaseListed => self.release_listed(now, server),
@@ -342,6 +343,27 @@ impl Call {
         holders.copied().unwrap_or(1)
     }
 
+    /// Returns the start that this fenced acquire proposes for a new counter.
+    fn start(&self) -> u64 {
+        self.rest[if self.script == Script::Acquire { 3 } else { 4 }]
+    }
+
+    fn align(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        for (key, name) in self.keys.iter().zip(&self.counters) {
+            let first = server.live(now, key).and_then(|(value, _)| value.first());
+            let is_foreign =
+                first.is_some_and(u8::is_ascii_hexdigit) && !self.holds(now, server, key);
+            match server.counters.get_mut(name) {
+                Some(Counter::WrongType) => return self.reply(Answer::WrongType),
+                Some(Counter::Hash { count: Count::Number(count), .. }) if !is_foreign => {
+                    *count = signed(self.rest[0]).max(*count);
+                }
+                _ => {}
+            }
+        }
+        number(7)
+    }
+
     /// Advances the fencing counters, if any, and calls `grant` with the new count. Returns an
     /// error reply instead if a counter cannot be advanced.
     fn advance_counters(
@@ -352,7 +374,7 @@ impl Call {
         let step = signed(self.holders());
         let mut count = 0;
         for name in &self.counters {
-            match server.counter(name).base(step, RUN, || server.clock) {
+            match server.counter(name).base(step, RUN, || resume_from(server.clock, self.start())) {
                 Ok(base) => count = count.max(base + step),
                 Err(error) => return self.reply(error),
             }

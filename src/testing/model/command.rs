@@ -89,6 +89,8 @@ pub enum Command {
         /// Number of consecutive fencing tokens to reserve: one for the caller, and one for each
         /// waiter in the same process to which the lock may be handed later.
         holders: u64,
+        /// The proposed start of a new counter.
+        start: u64,
         by_source: bool,
     },
     /// A script for a shared, semaphore or multi-resource lock, or for a writer that waits for
@@ -184,8 +186,8 @@ impl Command {
         }
         let is_fenced = match script {
             Script::Acquire | Script::Repair => rest.len() > 2,
-            Script::Confirm | Script::ConfirmShared => true,
-            Script::AcquireShared => rest.len() > 3,
+            Script::Align | Script::Confirm | Script::ConfirmShared => true,
+            Script::AcquireShared => rest.len() > 4,
             _ => false,
         };
         let is_one_lock = match script {
@@ -197,7 +199,7 @@ impl Command {
         let (keys, counters) = keys.split_at(if is_fenced { keys.len() / 2 } else { keys.len() });
         // The last argument of a fenced acquire or confirmation is the server's run ID, which never
         // changes in the model.
-        let has_run_id = is_fenced && script != Script::Repair;
+        let has_run_id = is_fenced && !matches!(script, Script::Align | Script::Repair);
         let source = rest.get(2).filter(|_| script == Script::ExtendListed);
         let numbers = &rest[1..rest.len() - usize::from(has_run_id || source.is_some())];
         let numbers: Vec<_> = numbers.iter().map(|arg| number(arg)).collect();
@@ -218,11 +220,10 @@ impl Command {
         let claim = KeyAndToken::new(key, rest[0]);
         let counter = counters.first().map(|counter| counter.to_vec());
         match (script, counter, &numbers[..]) {
-            (Script::Acquire, Some(counter), &[ttl_ms, _, ref holders @ ..]) => {
-                let holders = holders.first().copied().unwrap_or(1);
-                Self::SetFenced { claim, counter, ttl_ms, holders, by_source }
+            (Script::Acquire, Some(counter), &[ttl_ms, _, holders, start, _]) => {
+                Self::SetFenced { claim, counter, ttl_ms, holders, start, by_source }
             }
-            (Script::Confirm, Some(counter), &[count]) => {
+            (Script::Confirm, Some(counter), &[count, _]) => {
                 Self::Confirm { claim, counter, count, by_source }
             }
             (Script::Extend, None, &[ttl_ms]) => Self::Extend { claim, ttl_ms, by_source },

@@ -199,5 +199,12 @@ impl<T: Copy + Eq> Slot<T> {
     }
 }
 
+/// Returns the number from which a lost counter resumes on a server with this `clock`, if the client
+/// has proposed `start`.
+pub fn resume_from(clock: i64, start: u64) -> i64 {
+    let start = i64::try_from(start).ok();
+    start.filter(|start| (clock..=clock + 50_000).contains(start)).unwrap_or(clock)
+}
+
 /// The highest counter value, 2^53 - 1. Lua numbers cannot represent all integers above it.
 pub const COUNT_MAX: i64 = (1 << 53) - 1;

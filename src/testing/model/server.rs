@@ -12,7 +12,7 @@ use super::{
     number,
     pubsub::PubSub,
     queue::{QueueCall, waiters::Queue},
-    scripts::{Answer, Count, Counter, Slot},
+    scripts::{Answer, Count, Counter, Slot, resume_from},
     signed,
 };
 use crate::types::Time;
@@ -174,8 +174,8 @@ impl Server {
         let mut slot = Slot { key: key.as_deref(), counter };
         let token = claim.token.as_slice();
         let answer = match command {
-            Command::SetFenced { holders, .. } => {
-                slot.acquire_for(signed(*holders), token, RUN, || self.clock)
+            Command::SetFenced { holders, start, .. } => {
+                slot.acquire_for(signed(*holders), token, RUN, || resume_from(self.clock, *start))
             }
             Command::Confirm { count, .. } => slot.confirm(token, RUN, signed(*count)),
             Command::Extend { .. } => slot.extend(token),

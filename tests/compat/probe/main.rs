@@ -153,6 +153,7 @@ impl Probe {
     fn acquire(&mut self, kind: &str, names: &[&str], wait: Option<Duration>) -> Result<String> {
         let (kind, fencing) = match kind.strip_prefix("fenced-") {
             Some(kind) => (kind, Fencing::Confirmed),
+            None if kind == "one-round-trip" => ("exclusive", Fencing::OneRoundTrip),
             None => (kind, Fencing::Off),
         };
         let name = names[0];

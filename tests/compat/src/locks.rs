@@ -9,6 +9,8 @@ use std::{
     time::Duration,
 };
 
+use quorlock::testing::{Answer, Data, Servers};
+
 use crate::support::{Build, Cli, Deployment, Output, Probe, execute, unique};
 
 /// A kind of lock on one resource name, as the probe spells it.
@@ -92,6 +94,34 @@ fn fencing_tokens_rise_in_a_cluster_without_a_hash_tag() {
         let mut probes = [release, Build::current()].map(|it| Probe::start(it, &deployment.urls));
         assert_tokens_rise(&mut probes, &["fenced-exclusive untagged".into()], release);
     }
+}
+
+#[test]
+fn fencing_tokens_of_all_releases_rise_across_expiry_and_restarts() {
+    let mut servers = Servers::start(3).unwrap();
+    let builds: Vec<_> = Build::releases(1).flat_map(|it| [Build::current(), it]).collect();
+    let mut tokens = Vec::new();
+    for (round, first) in builds.iter().flat_map(|build| [build; 2]).enumerate() {
+        let urls = servers.tcp_urls();
+        for build in [first].into_iter().chain(&builds) {
+            let mut probe = Probe::start(build, &urls);
+            for lock in ["one-round-trip job", "fenced-exclusive job"] {
+                tokens.push(probe.acquire(lock).expect("a fencing token"));
+                probe.release();
+            }
+        }
+        // A counter may start up to 50 ms ahead of the clock, and must not be lost before then.
+        thread::sleep(Duration::from_millis(50));
+        for server in servers.iter_mut().skip(round % 3) {
+            if round % 2 == 0 {
+                let expiry = execute(server, &["PEXPIRE", "locks/job:fencing-counter", "0"]);
+                assert_eq!(expiry, Answer::Integer(1));
+            } else {
+                server.restart(Data::Wipe).unwrap();
+            }
+        }
+    }
+    assert!(tokens.is_sorted_by(|a, b| a < b), "tokens do not rise: {tokens:?}");
 }
 
 /// A release rewrites the whole holder list, and must keep the number of permits in other entries.

@@ -6,6 +6,7 @@ mod acquire;
 mod adopt;
 mod batching;
 mod connections;
+mod counters;
 mod credentials;
 mod distance;
 mod extend;

@@ -255,7 +255,9 @@ fn together(call: &Call, words: &[&[u8]]) -> Command {
             Script::Release
         }
         Script::Repair | Script::RepairListed => Script::Repair,
-        Script::Batch | Script::Queue => unreachable!("this script is not parsed as a `Call`"),
+        Script::Align | Script::Batch | Script::Queue => {
+            unreachable!("this script is not parsed as a `Call`")
+        }
     };
     let names_the_run =
         matches!(script, Script::Acquire | Script::Confirm) && !call.counters.is_empty();

@@ -97,8 +97,10 @@ const DESCRIBED: [Described; 11] = [
             ("EVAL return 1 0", "-ERR Lua scripts without any input keys are not supported."),
             ("INFO server", "redis_mode:cluster\r\n"),
             ("CLUSTER SLOTS", ONE_MASTER),
+            ("CLIENT TRACKING", "-ERR unknown subcommand"),
+            ("CLIENT GETREDIR", "-ERR unknown subcommand"),
         ],
-        expected: Ok([false, false, true]),
+        expected: Ok([false, false, false]),
     },
 ];
 

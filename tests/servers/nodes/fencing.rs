@@ -9,7 +9,7 @@ use test_support::{
     calls, connected, connected_by, eventually,
     fake::{Act, Fake},
     features::{REDIRECTION, lacks},
-    ms, on_all, patient_shared, pttl, secs, size, unhurried, values,
+    ms, on_all, patient_shared, pttl, secs, unhurried, values,
 };
 
 const COUNTER: &str = "r:fencing-counter";
@@ -167,15 +167,15 @@ fn a_flushed_counter_repeats_no_token() {
 
 /// Covers fault L11.
 #[test]
-fn counter_ttl_is_configurable_and_defaults_to_a_week() {
+fn counter_ttl_is_configurable_and_defaults_to_ten_minutes() {
     const HOUR: i64 = 60 * 60 * 1000;
     let servers = Servers::start(1).unwrap();
     let assert_stays = |ttl: i64| {
         let left = pttl(&servers[0], COUNTER);
-        assert!((ttl - HOUR / 2..=ttl).contains(&left), "{left} ms of {ttl}");
+        assert!((ttl - HOUR / 60..=ttl + 1).contains(&left), "{left} ms of {ttl}");
     };
     locked(&connected(&servers), Fencing::Confirmed);
-    assert_stays(7 * 24 * HOUR);
+    assert_stays(HOUR / 6);
     let locker = connected_by(unhurried().counter_ttl(secs(60 * 60)), &servers);
     locked(&locker, Fencing::Confirmed);
     assert_stays(HOUR);
@@ -291,7 +291,7 @@ fn run_where(server: &Server, info: &str, script: Script, args: &[&str]) -> Answ
         "local real = redis\n\
          local redis = {{ error_reply = real.error_reply, call = function(name, ...)\n\
            if name == 'INFO' then return '{info}' end return real.call(name, ...)\n\
-         end }}\n{}",
+         end }}\nredis.pcall = redis.call\n{}",
         script.source()
     );
     server.command(&[&["EVAL", &source, "2", "r", COUNTER], args].concat()).unwrap()
@@ -319,13 +319,19 @@ fn server_without_a_run_id_is_identified_by_uptime_or_replication_id() {
     let token = "a000000000000000000000000000000000000000";
     let acquire = |info: &str| {
         server.command(&["DEL", "r"]).unwrap();
-        match run_where(&server, info, Script::Acquire, &[token, "60000", "60000", ""]) {
+        match run_where(
+            &server,
+            info,
+            Script::Acquire,
+            &[token, "60000", "60000", "1", "0", "1", ""],
+        ) {
             Answer::Text(text) => text.split(' ').nth(1).unwrap().parse::<u64>().unwrap(),
             answer => panic!("{answer:?}"),
         }
     };
     let confirm = |info: &str, count: u64| {
-        let answer = run_where(&server, info, Script::Confirm, &[token, &count.to_string(), ""]);
+        let answer =
+            run_where(&server, info, Script::Confirm, &[token, &count.to_string(), "60000", ""]);
         let Answer::Text(text) = answer else { panic!("{answer:?}") };
         text.split(' ').next().unwrap() == "count"
     };
@@ -342,10 +348,7 @@ fn server_without_a_run_id_is_identified_by_uptime_or_replication_id() {
         assert!(!confirm(after, count), "{after} confirms what {before} has counted");
         assert!(acquire(after) > count + 1, "{after} does not go on from the clock");
     }
-    // A server without any identity grants nothing and stores nothing.
-    server.command(&["FLUSHALL"]).unwrap();
-    let answer =
-        run_where(&server, "redis_version:7", Script::Acquire, &[token, "60000", "60000", ""]);
-    assert!(matches!(&answer, Answer::Error(text) if text.contains("FENCING")), "{answer:?}");
-    assert_eq!(size(&server), 0);
+    // Without any identity, every grant follows the clock.
+    let count = acquire("redis_version:7");
+    assert!(confirm("redis_version:7", count) && acquire("redis_version:7") > count + 1);
 }

@@ -1,6 +1,7 @@
 //! Server compatibility: versions, missing features, error replies and restarts.
 
 mod access;
+mod counters;
 mod crowded;
 mod emulated;
 mod fencing;

@@ -1,7 +1,7 @@
 //! Transport faults on TLS connections: a proxy cuts and delays the records.
 
 use quorlock::{
-    Builder, LocalLocker, NodeError, Vote,
+    Builder, LocalLocker,
     testing::{Network, Servers},
 };
 use test_support::{

@@ -31,7 +31,7 @@ fn main() -> Result<()> {
     let path = arguments.next().ok_or("which database?")?;
     let mut database = Connection::open(&path)?;
     let nodes: Vec<_> = arguments.collect();
-    let builder = Locker::builder().keep_alive(KeepAlive::default()).fencing(Fencing::Confirmed);
+    let builder = Locker::builder().keep_alive(KeepAlive::default()).fencing(Fencing::OneRoundTrip);
     if !nodes.is_empty() {
         return ann(&builder.nodes(nodes).connect()?, &mut database);
     }

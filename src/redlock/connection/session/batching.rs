@@ -138,7 +138,7 @@ impl Session {
                 with_ttl += 1;
             }
         }
-        let run_id = SmallVec::<[u8; 80]>::from_slice(self.run().as_bytes());
+        let run_id = SmallVec::<[u8; 64]>::from_slice(self.run().as_bytes());
         let Range { start, end } = self.connection.append(|out| batch::encode(out, &args, &run_id));
         let len = u8::try_from(order.len()).expect("a batch is bounded");
         for (index, at) in (0..).zip(order) {

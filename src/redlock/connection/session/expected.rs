@@ -15,6 +15,7 @@ use crate::{
         wire::{
             acl::{self, Permission},
             ballot::{Ballot, ballot},
+            clock,
             command::Invocation,
             handshake::parse_auth_reply,
             key_query,
@@ -79,6 +80,10 @@ pub enum Purpose {
     Tracking,
     /// A check of the server's role.
     Role,
+    /// `TIME`.
+    Clock,
+    /// A call of `lua/align.lua`.
+    Alignment,
     /// A query that has already failed, because a cluster's router has postponed its reply.
     Discarded,
 }
@@ -155,6 +160,12 @@ impl Expected {
             }
             // The session reads the reply to a role check itself.
             Purpose::Discarded | Purpose::Role => Output::Nothing,
+            Purpose::Clock => {
+                acl::denies(Permission::Time, reply)?;
+                Output::Clock(clock::parse_micros(reply))
+            }
+            Purpose::Alignment if is_error => Output::AlignmentFailed,
+            Purpose::Alignment if reply.kind() == ReplyKind::Integer(7) => Output::Nothing,
             Purpose::Login => Output::Login(parse_auth_reply(reply)?),
             Purpose::Permission(permission) => {
                 Output::Permission { permission, is_denied: acl::denies(permission, reply)? }
@@ -190,7 +201,11 @@ impl Expected {
             }
             // A push, not a reply, confirms the subscription.
             Purpose::Subscribe if is_error => Output::SubscriptionRefused,
-            Purpose::EmptyQueue | Purpose::Marker | Purpose::ScriptLoad | Purpose::Subscribe => {
+            Purpose::Alignment
+            | Purpose::EmptyQueue
+            | Purpose::Marker
+            | Purpose::ScriptLoad
+            | Purpose::Subscribe => {
                 return Err(ProtocolError::UnexpectedReply);
             }
             Purpose::Tracking => {
@@ -211,6 +226,10 @@ pub enum Output {
     Invalidated(Option<Box<[u8]>>),
     /// The reply to a read for an inquiry.
     KeyState { read: InquiryRead, state: Box<KeyState> },
+    /// The server's time in Unix microseconds, or `None` for an error.
+    Clock(Option<u64>),
+    /// The server has rejected a call of `lua/align.lua`.
+    AlignmentFailed,
     /// The result of logging in with new credentials.
     Login(Result<(), NodeError>),
     /// The result of testing one ACL permission. `is_denied` is `None` if the test was

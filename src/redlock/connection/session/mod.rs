@@ -5,6 +5,7 @@
 //! returns the bytes to write and the time of its next timeout.
 
 mod batching;
+mod counters;
 mod expected;
 mod parked;
 mod postponed;
@@ -21,6 +22,7 @@ use std::{
 
 use self::{
     batching::{Batching, Role},
+    counters::ArrivalClock,
     expected::{stale_error, unsolicited_error},
     parked::Parked,
     queue::{QueueCalls, Subscription},
@@ -37,7 +39,7 @@ use super::{Connection, Input, Patience, State};
 use crate::{
     error::NodeError,
     redlock::{
-        kind::Verb,
+        kind::{Verb, script::Script},
         wire::{
             ballot::{Ballot, strip_grant},
             batch::Results,
@@ -115,6 +117,7 @@ struct PerConnection {
     /// The number of unanswered commands that test the ACL user's permissions.
     pending_probes: usize,
     role: RoleChecks,
+    arrival: ArrivalClock,
     /// The commands whose replies a cluster's router has postponed, oldest first.
     postponed: VecDeque<Expected>,
     /// The scripts whose sources were sent most recently, as a bit set, and the stream offset at
@@ -423,6 +426,7 @@ impl Session {
     /// Records that the handshake continues with another pipeline. A test of the fallbacks gets a
     /// whole connect timeout, because timing out would confirm a wrong guess.
     fn record_next_pass(&mut self, now: Time) {
+        self.current.arrival.asked_at = now;
         match self.is_testing_fallbacks() {
             true => self.connect_deadline = now.after(self.connect_timeout),
             false => self.record_connect_progress(now),
@@ -452,7 +456,7 @@ impl Session {
     pub fn connected(&mut self, now: Time) {
         self.record_connect_progress(now);
         if let State::Connecting { since } = self.connection.state() {
-            self.current.role.sent_at = now;
+            (self.current.role.sent_at, self.current.arrival.asked_at) = (now, now);
             self.needs_login = false;
             self.login_error = None;
             self.connection.timer_mut().start_handshake(now);
@@ -633,6 +637,8 @@ impl Session {
     }
 
     fn advance_handshake(&mut self, now: Time, progress: &Progress) -> Option<Output> {
+        let clock = self.connection.handshake_mut().take_clock();
+        self.record_clock(now, clock);
         match progress {
             Progress::Waiting => {}
             Progress::Again => self.record_next_pass(now),
@@ -669,6 +675,9 @@ impl Session {
             Output::Permission { permission, is_denied } => {
                 self.record_probe(*permission, *is_denied);
             }
+            Output::Clock(micros) => self.clock_answered(now, *micros),
+            // The server may have lost the script.
+            Output::AlignmentFailed => self.current.loaded_scripts &= !Script::Align.bit(),
             Output::QueueCreated => self.queue_created(),
             Output::Login(result) => self.login_error = result.clone().err(),
             Output::Tracking { is_refused: true } => self.current.tracking = Tracking::Refused,

@@ -151,7 +151,7 @@ impl Session {
         }
         let (by, has_source) = self.queue_invocation(now, deadline);
         let is_subscribed = self.is_subscribed();
-        let run_id = SmallVec::<[u8; 80]>::from_slice(self.run().as_bytes());
+        let run_id = SmallVec::<[u8; 64]>::from_slice(self.run().as_bytes());
         let run_id = std::str::from_utf8(&run_id).unwrap_or_default();
         let peer = Peer { by, is_cluster_mode, is_subscribed, run_id };
         self.expect(Purpose::Queue, by, deadline, |out| queue::encode(out, call, &key, peer));

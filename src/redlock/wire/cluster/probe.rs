@@ -10,6 +10,7 @@ use crate::{
     redlock::{
         util::hash_slot::{alternate_key_in_slots, key_in_slots},
         wire::{
+            clock::parse_micros,
             failover::{
                 marker::{MARKER_KEY, MARKER_SCRIPT, Marker},
                 replication::{self, Replication},
@@ -167,11 +168,7 @@ impl Findings {
 
 /// Converts a `TIME` reply to milliseconds.
 fn millis(reply: Reply<'_>) -> Option<i64> {
-    let mut numbers = reply.children().map(|part| match part.kind() {
-        ReplyKind::Bulk(digits) => std::str::from_utf8(digits).ok()?.parse::<i64>().ok(),
-        _ => None,
-    });
-    numbers.next()??.checked_mul(1000)?.checked_add(numbers.next()?? / 1000)
+    (parse_micros(reply)? / 1000).try_into().ok()
 }
 
 /// The limit on migrating hash slots per master when a client looks for a place for the failover

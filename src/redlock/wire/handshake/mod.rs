@@ -33,6 +33,7 @@ pub use self::{
 };
 use super::{
     acl::{self, Denied, FAILOVER, LACKS, LOCKS, Permission, rules},
+    clock::parse_micros,
     cluster::{endpoint::Endpoint, map::parse_shards},
     command::Invocation,
     compare_commands::CompareDeleteSupport,
@@ -82,6 +83,7 @@ pub struct Handshake {
     known_process: Option<Box<str>>,
     lookup_error: Option<NodeError>,
     run: String,
+    clock: Option<u64>,
     /// Number of replies received since the handshake started.
     replies: usize,
     /// Why the handshake must fail or be repeated, such as a wrong password or no support for
@@ -218,6 +220,11 @@ impl Handshake {
         &self.run
     }
 
+    /// Takes the server's time in Unix microseconds, if the latest reply has reported it.
+    pub fn take_clock(&mut self) -> Option<u64> {
+        self.clock.take()
+    }
+
     /// Derives [`run`](Self::run) from the server's identity, as `lua/parts/run.lua` does.
     fn name_run(&mut self) {
         let Identity { marker, run_id, replication, .. } = &self.capabilities.identity;
@@ -226,7 +233,10 @@ impl Handshake {
             (Some(marker), _) => self.run.push_str(&marker.run),
             (None, Some(run_id)) if self.is_direct => {
                 self.run.push_str(run_id);
-                self.run.extend(replication.id().filter(|_| replication.is_promoted()));
+                if let Some(id) = replication.id() {
+                    self.run.push(if replication.is_promoted() { '+' } else { '=' });
+                    self.run.extend(id.get(id.len().saturating_sub(12)..));
+                }
             }
             _ => {}
         }
@@ -296,6 +306,7 @@ impl Handshake {
         }
         if let Step::Probe(permission) = step {
             self.set_denied(permission, acl::denies(permission, reply)? == Some(true));
+            self.clock = parse_micros(reply).filter(|_| permission == Permission::Time);
         }
         match reply.kind() {
             ReplyKind::Error(text) | ReplyKind::BulkError(text) => {
