@@ -56,7 +56,7 @@ bench: setup
 	scripts/bench.sh $(MODE)
 
 # Measures the wait for a contended lock beside an ideal queue, PostgreSQL, etcd and rslock, and the other design targets, in about
-# twelve minutes. To run a part: CELLS=half,8,32,keys,crowd,burst,ties,frozen,cache,release CONTENDERS=ideal,quorlock SECONDS=4.
+# twelve minutes. To run a part: CELLS=half,8,32,keys,crowd,burst,ties,frozen,cache,fencing,release CONTENDERS=ideal,quorlock SECONDS=4.
 # TOPOLOGY=uniform makes every round trip 2 ms.
 bench-contention: setup
 	scripts/bench-contention.sh $(if $(CELLS),cells=$(CELLS)) $(if $(CONTENDERS),contenders=$(CONTENDERS)) \

@@ -16,13 +16,15 @@ pub enum Cell {
     Frozen,
     /// The lease cache in [`crate::cache`].
     Cache,
+    /// The fencing modes in [`crate::fencing`].
+    Fencing,
     /// The comparison with an earlier release in [`crate::release`].
     Release,
 }
 
 impl Cell {
     /// All cells, with their names on the command line.
-    pub const ALL: [(&str, Self); 10] = [
+    pub const ALL: [(&str, Self); 11] = [
         ("half", Self::Load(Load::Half)),
         ("8", Self::Load(Load::Saturated(8))),
         ("32", Self::Load(Load::Saturated(32))),
@@ -32,6 +34,7 @@ impl Cell {
         ("ties", Self::Ties),
         ("frozen", Self::Frozen),
         ("cache", Self::Cache),
+        ("fencing", Self::Fencing),
         ("release", Self::Release),
     ];
 }

@@ -6,14 +6,14 @@
 //!
 //! | Argument | Values | Default |
 //! | --- | --- | --- |
-//! | `cells=` | `half`, `8`, `32`, `keys`, `crowd`, `burst`, `ties`, `frozen`, `cache`, `release` | all |
+//! | `cells=` | `half`, `8`, `32`, `keys`, `crowd`, `burst`, `ties`, `frozen`, `cache`, `fencing`, `release` | all |
 //! | `contenders=` | `ideal`, `postgres`, `etcd`, `rslock`, `quorlock`, `confirmed`, `stopped`, `confirmed-stopped` | all |
 //! | `seconds=` | the measured time per cell and contender | 12 |
 //! | `topology=` | `zones`, `uniform` | `zones` |
 //!
-//! Lists are separated by commas. The cells from `crowd` on always measure plain quorlock. In
+//! Lists are separated by commas. The cells from `crowd` on measure only quorlock. In
 //! `release`, `seconds=` sets the number of rounds. `burst`, `ties` and `frozen` ignore
-//! it, and only `frozen` and `cache` use the topology. Plots are drawn only with the default contenders and topology,
+//! it, and only `frozen`, `cache` and `fencing` use the topology. Plots are drawn only with the default contenders and topology,
 //! so that a partial run does not replace them.
 //!
 //! The run fails if two clients hold a lock at the same time, or if an acquire fails.
@@ -26,6 +26,7 @@ mod command_log;
 mod contender;
 mod crowd;
 mod exclusion;
+mod fencing;
 mod frozen;
 mod load;
 mod locks;
@@ -81,6 +82,9 @@ fn run() -> Result<()> {
             Cell::Ties => report.ties(results.ties.insert(ties::measure()?)),
             Cell::Frozen => report.frozen(results.frozen.insert(frozen::measure(topology)?)),
             Cell::Cache => report.cache(results.cache.insert(cache::measure(topology, time)?)),
+            Cell::Fencing => {
+                report.fencing(results.fenced.insert(fencing::measure(topology, time)?))
+            }
             Cell::Release => {
                 results.release = release::measure(time)?;
                 report.release(results.release.as_ref());

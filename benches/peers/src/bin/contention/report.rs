@@ -7,6 +7,7 @@ use crate::{
     calibration::RoundTrips,
     contender::Contender,
     crowd::Crowd,
+    fencing::{self, Fenced},
     frozen::{self, Frozen},
     load::{HOLD, Load},
     network::{FAR, NEAR, Topology},
@@ -228,6 +229,26 @@ impl Report {
             &["routing", "cache", "mean wait (ms)", "p99", "commands per node and lock"],
             &rows,
         );
+    }
+
+    pub fn fencing(&mut self, Fenced { names, half, .. }: &Fenced) {
+        self.section.paragraph(format!(
+            "The fencing modes alternate on the same nodes, in {} turns each: under the many-key load \
+             on {} keys, and for twice as long on one lock at half load. The share of one-round \
+             acquires comes from the nodes' command counts for {} new names.",
+            fencing::TURNS,
+            fencing::NAMES.keys(),
+            fencing::NEW_NAMES
+        ));
+        let row = |(mode, (names, half)): (_, (&Outcome, &Outcome))| {
+            let times =
+                [names.waits.mean(), names.waits.p99(), half.waits.mean(), half.waits.p99()];
+            let times = times.map(|time| format!("{:.2}", millis(time)));
+            [format!("`{mode:?}`")].into_iter().chain(times).collect()
+        };
+        let rows = fencing::MODES.into_iter().zip(names.iter().zip(half)).map(row);
+        let columns = ["fencing", "many names: mean wait (ms)", "p99", "one lock: mean", "p99"];
+        self.section.table(&columns, &rows.collect::<Vec<_>>());
     }
 
     pub fn frozen(&mut self, Frozen { queued, idle }: &Frozen) {

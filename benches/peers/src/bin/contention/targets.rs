@@ -5,6 +5,7 @@ use crate::{
     cache::{Cache, HOT_THREADS},
     contender::Contender,
     crowd::Crowd,
+    fencing::Fenced,
     frozen::{self, Frozen},
     load::Load,
     release::{self, Comparison},
@@ -23,6 +24,7 @@ pub struct Results {
     pub ties: Option<[Ties; 2]>,
     pub frozen: Option<Frozen>,
     pub cache: Option<Cache>,
+    pub fenced: Option<Fenced>,
     pub release: Option<Comparison>,
 }
 
@@ -94,6 +96,7 @@ pub fn rows(results: &Results) -> Vec<Vec<String>> {
         rows.push(at_most(title, idle.as_secs_f64(), IDLE_LIMIT));
     }
     rows.extend(results.cache.iter().flat_map(cache_rows));
+    rows.extend(results.fenced.iter().flat_map(fencing_rows));
     rows.extend(results.release.iter().flat_map(release_rows));
     rows
 }
@@ -142,6 +145,16 @@ fn cache_rows(Cache { comparisons, singles, hot_per_second }: &Cache) -> Vec<Vec
     let title = format!("{HOT_THREADS} threads on one lock: locks per round trip");
     rows.push(at_least(title, hot_per_second * singles.free.as_secs_f64(), 50.0));
     rows
+}
+
+fn fencing_rows(Fenced { names, half, one_round_share }: &Fenced) -> [Vec<String>; 3] {
+    let mean = names[1].waits.mean().div_duration_f64(names[0].waits.mean());
+    let p99 = half[1].waits.p99().div_duration_f64(half[0].waits.p99());
+    [
+        at_least("`OneRoundTrip`, new names: % in one round".into(), 100.0 * one_round_share, 99.0),
+        at_most("mean wait, many names: `OneRoundTrip`/plain".into(), mean, 1.2),
+        at_most("p99 wait, half load: `OneRoundTrip`/plain".into(), p99, 1.3),
+    ]
 }
 
 fn release_rows(comparison: &Comparison) -> impl Iterator<Item = Vec<String>> {
