@@ -347,9 +347,13 @@ impl Plan {
         self.node_timeout.max(raised)
     }
 
-    /// Returns the longest time for a release. That of a lost lock has no TTL to limit a stall.
-    pub fn release_timeout(&self) -> Duration {
-        self.round_timeout().max(Duration::from_secs(self.adaptive.into()))
+    /// Returns the longest time for a release. No TTL limits that of a lost lock, which gets a
+    /// second for a stall, or three of the slowest round trips.
+    pub fn release_timeout(&self, is_held: bool) -> Duration {
+        match self.adaptive && !is_held {
+            true => Duration::from_nanos(3 * self.longest_life()).max(Duration::from_secs(1)),
+            false => self.round_timeout(),
+        }
     }
 
     pub fn caches(&self, c: usize) -> bool {

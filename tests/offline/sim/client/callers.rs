@@ -307,7 +307,7 @@ impl World {
         };
         let lease = self.clients[c].engine.release_owned(now, hold.lease, own, reported);
         if reported {
-            let settled_by = self.takes(now, self.plan.release_timeout());
+            let settled_by = self.takes(now, self.plan.release_timeout(hold.is_believed(self.now)));
             self.clients[c].releasing.push((lease, hold.token, settled_by));
         }
         self.carry(c);

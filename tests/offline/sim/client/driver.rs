@@ -70,7 +70,7 @@ impl World {
         while let Some(reply) = next(&self.links[l]) {
             wrong |= self.read(c, l, reply.end);
             if self.clients[c].engine.poll_close().is_some() {
-                if let Said::Granted(t) | Said::Counted(t, _) = reply.said {
+                if let Said::Granted(t) | Said::Counted(t, _) | Said::Repaired(t) = reply.said {
                     self.oracle.tokens[t].discard_grant(self.links[l].node);
                 }
                 self.close(c, l);
@@ -177,7 +177,7 @@ impl World {
         self.clients[c].asleep_until = 0;
         // After a pause the engine waits one more node timeout, and further rounds may follow that.
         let now = self.clients[c].time(self.now);
-        let later = now.after(self.plan.release_timeout());
+        let later = now.after(self.plan.release_timeout(false));
         for pending in self.clients[c].pending.iter_mut().filter(|pending| !pending.waits) {
             let later = now.after(self.plan.round_timeout() * pending.timeouts());
             pending.settled_by = pending.settled_by.max(later);

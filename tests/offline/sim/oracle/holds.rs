@@ -71,7 +71,13 @@ impl World {
     /// Returns `true` if token `t` is denied by a quorum that may include repaired nodes of which
     /// the oracle cannot tell whether they vote again.
     pub fn may_be_denied(&self, t: usize) -> bool {
+        // The release of a reader's previous entry can reveal that a failover has lost it.
+        let is_missing = |host: usize| {
+            self.plan.mode.is_endpoint()
+                && self.oracle.tokens[host].heard_absent.count_ones() >= self.quorum()
+        };
         self.entries_of(t).any(|t| self.oracle.tokens[t].may_be_denied(self.quorum()))
+            || self.entries_of(t).skip(1).any(is_missing)
     }
 
     /// Checks, after each engine call, that losses are reported and that no operation is overdue.

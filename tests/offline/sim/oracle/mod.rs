@@ -166,6 +166,7 @@ pub struct Token {
     heard_failed: u8,
     heard_denied: u8,
     heard_deleted: u8,
+    heard_absent: u8,
     /// The nodes whose grant the client may have rejected, because it took them for replicas.
     discarded: u8,
     /// Whether a quorum had denied the lock before a repair. A loss is permanent.

@@ -208,6 +208,7 @@ impl World {
             // A release whose reply was lost with its connection may have deleted the key.
             Said::Absent(t) => {
                 let (token, n) = (&mut self.oracle.tokens[t], self.links[l].node);
+                token.heard_absent |= 1 << n;
                 let is_repeated = token.released_on[n].is_some_and(|first| first != l);
                 token.heard_deleted |= u8::from(is_repeated && token.was_released_valid) << n;
             }
