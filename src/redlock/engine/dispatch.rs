@@ -349,7 +349,10 @@ impl Engine {
                 return self.settle(now, command.lease);
             }
             if let Phase::Claiming { request } | Phase::Confirming { request } = lease.phase() {
-                if let Some(request) = self.requests.get_mut(request) {
+                // A second adoption would not know that the first can still shorten the lock.
+                if let Some(request) =
+                    self.requests.get_mut(request).filter(|_| !lease.is_adopted())
+                {
                     request.record_interruption(lease.claim_deadline());
                 }
             }

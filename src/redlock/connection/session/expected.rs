@@ -147,7 +147,11 @@ impl Expected {
     /// Returns `true` if any part of the command may have reached the node, given that `written`
     /// bytes were written to the connection.
     pub fn was_sent(&self, written: u64) -> bool {
-        self.start < written
+        match self.purpose {
+            // A truncated release has not run, so it cannot explain a missing key.
+            Purpose::Command(Command { verb: Verb::Release, .. }) => self.end <= written,
+            _ => self.start < written,
+        }
     }
 
     /// Interprets the reply to this command. Fails if the command cannot have such a reply.
