@@ -324,6 +324,7 @@ impl Plan {
     /// from a failover until the failback.
     pub fn make_endpoint(&mut self, rng: &mut Random) {
         self.nodes = rng.pick(&[1, 1, 1, 3]);
+        self.plain |= u8::from(rng.permille(150));
         self.steps *= 6;
         // Such a timeout can outlast a failover and the failback.
         if !self.adaptive && rng.coin() {

@@ -255,6 +255,9 @@ impl World {
 
     /// Gives the tries of client `c`, whose connection has just closed, the time for one more attempt.
     pub(super) fn allow_for_repeat(&mut self, c: usize) {
+        if !self.plan.adaptive {
+            return; // Both attempts share an explicit node timeout.
+        }
         for pending in self.clients[c].pending.iter_mut().filter(|it| !it.waits && !it.may_repeat) {
             let attempt = self.plan.round_timeout() * pending.timeouts();
             (pending.may_repeat, pending.settled_by) = (true, pending.settled_by.after(attempt));

@@ -2,6 +2,7 @@
 //!
 //! The replica takes the place of the node's [`Former`] master. A failover swaps the two servers,
 //! and each connection stays with its process. The old primary is dead or demoted from that moment.
+//! A node without `HELLO` stands for a proxy, which can also move a connection to the new primary.
 
 use std::{mem, time::Duration};
 
@@ -11,6 +12,7 @@ use super::{Former, Node, Refusal};
 use crate::sim::{
     client::Lock,
     clock::{At, MS},
+    link::Link,
     model::{scripts::Counter, server::RUN},
     schedule::CLIENTS_MAX,
     wire::Command,
@@ -100,9 +102,7 @@ impl World {
     fn has_unchecked_command(&self, n: usize) -> bool {
         self.links[..self.links_used].iter().any(|link| {
             let is_open = link.node == n && link.is_former && link.client_open && link.node_open;
-            is_open
-                && link.ready
-                && link.queue.front().map_or(link.full, |it| it.command != Command::Info)
+            is_open && link.ready && !is_checked(link)
         })
     }
 
@@ -127,7 +127,9 @@ impl World {
         for link in self.links[..self.links_used].iter_mut().filter(|link| link.node == n) {
             self.tally.promoted_links +=
                 u64::from(link.is_former && link.client_open && link.node_open);
-            link.is_former = !link.is_former;
+            // The guarantees exclude a move between a role check and the commands behind it.
+            let is_moved = primary.plain && link.ready && is_checked(link) && self.rng.coin();
+            link.is_former = !link.is_former && !is_moved;
             link.excused = true;
         }
         let c = self.rng.below(self.plan.clients as u64) as usize;
@@ -153,6 +155,11 @@ impl World {
             self.ask(c, Lock::on(0), self.longest_ttl(), None, Duration::ZERO, Supervision::Holder);
         }
     }
+}
+
+/// Returns `true` if a role check precedes all commands that are in flight on `link`.
+fn is_checked(link: &Link) -> bool {
+    link.queue.front().map_or(!link.full, |sent| sent.command == Command::Info)
 }
 
 /// The least time for which a demoted process stays a replica: half a second on the slowest clock.
