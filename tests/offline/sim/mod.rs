@@ -140,6 +140,8 @@ fn exclusive_locks() {
     ]));
     assert!(tally.acquired > tally.schedules && tally.extended > 0 && tally.fenced > 0, "{tally}");
     assert!(tally.queue_grants > 0 && tally.kept_waiting > 0, "{tally}");
+    assert!(tally.starts_accepted > 0 && tally.alignments > 0, "{tally}");
+    assert!(tally.counters_expired > 0, "{tally}");
 }
 
 #[test]

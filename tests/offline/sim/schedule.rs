@@ -182,7 +182,16 @@ pub struct Plan {
     pub hand_overs: u32,
     /// The offset of each node's wall clock, which is shorter than any outage with data loss.
     pub wall_clocks: [u64; NODES_MAX],
+    /// Whether the handshake tests permissions, and so reads the clock before the first acquire.
+    pub probes: bool,
+    /// The error in each client's readings of `TIME`, in microseconds. No guarantee depends on it.
+    pub time_errors: [i64; CLIENTS_MAX],
+    /// The TTL of fencing counters, if they can expire within the schedule.
+    pub counter_ttl: Option<Duration>,
 }
+
+/// The most by which an accepted start is ahead of the node's clock.
+const START_LEAD_MAX: u64 = 50 * MS;
 
 /// A duration longer than any schedule.
 pub const NEVER: Duration = Duration::from_secs(3600);
@@ -235,6 +244,9 @@ impl Plan {
 
     fn of_plain_locks(mode: Mode, rng: &mut Random) -> Self {
         let ttl_ms = rng.pick(&[20, 40, 100, 200, 500]) * if mode.is_endpoint() { 5 } else { 1 };
+        // A5: the quarantine outlasts the old master by two TTLs, which must cover a start's lead.
+        let ttl_ms =
+            ttl_ms.max(if mode == Mode::FencedFailover { START_LEAD_MAX / MS / 2 } else { 0 });
         let ttl = ttl_ms * MS;
         let latency = ttl / rng.pick(&[1000, 300, 100, 30, 12]);
         let share = |part: u64| Duration::from_nanos(ttl / part);
@@ -298,6 +310,9 @@ impl Plan {
                 Mode::Fenced | Mode::Repaired => rng.below(ttl),
                 _ => 0,
             }),
+            probes: false,
+            time_errors: [0; CLIENTS_MAX],
+            counter_ttl: None,
             crowded: rng.permille(100),
             hand_overs: rng.pick(&[0, 1, 7, 7, 1_000_000]),
         }
@@ -339,6 +354,32 @@ impl Plan {
         } else {
             self.faults.push(Fault::ClientCrash);
         }
+    }
+
+    /// Chooses what clients know of the nodes' clocks, and whether fencing counters expire.
+    pub fn vary_counters(&mut self, rng: &mut Random) {
+        self.probes = rng.permille(750);
+        if rng.permille(300) {
+            let errors = [-10_000_000, -40_000, 0, 19_000, 60_000, 10_000_000];
+            self.time_errors = std::array::from_fn(|_| rng.pick(&errors));
+        }
+        if matches!(self.mode, Mode::Fenced | Mode::Repaired) && rng.permille(400) {
+            self.counter_ttl = Some(Duration::from_millis(self.longest_life() / MS));
+            // Expiry, unlike data loss, tolerates clocks that are far apart.
+            if !self.faults.contains(&Fault::CrashLong) {
+                self.wall_clocks = self.wall_clocks.map(|offset| offset * 20);
+            }
+        }
+    }
+
+    /// Returns how far a counter can start ahead of a node's clock. A5 requires that a node that
+    /// loses its counters grants nothing for this long.
+    pub fn counter_lead(&self) -> u64 {
+        if !self.mode.is_fenced() || self.nodes == 1 {
+            return 0;
+        }
+        let clocks = &self.wall_clocks[..self.nodes];
+        clocks.iter().max().unwrap() - clocks.iter().min().unwrap() + START_LEAD_MAX
     }
 
     /// Returns the longest time for one round of an attempt. Distance can raise an adaptive timeout

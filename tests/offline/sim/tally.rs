@@ -32,6 +32,11 @@ tally! {
     /// Acquisitions with a fencing token. `confirmed` counts those with a second round.
     fenced,
     confirmed,
+    /// Grants whose counter resumed from the client's proposal.
+    starts_accepted,
+    /// Counters that an alignment has raised.
+    alignments,
+    counters_expired,
     extended,
     not_extended,
     released,

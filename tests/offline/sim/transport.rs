@@ -113,8 +113,8 @@ impl World {
         let command = parse(bytes);
         let token = self.asked(l, command, end);
         let known = self.oracle.known(token);
-        let is_queue_call = matches!(command, Command::Queue { .. });
-        let call = (is_queue_call || self.plan.company && command.is_about_a_key()).then(|| {
+        let is_modelled = matches!(command, Command::Align { .. } | Command::Queue { .. });
+        let call = (is_modelled || self.plan.company && command.is_about_a_key()).then(|| {
             self.calls.push(bytes.to_vec());
             self.calls.len() - 1
         });

@@ -28,6 +28,13 @@ pub enum Command {
     /// `CLIENT GETREDIR`, which checks that no proxy shares the connection.
     Redirection,
     Load(Script),
+    Time,
+    /// A test of a permission on [`PROBE_KEY`], with its reply.
+    Permission(&'static str),
+    /// The script that raises lagging fencing counters.
+    Align {
+        token: u128,
+    },
     /// The `GETRANGE` of an attempt in a tie.
     Occupants {
         key: u8,
@@ -60,6 +67,8 @@ pub enum Command {
         /// The fencing token to confirm or repair, or 0. For an acquire, the number of tokens to
         /// reserve.
         count: u64,
+        /// The start that an acquire proposes for a new counter, or 0.
+        start: u64,
         /// The server process that the command's run ID names, if it has one.
         process: Option<u32>,
         /// Whether this is a release by the batch script, which also serves the wait queue.
@@ -107,6 +116,7 @@ impl Command {
     pub fn token(self) -> Option<u128> {
         match self {
             Self::Queue { step: Step::Offer { token, .. }, .. }
+            | Self::Align { token }
             | Self::Run { token, .. }
             | Self::Set { token, .. } => Some(token),
             _ => None,
@@ -170,6 +180,14 @@ pub fn parse(mut bytes: &[u8]) -> Command {
 fn read(words: &[&[u8]]) -> Command {
     match *words {
         [b"DELEX" | b"DELIFEQ", ..] | [b"SET", _, _, b"IFEQ", ..] => Command::Unknown,
+        [b"TIME"] => Command::Time,
+        [name, PROBE_KEY, ..] => Command::Permission(match name {
+            b"GET" | b"HGET" => "$-1\r\n",
+            b"HMGET" => "*1\r\n$-1\r\n",
+            b"HINCRBY" | b"HSET" => "-ERR invalid arguments\r\n",
+            _ => ":0\r\n",
+        }),
+        [b"EVAL", _, _, key, ..] if key.starts_with(PROBE_KEY) => Command::Probe,
         [b"SET", queue, b"queue:1 0 - -", b"NX", b"PX", millis] => {
             Command::CreateQueue { key: key_of(&queue[..=PREFIX.len()]), ttl_ms: number(millis) }
         }
@@ -255,7 +273,8 @@ fn together(call: &Call, words: &[&[u8]]) -> Command {
             Script::Release
         }
         Script::Repair | Script::RepairListed => Script::Repair,
-        Script::Align | Script::Batch | Script::Queue => {
+        Script::Align => return Command::Align { token: token_of(call.token.as_bytes()) },
+        Script::Batch | Script::Queue => {
             unreachable!("this script is not parsed as a `Call`")
         }
     };
@@ -268,6 +287,11 @@ fn together(call: &Call, words: &[&[u8]]) -> Command {
         token: token_of(call.token.as_bytes()),
         ttl_ms: call.rest.first().copied().unwrap_or_default(),
         count: if call.script == Script::Acquire { call.holders() } else { 0 },
+        start: match (call.script, &call.rest[..]) {
+            (Script::Acquire, [_, _, _, start, _])
+            | (Script::AcquireShared, [_, _, _, _, start]) => *start,
+            _ => 0,
+        },
         process: words.last().filter(|_| names_the_run).and_then(|run| process_of(run)),
         serves: false,
     }
@@ -291,9 +315,8 @@ fn run(script: Script, by_source: bool, words: &[&[u8]]) -> Command {
     };
     assert_eq!(counts, counted);
     let (ttl_ms, count, run) = match (script, rest) {
-        (Script::Acquire, [ttl, _, run]) => (number(ttl), 1, *run),
-        (Script::Acquire, [ttl, _, holders, run]) => (number(ttl), number(holders), *run),
-        (Script::Confirm, [count, run]) => (0, number(count), *run),
+        (Script::Acquire, [ttl, _, holders, _, _, run]) => (number(ttl), number(holders), *run),
+        (Script::Confirm, [count, _, run]) => (0, number(count), *run),
         (Script::Extend | Script::Release | Script::Repair, [ttl]) => (number(ttl), 0, &b""[..]),
         (Script::Batch | Script::Release, []) => (0, 0, &b""[..]),
         (Script::Batch, [run]) => (0, 0, *run),
@@ -301,13 +324,16 @@ fn run(script: Script, by_source: bool, words: &[&[u8]]) -> Command {
         _ => panic!("{script:?} with {rest:?}"),
     };
     let (key, token, process) = (key_of(key), token_of(token), process_of(run));
+    let start = if script == Script::Acquire { number(rest[3]) } else { 0 };
     let serves = script == Script::Batch;
     let script = if serves { Script::Release } else { script };
-    Command::Run { script, by_source, key, token, ttl_ms, count, process, serves }
+    Command::Run { script, by_source, key, token, ttl_ms, count, start, process, serves }
 }
 
-/// Extracts the process number from a run ID, which has the form `n<node>-<process>`.
+/// Extracts the process number from a run ID, which has the form `n<node>-<process>`. A promoted
+/// server's ends in `+r-<replication ID>`, which takes the place of that number.
 fn process_of(run: &[u8]) -> Option<u32> {
+    let run = run.split(|byte| *byte == b'=').next()?;
     let digits = run.rsplit(|byte| *byte == b'-').next().filter(|digits| !digits.is_empty());
     digits.map(|digits| u32::try_from(number(digits)).expect("a process"))
 }
@@ -325,3 +351,4 @@ pub fn token_of(digits: &[u8]) -> u128 {
 }
 
 pub const PREFIX: &[u8] = b"k:";
+pub const PROBE_KEY: &[u8] = b"k:probe";

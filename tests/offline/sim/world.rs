@@ -126,6 +126,9 @@ impl World {
         if mode.is_endpoint() {
             plan.make_endpoint(&mut rng);
         }
+        if mode.is_fenced() || matches!(mode, Mode::Store { .. }) {
+            plan.vary_counters(&mut rng);
+        }
         let mut world = Self {
             seed,
             rng,

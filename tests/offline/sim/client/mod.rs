@@ -38,8 +38,8 @@ use crate::sim::{
     link::Link,
     node::KEYS_MAX,
     random::Random,
-    schedule::{Mode, NODES_MAX, Plan},
-    wire::PREFIX,
+    schedule::{Mode, NEVER, NODES_MAX, Plan},
+    wire::{PREFIX, PROBE_KEY},
 };
 
 #[derive(Debug)]
@@ -233,7 +233,7 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         connect_timeout: plan.connect_timeout,
         drift: plan.drift,
         recheck: plan.recheck,
-        counter_ttl: Duration::from_secs(60),
+        counter_ttl: plan.counter_ttl.unwrap_or(NEVER),
         max_handoffs: plan.hand_overs,
         restart_guard: match plan.mode {
             Mode::Guarded => RestartGuard::Always,
@@ -260,7 +260,7 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         tracking: plan.tracking,
         persistence: false,
         is_cluster_member: false,
-        probe_key: None,
+        probe_key: plan.probes.then(|| PROBE_KEY.into()),
         marker: plan.mode.fails_over().then(|| [PREFIX, MARKER_KEY].concat().into()),
         plain_marker: plan.mode.is_endpoint().then(|| [PREFIX, PLAIN_MARKER_KEY].concat().into()),
     };

@@ -83,6 +83,10 @@ impl World {
             let command::Command::Queue(call) = self.call(call) else { unreachable!() };
             return self.run_queue(l, sent, &call);
         }
+        if let Command::Align { .. } = sent.command {
+            let command::Command::ScriptCall(call) = self.call(call) else { unreachable!() };
+            return self.align(l, sent, &call);
+        }
         if let Command::Run { script, process, count, .. } = sent.command {
             self.check_process(n, process);
             if script == Script::Acquire {
@@ -103,6 +107,7 @@ impl World {
         }
         trace!(self, "n{n} answers {:?} with {}", sent.command, reply.escape_ascii());
         let said = Self::said(sent, &reply);
+        self.tally_start(sent.command, said);
         self.check_command(l, sent, said, &holders);
         for key in 0..KEYS_MAX as u8 {
             if self.nodes[n].server.keys.get(name(key)) != keys.get(name(key)) {

@@ -5,8 +5,9 @@ use quorlock::internal::script::Script;
 use super::{Key, lock_kinds::name};
 use crate::sim::{
     link::{Said, Sent},
-    model::scripts::{Answer, Slot},
+    model::scripts::{Answer, Slot, resume_from},
     oracle::Check,
+    wire::Command,
     world::{World, trace},
 };
 
@@ -64,15 +65,10 @@ impl World {
     }
 
     /// Runs the fenced acquire, confirm or repair script.
-    pub(super) fn fenced(
-        &mut self,
-        l: usize,
-        script: Script,
-        sent: Sent,
-        key: u8,
-        ttl_ms: u64,
-        count: u64,
-    ) {
+    pub(super) fn fenced(&mut self, l: usize, sent: Sent) {
+        let Command::Run { script, key, ttl_ms, count, start, .. } = sent.command else {
+            unreachable!()
+        };
         let (n, token) = (self.links[l].node, sent.token);
         let slot = usize::from(key);
         if script == Script::Acquire {
@@ -84,7 +80,9 @@ impl World {
         let mut both = Slot { key: there, counter: self.nodes[n].counters[slot] };
         let (run, count) = (self.nodes[n].script_run, count as i64);
         let answer = match script {
-            Script::Acquire => both.acquire_for(count, token, run, || self.wall_clock(n)),
+            Script::Acquire => {
+                both.acquire_for(count, token, run, || resume_from(self.wall_clock(n), start))
+            }
             Script::Confirm => both.confirm(token, run, count),
             _ => both.repair(token, (count > 0).then_some(count)),
         };
@@ -100,6 +98,7 @@ impl World {
             Answer::Number(_) => Said::Absent(token),
             Answer::CounterError | Answer::WrongType => panic!("nobody else writes counters"),
         };
+        self.tally_start(sent.command, said);
         self.links[l].say(&reply, said);
         if there.is_none() && matches!(said, Said::Counted(..) | Said::Repaired(_)) {
             self.grant(l, token, key, Some(ttl_ms));
@@ -127,11 +126,6 @@ impl World {
         if let Some(told) = told.filter(|told| *told != process && !self.plan.mode.is_endpoint()) {
             self.violated(Check::Fencing, format!("n{n} is taken for {told}, and is {process}"));
         }
-    }
-
-    /// Returns the node's wall clock in microseconds since the Unix epoch.
-    pub(super) fn wall_clock(&self, n: usize) -> i64 {
-        (WALL_CLOCK + (self.now + self.plan.wall_clocks[n]) / 1000) as i64
     }
 
     /// Runs the extend or release script. The checks that look unreachable detect mutated scripts.
@@ -186,6 +180,3 @@ impl World {
 
 /// The stand-in for the token of a reservation, which belongs to no client.
 const RESERVATION: usize = usize::MAX;
-
-/// The wall clock at the start of a schedule, in microseconds: a day in 2025.
-const WALL_CLOCK: u64 = 1_750_000_000_000_000;

@@ -6,6 +6,7 @@
 //! TTL, and it runs commands that it received on a connection that has since closed.
 
 mod batches;
+mod counters;
 mod endpoint;
 mod failover;
 mod lock_kinds;
@@ -38,6 +39,8 @@ pub struct Node {
     pub clock: Clock,
     pub keys: [Option<Key>; KEYS_MAX],
     pub counters: [Counter; KEYS_MAX],
+    /// Each counter's latest count, and its expiry on the wall clock.
+    counter_expiries: [(i64, i64); KEYS_MAX],
     /// The store that replaces `keys` and `counters` in schedules with all lock kinds. It has the
     /// wait queues in all schedules.
     pub server: Server,
@@ -90,6 +93,7 @@ impl Node {
             clock,
             keys: [None; KEYS_MAX],
             counters: [Counter::NONE; KEYS_MAX],
+            counter_expiries: Default::default(),
             server: Server::new(process),
             lagging_queues: None,
             subscribers: Vec::new(),
@@ -183,6 +187,7 @@ impl World {
         let n = self.links[l].node;
         let is_remembered = self.links[l].tracking.tracks_next_command();
         self.expire(n);
+        self.expire_counters(n);
         if !self.links[l].client_open {
             self.tally.run_after_close += 1;
         }
@@ -192,6 +197,7 @@ impl World {
         } else {
             self.run_or_refuse(l, sent, is_remembered);
         }
+        self.expire_counters(n);
         self.notify_queue_trackers(n, l);
         self.replicate(n, 60);
         let link = &mut self.links[l];
@@ -207,7 +213,10 @@ impl World {
             self.refuse(l, sent, refusal.text(), refusal.is_stale(), true);
         } else if matches!(
             sent.command,
-            Command::Queue { .. } | Command::Run { .. } | Command::Set { .. }
+            Command::Align { .. }
+                | Command::Queue { .. }
+                | Command::Run { .. }
+                | Command::Set { .. }
         ) && std::mem::take(&mut self.nodes[n].error_next)
         {
             self.tally.errors += 1;
@@ -254,6 +263,8 @@ impl World {
             }
             Command::Unknown => self.links[l].say(b"-ERR unknown command\r\n", Said::Courtesy),
             Command::Info => self.say_who(l),
+            Command::Time => self.say_time(l),
+            Command::Permission(reply) => self.links[l].say(reply.as_bytes(), Said::Courtesy),
             Command::Mark => self.mark(l),
             Command::Probe => self.links[l].say(b":1\r\n", Said::Courtesy),
             Command::Load(script) => {
@@ -268,10 +279,10 @@ impl World {
             Command::CreateQueue { key, ttl_ms } => self.create_queue(l, key, ttl_ms),
             Command::Watch { key } => self.say_snapshot(l, key),
             Command::Pttl { key } => self.say_remaining(l, key),
-            Command::Queue { .. } => unreachable!("the model runs the queue script"),
+            Command::Align { .. } | Command::Queue { .. } => unreachable!("the model runs it"),
             Command::Subscribe(locker) => self.subscribe(l, locker),
             Command::Set { key, nx, px, .. } => self.set(l, sent.token, key, nx, px),
-            Command::Run { script, by_source, key, ttl_ms, count, process, serves, .. } => {
+            Command::Run { script, by_source, key, ttl_ms, process, serves, .. } => {
                 let bit = if serves { Script::Batch.bit() } else { script.bit() };
                 if by_source {
                     // Servers may evict scripts loaded by `EVAL`, so usually forget it at once.
@@ -286,7 +297,7 @@ impl World {
                 if matches!(script, Script::Extend | Script::Release) {
                     self.script(l, script, sent, key, ttl_ms);
                 } else {
-                    self.fenced(l, script, sent, key, ttl_ms, count);
+                    self.fenced(l, sent);
                 }
             }
         }

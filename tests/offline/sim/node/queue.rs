@@ -20,7 +20,6 @@ use crate::sim::{
         list::List,
         queue::{QueueCall, waiters::Queue},
         scripts::{Count, Counter},
-        server::RUN,
     },
     oracle::Check,
     wire::{Command, Step, key_of, token_of},
@@ -186,10 +185,7 @@ impl World {
             let until = Time::from_nanos(key.ends_ms.saturating_mul(MS));
             node.server.write(&call.key, Some((text.as_bytes().into(), until)));
         }
-        let mut counter = node.counters[slot];
-        if let Counter::Hash { run: Some(run), .. } = &mut counter {
-            *run = if *run == node.script_run { RUN } else { RUN + 1 };
-        }
+        let counter = node.counter_for_model(slot, node.script_run);
         node.server.counters.extend(call.counter.clone().map(|name| (name, counter)));
     }
 

@@ -60,11 +60,11 @@ impl Refusal {
         use Command as C;
         match command {
             C::Hello | C::Auth => self == Self::NoAuth,
-            C::Introduce | C::Redirection | C::Subscribe(_) | C::Track(_) => {
+            C::Introduce | C::Redirection | C::Subscribe(_) | C::Time | C::Track(_) => {
                 matches!(self, Self::NoAuth | Self::Busy)
             }
             C::Info => matches!(self, Self::NoAuth | Self::Busy | Self::MasterDown),
-            C::Probe | C::Unknown | C::Load(_) => {
+            C::Permission(_) | C::Probe | C::Unknown | C::Load(_) => {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
             C::Occupants { .. } | C::Waiters { .. } | C::Pttl { .. } | C::Watch { .. } => {
@@ -74,7 +74,7 @@ impl Refusal {
             C::Queue { step: Step::Leave, .. } if self == Self::Oom => false,
             C::Queue { .. } if self == Self::ReadOnly => does != Does::Nothing,
             C::Mark | C::CreateQueue { .. } | C::Queue { .. } | C::Set { .. } => true,
-            C::Run { script: Script::Repair, .. } => true,
+            C::Align { .. } | C::Run { script: Script::Repair, .. } => true,
             // A read-only replica rejects a script only when it reaches a write.
             C::Run { .. } if self == Self::ReadOnly => does != Does::Nothing,
             C::Run { script: Script::Acquire, .. } => true,

@@ -108,7 +108,9 @@ impl World {
         let counted = which(&token.heard_counts, last);
         let confirmed = which(&token.heard_confirmed, most);
         let is_confirmed = token.has_instant(confirmed, quorum);
-        let at_once = fencing == Fencing::OneRoundTrip && counted.count_ones() >= quorum;
+        // The grant of a single node is itself an instant at which the whole quorum is held.
+        let at_once =
+            (fencing == Fencing::OneRoundTrip || nodes == 1) && counted.count_ones() >= quorum;
         self.tally.fenced += 1;
         self.tally.confirmed += u64::from(is_confirmed);
         token.fenced = true;

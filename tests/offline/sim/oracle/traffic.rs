@@ -34,7 +34,8 @@ impl World {
         match command {
             Command::Set { key, .. } => self.check_claim(c, t, key, bit),
             Command::Queue { key, .. } => self.check_offer(l, t, key),
-            Command::Run { script: Script::Acquire, by_source: true, .. } => {}
+            Command::Align { .. }
+            | Command::Run { script: Script::Acquire, by_source: true, .. } => {}
             Command::Run { script: Script::Acquire, key, .. } => {
                 self.check_claim(c, t, key, bit);
             }

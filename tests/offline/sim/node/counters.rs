@@ -1,0 +1,120 @@
+//! The wall clock that fencing counters resume from, and their alignment and expiry.
+
+use quorlock::internal::lease::COUNTER_SUFFIX;
+
+use super::{KEYS_MAX, Node, name};
+use crate::sim::{
+    link::{Said, Sent},
+    model::{
+        bulk,
+        call::Call,
+        scripts::Counter,
+        server::{RUN, Server},
+    },
+    wire::{Command, key_of},
+    world::{World, trace},
+};
+
+impl Node {
+    /// Returns the count of `key` in either store, or 0.
+    fn count(&self, key: u8) -> i64 {
+        match self.counters[usize::from(key)] {
+            Counter::NONE => {
+                self.server.counters.get(&counter_name(key)).map_or(0, |it| it.number())
+            }
+            counter => counter.number(),
+        }
+    }
+
+    /// Returns a counter of `Node::counters` for the model, which calls the current `run` [`RUN`].
+    pub(super) fn counter_for_model(&self, slot: usize, run: u32) -> Counter {
+        let mut counter = self.counters[slot];
+        if let Counter::Hash { run: Some(stored), .. } = &mut counter {
+            *stored = if *stored == run { RUN } else { RUN + 1 };
+        }
+        counter
+    }
+}
+
+impl World {
+    /// Returns the node's wall clock in microseconds since the Unix epoch.
+    pub(super) fn wall_clock(&self, n: usize) -> i64 {
+        (WALL_CLOCK + (self.now + self.plan.wall_clocks[n]) / 1000) as i64
+    }
+
+    /// Replies to `TIME`.
+    pub(super) fn say_time(&mut self, l: usize) {
+        let (c, n) = (self.links[l].client, self.links[l].node);
+        let micros = self.wall_clock(n) + self.plan.time_errors[c];
+        let parts = [micros / 1_000_000, micros % 1_000_000].map(|it| bulk(&it.to_string()));
+        self.links[l].say(&[b"*2\r\n", &parts.concat()[..]].concat(), Said::Courtesy);
+    }
+
+    /// Counts a grant whose counter has resumed from the proposed start.
+    pub(super) fn tally_start(&mut self, command: Command, said: Said) {
+        if let (Command::Run { start, count: step, .. }, Said::Counted(_, count)) = (command, said)
+        {
+            self.tally.starts_accepted += u64::from(count == start + step.max(1));
+        }
+    }
+
+    /// Runs the model of `align.lua`.
+    pub(super) fn align(&mut self, l: usize, sent: Sent, call: &Call) {
+        let (n, key) = (self.links[l].node, key_of(&call.keys[0]));
+        let (node, slot) = (&mut self.nodes[n], usize::from(key));
+        let (now, before) = (node.time(self.now), node.count(key));
+        let reply = if self.plan.company {
+            call.run(now, &mut node.server)
+        } else {
+            let (mut server, counter) = (Server::new(node.process), &call.counters[0]);
+            if let Some(holder) = node.keys[slot] {
+                let value = if holder.token == sent.token { call.token.as_bytes() } else { b"0" };
+                server.hold(now, name(key), value, 1);
+            }
+            let current = node.run();
+            server.counters.insert(counter.clone(), node.counter_for_model(slot, current));
+            let reply = call.run(now, &mut server);
+            if let (Counter::Hash { count, run }, Counter::Hash { run: old, .. }) =
+                (server.counters[counter], node.counters[slot])
+            {
+                let run = if run == Some(RUN) { Some(current) } else { old };
+                node.counters[slot] = Counter::Hash { count, run };
+            }
+            reply
+        };
+        let after = node.count(key);
+        trace!(self, "n{n} aligns counter {key} from {before} to {after}");
+        self.tally.alignments += u64::from(after > before);
+        self.links[l].say(&reply, Said::Courtesy);
+    }
+
+    /// Models `parts/expiry.lua`: renews the counters that have changed since the last call, and
+    /// removes those that have expired.
+    pub(super) fn expire_counters(&mut self, n: usize) {
+        let Some(counter_ttl) = self.plan.counter_ttl else {
+            return;
+        };
+        let clock = self.wall_clock(n);
+        for key in 0..KEYS_MAX as u8 {
+            let node = &mut self.nodes[n];
+            let count = node.count(key);
+            let (known, ends) = &mut node.counter_expiries[usize::from(key)];
+            if count != *known {
+                (*known, *ends) = (count, clock.max(count) + counter_ttl.as_micros() as i64);
+            } else if count > 0 && clock > *ends {
+                *known = 0;
+                node.counters[usize::from(key)] = Counter::NONE;
+                node.server.counters.remove(&counter_name(key));
+                self.tally.counters_expired += 1;
+                trace!(self, "n{n} expires counter {key} at {count}");
+            }
+        }
+    }
+}
+
+fn counter_name(key: u8) -> Vec<u8> {
+    [name(key), COUNTER_SUFFIX].concat()
+}
+
+/// The wall clock at the start of a schedule, in microseconds: a day in 2025.
+const WALL_CLOCK: u64 = 1_750_000_000_000_000;
