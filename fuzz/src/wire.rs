@@ -7,6 +7,7 @@ use std::{borrow::Cow, collections::VecDeque};
 use quorlock::internal::{
     queue::{Answer, Message},
     resp::decode::{Decoder, Limits, Reply, ReplyKind},
+    script::Script,
     time::Time,
 };
 
@@ -202,7 +203,8 @@ impl Wire {
 }
 
 pub fn is_lock_command(asked: &Command) -> bool {
-    asked.claim().is_some() || matches!(asked, Command::ScriptCall(_))
+    asked.claim().is_some()
+        || matches!(asked, Command::ScriptCall(call) if call.script != Script::Align)
 }
 
 fn releases(asked: &Command) -> bool {
@@ -224,6 +226,13 @@ fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<
         return Some(if is_lock_command(asked) { failure(asked, text) } else { Meaning::Other });
     }
     match (asked, kind) {
+        (Command::Time, _) => {
+            let is_number = |part: &Reply<'_>| matches!(part.kind(), ReplyKind::Bulk(text @ [_, ..]) if text.iter().all(u8::is_ascii_digit));
+            (reply.children().take(2).filter(is_number).count() == 2).then_some(Meaning::Other)
+        }
+        (Command::ScriptCall(call), kind) if call.script == Script::Align => {
+            (kind == ReplyKind::Integer(7)).then_some(Meaning::Other)
+        }
         (Command::ScriptCall(call), kind) => lock_kinds::meaning(call, kind, checks_token_ids),
         (Command::Queue(_), ReplyKind::Bulk(text)) => notices::answer(text).map(Meaning::Queued),
         (Command::SetFenced { claim, .. }, ReplyKind::Bulk(text)) => {

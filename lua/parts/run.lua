@@ -1,7 +1,7 @@
 -- Names the server's run: one period in which one process is the master.
 --
--- A server keeps its run_id through a failover and failback, which can lose counts. On a plain node, the
--- name therefore ends in a history: "+" if the server was promoted and "=" otherwise, and the end of its
+-- A server keeps its run_id through a failover and failback, which can lose counts. The name
+-- therefore ends in a history: "+" if the server was promoted and "=" otherwise, and the end of its
 -- replication ID. A counter stores the history in a field of its own, which older clients ignore.
 
 -- Returns `known` if the client has named the run, which it can on a direct connection. Otherwise looks
@@ -16,9 +16,7 @@ local function run_of(known)
   end
   local replication = redis.call('INFO', 'replication')
   local process, id = string.match(server, 'run_id:(%S+)'), string.match(replication, 'master_replid:(%w+)')
-  if process and string.find(server, '_mode:cluster', 1, true) then
-    return process .. (id or '')
-  elseif process and id and string.find(id, '[^0]') then
+  if process and id and string.find(id, '[^0]') then
     return process .. (string.find(replication, 'master_replid2:0*[1-9a-f]') and '+' or '=') .. string.sub(id, -12)
   elseif process then
     return process

@@ -528,7 +528,7 @@ impl Builder {
     /// Sets how long the nodes keep a resource's [fencing token](crate::LockRequest::fencing)
     /// counter after the lock was last acquired.
     ///
-    /// Each counter uses 150 to 250 bytes of memory on every node, plus the resource name. After a
+    /// Each counter uses 170 to 250 bytes of memory on every node, plus the resource name. After a
     /// counter expires, the node starts a new one from its wall clock. A counter that is ahead of
     /// that clock is therefore kept for longer, by up to seven days. A node's clock must not step
     /// back by more than this duration.

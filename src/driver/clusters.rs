@@ -199,6 +199,7 @@ impl ClusterNode {
         }
         match self.router.poll_event() {
             Some(Event::Ready(capabilities)) => {
+                engine.set_cluster_clock(self.node, self.router.clock_offset());
                 engine.handle_cluster_ready(now, self.node, *capabilities)
             }
             Some(Event::Ended(error)) => engine.handle_disconnected(now, self.node, error),

@@ -67,7 +67,7 @@ pub(super) struct History {
     /// The encoded slot record as last read from the server.
     stored: Option<Vec<u8>>,
     /// Lower and upper bound of `server clock - client clock`, in milliseconds.
-    clock_offset: (i64, i64),
+    pub(super) clock_offset: (i64, i64),
 }
 
 impl History {

@@ -184,6 +184,13 @@ impl Cluster {
         self.distance
     }
 
+    /// Returns the milliseconds by which a master's clock, on a command's arrival, is ahead of this
+    /// machine's when it was sent. The lowest reading is the least delayed one.
+    pub fn clock_offset(&self) -> Option<i64> {
+        let probed = self.servers.iter().filter(|it| matches!(it.probe.last, Some((_, Ok(())))));
+        probed.map(|server| server.history.clock_offset.1).min()
+    }
+
     /// Ends the round-trip measurements in progress, because no input was read after `polled_at`.
     pub fn interrupt_measurements(&mut self, polled_at: Time) {
         self.servers

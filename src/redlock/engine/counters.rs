@@ -5,12 +5,19 @@ use smallvec::SmallVec;
 use super::Engine;
 use crate::{
     redlock::{
-        rules::counter_start::propose_start, util::LeaseId, wire::command::encode_alignment,
+        rules::counter_start::propose_start,
+        util::{LeaseId, NodeId},
+        wire::command::encode_alignment,
     },
     types::Time,
 };
 
 impl Engine {
+    /// Reports the [clock offset](crate::redlock::cluster::Cluster::clock_offset) of a cluster node.
+    pub fn set_cluster_clock(&mut self, node: NodeId, millis: Option<i64>) {
+        self.session(node).set_clock_offset(millis);
+    }
+
     /// Chooses the start that the attempt `id` proposes for a new counter.
     pub(super) fn propose_counter_start(&mut self, now: Time, id: LeaseId) {
         let clocks = self.sessions.iter().filter_map(|session| session.clock_on_arrival(now));

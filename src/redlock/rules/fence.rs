@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn counter_limit_matches_the_lua_script() {
-        let limit = format!("number + by > {} then", FencingToken::COUNT_MAX);
+        let limit = format!("number+step>{} then", FencingToken::COUNT_MAX);
         assert!(Script::Acquire.source().contains(&limit), "{limit}");
     }
 

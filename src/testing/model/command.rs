@@ -67,7 +67,7 @@ pub enum Command {
     },
     /// A script call whose only purpose is to test whether the server lets this client run scripts.
     Probe,
-    /// A harmless use of a command such as `EXISTS` or `TIME`. The client sends it only to test
+    /// A harmless use of a command such as `EXISTS`. The client sends it only to test
     /// whether its ACL user may run that command.
     PermissionProbe,
     /// The script `queue.lua`, which updates and serves a lock's wait queue.
@@ -99,6 +99,7 @@ pub enum Command {
     Subscribe {
         channel: String,
     },
+    Time,
     Track(Track),
     /// The `SET NX` by which a holder creates an empty wait queue before it watches it.
     CreateQueue {
@@ -148,8 +149,10 @@ impl Command {
             [b"GET", key] | [b"GETRANGE", key, b"0", b"32767"] => Self::Read { key: key.into() },
             [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::PermissionProbe,
             // Permission probes, whose values the client ignores.
-            [b"EXISTS" | b"GETRANGE" | b"HGET" | b"HINCRBY" | b"HMGET" | b"HSET", ..]
-            | [b"TIME"] => Self::PermissionProbe,
+            [b"EXISTS" | b"GETRANGE" | b"HGET" | b"HINCRBY" | b"HMGET" | b"HSET", ..] => {
+                Self::PermissionProbe
+            }
+            [b"TIME"] => Self::Time,
             [b"PTTL", key] => Self::Remaining { key: key.into() },
             [b"MGET", key, queue] => Self::Watch { key: key.into(), queue: queue.into() },
             [b"SET", queue, EMPTY_QUEUE, b"NX", b"PX", millis] => {

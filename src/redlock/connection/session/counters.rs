@@ -27,9 +27,17 @@ impl Session {
         (micros(now) + self.current.arrival.offset?).try_into().ok()
     }
 
+    /// Sets the estimate for a cluster, whose router has read the clocks of its masters.
+    pub fn set_clock_offset(&mut self, millis: Option<i64>) {
+        self.current.arrival.offset = millis.map(|millis| i128::from(millis) * 1000);
+    }
+
     /// Sends `TIME`, unless one is unanswered or was answered recently.
     pub fn read_clock(&mut self, now: Time, deadline: Time) {
-        if self.current.arrival.next_at <= now && self.begin_optional_command(now) {
+        if self.current.arrival.next_at <= now && self.accepts_optional_commands() {
+            // An outdated replication ID makes a counter resume from the clock too.
+            self.expire_role_check();
+            self.begin_command(now);
             (self.current.arrival.asked_at, self.current.arrival.next_at) = (now, Time::NEVER);
             self.send_args(Purpose::Clock, deadline, &[b"TIME"]);
         }

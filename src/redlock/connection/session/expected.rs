@@ -164,10 +164,10 @@ impl Expected {
             }
             // The session reads the reply to a role check itself.
             Purpose::Discarded | Purpose::Role => Output::Nothing,
-            Purpose::Clock => {
-                acl::denies(Permission::Time, reply)?;
-                Output::Clock(clock::parse_micros(reply))
-            }
+            Purpose::Clock if is_error => Output::Clock(None),
+            Purpose::Clock => Output::Clock(Some(
+                clock::parse_micros(reply).ok_or(ProtocolError::UnexpectedReply)?,
+            )),
             Purpose::Alignment if is_error => Output::AlignmentFailed,
             Purpose::Alignment if reply.kind() == ReplyKind::Integer(7) => Output::Nothing,
             Purpose::Login => Output::Login(parse_auth_reply(reply)?),

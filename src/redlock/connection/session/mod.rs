@@ -609,10 +609,10 @@ impl Session {
                 Input::Reply { reply, .. } if self.is_cluster && reply.raw() == RESUMED => {
                     self.resume().map(|()| None)?
                 }
-                Input::Reply { reply, entry: Some(entry), .. }
+                Input::Reply { reply, entry: Some(entry), handshake }
                     if entry.purpose == Purpose::Role =>
                 {
-                    let found = role::parse(reply)?;
+                    let found = role::parse(reply, &handshake.capabilities().identity.replication)?;
                     self.complete_oldest(now);
                     self.role_answered(found).map(|()| None)?
                 }

@@ -88,6 +88,13 @@ impl Session {
         }
     }
 
+    /// Makes the next command follow a new check, if the connection has checks.
+    pub(super) fn expire_role_check(&mut self) {
+        if self.current.role.expires_at != Time::NEVER {
+            self.current.role.expires_at = Time::default();
+        }
+    }
+
     #[cold]
     fn send_role_check(&mut self, now: Time) {
         self.current.role.sent_at = now;
@@ -113,7 +120,7 @@ impl Session {
         };
     }
 
-    /// Handles the reply to a check, which is `None` for an error. Fails after a failover.
+    /// Handles the reply to a check, which is `None` for a temporary error. Fails after a failover.
     pub(super) fn role_answered(&mut self, found: Option<Replication>) -> Result<(), NodeError> {
         let known = &self.identity().replication;
         match found {
@@ -128,7 +135,7 @@ impl Session {
             Some(found) => self.connection.handshake_mut().set_replication(found),
             None => {
                 // The error shows nothing, so the next command needs another check.
-                self.current.role.expires_at = Time::default();
+                self.expire_role_check();
                 return Ok(());
             }
         }
@@ -158,15 +165,21 @@ impl Session {
     }
 }
 
-/// Parses the reply to a check. Returns `None` for an error reply.
-pub(super) fn parse(reply: Reply<'_>) -> Result<Option<Replication>, ProtocolError> {
+/// Parses the reply to a check. Returns `None` for a temporary error, and what is already `known`
+/// if the server rejects the check for good.
+pub(super) fn parse(
+    reply: Reply<'_>,
+    known: &Replication,
+) -> Result<Option<Replication>, ProtocolError> {
     match reply.kind() {
         ReplyKind::Bulk(text) | ReplyKind::Verbatim(text) => {
             let mut found = Replication::default();
             found.read(&String::from_utf8_lossy(text));
             Ok(Some(found))
         }
-        ReplyKind::Error(_) | ReplyKind::BulkError(_) => Ok(None),
+        ReplyKind::Error(text) | ReplyKind::BulkError(text) => {
+            Ok((!ServerError::classify(text).is_transient()).then(|| known.clone()))
+        }
         _ => Err(ProtocolError::UnexpectedReply),
     }
 }
