@@ -79,10 +79,11 @@ fn lock_command(mut bytes: Bytes<'_>) {
         Verb::Acquire => {
             return assert_words(&wire, seed, &[b"SET", key, token, b"NX", b"PX", millis]);
         }
-        Verb::AcquireFenced => {
-            (Script::Acquire, &[b"2", key, counter, token, millis, b"60000", b"0123"])
-        }
-        Verb::Confirm => (Script::Confirm, &[b"2", key, counter, token, count, b"0123"]),
+        Verb::AcquireFenced => (
+            Script::Acquire,
+            &[b"2", key, counter, token, millis, b"60000", b"1", count, b"1", b"0123"],
+        ),
+        Verb::Confirm => (Script::Confirm, &[b"2", key, counter, token, count, b"60000", b"0123"]),
         Verb::Adopt | Verb::Extend => (Script::Extend, &[b"1", key, token, millis]),
         Verb::Release => (Script::Release, &[b"1", key, token]),
         Verb::Repair if counter.is_empty() => (Script::Repair, &[b"1", key, token, millis]),

@@ -29,7 +29,8 @@ fn fencing_variable_accepts_the_words_of_the_file() {
 
 #[test]
 fn fencing_mode_from_the_variable_reaches_the_nodes() {
-    let servers = servers(1);
+    // A single node needs no confirmation, and with two every round includes both.
+    let servers = servers(2);
     let scripts = |mode, args: &[&str]| {
         let before = calls(&servers[0], &["eval", "evalsha"]);
         let mut command =

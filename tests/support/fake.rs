@@ -13,9 +13,12 @@ use std::{
 
 use quorlock::{
     Token,
-    internal::resp::{
-        decode::{Decoder, Limits},
-        encode::command,
+    internal::{
+        resp::{
+            decode::{Decoder, Limits},
+            encode::command,
+        },
+        script::Script,
     },
     testing::Server,
 };
@@ -100,7 +103,10 @@ fn spares_a_script(command: &Command) -> bool {
 /// Returns `true` if `command` releases a lock, by script or natively. Handshake probes have no
 /// token and do not match.
 pub fn is_release(command: &Command) -> bool {
-    let has_token = command.last().is_some_and(|word| word.len() == Token::NONE.as_str().len());
+    // A batch may end with the server's run.
+    let is_batch = command.get(1).is_some_and(|word| **word == Script::Batch.digest()[..]);
+    let mut last_words = command.iter().rev().take(1 + usize::from(is_batch));
+    let has_token = last_words.any(|word| word.len() == Token::NONE.as_str().len());
     has_token && matches!(&*command[0], b"EVALSHA" | b"DELEX" | b"DELIFEQ")
 }
 

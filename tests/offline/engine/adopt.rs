@@ -250,3 +250,14 @@ fn extension_that_overtakes_the_adoption_is_no_denial() {
     world.extended_by_all(grant.lease).unwrap();
     world.extended_by(grant.lease, &[1, 2]).unwrap();
 }
+
+/// The first command could still arrive, and shorten the lock after the adopter has extended it.
+#[test]
+fn interrupted_adoption_is_not_repeated() {
+    let (mut world, token) = left();
+    adopt(&mut world, token, watched("r"));
+    (0..3).for_each(|node| world.cut(node));
+    world.live(ms(1));
+    world.no_quorum();
+    assert_eq!(world.holders("r"), vec![Some(token.to_string()); 3]);
+}

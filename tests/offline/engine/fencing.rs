@@ -109,7 +109,7 @@ fn one_round_trip_mode_confirms_if_counters_differ() {
     assert!(world.events.is_empty());
     world.settle();
     assert_eq!(token(&world.granted()), 9);
-    assert_eq!(counts(&world), [9, 9, 6]);
+    assert_eq!(counts(&world), [9, 9, 9]);
 }
 
 /// A counter above the proposed token means that the node has counted another attempt in between.

@@ -108,3 +108,18 @@ fn operations_survive_closed_connections() {
         assert!(matches!(world.events[0], Event::Released { result: Ok(()), .. }));
     }
 }
+
+/// The first copy could still arrive, and reset the key to its shorter TTL.
+#[test]
+fn repeated_extension_limits_a_longer_one() {
+    let mut world = World::new(1);
+    let lease = world.acquired("r").lease;
+    world.extend(lease, TTL).unwrap();
+    world.cut(0);
+    world.live(ms(1));
+    world.extended().unwrap();
+    world.extend(lease, TTL * 3).unwrap();
+    world.settle();
+    world.extended().unwrap();
+    assert_eq!(world.engine.valid_until(lease).since(world.now), TTL - ms(102));
+}

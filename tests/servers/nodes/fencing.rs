@@ -91,7 +91,7 @@ fn server_restarted_between_rounds_does_not_confirm() {
     let count = guard.fencing_token().unwrap().to_string();
     let script = Script::Confirm.source();
     let token = guard.token().as_str();
-    let confirm = ["EVAL", script, "2", "r", COUNTER, token, &count, ""];
+    let confirm = ["EVAL", script, "2", "r", COUNTER, token, &count, "60000", ""];
     let said = |answer| Answer::Text(format!("{answer} {}", &token[..8]));
     assert_eq!(server.command(&confirm).unwrap(), said(format!("count {count}")));
     server.restart(Data::Keep).unwrap();

@@ -200,7 +200,7 @@ fn model_replies_match_a_real_server() {
         (extend(&ours), ":-2"),
         (set(&ours), "+OK"),
         (set(&theirs), "_"),
-        ([fenced, vec![&theirs, "60000", "60000", ""]].concat(), "$taken bbbbbbbb"),
+        ([fenced, vec![&theirs, "60000", "60000", "1", "0", "1", ""]].concat(), "$taken bbbbbbbb"),
         (extend(&theirs), ":-3"),
         (extend(&ours), ":2"),
         (release(&theirs), ":-1"),

@@ -12,6 +12,7 @@ use test_support::{
 /// Replaces the counter `name` with a random, possibly invalid value, and returns its model.
 pub fn meddle(server: &Server, name: &str, run_id: &str, rng: &mut Random) -> Counter {
     let ask = |words: &[&str]| server.command(words).unwrap();
+    let (run_id, _) = split_run(run_id);
     ask(&["DEL", name]);
     match rng.below(8) {
         0 => Counter::NONE,
@@ -55,7 +56,7 @@ pub fn read(server: &Server, name: &str, run_id: &str) -> Counter {
         _ => Count::None,
     };
     let run = match run {
-        Reply::Text(run) => Some(if run == run_id { RUN } else { RUN - 1 }),
+        Reply::Text(run) => Some(if run == split_run(run_id).0 { RUN } else { RUN - 1 }),
         _ => None,
     };
     Counter::Hash { count, run }
@@ -72,9 +73,17 @@ pub fn sum_up(reply: &str) -> String {
     reply.split(' ').map(sum).collect::<Vec<_>>().join(" ")
 }
 
+/// Returns the run of a server that was never promoted, as the scripts name it.
 pub fn run_id(server: &Server) -> String {
-    let Reply::Text(info) = server.command(&["INFO", "server"]).unwrap() else { panic!() };
-    info.lines().find_map(|line| line.strip_prefix("run_id:")).unwrap().to_owned()
+    let Reply::Text(info) = server.command(&["INFO"]).unwrap() else { panic!() };
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name));
+    let history = field("master_replid:").map(|id| format!("={}", &id[id.len() - 12..]));
+    field("run_id:").unwrap().to_owned() + &history.unwrap_or_default()
+}
+
+/// Returns the `run` and `history` fields of a counter in `run`.
+pub fn split_run(run: &str) -> (&str, &str) {
+    run.split_at(run.find('=').unwrap_or(run.len()))
 }
 
 /// The highest counter value that Lua can represent safely: 2^53 - 1.

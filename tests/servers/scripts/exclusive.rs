@@ -62,7 +62,7 @@ impl Pair {
         let (name, real, model) = match rng.below(16) {
             0..5 => return self.acquire(token, rng),
             5..8 => {
-                let args = [digits, &number.to_string(), self.told(rng)];
+                let args = [digits, &number.to_string(), TTL, self.told(rng)];
                 let real = self.eval(Script::Confirm, 2, &args);
                 (format!("confirm {number}"), real, self.model.confirm(token, RUN, number))
             }
@@ -96,7 +96,7 @@ impl Pair {
     /// Runs an acquire on both. If the server reseeds the counter from its clock, the model gets
     /// the same seed, which must be a time within this call.
     fn acquire(&mut self, token: usize, rng: &mut Random) -> String {
-        let args = [TOKENS[token], TTL, TTL, self.told(rng)];
+        let args = [TOKENS[token], TTL, TTL, "1", "0", "1", self.told(rng)];
         let earliest = micros();
         let real = self.eval(Script::Acquire, 2, &args);
         let latest = micros();

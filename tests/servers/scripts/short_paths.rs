@@ -6,7 +6,7 @@ use quorlock::{
 };
 use test_support::{calls, model::batch, programs, random::Random};
 
-use crate::scripts::counters::{MAX, run_id, sum_up};
+use crate::scripts::counters::{MAX, run_id, split_run, sum_up};
 
 /// Starts the default server and the other versions that `make test` fetched.
 fn servers() -> impl Iterator<Item = Server> {
@@ -23,7 +23,7 @@ fn eval(server: &Server, source: &str, keys: &[&str], args: &[&str]) -> Answer {
 fn state(server: &Server, key: &str) -> String {
     let ask = |words: &[&str]| server.command(words).unwrap();
     let Answer::Integer(ttl) = ask(&["TTL", key]) else { panic!() };
-    let contents = (ask(&["GET", key]), ask(&["HMGET", key, "count", "run"]));
+    let contents = (ask(&["GET", key]), ask(&["HMGET", key, "count", "run", "history"]));
     format!("{contents:?} {}", if ttl < 0 { ttl } else { (ttl + 59) / 60 })
 }
 
@@ -108,6 +108,7 @@ fn short_fenced_acquire_has_the_effect_of_the_general_one() {
     let (usual, last, beyond) = ("1766000000000099", (MAX - 1).to_string(), (MAX + 2).to_string());
     for server in servers() {
         let run = run_id(&server);
+        let (process, history) = split_run(&run);
         for count in
             [usual, &last, &beyond, "7", "-100000000000000", "sixteen letters.", "0000000000000007"]
         {
@@ -119,7 +120,8 @@ fn short_fenced_acquire_has_the_effect_of_the_general_one() {
             ] {
                 let outcome = |args: &[&str]| {
                     server.command(&["FLUSHALL"]).unwrap();
-                    server.command(&["HSET", "c", "count", count, "run", &run]).unwrap();
+                    let fields = ["HSET", "c", "count", count, "run", process, "history", history];
+                    server.command(&fields).unwrap();
                     if is_taken {
                         server.command(&["SET", "k", OTHER]).unwrap();
                     }
@@ -130,9 +132,13 @@ fn short_fenced_acquire_has_the_effect_of_the_general_one() {
                     };
                     (reply, state(&server, "k"), state(&server, "c"))
                 };
-                let general = outcome(&[TOKEN, "60000", "600000", step, "0", &run]);
+                let general = outcome(&[TOKEN, "60000", "600000", step, "0", "0", &run]);
                 let before = calls(&server, "exists");
-                assert_eq!(outcome(&[TOKEN, "60000", "600000", step, &run]), general, "{count}");
+                assert_eq!(
+                    outcome(&[TOKEN, "60000", "600000", step, "0", "1", &run]),
+                    general,
+                    "{count}"
+                );
                 if count == usual && source != without_hincrby {
                     assert_eq!(calls(&server, "exists"), before, "the general path ran");
                 }

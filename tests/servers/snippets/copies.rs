@@ -60,7 +60,7 @@ mod fenced_service {
     }
 
     async fn deposit(locker: Locker, account: Arc<Mutex<Account>>) -> Result<u64, Error> {
-        let request = locker.lock("accounts/7").fencing(Fencing::Confirmed);
+        let request = locker.lock("accounts/7").fencing(Fencing::OneRoundTrip);
         let guard = request.keep_alive(KeepAlive::default()).await?;
         let fence = guard.fencing_token().expect("fencing is enabled").get();
         // `run` cancels the work if the lock is lost, and releases the lock afterwards.
