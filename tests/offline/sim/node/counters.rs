@@ -11,6 +11,7 @@ use crate::sim::{
         scripts::Counter,
         server::{RUN, Server},
     },
+    oracle::Check,
     wire::{Command, key_of},
     world::{World, trace},
 };
@@ -50,11 +51,25 @@ impl World {
         self.links[l].say(&[b"*2\r\n", &parts.concat()[..]].concat(), Said::Courtesy);
     }
 
-    /// Counts a grant whose counter has resumed from the proposed start.
-    pub(super) fn tally_start(&mut self, command: Command, said: Said) {
-        if let (Command::Run { start, count: step, .. }, Said::Counted(_, count)) = (command, said)
+    /// Records the reply of node `n` if it grants a fenced acquire.
+    pub(super) fn record_count(&mut self, n: usize, command: Command, said: Said) {
+        if let (Command::Run { key, start, count: step, .. }, Said::Counted(_, count)) =
+            (command, said)
         {
             self.tally.starts_accepted += u64::from(count == start + step.max(1));
+            self.check_count_rises(n, key, count);
+        }
+    }
+
+    /// Checks A5 on one node, because a quorum usually hides a single counter that has decreased.
+    /// After a failover, A5 holds only for the grants that clients count.
+    pub(super) fn check_count_rises(&mut self, n: usize, key: u8, count: u64) {
+        if count == 0 || self.plan.mode.fails_over() || self.plan.mode.is_endpoint() {
+            return;
+        }
+        let last = std::mem::replace(&mut self.nodes[n].granted_counts[usize::from(key)], count);
+        if count <= last {
+            self.violated(Check::Counter, format!("n{n} counts {count} after {last}"));
         }
     }
 

@@ -107,7 +107,7 @@ impl World {
         }
         trace!(self, "n{n} answers {:?} with {}", sent.command, reply.escape_ascii());
         let said = Self::said(sent, &reply);
-        self.tally_start(sent.command, said);
+        self.record_count(n, sent.command, said);
         self.check_command(l, sent, said, &holders);
         for key in 0..KEYS_MAX as u8 {
             if self.nodes[n].server.keys.get(name(key)) != keys.get(name(key)) {

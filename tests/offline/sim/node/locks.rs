@@ -98,7 +98,7 @@ impl World {
             Answer::Number(_) => Said::Absent(token),
             Answer::CounterError | Answer::WrongType => panic!("nobody else writes counters"),
         };
-        self.tally_start(sent.command, said);
+        self.record_count(n, sent.command, said);
         self.links[l].say(&reply, said);
         if there.is_none() && matches!(said, Said::Counted(..) | Said::Repaired(_)) {
             self.grant(l, token, key, Some(ttl_ms));

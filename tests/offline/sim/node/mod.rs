@@ -41,6 +41,8 @@ pub struct Node {
     pub counters: [Counter; KEYS_MAX],
     /// Each counter's latest count, and its expiry on the wall clock.
     counter_expiries: [(i64, i64); KEYS_MAX],
+    /// The count of each key's latest fenced grant, which the oracle remembers through data loss.
+    granted_counts: [u64; KEYS_MAX],
     /// The store that replaces `keys` and `counters` in schedules with all lock kinds. It has the
     /// wait queues in all schedules.
     pub server: Server,
@@ -94,6 +96,7 @@ impl Node {
             keys: [None; KEYS_MAX],
             counters: [Counter::NONE; KEYS_MAX],
             counter_expiries: Default::default(),
+            granted_counts: [0; KEYS_MAX],
             server: Server::new(process),
             lagging_queues: None,
             subscribers: Vec::new(),

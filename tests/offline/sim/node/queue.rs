@@ -124,6 +124,7 @@ impl World {
         self.copy_from_model(n, call, grant);
         if let Some(grant) = grant {
             self.nodes[n].lagging_queues = Some(queues);
+            self.check_count_rises(n, key_of(&call.key), grant.count);
             self.check_queue_grant(n, grant.token);
         }
         if is_changed {

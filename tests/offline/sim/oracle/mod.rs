@@ -62,6 +62,8 @@ pub enum Check {
     Connection,
     /// A fencing token was counted or confirmed by a quorum, as its `Fencing` mode requires.
     Count,
+    /// The counts with which one node grants a key increase, also after data loss or expiry.
+    Counter,
     /// Fencing tokens are unique and increasing, and no script is given a node's previous run ID.
     Fencing,
     /// A fenced lock's extension counts only nodes that are known to have held it throughout.
