@@ -95,12 +95,15 @@ impl World {
             }
             members.iter().for_each(|member| self.queue_command(l, member, end, members.len()));
             let local = self.clients[c].clock.local(self.now);
-            // `AUTH` and a role check have the same timeout as a handshake.
+            // `AUTH`, a role check and a permission test have the same timeout as a handshake.
             let (connecting, answering) = (self.plan.connect_timeout, self.plan.node_timeout);
-            let is_setup = self.links[l]
-                .queue
-                .back()
-                .is_some_and(|it| matches!(it.command, Command::Auth | Command::Info));
+            let mut latest = self.links[l].queue.iter().rev().map(|it| it.command);
+            let is_setup = match latest.next() {
+                Some(Command::Time) => matches!(latest.next(), Some(Command::Permission(_))),
+                last => {
+                    matches!(last, Some(Command::Auth | Command::Info | Command::Permission(_)))
+                }
+            };
             let patience = if is_setup { connecting } else { connecting.max(answering) };
             self.links[l].asked.push_back(local + patience.as_nanos() as u64);
         }
