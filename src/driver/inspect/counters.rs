@@ -39,6 +39,6 @@ pub(super) fn estimate(
     Some(Counters { count: scale(counters().count())?, bytes: scale(bytes)? })
 }
 
-/// The approximate size of a counter without its name: a hash of two fields, and its entries in the
+/// The approximate size of a counter without its name: a small hash, and its entries in the
 /// server's tables of keys and expiry times.
 const COUNTER_BYTES: usize = 180;

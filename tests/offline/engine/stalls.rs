@@ -120,6 +120,6 @@ fn repeated_extension_limits_a_longer_one() {
     world.extended().unwrap();
     world.extend(lease, TTL * 3).unwrap();
     world.settle();
-    world.extended().unwrap();
-    assert_eq!(world.engine.valid_until(lease).since(world.now), TTL - ms(102));
+    world.extended().unwrap_err();
+    assert!(world.engine.valid_until(lease).since(world.now) < TTL);
 }

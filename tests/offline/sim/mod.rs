@@ -147,9 +147,14 @@ fn exclusive_locks() {
 #[test]
 fn all_lock_kinds() {
     let seeds = (COMPANY..).take(48).chain(RELEASES_BEFORE_TRACKING);
-    let tally = hold_all(seeds.chain([STRAY_BESIDE_SILENCE]));
+    let tally = hold_all(seeds.chain([STRAY_BESIDE_SILENCE, SEPARATION_DENIED]));
     assert!(tally.permits > 0 && tally.several > 0 && tally.shared > 0, "{tally}");
     assert!(tally.claims > 0 && tally.members > 0, "{tally}");
+}
+
+#[test]
+fn try_that_leads_a_tie_pauses_the_cache() {
+    hold_all(TRIES_IN_TIES.into_iter());
 }
 
 #[test]
@@ -254,3 +259,9 @@ const STRAY_BESIDE_SILENCE: u64 = 6_410_238_364_616_931_139;
 
 /// Schedules in which a permit is released between a waiter's join and the start of its tracking.
 const RELEASES_BEFORE_TRACKING: [u64; 2] = [6_410_058_859_127_925_496, 6_410_059_844_394_931_091];
+
+/// A schedule in which a reader repeats a separation that one node has refused.
+const SEPARATION_DENIED: u64 = 6_410_304_845_601_480_117;
+
+/// Schedules in which a try meets a cached lock that the arbiter lacks.
+const TRIES_IN_TIES: [u64; 2] = [13_327_833_218_281_614_432, 11_021_991_447_740_595_746];

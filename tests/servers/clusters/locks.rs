@@ -1,7 +1,7 @@
 //! Basic lock operations on a healthy cluster.
 
-use quorlock::{Fencing, LocalLocker};
-use test_support::{cluster::Cluster, secs, unhurried};
+use quorlock::{Fencing, LocalLocker, testing::Answer};
+use test_support::{calls, cluster::Cluster, secs, unhurried};
 
 #[test]
 fn cluster_acts_as_a_single_node() {
@@ -24,4 +24,26 @@ fn cluster_acts_as_a_single_node() {
         let second = locker.lock(&name).fencing(Fencing::Confirmed).try_acquire().unwrap();
         assert!(second.fencing_token() > first);
     }
+}
+
+#[test]
+fn counters_on_several_clusters_converge_and_stay_compact() {
+    let clusters = [(); 2].map(|()| Cluster::start(1, &[]));
+    let urls = clusters.iter().map(|cluster| cluster.url_by(&[0]));
+    let locker = unhurried().nodes(urls).connect_local().unwrap();
+    let server = &clusters[1].servers[0];
+    let script_calls = || {
+        let before = calls(server, "evalsha");
+        let guard = locker.lock("{r}").fencing(Fencing::OneRoundTrip).try_acquire().unwrap();
+        let after = calls(server, "evalsha");
+        guard.release().unwrap();
+        after - before
+    };
+    script_calls();
+    let Answer::Array(keys) = server.command(&["KEYS", "{r}*counter*"]).unwrap() else { panic!() };
+    let [Answer::Text(counter)] = &keys[..] else { panic!("{keys:?}") };
+    server.command(&["HINCRBY", counter, "count", "-5"]).unwrap();
+    assert_eq!([script_calls(), script_calls()], [2, 1]);
+    let encoding = server.command(&["OBJECT", "ENCODING", counter]).unwrap();
+    assert_ne!(encoding, Answer::Text("hashtable".into()));
 }
