@@ -176,7 +176,7 @@ impl Rules {
     }
 
     fn expiry(self, from: i8) -> i8 {
-        self.ttl.map_or(self.past(), |ttl| from + ttl)
+        self.ttl.map_or_else(|| self.past(), |ttl| from + ttl)
     }
 
     /// Returns the value that stands for all those below every possible clock reading.
