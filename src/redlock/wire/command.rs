@@ -334,6 +334,10 @@ mod tests {
                 assert_encoded(verb, by, args, &words);
             }
         }
+    }
+
+    #[test]
+    fn plain_acquire_is_a_set() {
         let digits = "0".repeat(Token::LEN);
         for (label, value) in [("", digits.clone()), ("me@here:1", digits + " me@here:1")] {
             let set = [b"SET", &b"k"[..], value.as_bytes(), b"NX", b"PX", b"3000"];
