@@ -163,12 +163,17 @@ impl Pair {
         let expected = self.model.execute(self.now(), &asked);
         let (seconds, micros) = (self.now_ms / 1000, self.now_ms % 1000 * 1000);
         let time = format!("({{'{seconds}','{micros}'}})");
+        let edits = [
+            ("redis.call('TIME')", time),
+            ("redis.call('PTTL', KEYS[1])", left.to_string()),
+            ("stop), left)", format!("stop), '{}')", left + SPARE_MS)),
+            ("ends - now + 1", format!("ends - now + 1 + {SPARE_MS}")),
+        ];
+        // Some scripts are sent without needless spaces.
         let told = |word: &&[u8]| {
-            let word = String::from_utf8_lossy(word);
-            let word = word.replace("redis.call('TIME')", &time);
-            let word = word.replace("redis.call('PTTL', KEYS[1])", &left.to_string());
-            let word = word.replace("stop), left)", &format!("stop), '{}')", left + SPARE_MS));
-            word.replace("ends - now + 1", &format!("ends - now + 1 + {SPARE_MS}"))
+            edits.iter().fold(String::from_utf8_lossy(word).into_owned(), |word, (old, new)| {
+                word.replace(old, new).replace(&old.replace(' ', ""), new)
+            })
         };
         let words: Vec<_> = words.iter().map(told).collect();
         let words: Vec<_> = words.iter().map(|word| &**word).collect();
