@@ -18,7 +18,12 @@ const URLS: &str = r#"[
 ]"#;
 
 /// Defaults of a release that were changed on purpose. `CHANGELOG.md` gives the upgrade step.
-const CHANGED_DEFAULTS: &[(&str, &str)] = &[("82c5225", "default: repair = false")];
+const CHANGED_DEFAULTS: &[(&str, &str)] = &[
+    ("82c5225", "default: repair = false"),
+    ("82c5225", r#"default: counter_ttl = "604800s""#),
+    ("50c4c6b6", r#"default: counter_ttl = "604800s""#),
+    ("72e01de1", r#"default: counter_ttl = "604800s""#),
+];
 
 /// URL parameters, and the spellings of other clients, that format 3 documents.
 const URLS_FORMAT_3: &[&str] = &[
