@@ -20,6 +20,14 @@ fn error_message(builder: Builder) -> String {
 }
 
 #[test]
+fn default_counter_ttl_covers_the_quarantine() {
+    let counter_ttl = |it: Builder| it.node("redis://a").ttl(HOUR).parse().unwrap().counter_ttl;
+    assert_eq!(counter_ttl(Builder::new()), ms(3_636_002));
+    #[cfg(feature = "serde")]
+    assert_eq!(counter_ttl(crate::Settings::defaults().into()), ms(3_636_002));
+}
+
+#[test]
 fn defaults_are_as_documented() {
     let config = builder().parse().unwrap();
     assert_eq!(config.nodes.len(), 1);
@@ -30,8 +38,6 @@ fn defaults_are_as_documented() {
     assert_eq!((config.drift.ppm, config.drift.constant), (10_000, ms(2)));
     assert_eq!((config.retry.min, config.retry.max), (ms(50), ms(250)));
     assert_eq!((config.recheck, config.counter_ttl), (ms(5_000), ms(600_000)));
-    let long = Builder::from(crate::Settings::defaults()).node("redis://a").ttl(HOUR);
-    assert_eq!(long.parse().unwrap().counter_ttl, ms(3_636_002));
     assert_eq!((config.hand_overs, config.wait_queue), (7, true));
     assert_eq!(&*config.key_prefix, b"");
     assert_eq!(&*config.client_name, "quorlock");
