@@ -239,7 +239,8 @@ impl World {
             settled_by: now,
             fencing,
         };
-        let one_attempt = self.takes(now, self.plan.round_timeout() * pending.timeouts());
+        let round = self.plan.round_timeout().max(spec.node_timeout);
+        let one_attempt = self.takes(now, round * pending.timeouts());
         pending.settled_by = spec.final_deadline(now).unwrap_or(one_attempt);
         self.clients[c].pending.push(pending);
         self.carry(c);
