@@ -232,10 +232,12 @@ impl Lease {
 
     /// Records that a connection has closed before `node` replied to `command`. Returns `true` if
     /// that is the current extension, so that it can be sent again.
+    ///
+    /// A node whose grant of the lock was lost too cannot vote, so it gets no second extension.
     pub fn retract_extension(&mut self, node: NodeId, command: Command, was_sent: bool) -> bool {
         let is_current = command.verb == Verb::Extend
             && self.is_extending(command.round)
-            && !self.nodes.refused().contains(node);
+            && self.nodes.holders().without(self.nodes.refused()).contains(node);
         if is_current {
             self.command_settled(node, command);
             if was_sent {

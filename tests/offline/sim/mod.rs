@@ -153,6 +153,11 @@ fn all_lock_kinds() {
 }
 
 #[test]
+fn lost_grant_and_extension_are_no_refusal() {
+    hold(GRANT_AND_EXTENSION_LOST);
+}
+
+#[test]
 fn try_that_leads_a_tie_pauses_the_cache() {
     hold_all(TRIES_IN_TIES.into_iter());
 }
@@ -265,3 +270,6 @@ const SEPARATION_DENIED: u64 = 6_410_304_845_601_480_117;
 
 /// Schedules in which a try meets a cached lock that the arbiter lacks.
 const TRIES_IN_TIES: [u64; 2] = [13_327_833_218_281_614_432, 11_021_991_447_740_595_746];
+
+/// A schedule in which one connection loses the replies to an acquire and its extension.
+const GRANT_AND_EXTENSION_LOST: u64 = 1_798_623_102_270_118_783;
