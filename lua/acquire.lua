@@ -17,9 +17,28 @@ local id = string.sub(value, 1, 8)
 local locks = counter_ttl and #KEYS / 2 or #KEYS
 -- include parts/expiry
 
--- Increment a known counter in place, because formatting a number is slow in Lua.
-local may_be_new = counter_ttl
-if locks == 1 and has_shortcut == '1' and run ~= '' then
+local is_new = counter_ttl and redis.call('EXISTS', unpack(KEYS)) == 0
+
+-- Two short paths have the effect of parts/count without formatting a number, which is slow in Lua.
+local is_simple = locks == 1 and has_shortcut == '1' and run ~= ''
+if is_simple and is_new then
+  -- Adds two decimal strings. If the first ends in enough zeros, the second replaces them.
+  local function sum(large, small)
+    if string.find(large, '[^0]', -#small) then
+      return string.format('%.0f', large + small)
+    end
+    return string.sub(large, 1, -#small - 1) .. small
+  end
+  local lead = start - clock_micros()
+  if lead >= 0 and lead <= 50000 then
+    local number, process, history = sum(start, step), string.match(run, '^([^=+]*)(.*)')
+    redis.call('HSET', KEYS[2], 'count', number, 'run', process, 'history', history)
+    -- The clock passes the count within 51 ms.
+    redis.call('PEXPIRE', KEYS[2], sum(counter_ttl, '51'))
+    redis.call('SET', KEYS[1], value, 'PX', ttl)
+    return 'set ' .. number .. ' ' .. id
+  end
+elseif is_simple then
   local counter = redis.pcall('HMGET', KEYS[2], 'count', 'run', 'history')
   local old = counter[1]
   -- A count that started from the clock has 16 digits.
@@ -39,10 +58,8 @@ if locks == 1 and has_shortcut == '1' and run ~= '' then
       redis.call('HSET', KEYS[2], 'count', old)
     end
   end
-  may_be_new = not old
 end
 
-local is_new = may_be_new and redis.call('EXISTS', unpack(KEYS)) == 0
 if not is_new and redis.call('EXISTS', unpack(KEYS, 1, locks)) > 0 then
   for i = 1, locks do
     if redis.call('EXISTS', KEYS[i]) == 1 then

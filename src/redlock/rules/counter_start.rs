@@ -14,7 +14,8 @@ pub(crate) fn propose_start(clocks: &[u64]) -> u64 {
     let slowest = clocks.iter().copied().max_by_key(|clock| (group(*clock).count(), *clock));
     slowest.map_or(0, |slowest| {
         let fastest = group(slowest).max().unwrap_or(slowest);
-        fastest.saturating_add(LEAD_MIN).max(slowest.saturating_add(LEAD))
+        // The acquire script is faster if the start ends in a zero.
+        fastest.saturating_add(LEAD_MIN).max(slowest.saturating_add(LEAD)) / 10 * 10
     })
 }
 
@@ -43,5 +44,6 @@ mod tests {
             let clocks: Vec<u64> = millis.iter().map(|it| it * 1000).collect();
             assert_eq!(propose_start(&clocks), expected * 1000, "{millis:?}");
         }
+        assert_eq!(propose_start(&[1_234]), 31_230);
     }
 }

@@ -140,8 +140,32 @@ fn short_fenced_acquire_has_the_effect_of_the_general_one() {
                     "{count}"
                 );
                 if count == usual && source != without_hincrby {
-                    assert_eq!(calls(&server, "exists"), before, "the general path ran");
+                    // The general path calls `EXISTS` at least twice.
+                    assert_eq!(calls(&server, "exists"), before + 1, "the general path ran");
                 }
+            }
+        }
+    }
+}
+
+#[test]
+fn short_start_of_a_counter_has_the_effect_of_the_general_one() {
+    const CLOCK: u64 = 1_766_000_000_000_000;
+    let source = Script::Acquire.source().replace("redis.call('TIME')", "{'1766000000', '0'}");
+    for server in servers() {
+        for start in [CLOCK - 1, CLOCK, CLOCK + 9, CLOCK + 50_000, CLOCK + 50_001] {
+            for (step, counter_ttl, run) in
+                [("1", "630000", "p=h"), ("8", "629999", "p+h"), ("12", "630000", "p")]
+            {
+                let outcome = |has_shortcut| {
+                    server.command(&["FLUSHALL"]).unwrap();
+                    let start = start.to_string();
+                    let args = [TOKEN, "60000", counter_ttl, step, &start, has_shortcut, run];
+                    let reply = eval(&server, &source, &["k", "c"], &args);
+                    assert!(matches!(reply, Answer::Text(_)), "{reply:?}");
+                    (reply, state(&server, "k"), state(&server, "c"))
+                };
+                assert_eq!(outcome("1"), outcome("0"), "{start} + {step}");
             }
         }
     }

@@ -61,8 +61,8 @@ fn compare(load: Load, topology: Topology, time: Duration) -> Result<Vec<Outcome
     sides.into_iter().map(|(tally, _)| tally.outcome()).collect()
 }
 
-/// Counts the reads of the counters. The acquire of a new name makes one on each node, and a
-/// confirmation at least one on each node of a quorum.
+/// Counts the reads of the counters. The acquire of a new name makes none, and a confirmation at
+/// least one on each node of a quorum.
 fn one_round_share(topology: Topology) -> Result<f64> {
     let servers = Servers::start(NODES)?;
     let network = Network::to_nodes(&servers, topology)?;
@@ -73,9 +73,7 @@ fn one_round_share(topology: Topology) -> Result<f64> {
         locker.lock(name.to_string()).fencing(Fencing::OneRoundTrip).acquire()?.release()?;
     }
     locker.close(Duration::from_secs(5))?;
-    let extra =
-        (reads()? - before).checked_sub(NODES * NEW_NAMES).ok_or("an acquire is missing")?;
-    Ok(1.0 - (extra / (NODES / 2 + 1)) as f64 / NEW_NAMES as f64)
+    Ok(1.0 - ((reads()? - before) / (NODES / 2 + 1)) as f64 / NEW_NAMES as f64)
 }
 
 fn counter_reads(server: &Server) -> Result<usize> {
