@@ -132,12 +132,13 @@ fn run<T>(
     observe: impl FnOnce() -> T,
 ) -> Result<(Vec<Record>, T)> {
     let exclusions: &Vec<_> = &(0..load.keys()).map(|_| Exclusion::default()).collect();
+    let keys = (&Zipf::new(load.keys()), exclusions.as_slice());
     let (records, observed) = thread::scope(|scope| {
         let mut threads = Vec::new();
         for (seed, lock) in (first_seed..).zip(workers) {
             // Fixed seeds give every contender the same think times and keys.
             let random = Random(seed);
-            threads.push(scope.spawn(move || work(&mut **lock, load, random, window, exclusions)));
+            threads.push(scope.spawn(move || work(&mut **lock, load, random, window, keys)));
         }
         let observed = observe();
         let records = threads.into_iter().map(|thread| thread.join().expect("a worker panicked"));
@@ -152,9 +153,8 @@ fn work(
     load: Load,
     mut random: Random,
     window: &Range<Instant>,
-    exclusions: &[Exclusion],
+    (zipf, exclusions): (&Zipf, &[Exclusion]),
 ) -> Result<Record> {
-    let zipf = Zipf::new(load.keys());
     let mut record = Record::default();
     loop {
         let remaining = window.end.saturating_duration_since(Instant::now());
