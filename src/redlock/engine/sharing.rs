@@ -9,7 +9,7 @@ use crate::{
         lease::Lease,
         quorum::Verdict,
         request::Request,
-        util::{LeaseId, NodeSet, RequestId},
+        util::{LeaseId, NodeId, NodeSet, RequestId},
     },
     types::{Time, Ttl},
 };
@@ -195,6 +195,14 @@ impl Engine {
         let slots = self.groups.of(host).map(|group| mem::take(&mut group.unsignalled));
         let members = slots.into_iter().flatten().filter_map(|slot| self.leases.id_at(slot));
         self.output.events.extend(members.map(|lease| Event::Wanted { lease }));
+    }
+
+    /// Handles the refusal of `node` to copy the host's entry for the member `id`, which shows that
+    /// the node lacks that entry.
+    pub(super) fn separation_refused(&mut self, now: Time, node: NodeId, id: LeaseId) {
+        let host = self.groups.host_of(id);
+        host.and_then(|it| self.leases.get_mut(it)).into_iter().for_each(|it| it.deny(node));
+        [id].into_iter().chain(host).for_each(|lease| self.settle(now, lease));
     }
 
     /// Takes the member `id`, whose token a quorum now lists, out of its group.

@@ -250,7 +250,7 @@ impl Lease {
 
     /// Records that `node` lacks the lock. If the lock is a semaphore permit, the node also stops
     /// counting towards the permit's quorum.
-    pub(super) fn deny(&mut self, node: NodeId) {
+    pub fn deny(&mut self, node: NodeId) {
         self.nodes.deny(node);
         self.kind.forget(node);
     }

@@ -206,12 +206,9 @@ impl NodeStates {
     /// follows any acquire that is in flight, and is refused wherever the acquire was.
     pub(super) fn copy_memberships(&mut self, host: &Self) {
         let acquiring = host.setting.without(host.repaired).within(host.with(Membership::Absent));
-        // The host does not learn that a node has refused an earlier copy.
-        let lacking = self.denied.without(host.repaired);
-        (self.denied, self.refused) = (host.denied | lacking, host.refused | lacking);
-        self.late = (host.late | host.joining).without(lacking);
-        self.joining = NodeSet::default();
-        self.voting = (host.voting | acquiring).without(lacking);
+        (self.denied, self.refused) = (host.denied, host.refused);
+        (self.late, self.joining) = (host.late | host.joining, NodeSet::default());
+        self.voting = host.voting | acquiring;
         self.repaired_in_quarantine |= host.repaired_in_quarantine;
         self.reached |= host.reached;
     }

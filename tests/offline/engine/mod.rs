@@ -13,6 +13,7 @@ mod extend;
 mod failover;
 mod fallbacks;
 mod fencing;
+mod groups;
 mod handoff;
 mod handshake;
 mod keep_alive;

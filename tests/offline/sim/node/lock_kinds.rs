@@ -107,6 +107,12 @@ impl World {
         }
         trace!(self, "n{n} answers {:?} with {}", sent.command, reply.escape_ascii());
         let said = Self::said(sent, &reply);
+        if let (command::Command::ScriptCall(call), Said::Denied(_)) = (&asked, said) {
+            if let Some(source) = &call.source {
+                let host = self.oracle.find(token_of(source.as_bytes()));
+                self.oracle.tokens[host].read_absent |= 1 << n;
+            }
+        }
         self.record_count(n, sent.command, said);
         self.check_command(l, sent, said, &holders);
         for key in 0..KEYS_MAX as u8 {

@@ -108,7 +108,8 @@ pub struct Oracle {
 pub struct Token {
     /// The resources with which the token was granted to a caller.
     pub keys: u8,
-    /// The nodes on which a watch has read the lock without this token, and those with it.
+    /// The nodes on which a watch or a separation has read the lock without this token, and those
+    /// on which a watch has read it with the token.
     pub read_absent: u8,
     pub read_present: u8,
     pub id: u128,
