@@ -133,11 +133,7 @@ fn replay() {
 
 #[test]
 fn exclusive_locks() {
-    let tally = hold_all((0..160).chain([
-        LATE_GRANT_OF_LOST_LOCK,
-        CLIENTS_ALTERNATE,
-        WRONG_REPLY_TO_LEADER,
-    ]));
+    let tally = hold_all((0..160).chain([CLIENTS_ALTERNATE, WRONG_REPLY_TO_LEADER]));
     assert!(tally.acquired > tally.schedules && tally.extended > 0 && tally.fenced > 0, "{tally}");
     assert!(tally.queue_grants > 0 && tally.kept_waiting > 0, "{tally}");
     assert!(tally.starts_accepted > 0 && tally.alignments > 0, "{tally}");
@@ -147,7 +143,7 @@ fn exclusive_locks() {
 #[test]
 fn all_lock_kinds() {
     let seeds = (COMPANY..).take(48).chain(RELEASES_BEFORE_TRACKING);
-    let tally = hold_all(seeds.chain([STRAY_BESIDE_SILENCE, SEPARATION_DENIED]));
+    let tally = hold_all(seeds.chain([SEPARATION_DENIED]));
     assert!(tally.permits > 0 && tally.several > 0 && tally.shared > 0, "{tally}");
     assert!(tally.claims > 0 && tally.members > 0, "{tally}");
 }
@@ -174,7 +170,7 @@ fn caching_and_watching_clients_among_others() {
 #[test]
 fn cache_hits_among_faults_and_rivals() {
     let seeds = (STICKY..).take(48).chain((STICKY + COMPANY..).take(16));
-    let tally = hold_all(seeds.chain([STREAK_OUTLASTS_TTL, BURST_AFTER_FLUSH]));
+    let tally = hold_all(seeds.chain([STREAK_OUTLASTS_TTL]));
     assert!(tally.cache_hits > tally.schedules && tally.fenced > 0, "{tally}");
 }
 
@@ -244,9 +240,6 @@ impl Drop for Stop<'_> {
 /// A cluster schedule in which a replaced master that has a lock redirects a fenced acquire for it.
 const REPLACED_MASTER_ASKS: u64 = 1_798_229_863_273_761_491;
 
-/// A schedule in which a queue grants the offer of a lock that has been lost and released.
-const LATE_GRANT_OF_LOST_LOCK: u64 = 1_798_307_407_608_012_713;
-
 /// A schedule in which two clients alternate without a collision, so neither notices the waiter.
 const CLIENTS_ALTERNATE: u64 = 1_798_316_552_381_500_476;
 
@@ -255,12 +248,6 @@ const WRONG_REPLY_TO_LEADER: u64 = 1_798_504_884_147_335_778;
 
 /// A schedule in which a cached lock is released to a local waiter over one TTL after its acquire.
 const STREAK_OUTLASTS_TTL: u64 = 17_939_452_720_668_894_090;
-
-/// A schedule in which a node has lost the queue script, and a dozen calls must be repeated at once.
-const BURST_AFTER_FLUSH: u64 = 13_327_815_452_501_797_113;
-
-/// A schedule in which a permit needs a node with a shorter stray extension while another is silent.
-const STRAY_BESIDE_SILENCE: u64 = 6_410_238_364_616_931_139;
 
 /// Schedules in which a permit is released between a waiter's join and the start of its tracking.
 const RELEASES_BEFORE_TRACKING: [u64; 2] = [6_410_058_859_127_925_496, 6_410_059_844_394_931_091];

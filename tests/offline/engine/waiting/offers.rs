@@ -5,12 +5,14 @@ use std::time::Duration;
 use quorlock::{
     Drift, Fencing,
     internal::{
-        engine::{Event, SendWindow, Settings},
+        engine::{Event, Grant, SendWindow, Settings},
         ids::RequestId,
+        lease::Ownership,
         request::Spec,
         script::Script,
         time::Time,
         token::Token,
+        ttl::Ttl,
     },
 };
 use test_support::world::{TTL, World, kept, ms, queue_call, secs, spec, ttl, watched};
@@ -251,4 +253,25 @@ fn grant_replaces_a_deferred_attempt() {
         panic!("{:?}", world.events)
     };
     assert_eq!(grant.token, token);
+}
+
+/// The queue of node 2 is restored, as if the command that leaves it had been lost.
+#[test]
+fn late_grant_of_a_lost_lock_is_released() {
+    let (mut world, token) = offered();
+    let queues = world.nodes[2].queues.clone();
+    grant_on(&mut world, &[0, 1]);
+    let Grant { lease, kind, .. } = world.granted();
+    (0..2).for_each(|node| world.delete(node, "r"));
+    world.extended_by_all(lease).unwrap_err();
+    let (node_timeout, min_hold) = (ms(50), Ttl::NONE);
+    let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold };
+    world.engine.release_owned(world.now, lease, owner, false);
+    world.carry();
+    world.settle();
+    world.nodes[2].queues = queues;
+    grant_on(&mut world, &[2]);
+    assert_eq!(world.held_by(token), [2]);
+    world.settle();
+    assert_eq!(world.held_by(token), [0; 0]);
 }

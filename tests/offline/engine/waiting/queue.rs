@@ -6,7 +6,7 @@ use quorlock::{
     AcquireError,
     internal::{engine::Event, ids::RequestId, request::Spec},
 };
-use test_support::world::{World, ms, secs, watched};
+use test_support::world::{World, ms, queue_call, secs, watched};
 
 use super::{in_both_modes, world_with};
 
@@ -304,4 +304,23 @@ fn cancelled_waiter_neither_blocks_the_queue_nor_leaves_keys() {
             });
         }
     }
+}
+
+#[test]
+fn lost_script_is_sent_once_for_all_calls_in_flight() {
+    let mut world = World::new(1);
+    let wait_for = |world: &mut World, name: &str| {
+        let theirs = (b"theirs".to_vec(), world.now.after(secs(60)));
+        world.nodes[0].keys.insert(format!("lock:{name}").into(), theirs);
+        world.acquire(Spec { resource: name.as_bytes(), ..patient(world, secs(30)) });
+    };
+    wait_for(&mut world, "r");
+    world.live(ms(1));
+    world.nodes[0].scripts.clear();
+    world.take_logs();
+    (0..12).for_each(|name| wait_for(&mut world, &name.to_string()));
+    world.live(ms(1));
+    assert_eq!(world.entries(0).len(), 13);
+    let log = world.nodes[0].take_log();
+    assert_eq!(log.iter().filter(|it| it[0] == b"EVAL" && queue_call(it).is_some()).count(), 1);
 }
