@@ -19,7 +19,7 @@ local locks = counter_ttl and #KEYS / 2 or #KEYS
 
 local is_new = counter_ttl and redis.call('EXISTS', unpack(KEYS)) == 0
 
--- Two short paths have the effect of parts/count without formatting a number, which is slow in Lua.
+-- Two short paths have the effect of parts/count. They avoid formatting numbers, which is slow in Lua.
 local is_simple = locks == 1 and has_shortcut == '1' and run ~= ''
 if is_simple and is_new then
   -- Adds two decimal strings. If the first ends in enough zeros, the second replaces them.
@@ -29,15 +29,15 @@ if is_simple and is_new then
     end
     return string.sub(large, 1, -#small - 1) .. small
   end
-  local lead = start - clock_micros()
-  if lead >= 0 and lead <= 50000 then
-    local number, process, history = sum(start, step), string.match(run, '^([^=+]*)(.*)')
-    redis.call('HSET', KEYS[2], 'count', number, 'run', process, 'history', history)
-    -- The clock passes the count within 51 ms.
-    redis.call('PEXPIRE', KEYS[2], sum(counter_ttl, '51'))
-    redis.call('SET', KEYS[1], value, 'PX', ttl)
-    return 'set ' .. number .. ' ' .. id
-  end
+  local micros = clock_micros()
+  local lead = start - micros
+  local number = lead >= 0 and lead <= 50000 and sum(start, step) or string.format('%.0f', micros + step)
+  local process, history = string.match(run, '^([^=+]*)(.*)')
+  redis.call('HSET', KEYS[2], 'count', number, 'run', process, 'history', history)
+  -- The clock passes the count within 51 ms.
+  redis.call('PEXPIRE', KEYS[2], sum(counter_ttl, '51'))
+  redis.call('SET', KEYS[1], value, 'PX', ttl)
+  return 'set ' .. number .. ' ' .. id
 elseif is_simple then
   local counter = redis.pcall('HMGET', KEYS[2], 'count', 'run', 'history')
   local old = counter[1]
