@@ -31,11 +31,12 @@ if is_simple and is_new then
   end
   local micros = clock_micros()
   local lead = start - micros
-  local number = lead >= 0 and lead <= 50000 and sum(start, step) or string.format('%.0f', micros + step)
+  local is_accepted = lead >= 0 and lead <= 50000
+  local number = is_accepted and sum(start, step) or string.format('%.0f', micros + step)
   local process, history = string.match(run, '^([^=+]*)(.*)')
   redis.call('HSET', KEYS[2], 'count', number, 'run', process, 'history', history)
-  -- The clock passes the count within 51 ms.
-  redis.call('PEXPIRE', KEYS[2], sum(counter_ttl, '51'))
+  -- Add the most that the count can be ahead of the clock.
+  redis.call('PEXPIRE', KEYS[2], sum(counter_ttl, is_accepted and '51' or '1'))
   redis.call('SET', KEYS[1], value, 'PX', ttl)
   return 'set ' .. number .. ' ' .. id
 elseif is_simple then

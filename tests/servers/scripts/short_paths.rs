@@ -151,7 +151,7 @@ fn short_fenced_acquire_has_the_effect_of_the_general_one() {
 #[test]
 fn short_start_of_a_counter_has_the_effect_of_the_general_one() {
     const CLOCK: u64 = 1_766_000_000_000_000;
-    let source = Script::Acquire.source().replace("redis.call('TIME')", "{'1766000000', '0'}");
+    let source = Script::Acquire.source().replace("redis.call('TIME')", "({'1766000000', '0'})");
     for server in servers() {
         for start in [CLOCK - 1, CLOCK, CLOCK + 9, CLOCK + 50_000, CLOCK + 50_001] {
             for (step, counter_ttl, run) in
