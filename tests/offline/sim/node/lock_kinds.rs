@@ -111,6 +111,7 @@ impl World {
             if let Some(source) = &call.source {
                 let host = self.oracle.find(token_of(source.as_bytes()));
                 self.oracle.tokens[host].read_absent |= 1 << n;
+                self.oracle.tokens[sent.token].host = Some(host);
             }
         }
         self.record_count(n, sent.command, said);

@@ -4,7 +4,7 @@
 //! token no caller has seen.
 
 use super::Check;
-use crate::sim::world::World;
+use crate::sim::{link::Said, world::World};
 
 impl World {
     /// Returns token `t`, and the tokens whose entries its holder may share.
@@ -29,6 +29,18 @@ impl World {
             self.violated(Check::Token, format!("c{c} reveals t{t}, which readers share"));
         } else if self.plan.hand_overs == 0 || !self.entries_of(t).skip(1).any(is_held) {
             self.violated(Check::Reuse, format!("c{c} has no entry that t{t} may share"));
+        }
+    }
+
+    /// Records what a reply of node `n` tells separating readers about their host's entry.
+    pub(super) fn note_host_entry(&mut self, n: usize, said: Said) {
+        match said {
+            Said::Denied(t) => self.oracle.tokens[t].host_repaired &= !(1 << n),
+            Said::Repaired(t) => {
+                let members = self.oracle.tokens.iter_mut().filter(|it| it.host == Some(t));
+                members.for_each(|member| member.host_repaired |= 1 << n);
+            }
+            _ => {}
         }
     }
 

@@ -112,6 +112,10 @@ pub struct Token {
     /// on which a watch has read it with the token.
     pub read_absent: u8,
     pub read_present: u8,
+    /// The token whose entry a node has refused to copy for this one.
+    pub host: Option<usize>,
+    /// The nodes on which that entry was repaired after their latest refusal.
+    pub host_repaired: u8,
     pub id: u128,
     /// The whole token, if a wait queue has received it in an offer or a claim.
     pub text: Option<quorlock::Token>,

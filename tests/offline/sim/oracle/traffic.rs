@@ -107,7 +107,9 @@ impl World {
             return; // A full socket may have delayed the command.
         }
         let token = &self.oracle.tokens[t];
-        let out = token.heard_refused | token.heard_failed | token.heard_denied;
+        // A separation may return to a node on which the host's entry has been repaired since.
+        let out =
+            token.heard_refused | token.heard_failed | token.heard_denied & !token.host_repaired;
         if out & (1 << n) != 0 && !was_decided_earlier {
             let what = format!("c{c} extends t{t} on n{n}, which does not have it");
             return self.violated(Check::Extension, what);
@@ -197,6 +199,7 @@ impl World {
 
     /// Records what a refusal or a grant that is read on link `l` entitles its client to.
     fn note_vote(&mut self, l: usize, said: Said) {
+        self.note_host_entry(self.links[l].node, said);
         match said {
             Said::Refused(_) => self.allow_for_tie(self.links[l].client),
             Said::Granted(t)
