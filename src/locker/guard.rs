@@ -629,7 +629,7 @@ impl Drop for LockGuard {
         if !self.state.released && !self.handle.is_inherited() {
             let _step = OperationSpan::release(&self.handle.config().naming, self.resource());
             let message = self.mark_released(false);
-            self.handle.send(message);
+            self.handle.send_unchecked(message);
         }
     }
 }

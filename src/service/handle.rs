@@ -125,8 +125,13 @@ impl Handle {
     /// across `fork`, the message is dropped, which wakes its caller without a result.
     pub(crate) fn send(&self, message: Message) {
         if !self.is_inherited() {
-            self.event_loop.send(message);
+            self.send_unchecked(message);
         }
+    }
+
+    /// Sends a message for a caller that has ruled out a `fork`, which takes a system call.
+    pub(crate) fn send_unchecked(&self, message: Message) {
+        self.event_loop.send(message);
     }
 
     /// Sends a message whose result will arrive in `answer`. May run the event loop on this thread,
