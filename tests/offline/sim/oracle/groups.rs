@@ -37,7 +37,11 @@ impl World {
         match said {
             Said::Denied(t) => self.oracle.tokens[t].host_repaired &= !(1 << n),
             Said::Repaired(t) => {
-                let members = self.oracle.tokens.iter_mut().filter(|it| it.host == Some(t));
+                let members = self
+                    .oracle
+                    .tokens
+                    .iter_mut()
+                    .filter(|it| it.host == Some(t) && it.shares_entry);
                 members.for_each(|member| member.host_repaired |= 1 << n);
             }
             _ => {}
