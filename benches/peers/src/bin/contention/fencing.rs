@@ -68,7 +68,12 @@ fn one_round_share(topology: Topology) -> Result<f64> {
     let network = Network::to_nodes(&servers, topology)?;
     let locker = Locker::connect(network.redis_urls(0))?;
     let reads = || servers.iter().map(counter_reads).sum::<Result<usize>>();
+    let connected = reads()?;
+    locker.lock("control").fencing(Fencing::Confirmed).acquire()?.release()?;
     let before = reads()?;
+    if before <= connected + NODES / 2 {
+        return Err("a confirmation is not counted".into());
+    }
     for name in 0..NEW_NAMES {
         locker.lock(name.to_string()).fencing(Fencing::OneRoundTrip).acquire()?.release()?;
     }
