@@ -3,6 +3,7 @@
 -- A lock with a TTL gets that TTL. Any other is deleted, and its wait queue is served.
 -- Replies 6 if every key held its token. Otherwise replies "batch " and one character per lock:
 -- 1: done; 0: the key is missing or holds another value; ?: the key could not be read.
+-- If a queue could not be served, the reply always has that form, and ends in a space and the error.
 local keys, args = KEYS, ARGV
 local count = #keys
 local values, marks = redis.pcall('MGET', unpack(keys)), nil
@@ -25,7 +26,7 @@ if not marks then
     redis.call('DEL', unpack(keys, extended + 1))
   end
   serve_batch(extended)
-  return 6
+  return failure and 'batch ' .. string.rep('1', count) .. ' ' .. failure or 6
 end
 for i = 1, count do
   if not marks[i] then
@@ -38,4 +39,4 @@ for i = 1, count do
   end
 end
 serve_batch(extended, marks)
-return 'batch ' .. table.concat(marks)
+return 'batch ' .. table.concat(marks) .. (failure and ' ' .. failure or '')

@@ -1,335 +1,478 @@
 -- Updates the caller's entry in a lock's wait queue, and then serves the waiters at the front.
 --
--- KEYS: lock, queue, and if the server allows them the contention marker and the fencing counter.
--- ARGV: operation, ticket, run, and for "join" and "claim": mode, wake, the queue's ttl, label, token, offer, is_new.
---   join   Adds or refreshes the entry. With an offer, the lock may be granted to the token, now or by a later call.
---   claim  Also lifts the reservation if it is the caller's turn, so that the acquire that follows can succeed.
---   leave  Removes the entry, if there is one.
---   time   Replies as "leave" does for a lock without a queue, and changes nothing.
+-- KEYS: the lock, its queue, and if the server allows them the contention marker and the fencing counter.
+-- ARGV: operation      join    adds or refreshes the entry. An offer may be granted now or by a later call.
+--                      claim   also lifts the reservation at the caller's turn, for the acquire that follows.
+--                      leave   removes the entry, if there is one.
+--       ticket           all zeros for a call that only serves the queue
+--       run              the server's run, or empty
+--   and for join and claim:
+--       mode             xN, rN or pN: exclusive, a reader or a permit, with at most N holders
+--       wake             "pull", "push", or the number of the caller's shard channel
+--       entry_ttl        the least TTL of the queue, in milliseconds
+--       label
+--       token            the offered or claiming token, or "-"
+--   and with an offer:
+--       terms            ROUND,TTL,FRESH,BLOCK,COUNTER_TTL
+--       is_new           "1" if the offer may be stored, and "0" if it may only be refreshed
 -- `stored` is the value of the queue's key.
--- Replies "MICROSECONDS NOTICE". src/redlock/wire/queue.rs lists the notices.
+-- Reply: "MICROSECONDS NOTICE". src/redlock/wire/queue.rs lists the notices.
 --
--- This script never deletes or shortens a holder's lock, and it writes a token only where nobody holds the lock.
-local operation, ticket, run = ARGV[1], ARGV[2], ARGV[3]
+-- The script never deletes or shortens a holder's lock, and it writes a token only where an acquire would.
+-- The steps are at the end. src/testing/model/queue/script.rs has the same ones.
+-- luacheck: read globals stored find match sub format_entry locate next_line parse_entry replace_start splice
+-- luacheck: read globals RESERVATION count_holders open_list prune store_list
+-- luacheck: read globals count is_connected notify open_tail run_of send_notices
+local operation, ticket, run, mode, wake, entry_ttl, label, token, terms, is_new = unpack(ARGV)
+-- include parts/entries
+-- include parts/holders
+-- include parts/notices
 
 -- How long a called waiter has to respond.
 local CALL = 300
 -- How long the queue keeps newcomers out of a holder list without hearing from its first waiter.
 local BLOCK = 750
+-- That reservation is renewed if it ends within this time, which is the case at each check by that waiter.
+local RENEW_WITHIN = 500
 -- How long the lock is left free for a client that does not know the queue.
 local GAP = 50
--- The token of the queue's reservation in a holder list.
-local RESERVATION = string.rep('0', 40)
+-- The length of the movable entries in the queue's string from which new ones go to the tail.
+local FRONT_BYTES = 4608
 -- The notice that makes a waiter refresh its entry at once.
 local REJOIN = 'reserved 0 0 0'
--- The `seen` time of a waiter that was called by a client that may not publish. The next client that may will tell it.
-local UNTOLD = 0
--- Entries further back than this many bytes store no offer, because it would be stale before their turn.
-local OFFER_BYTES_MAX = 12288
 
 local time = redis.call('TIME')
-local queue = parse_queue(stored)
-if not queue then
+local now = time[1] * 1000 + math.floor(time[2] / 1000)
+
+local queue = {text = stored or 'queue:1 0 - -'}
+if type(queue.text) == 'string' then
+  queue.gap, queue.ticket, queue.token, queue.at = match(queue.text, '^queue:1 (%d+) ([%d-]+) ([%x-]+)()')
+end
+if not queue.at then
   return redis.error_reply('QUEUE the key of the wait queue holds another value')
 end
+queue.gap, queue.ttl = tonumber(queue.gap), math.max(redis.call('PTTL', KEYS[2]), tonumber(entry_ttl or BLOCK))
+
+-- The tail's key is derived instead of declared, so that the queue works where it is not accessible.
+local tail_key, tail = KEYS[2] .. ':tail', nil
+local is_long = #queue.text > FRONT_BYTES or (tonumber(redis.pcall('PTTL', tail_key)) or -2) ~= -2
+if is_long then
+  -- include parts/tail
+  tail = open_tail(queue, tail_key, FRONT_BYTES)
+end
+
 local marker = KEYS[3] and redis.pcall('GET', KEYS[3])
-
-local queue_ttl = math.max(redis.call('PTTL', KEYS[2]), tonumber(ARGV[6] or BLOCK))
-if operation == 'leave' then
-  -- An entry must be removable when the memory is full. A server then refuses only a script's first write, and never PEXPIRE.
-  redis.call('PEXPIRE', KEYS[2], queue_ttl)
-  update_entry(queue, ticket, function() return '' end)
-end
-
 local value = redis.call('GET', KEYS[1])
-queue.tail_len, queue.has_tail = open_tail(queue, ticket)
-balance(queue)
--- A waiter that does not fit is told that it is last and will not be notified, so it asks again later.
-local is_full = #queue.entries > QUEUE_BYTES_MAX or queue.tail_len >= TAIL_LEN_MAX
-if is_full and operation ~= 'leave' and not string.find(queue.entries, ticket, 1, true) then
-  operation = 'full'
-end
-
-local heading = value and (string.match(value, '^(shared:1)\n') or string.match(value, '^(permits:1)\n'))
-local list = read(heading and value or '', RESERVATION)
+local lock_ttl = value and redis.call('PTTL', KEYS[1])
+local list = open_list(value, lock_ttl, now)
 -- True if one client holds the whole lock.
-local is_held = value and not heading
+local is_held = value and not list.heading
 -- True if the key lists holders, or reservations of older clients.
-local is_listed = #list > 0
-local is_managed = is_held and string.sub(value, 1, 40) == queue.token or is_listed and queue.token ~= '-'
+local is_listed = list.at <= #list.text
+-- True if the holder came through the queue, so that its release will serve it.
+local is_managed = is_held and sub(value, 1, 40) == queue.token or is_listed and queue.token ~= '-'
 
--- The caller's own entry and offer, and the flags of its notice: 2 if it will be notified, and 4 if its offer is stored.
--- The offer is stored only if a grant can be published.
-local own_entry, own_offer, own_flags = nil, '-', 0
-if (operation == 'join' or operation == 'claim') and not (is_held and string.sub(value, 1, 40) == ARGV[8]) then
-  update_entry(queue, ticket, function(old, at)
-    -- The client repeats an offer as new only if it knows that this node has neither stored nor granted it. Any other call can
-    -- only refresh a stored offer, so a node grants each token at most once.
-    if ARGV[9] and (ARGV[10] == '1' or old and string.sub(old.offer, 1, 40) == ARGV[8]) then
-      own_offer = ARGV[8] .. ',' .. ARGV[9]
+-- The caller's `entry`, `offer` and `notice`. Its `flags` are 2 if it will be notified, plus 4 if its offer is stored.
+local own = {offer = '-', flags = 0}
+-- The lines of the visited entries that stay in the queue.
+local kept = {}
+-- The waiters whose turn it is: their number, the `head` among them, and the range of their deadlines.
+local called = {count = 0, first_due = math.huge, last_due = 0}
+-- The first waiter that must go on waiting, and the number that were dropped because they did not respond.
+local first, lapsed = nil, 0
+local is_changed, has_granted, has_called = operation == 'leave', false, false
+
+local function remove_entry()
+  -- A server whose memory is full refuses only a script's first write, and never PEXPIRE.
+  redis.call('PEXPIRE', KEYS[2], queue.ttl)
+  if find(ticket, '[^0]') then
+    local from, to = locate(queue, ticket)
+    splice(queue, from, to, '')
+    if tail then
+      tail.take(ticket)
     end
-    local is_subscribed = ARGV[5] == 'push' and (old and old.is_subscribed or is_connected(ticket)) or false
-    -- A waiter ahead that cannot subscribe probably cannot publish either when it releases the lock.
-    own_flags = is_subscribed and (string.find(queue.entries, ' pull ', 1, true) or at) >= at and 2 or 0
-    own_entry = {
-      ticket = ticket, kind = string.sub(ARGV[4], 1, 1), limit = tonumber(string.sub(ARGV[4], 2)), is_subscribed = is_subscribed,
-      is_movable = queue.has_tail, seen = now, due = 0, label = ARGV[7],
-      offer = is_subscribed and at <= OFFER_BYTES_MAX and own_offer or '-',
-    }
-    return format_entry(own_entry)
-  end)
-  balance(queue)
-  own_flags = own_flags + (own_entry.offer ~= '-' and string.find(queue.entries, ticket, 1, true) and 4 or 0)
-  -- Two waiters may each have been granted some of the nodes. The younger one gives way unless it has a quorum.
-  if is_held and is_managed and ticket < queue.ticket then
-    notify(queue.ticket, 'yield ' .. queue.token)
   end
 end
 
--- Older clients set the marker to "1" when they lose a race. Every other turn is then left to them.
-if marker == '1' and queue.gap == 0 and queue.entries ~= '' and not is_held and not is_listed then
-  redis.call('DEL', KEYS[3])
-  queue.gap = now + GAP
-  if value then
+-- Adds or refreshes the caller's entry, unless the caller already has the lock or the queue is full.
+local function update_entry()
+  local QUEUE_BYTES_MAX = 262144
+  local OFFER_BYTES_MAX, TAIL_LEN_MAX = 12288, 50000
+  if value and token ~= '-' and is_new ~= '1' and find(value, token, 1, true) then
+    return
+  end
+  local can_remove, old, ahead
+  if tail then
+    can_remove, old = tail.take(ticket, is_new == '0')
+  end
+  if can_remove then
+    tail.spill(ticket)
+    ahead = tail.count_before(ticket)
+  end
+  local from, to = locate(queue, ticket)
+  if from < to then
+    old = parse_entry(queue.text, from)
+  elseif #queue.text > QUEUE_BYTES_MAX or (ahead or 0) >= TAIL_LEN_MAX then
+    own.is_left_out = true
+    return
+  end
+
+  -- The client repeats an offer as new only if it knows that this node has neither stored nor granted it. Any other
+  -- call can only refresh a stored offer, so a node grants each token at most once.
+  if terms and (is_new == '1' or old and sub(old.offer, 1, 40) == token) then
+    own.offer = token .. ',' .. terms
+  end
+  local entry = {
+    ticket = ticket, kind = sub(mode, 1, 1), limit = tonumber(sub(mode, 2)), state = 'movable', seen = now,
+    channel = wake == 'push' and 0 or tonumber(wake), due = 0, offer = own.offer, label = label,
+  }
+  if not (old and old.channel and old.channel == entry.channel or is_connected(entry)) then
+    entry.channel, entry.offer = nil, '-'
+  end
+  -- A waiter ahead that cannot subscribe probably cannot publish either when it releases the lock.
+  local is_notified = entry.channel and (find(queue.text, ' pull ', 1, true) or from) >= from
+
+  local belongs_in_tail = is_long and (ahead ~= 0 or from == to and tail.starts_at(from))
+  if belongs_in_tail and ahead and tail.add(entry) then
+    splice(queue, from, to, '')
+  else
+    entry.state = belongs_in_tail and 'waits' or 'movable'
+    -- An offer this far back would be stale before its turn, and makes every call slower.
+    entry.offer = from <= OFFER_BYTES_MAX and entry.offer or '-'
+    splice(queue, from, to, format_entry(entry))
+  end
+  own.entry, own.flags = entry, (is_notified and 2 or 0) + (entry.offer ~= '-' and 4 or 0)
+end
+
+-- Leaves every other turn to older clients, which set the marker to "1" when they lose a race.
+local function open_gap()
+  if marker == '1' and queue.gap == 0 and queue.at <= #queue.text and not is_held and not is_listed then
+    redis.call('DEL', KEYS[3])
     redis.call('DEL', KEYS[1])
+    queue.gap = now + GAP
+  elseif is_held and queue.gap > 0 then
+    queue.gap = 1
   end
-  list.own = nil
-elseif is_held and queue.gap > 0 then
-  queue.gap = 1
 end
-local is_gap = now < queue.gap
 
--- The waiters whose turn it is, and the earliest and latest time by which one of them must respond.
-local called, first_due, last_due = {}, math.huge, 0
+local function heading_of(entry)
+  return entry.kind == 'p' and 'permits:1' or 'shared:1'
+end
 
 local function has_room_for(entry)
-  if is_held or is_gap or called[1] and (entry.kind == 'x' or entry.kind ~= called[1].kind) then
+  if is_held or now < queue.gap or called.head and (entry.kind == 'x' or entry.kind ~= called.head.kind) then
     return false
-  elseif entry.kind == 'x' then
-    return not is_listed
+  elseif not is_listed then
+    return called.count < entry.limit
+  elseif entry.kind == 'x' or list.heading ~= heading_of(entry) then
+    return false
   end
-  local is_same_list = heading == (entry.kind == 'p' and 'permits:1' or 'shared:1')
-  return (is_same_list or not is_listed) and list.holders + #called < entry.limit
+  local room = entry.limit - called.count
+  if count_holders(list) >= room and not list.is_pruned and list.reserved_until < now + RENEW_WITHIN then
+    prune(list)
+  end
+  return count_holders(list) < room
 end
 
--- Returns the notice for a waiter that has POSITION others between it and the front.
-local function place(position, is_turn, is_own)
-  local state, ttl = 'reserved', is_gap and queue.gap - now or math.max(first_due - now + 1, 0)
+-- Returns the notice for a waiter that has `position` others between it and the front.
+local function place(position, is_turn, flags)
+  local state, ttl = 'listed', CALL
   if is_turn then
-    state, ttl = 'turn', CALL
+    state = 'turn'
   elseif is_held then
-    state, ttl = 'held', redis.call('PTTL', KEYS[1])
-  elseif not is_gap and not called[1] then
-    state, ttl = 'listed', CALL
+    state, ttl = 'held', lock_ttl
+  elseif now < queue.gap then
+    state, ttl = 'reserved', queue.gap - now
+  elseif called.head then
+    state, ttl = 'reserved', math.max(called.first_due - now + 1, 0)
   end
-  local flags = ((is_managed or called[1]) and 1 or 0) + (is_own and own_flags or 0)
+  flags = (flags or 0) + ((is_managed or called.head) and 1 or 0)
   return string.format('%s %d %.0f %d', state, math.min(position, 65535), ttl, flags)
 end
 
--- Writes the offered token to the lock, as a delayed acquire would. Returns the notice, or nothing if the offer cannot be used.
+-- Adds `block` to the lock's fencing counter and returns the result. Returns nothing or raises an error if it cannot.
+local function advance_counter(block, counter_ttl)
+  -- A cluster call does not declare the counter, because the caller's ACL may not cover it.
+  local lock = KEYS[1]
+  local stem = KEYS[2] == lock .. ':wait-queue' and lock or not find(lock, '}', 1, true) and '{' .. lock .. '}'
+  local KEYS = {stem and stem .. ':fencing-counter'}
+  -- include parts/expiry
+  -- include parts/run
+  -- include parts/count
+  run = run and run_of(run)
+  return KEYS[1] and run and count(1, counter_ttl, run, tonumber(block), 0)
+end
+
+-- Gives the lock to the offered token, as a delayed acquire would. Returns the notice, or nothing if the offer cannot
+-- be used. The waiter is then called, and its own acquire reports any lasting cause.
 local function grant(entry, offer)
-  local token, round, ttl, fresh, block, counter_ttl = string.match(offer, '^(%x+),(%d+),(%d+),(%d+),(%d+),(%d+)$')
-  if not token or math.abs(now - entry.seen) > tonumber(fresh) or block ~= '0' and not KEYS[4] then
+  local holder, round, ttl, fresh, block, counter_ttl = match(offer, '^(%x+),(%d+),(%d+),(%d+),(%d+),(%d+)$')
+  local is_fresh = holder and math.abs(now - entry.seen) <= tonumber(fresh)
+  -- A repair may have listed the token already, and only the acquire scripts honour an older client's reservation.
+  if not is_fresh or find(list.text, holder, 1, true) or list.wish > 0 then
     return
   end
   local is_ok, number = true, '0'
   if block ~= '0' then
-    -- If the run is unknown here, the waiter's own acquire may still be able to name it.
-    is_ok, number = pcall(run_of, run)
-    if is_ok and number then
-      is_ok, number = pcall(count, 4, counter_ttl, number, tonumber(block), 0)
+    is_ok, number = pcall(advance_counter, block, counter_ttl)
+  end
+  if not is_ok or not number then
+    return
+  end
+  local notice = 'grant ' .. holder .. ' ' .. round .. ' ' .. number
+  local labelled = entry.label == '' and holder or holder .. ' ' .. entry.label
+  if entry.kind == 'x' then
+    redis.call('SET', KEYS[1], labelled, 'PX', ttl)
+    is_held, lock_ttl = true, ttl
+  else
+    local since = now
+    if entry.kind == 'p' then
+      since, labelled = math.min(now, tonumber(sub(entry.ticket, 1, 13))), labelled .. ' limit ' .. entry.limit
+      notice = is_listed and notice .. ' among' or notice
     end
+    list[#list + 1] = string.format('\n%s %.0f %.0f %s', entry.kind, now + ttl, since, labelled)
+    is_listed, list.heading, list.ends = true, heading_of(entry), math.max(list.ends, now + ttl)
   end
-  if is_ok and number then
-    redis.call('SET', KEYS[1], entry.label == '' and token or token .. ' ' .. entry.label, 'PX', ttl)
-    is_held, is_managed, queue.gap, queue.ticket, queue.token = true, true, 0, entry.ticket, token
-    return string.format('grant %s %s %s', token, round, number)
-  end
+  is_managed, is_changed, has_granted = true, true, true
+  queue.gap, queue.ticket, queue.token = 0, entry.ticket, holder
+  return notice
 end
 
-local own_notice, has_granted, has_called = nil, false, false
-local is_changed = operation == 'leave'
--- A waiter without a subscription reacts to a reservation. If it was last seen before one that has now lapsed, it is gone.
-local silent_before = 0
--- The number of waiters that were dropped because they did not respond in time.
-local lapsed = 0
-
--- Serves a waiter whose turn it is. Returns true if it stays in the queue.
+-- Serves a waiter whose turn it is. Returns true if it stays in the queue, as a called waiter.
 local function serve(entry, is_own)
-  if not is_own and entry.is_called then
-    if entry.seen == UNTOLD and is_connected(entry.ticket) then
+  -- The `seen` time of a waiter whose caller could not publish. The next client that can will tell it.
+  local UNTOLD = 0
+  if not is_own and entry.state == 'called' then
+    if entry.seen == UNTOLD and is_connected(entry) then
       entry.seen, entry.offer = now, '-'
-      notify(entry.ticket, place(0, true))
+      notify(entry, place(0, true))
     end
     return true
   end
-  local is_reachable = is_own or nil
-  if not is_own and entry.is_subscribed then
-    is_reachable = is_connected(entry.ticket)
-  end
-  if is_reachable == false then
-    return false
-  end
-  local notice = is_reachable and entry.kind == 'x' and grant(entry, is_own and own_offer or entry.offer)
-  if notice and is_own then
-    own_notice = notice
-  elseif is_reachable and not is_own then
-    notify(entry.ticket, notice or place(0, true))
-  elseif not is_own and entry.is_subscribed then
+  is_changed = is_changed or not is_own
+  local is_reachable = is_own or is_connected(entry)
+  local notice = is_reachable and grant(entry, is_own and own.offer or entry.offer)
+  if is_own then
+    own.notice = notice
+  elseif is_reachable then
+    notify(entry, notice or place(0, true))
+  elseif entry.channel then
     entry.seen = UNTOLD
   end
-  if notice then
-    has_granted, is_changed = true, true
+  if notice or is_reachable == false then
     return false
   end
-  entry.is_called, entry.due, queue.gap, has_called = true, now + CALL, 0, has_called or not is_own
+  entry.state, entry.due, queue.gap, has_called = 'called', now + CALL, 0, has_called or not is_own
   return true
+end
+
+-- Keeps the called waiter `entry`. If `is_settled`, nothing has happened to it, and the waiters that were called with
+-- it are counted without being parsed.
+local function keep_called(entry, is_settled)
+  called.head, called.count = called.head or entry, called.count + 1
+  called.first_due, called.last_due = math.min(called.first_due, entry.due), math.max(called.last_due, entry.due)
+  local from, alike = queue.at, '^' .. entry.kind .. entry.limit .. ' %l+ called '
+  while is_settled and find(queue.text, alike, queue.at + 42) and has_room_for(entry) do
+    called.count, queue.at = called.count + 1, next_line(queue.text, queue.at)
+  end
+  kept[#kept + 1] = format_entry(entry) .. sub(queue.text, from, queue.at - 1)
 end
 
 -- Keeps the first waiter that must go on waiting informed. Returns true if it stays in the queue.
 local function inform(entry, is_own)
-  if entry.is_called or not is_listed or called[1] then
-    entry.is_called, entry.due = false, 0
+  if entry.state == 'called' then
+    entry.state, entry.due = 'waits', 0
   end
-  if is_listed and not called[1] and entry.due == 0 then
+  if not is_listed or called.head then
+    entry.due = 0
+  elseif entry.due == 0 then
     entry.due = now + BLOCK
   end
-  if is_own or not entry.is_subscribed or is_managed and not is_changed then
+  if is_own or is_managed and not is_changed then
     return true
   end
-  local is_reachable = is_connected(entry.ticket)
+  local is_reachable = is_connected(entry)
   if is_reachable then
-    notify(entry.ticket, place(0))
+    notify(entry, place(0))
   end
   return is_reachable ~= false
 end
 
-local entries, at, first = queue.entries, 1, nil
-while at <= #entries and not first do
-  local entry = parse_entry(entries, at)
-  at = next_line(entries, at)
-  local is_own = entry and entry.ticket == ticket
-  if not entry or not entry.is_subscribed and entry.seen < silent_before then
-    is_changed = true
-  elseif entry.due > 0 and entry.due < now then
-    is_changed, lapsed = true, lapsed + 1
-    silent_before = math.max(silent_before, entry.due - (entry.is_called and CALL or BLOCK))
-    if entry.is_subscribed then
-      notify(entry.ticket, REJOIN)
+-- Returns the next entry and moves past it. Drops malformed lines.
+local function next_entry()
+  repeat
+    if tail then
+      tail.refill()
     end
-  elseif not has_room_for(entry) then
-    first = inform(entry, is_own) and entry
-    is_changed = is_changed or not first
-  else
-    is_changed = is_changed or not (is_own or entry.is_called)
-    if serve(entry, is_own) then
-      called[#called + 1], first_due, last_due = entry, math.min(first_due, entry.due), math.max(last_due, entry.due)
-      own_notice = is_own and place(0, true, true) or own_notice
+    local at, entry = queue.at, parse_entry(queue.text, queue.at)
+    queue.at = next_line(queue.text, at)
+    if entry then
+      return entry
+    end
+  until queue.at == at
+end
+
+-- Visits entries from the front, up to and including the first that must go on waiting.
+local function serve_front()
+  -- A waiter without a subscription reacts to a reservation. It is gone if it was last seen before a lapsed one.
+  local silent_before = 0
+  for entry in next_entry do
+    local is_own, was_called = entry.ticket == ticket, entry.state == 'called'
+    if not entry.channel and entry.seen < silent_before then
+      is_changed = true
+    elseif entry.due > 0 and entry.due < now then
+      is_changed, lapsed = true, lapsed + 1
+      silent_before = math.max(silent_before, entry.due - (was_called and CALL or BLOCK))
+      notify(entry, REJOIN)
+    elseif has_room_for(entry) then
+      local is_settled = was_called and entry.seen > 0
+      if serve(entry, is_own) then
+        keep_called(entry, is_settled)
+        own.notice = is_own and place(0, true, own.flags) or own.notice
+      end
+    elseif inform(entry, is_own) then
+      first, kept[#kept + 1] = entry, format_entry(entry)
+      return
+    else
+      is_changed = true
     end
   end
-  if not first and queue.tail_len > 0 then
-    queue.entries = string.sub(entries, at)
-    balance(queue)
-    entries, at = queue.entries, 1
+end
+
+-- Handles a caller that still waits, although it or a younger waiter was the last to be let in.
+local function admit_passed_over()
+  -- A waiter that returns with its old rank can cut a called group in two. The others may still join the holders, or
+  -- distant waiters would be cut off each time. Each such claim lowers the last ticket, so they end.
+  -- A ticket that starts with 9 belongs to a try, and says nothing about its arrival.
+  if is_listed and queue.ticket < '9' and has_room_for(own.entry) then
+    own.notice = place(0, true, own.flags)
+  elseif ticket ~= queue.ticket then
+    -- Each of the two may have been granted some of the nodes. The younger one gives way unless it has a quorum.
+    -- All lockers choose the same shard channel on one master.
+    notify({ticket = queue.ticket, channel = KEYS[4] and 0 or own.entry.channel}, 'yield ' .. queue.token)
   end
 end
 
--- A waiter that returns with its old rank can cut a called group in two. Whoever is older than the last one admitted may
--- still join the holders, or distant waiters would be cut off each time. Each such claim lowers that ticket, so they end.
--- The last one admitted may claim again, because a new reservation can arrive between its claim and its acquire.
--- A ticket that starts with 9 belongs to a try, and says nothing about its arrival.
-if own_entry and is_listed and ticket <= queue.ticket and queue.ticket < '9' and has_room_for(own_entry) then
-  own_notice = place(0, true, true)
-end
-
--- A caller that finds paused waiters may be the only one that responds, so it watches the queue as if it were next. It knows
--- of them if it has dropped some, or if the next entry has yet to respond.
-local behind = called[1] and parse_entry(entries, at)
-local is_stalled = not is_held and (lapsed > 0 or behind and behind.due > 0)
-local rank = operation == 'full' and string.rep('9', 40) or ticket
-local own_at = operation ~= 'leave' and not own_notice and not is_stalled and locate(entries, rank) or 0
-local lines, line, own_position = {}, at, 0
-while line <= #entries and #lines < 128 and (line <= own_at or has_called) do
-  lines[#lines + 1] = line
-  own_position = line <= own_at and #lines or own_position
-  line = next_line(entries, line)
-end
--- Further lines are estimated from their size.
-own_position = own_position + math.floor(math.max(own_at - line, 0) / 80)
-if own_at > 0 and queue.tail_len > 0 then
-  own_position = own_position + redis.pcall('ZLEXCOUNT', TAIL, '-', '(\n' .. rank .. '~')
-end
-
--- The called waiters may be paused, and so may the ones behind them. The last waiter and those at doubling distances
--- therefore learn their positions, from which they know when to check.
-local position, last = 0, math.min(#lines + queue.tail_len, 128)
-while has_called and position < last do
-  position = math.min(math.max(position * 2, 1), last)
-  local entry = parse_entry(lines[position] and entries or read_tail(position - #lines - 1, 1)[1], lines[position] or 1)
-  if entry and entry.is_subscribed and entry.ticket ~= ticket then
-    notify(entry.ticket, place(position))
+-- Returns the offsets of the first 128 unvisited lines that start before `stop`, and the offset after them.
+local function lines_before(stop)
+  local lines, at = {}, queue.at
+  while at < stop and #lines < 128 do
+    lines[#lines + 1], at = at, next_line(queue.text, at)
   end
+  return lines, at
 end
 
--- Waiters are often paused together. Twice as many as have lapsed must now respond at the same time, instead of one by one.
-local asked = {}
-while is_stalled and #asked < 2 * lapsed and at <= #entries do
-  local entry = parse_entry(entries, at)
-  at = next_line(entries, at)
-  if entry and entry.is_subscribed and entry.due == 0 and entry.ticket ~= ticket and is_connected(entry.ticket) then
-    entry.due = now + CALL
-    notify(entry.ticket, REJOIN)
+-- Returns the number of waiters between the caller and the front. A caller that did not fit counts as last.
+local function own_position()
+  local rank = own.is_left_out and string.rep('9', 40) or ticket
+  if not first or rank <= first.ticket then
+    return 0
   end
-  asked[#asked + 1] = entry and format_entry(entry) or ''
+  local stop = locate(queue, rank)
+  local lines, at = lines_before(stop)
+  -- Further lines are estimated from their size.
+  return 1 + #lines + math.floor((stop - at) / 80) + (tail and tail.count_before(rank) or 0)
 end
 
--- A reservation in the lock's key keeps newcomers out while waiters are called or blocked by a holder list.
-local front = called[1] or first
-local may_pass = operation == 'claim' and own_notice
--- If newcomers had to queue although they fit beside the holders and all waiters, the queue would never empty. They can also
--- take the room of a called waiter, so that is risked only while it has not waited long.
-local has_spare_room = not first and called[1] and list.holders > 0 and list.holders + #called < called[1].limit
-  and now - string.sub(called[1].ticket, 1, 13) < BLOCK
-if not is_held and not is_gap then
-  local what = is_listed and heading or front and front.kind == 'p' and 'permits:1' or 'shared:1'
-  local ends = list.own and list.own.ends or 0
-  if may_pass or has_spare_room or not front then
-    if list.own then
-      write(what, list)
+-- Tells the last waiter and those at doubling distances their positions, from which they know when to check. The
+-- called waiters may be paused, and so may the ones behind them.
+local function notify_backups()
+  local lines = lines_before(#queue.text + 1)
+  local position, last = 0, math.min(#lines + (tail and tail.count_before('~') or 0), 128)
+  while position < last do
+    position = math.min(math.max(position * 2, 1), last)
+    local at = lines[position]
+    local entry = parse_entry(at and queue.text or tail.read(position - #lines - 1, 1)[1], at or 1)
+    if entry and entry.ticket ~= ticket then
+      notify(entry, place(position))
     end
-  elseif has_called or ends < (is_listed and now + BLOCK / 2 or last_due) then
+  end
+end
+
+-- Gives twice as many waiters as have lapsed one call's time to respond, because waiters are often paused together.
+local function ask_to_respond()
+  for _ = 1, math.min(2 * lapsed, 32) do
+    local entry = next_entry()
+    if entry and entry.due == 0 and entry.ticket ~= ticket and is_connected(entry) then
+      entry.due = now + CALL
+      notify(entry, REJOIN)
+    end
+    kept[#kept + 1] = entry and format_entry(entry)
+  end
+end
+
+-- Writes the new holders of a list, and the reservation that keeps newcomers out while anybody waits.
+local function reserve()
+  local front = called.head or first
+  if operation == 'claim' and own.notice then
+    front, queue.ticket, queue.token = nil, ticket, token
+  end
+  local needs_write = list[1]
+  if not front then
+    needs_write, list.reservation, list.reserved_until = needs_write or list.reserved_until > 0, '', 0
+  elseif has_called or list.reserved_until < (is_listed and now + RENEW_WITHIN or called.last_due) then
     -- Calling a waiter always writes the key, because only that tells a waiter without a subscription of its turn.
-    add(list, 'w', is_listed and BLOCK or last_due - now, string.sub(front.ticket, 1, 13) .. ' ' .. RESERVATION)
-    write(what, list)
+    needs_write, list.reserved_until = true, is_listed and now + BLOCK or called.last_due
+    list.reservation = string.format('\nw %.0f %s %s', list.reserved_until, sub(front.ticket, 1, 13), RESERVATION)
+    list.heading = is_listed and list.heading or heading_of(front)
+  end
+  if needs_write then
+    store_list(list, now)
   end
 end
-if may_pass then
-  queue.ticket, queue.token = ticket, ARGV[8]
+
+-- Sets the marker while an older client keeps retaking the lock. That client pauses if it finds the marker.
+local function mark()
+  local is_overtaken = is_held and not is_managed and first and now - sub(first.ticket, 1, 13) > GAP
+  if is_overtaken and marker == false then
+    redis.call('SET', KEYS[3], 'queue', 'PX', 10000)
+  elseif marker == 'queue' and not is_overtaken then
+    redis.call('DEL', KEYS[3])
+  end
 end
 
--- An older client that keeps retaking the lock pauses if it finds the marker.
-local is_overtaken = is_held and not is_managed and first and now - string.sub(first.ticket, 1, 13) > GAP
-if is_overtaken and marker == false then
-  redis.call('SET', KEYS[3], 'queue', 'PX', 10000)
-elseif marker == 'queue' and not is_overtaken then
-  redis.call('DEL', KEYS[3])
+-- Stores the queue. After a grant even an empty one is needed, so that an older waiter can ask the holder to yield.
+local function store()
+  if not kept[1] and not has_granted then
+    return redis.call('DEL', KEYS[2])
+  end
+  local heading = string.format('queue:1 %.0f %s %s', queue.gap, queue.ticket, queue.token)
+  local text = replace_start(queue.text, queue.at, heading .. table.concat(kept))
+  if text ~= stored then
+    redis.call('SET', KEYS[2], text, 'PX', kept[1] and queue.ttl or CALL)
+  elseif mode then
+    redis.call('PEXPIRE', KEYS[2], queue.ttl)
+  end
+  if tail and tail.has_entries then
+    redis.call('PEXPIRE', tail_key, queue.ttl)
+  end
 end
 
-for i = 1, #called do
-  called[i] = format_entry(called[i])
-end
-if front then
-  store_queue(queue, table.concat(called) .. (first and format_entry(first) or '') .. table.concat(asked), at, queue_ttl)
-elseif has_granted then
-  -- The heading lets an older waiter that arrives late ask this one to yield.
-  store_queue(queue, '', at, CALL)
+if mode then
+  update_entry()
 else
-  redis.call('DEL', KEYS[2])
+  remove_entry()
 end
-if queue.tail_len > 0 then
-  redis.call('PEXPIRE', TAIL, queue_ttl)
+open_gap()
+serve_front()
+if own.entry and not own.notice and is_managed and ticket <= queue.ticket then
+  admit_passed_over()
 end
+-- A caller that finds paused waiters may be the only one that responds, so it watches the queue as if it were next.
+-- It knows of them if it has dropped some, or if the next entry has yet to respond.
+local behind = called.head and parse_entry(queue.text, queue.at)
+local is_stalled = not is_held and (lapsed > 0 or behind and behind.due > 0)
+local notice = not mode and 'left' or own.notice or place(is_stalled and 0 or own_position(), false, own.flags)
+if has_called then
+  notify_backups()
+end
+if is_stalled then
+  ask_to_respond()
+end
+if not is_held and now >= queue.gap then
+  reserve()
+end
+mark()
+store()
 send_notices()
-
-return string.format('%.0f %s', time[1] * 1000000 + time[2],
-  operation == 'leave' and 'left' or own_notice or place(own_position, false, true))
+return time[1] .. sub('00000' .. time[2], -6) .. ' ' .. notice

@@ -1,4 +1,4 @@
--- Starts the queue script.
+-- Starts the queue script, and adds the operation "time", which only reads the clock.
 --
 -- A server tracks a key until its next write. The lock or its queue may have been absent when the
 -- client that is leaving began to track it.

@@ -1,28 +1,32 @@
 -- Serves the wait queues of released locks. A single release replies 5 instead of 1 if only a client
--- that does not know the queue waits for the lock.
+-- that does not know the queue waits for the lock, and as a batch does if serving fails.
 --
 -- The queue's keys are derived instead of declared, so that a release succeeds even if they are
 -- not accessible. Only a server without cluster mode and without a proxy is sent this script.
 -- luacheck: read globals run_queue
 
+-- The first error of the queue script, which a reply reports after its marks.
+local failure
+
 -- Runs the queue script for the lock KEY. Returns false if no waiter is queued.
 local function serve(key, run)
   local keys = {key, key .. ':wait-queue', key .. ':somebody-waits', key .. ':fencing-counter'}
   local stored = redis.pcall('GET', keys[2])
-  if type(stored) ~= 'string' then
+  if type(stored) ~= 'string' or string.sub(stored, 1, 8) ~= 'queue:1 ' then
     return stored
-  elseif string.find(stored, '^queue:1 [^\n]*$') then
+  elseif not string.find(stored, '\n', 1, true) then
     -- The queue has no entries: its last waiter has been served, or the holder has watched it.
     redis.pcall('DEL', keys[2])
     return false
-  else
-    pcall(run_queue, keys, {'leave', string.rep('0', 40), run}, stored)
   end
+  local is_ok, reply = pcall(run_queue, keys, {'leave', '0', run}, stored)
+  failure = failure or type(reply) == 'table' and reply.err or not is_ok and tostring(reply)
   return stored
 end
 
 if not KEYS[2] then
-  return not serve(KEYS[1], ARGV[2] or '') and redis.pcall('GET', KEYS[1] .. ':somebody-waits') == '1' and 5 or 1
+  local is_wanted = not serve(KEYS[1], ARGV[2] or '') and redis.pcall('GET', KEYS[1] .. ':somebody-waits') == '1'
+  return is_wanted and 5 or failure and 'batch 1 ' .. failure or 1
 end
 
 -- Serves the queues of the locks from KEYS[SKIPPED + 1] on, except those that MARKS shows as failed.

@@ -81,6 +81,11 @@ fn check_stream(stream: &[u8]) {
             let parsed = ballot(kind, verb, by, reply).map(|ballot| summarize(&ballot));
             let expected = match (verb, by, reply.kind()) {
                 (Verb::Release, Invocation::Serving, ReplyKind::Integer(5)) => Ok(Parsed::Wanted),
+                (Verb::Release, Invocation::Serving, ReplyKind::Bulk(text))
+                    if text.starts_with(b"batch 1 ") =>
+                {
+                    Ok(Parsed::Granted)
+                }
                 _ => expected.clone().ok_or(ProtocolError::UnexpectedReply),
             };
             assert_eq!(parsed, expected, "{kind:?} {verb:?} {by:?}");
@@ -95,7 +100,7 @@ fn check_stream(stream: &[u8]) {
 /// Checks `reply` as the reply to batches whose lengths are at or near the one that it implies.
 fn check_batch(reply: Reply<'_>) {
     let implied = match reply.kind() {
-        ReplyKind::Bulk(text) => text.len().saturating_sub("batch ".len()),
+        ReplyKind::Bulk(text) => text.split(|byte| *byte == b' ').nth(1).map_or(0, <[u8]>::len),
         _ => LEN_MAX,
     };
     for len in (implied.saturating_sub(1)..=implied + 1).filter(|len| (2..=LEN_MAX).contains(len)) {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorlock::internal::{
-    queue::{Answer, Message, Notice, Place, State, Ticket},
+    queue::{Answer, Granted, Message, Notice, Place, State, Ticket},
     resp::decode::{Reply, ReplyKind},
     token::Token,
 };
@@ -21,13 +21,20 @@ pub fn answer(text: &[u8]) -> Option<Answer> {
 /// Interprets a push, or returns `None` if it is not a well-formed published notice.
 pub fn message(push: Reply<'_>) -> Option<Message> {
     let parts: Vec<_> = push.children().map(|part| part.kind()).collect();
-    let [ReplyKind::Bulk(b"message"), _, ReplyKind::Bulk(payload), ..] = parts[..] else {
+    let [ReplyKind::Bulk(kind @ (b"message" | b"smessage")), _, ReplyKind::Bulk(payload), ..] =
+        parts[..]
+    else {
         return None;
     };
     let mut lines = payload.splitn(2, |byte| *byte == b'\n');
     let (words, key) = (words(lines.next()?), lines.next()?);
     let (first, rest) = words.split_first()?;
-    Some(Message { key: key.into(), ticket: ticket(first)?, notice: notice(rest)? })
+    Some(Message {
+        key: key.into(),
+        ticket: ticket(first)?,
+        notice: notice(rest)?,
+        is_trusted: kind[0] == b'm',
+    })
 }
 
 /// Returns `true` if a push confirms a subscription.
@@ -47,11 +54,14 @@ fn notice(words: &[&[u8]]) -> Option<Notice> {
         [b"wanted"] => Notice::Left { is_wanted: true },
         [b"left"] => Notice::Left { is_wanted: false },
         [b"yield", digits] => Notice::Yield { token: token(digits)? },
-        [b"grant", digits, round, count] => Notice::Grant {
-            token: token(digits)?,
-            round: number(round)?,
-            count: number(count).filter(|count| *count < 1 << 53)?,
-        },
+        [b"grant", digits, round, count] | [b"grant", digits, round, count, b"among"] => {
+            Notice::Grant(Granted {
+                token: token(digits)?,
+                round: number(round)?,
+                count: number(count).filter(|count| *count < 1 << 53)?,
+                has_rivals: words.len() == 5,
+            })
+        }
         [state, position, ttl, flags] => {
             let state = match state {
                 b"turn" => State::Turn,
@@ -98,7 +108,8 @@ fn number<T: TryFrom<u64>>(digits: &[u8]) -> Option<T> {
 /// and a grant also names `round`.
 pub fn draw(bytes: &mut Bytes<'_>, token: &str, round: &str) -> String {
     match bytes.below(8) {
-        0..=2 => format!("grant {token} {round} {}", draw_number(bytes)),
+        0 | 1 => format!("grant {token} {round} {}", draw_number(bytes)),
+        2 => format!("grant {token} {round} {} among", draw_number(bytes)),
         3 => format!("yield {token}"),
         4 => bytes.pick(&["wanted", "left", "turn", "left "]).into(),
         _ => {

@@ -46,6 +46,7 @@ fn check_text(text: &[u8]) {
     }
     check_stream(&[format!("${}\r\n", text.len()).as_bytes(), text, b"\r\n"].concat());
     check_stream(&pubsub::message("channel", text));
+    check_stream(&pubsub::message("shard{1}", text));
 }
 
 fn check_stream(stream: &[u8]) {

@@ -246,6 +246,9 @@ fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<
         | (Command::Release { .. }, ReplyKind::Integer(1))
         | (Command::Release { serves: true, .. }, ReplyKind::Integer(5))
         | (Command::Repair { .. }, ReplyKind::Integer(4)) => Some(Meaning::Granted),
+        (Command::Release { serves: true, .. }, ReplyKind::Bulk(text)) => {
+            text.starts_with(b"batch 1 ").then_some(Meaning::Granted)
+        }
         (Command::Set { .. }, ReplyKind::Null)
         | (Command::Extend { .. }, ReplyKind::Integer(-2 | -3))
         | (Command::Release { .. }, ReplyKind::Integer(0 | -1))
@@ -270,7 +273,9 @@ pub fn batch_meanings(members: &[Command], reply: ReplyKind<'_>) -> Option<Vec<M
     let marks = match reply {
         ReplyKind::Integer(6) => vec![b'1'; members.len()],
         ReplyKind::Error(_) | ReplyKind::BulkError(_) => vec![b'?'; members.len()],
-        ReplyKind::Bulk(text) => text.strip_prefix(b"batch ")?.to_vec(),
+        ReplyKind::Bulk(text) => {
+            text.strip_prefix(b"batch ")?.split(|it| *it == b' ').next()?.to_vec()
+        }
         _ => return None,
     };
     if marks.len() != members.len() {

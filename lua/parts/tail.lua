@@ -1,55 +1,85 @@
--- Keeps the back of a long wait queue in a sorted set, the tail, so that a call costs the same at any
--- length. The queue's string keeps the first FRONT_LEN movable entries, and those of all clients that
--- could not find theirs in the tail. The serving rules see only the string.
+-- Keeps the back of a long wait queue in a sorted set, the tail, so that a call costs the same at any length.
+-- Needs parts/entries.
 --
--- The tail's key is derived instead of declared, so that the queue works where it is not accessible.
--- luacheck: read globals format_entry next_line parse_entry update_entry
-local TAIL, FRONT_LEN, TAIL_LEN_MAX = KEYS[2] .. ':tail', 32, 50000
+-- Every movable entry in the queue's string ranks before the whole tail. The string also has the entries of all
+-- clients that cannot use the tail. The serving rules see only the string.
+-- luacheck: read globals find format_entry locate parse_entry splice sub
 
--- Returns up to COUNT entries of the tail, after skipping OFFSET.
-local function read_tail(offset, count)
-  return redis.pcall('ZRANGEBYLEX', TAIL, '-', '+', 'LIMIT', offset, count)
-end
+-- Returns the tail of `queue` in `key`, or nothing if the caller cannot read it or the key has other data.
+-- The movable entries in the string should take about `front_bytes`.
+local function open_tail(queue, key, front_bytes)
+  local REFILL_LEN = 16
+  local tail = {}
 
--- Removes the entry of TICKET from the tail. Returns the number of entries that remain, and whether the
--- caller can use the tail, as far as that is known.
-local function open_tail(queue, ticket)
-  if #queue.entries < FRONT_LEN * 64 and (tonumber(redis.pcall('PTTL', TAIL)) or -2) == -2 then
-    return 0, true
+  -- Returns up to `count` entries, after skipping `offset`.
+  function tail.read(offset, count)
+    return redis.pcall('ZRANGEBYLEX', key, '-', '+', 'LIMIT', offset, count)
   end
-  local first = read_tail(0, 1)
-  local len = not first.err and (not first[1] or parse_entry(first[1], 1))
-    and tonumber(redis.pcall('ZREMRANGEBYLEX', TAIL, '[\n' .. ticket, '(\n' .. ticket .. '~'))
-    and tonumber(redis.pcall('ZLEXCOUNT', TAIL, '-', '+'))
-  return len or 0, len and true
-end
 
--- Moves one surplus entry from the string to the tail, or refills the string from the tail.
-local function balance(queue)
-  if not queue.has_tail or queue.tail_len == 0 and #queue.entries < FRONT_LEN * 64 then
-    return
+  -- Returns the number of entries that rank before `ticket`, or nothing if the caller may not count.
+  function tail.count_before(ticket)
+    return tonumber(redis.pcall('ZLEXCOUNT', key, '-', '(\n' .. ticket))
   end
-  local room, at = FRONT_LEN, string.find(queue.entries, ' movable ', 1, true)
-  while at and room > 0 do
-    room, at = room - 1, string.find(queue.entries, ' movable ', at + 60, true)
+
+  -- Returns true if the string has enough movable entries before offset `at`, and none after it.
+  function tail.starts_at(at)
+    local start = find(queue.text, ' movable ', queue.at, true) or at
+    return at > start + front_bytes and not find(queue.text, ' movable ', at, true)
   end
-  if at then
-    -- The fields before the state take 49 to 58 bytes, and no line is shorter than 60.
-    local entry = parse_entry(queue.entries, next_line(queue.entries, at - 60))
-    -- A client that cannot use the tail could not withdraw an offer from it.
-    if entry then
-      entry.offer = '-'
-    end
-    local added = entry and tonumber(redis.pcall('ZADD', TAIL, 0, format_entry(entry)))
-    if added then
-      queue.tail_len = queue.tail_len + added
-      update_entry(queue, entry.ticket, function() return '' end)
-    end
-  elseif room > 0 and queue.tail_len > 0 then
-    local lines = read_tail(0, room)
-    queue.tail_len = queue.tail_len - redis.pcall('ZREMRANGEBYLEX', TAIL, '-', '[' .. lines[#lines])
-    for _, line in ipairs(lines) do
-      update_entry(queue, string.sub(line, 2, 41), function(old) return old and format_entry(old) or line end)
+
+  -- Adds `entry`, and returns true on success.
+  function tail.add(entry)
+    local is_added = type(redis.pcall('ZADD', key, '0', format_entry(entry))) == 'number'
+    tail.has_entries = tail.has_entries or is_added
+    return is_added
+  end
+
+  -- Removes the entry of `ticket`. Returns true if the caller may do that, and the entry if `is_wanted`.
+  function tail.take(ticket, is_wanted)
+    local from, to = '[\n' .. ticket, '(\n' .. ticket .. '~'
+    local line = is_wanted and redis.pcall('ZRANGEBYLEX', key, from, to)[1]
+    return type(redis.pcall('ZREMRANGEBYLEX', key, from, to)) == 'number', line and parse_entry(line, 1)
+  end
+
+  -- Moves the string's surplus to the tail, apart from the entry of `ticket`. Only entries that arrive out of
+  -- order cause a surplus.
+  function tail.spill(ticket)
+    local limit = front_bytes * 5 / 4
+    local start = #queue.text > limit and find(queue.text, ' movable ', queue.at, true)
+    if start and find(queue.text, ' movable ', start + limit, true) then
+      local kept = string.gsub(sub(queue.text, start + front_bytes), '\n[^\n]*', function(line)
+        local entry = parse_entry(line, 1)
+        if entry and entry.state == 'movable' and entry.ticket ~= ticket then
+          -- The entry's own client may be unable to withdraw an offer from the tail.
+          entry.offer = '-'
+          return tail.add(entry) and ''
+        end
+      end)
+      splice(queue, start + front_bytes, #queue.text + 1, kept)
     end
   end
+
+  -- Moves the tail's first entries to the string, if few movable ones are left there.
+  function tail.refill()
+    if not tail.has_entries or find(queue.text, ' movable ', queue.at + front_bytes / 4, true) then
+      return
+    end
+    local lines = tail.read(0, REFILL_LEN)
+    tail.has_entries = #lines == REFILL_LEN
+    if not lines[1] or not tonumber(redis.pcall('ZREMRANGEBYLEX', key, '-', '[' .. lines[#lines])) then
+      return
+    end
+    for i, line in ipairs(lines) do
+      local from, to = locate(queue, sub(line, 2, 41))
+      if from > #queue.text then
+        return splice(queue, from, to, table.concat(lines, '', i))
+      elseif from == to then
+        splice(queue, from, to, line)
+      end
+    end
+  end
+
+  local first = tail.read('0', '1')
+  tail.has_entries = first[1] ~= nil
+  return not first.err and (not first[1] or find(first[1], '^\n%d+ [xrp]%d+ %l+ movable ')) and tail or nil
 end

@@ -294,6 +294,10 @@ impl Driver {
             while let Some(node) = self.engine.poll_change() {
                 self.nodes.changed(node.index(), &self.stats().nodes[node.index()]);
             }
+            while let Some((node, error)) = self.engine.poll_queue_error() {
+                let stats = &self.engine.counts().nodes[node.index()];
+                self.nodes.queue_failed(clock::now(), node.index(), stats, error);
+            }
         }
         while let Some(node) = self.engine.poll_connect() {
             match self.clusters.get_mut(node) {

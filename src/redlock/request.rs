@@ -222,6 +222,11 @@ impl Request {
         !self.needs_any_key() && self.keys().nth(1).is_some()
     }
 
+    /// Returns `true` if the request is for one resource, or for a pool with one slot.
+    pub fn has_one_key(&self) -> bool {
+        !self.target().0.has_many_keys() && self.keys().nth(1).is_none()
+    }
+
     pub fn slots(&self) -> &SlotCursor {
         &self.slots
     }

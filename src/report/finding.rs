@@ -111,7 +111,7 @@ pub enum FindingKind {
     /// The addresses in a Sentinel URL do not correspond one to one with the actual sentinels, for
     /// example because of a load balancer. Also reported if this cannot be verified.
     SentinelAddresses,
-    /// Waiters are not woken by pub/sub on a node, because of its server, a proxy, cluster mode or
+    /// Waiters are not woken by pub/sub on a node, because of its server, a proxy, a cluster's ACL or
     /// the `tracking` setting. A lock then takes longer to reach the next waiter. Missing
     /// permissions are reported as [`Rights`](Self::Rights) instead.
     SlowHandoff,

@@ -4,7 +4,10 @@
 use std::{mem, time::Duration};
 
 use super::{metrics, traces};
-use crate::types::NodeStats;
+use crate::{
+    error::NodeError,
+    types::{NodeStats, Time},
+};
 
 /// The telemetry state of a locker's nodes, in the configured order. The default records nothing.
 #[derive(Debug, Default)]
@@ -14,6 +17,8 @@ pub struct Nodes(Vec<Node>);
 struct Node {
     state: State,
     metrics: metrics::NodeMetrics,
+    /// The time before which no further error of the wait queue is logged.
+    quiet_until: Time,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,6 +38,7 @@ impl Nodes {
         let node = |node: &NodeStats| Node {
             state: State::Disconnected,
             metrics: metrics::NodeMetrics::new(&node.name),
+            quiet_until: Time::default(),
         };
         metrics::describe();
         Self(nodes.iter().map(node).collect())
@@ -53,6 +59,21 @@ impl Nodes {
             _ => {}
         }
         node.metrics.changed(stats);
+    }
+
+    /// Logs that the wait queue's script has failed on the node at index `node`, at most once a
+    /// minute.
+    pub(crate) fn queue_failed(
+        &mut self,
+        now: Time,
+        node: usize,
+        stats: &NodeStats,
+        error: NodeError,
+    ) {
+        if let Some(node) = self.0.get_mut(node).filter(|node| node.quiet_until <= now) {
+            node.quiet_until = now.after(Duration::from_secs(60));
+            traces::queue_failed(stats, error);
+        }
     }
 
     /// Records the round-trip time of one command to the node at index `node`.

@@ -71,6 +71,8 @@ pub(super) fn node_down(_: &NodeStats) {}
 
 pub(super) fn node_up(_: &NodeStats) {}
 
+pub(super) fn queue_failed(_: &NodeStats, _: crate::error::NodeError) {}
+
 pub(super) fn describe() {}
 
 pub(super) fn count_cache(_: u64, _: u64) {}

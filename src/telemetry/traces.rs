@@ -237,6 +237,26 @@ pub(super) fn node_up(node: &NodeStats) {
     });
 }
 
+/// Logs that the wait queue's script has failed on a node.
+pub(super) fn queue_failed(node: &NodeStats, error: crate::error::NodeError) {
+    let name = node.name.clone();
+    call_deferred(move || {
+        let (address, port) = host_and_port(&name);
+        warn!(
+            name: "quorlock.node.queue_failed",
+            target: "quorlock",
+            parent: None,
+            {
+                "server.address" = address,
+                "server.port" = port,
+                "error.type" = error.label(),
+                "error.message" = %error,
+            },
+            "the wait queue failed"
+        );
+    });
+}
+
 /// Returns the name to show for `resource` in traces. Returns `None` if the application hides the
 /// name, or if the `WARN` level is disabled.
 fn resource_name(naming: &Naming, resource: &[u8]) -> Option<String> {

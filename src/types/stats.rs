@@ -146,6 +146,9 @@ pub struct NodeStats {
     /// never deletes such a key, so the resource cannot be locked on this node while the key
     /// exists. [`Builder::status`](crate::Builder::status) shows which nodes have the key.
     pub not_locks: u64,
+    /// The number of commands in which the wait queue's script has failed, for example because the
+    /// memory was full. Locks stay safe, but waiters may be served late or out of order.
+    pub queue_errors: u64,
     /// The reason why changed TLS certificate files could not be loaded, if any. The previous
     /// certificates remain in use.
     pub stale_certificates: Option<Arc<str>>,

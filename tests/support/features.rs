@@ -11,6 +11,8 @@ pub const ACL: &[&str] = &["ACL", "WHOAMI"];
 pub const HELLO: &[&str] = &["HELLO", "2"];
 /// Probe for redirection of notifications to another connection.
 pub const REDIRECTION: &[&str] = &["CLIENT", "GETREDIR"];
+/// Probe for shard channels. Unlike `SPUBLISH`, it works on any server of a cluster.
+pub const SHARD_CHANNELS: &[&str] = &["PUBSUB", "SHARDCHANNELS"];
 /// Probe for key invalidation notifications.
 pub const TRACKING: &[&str] = &["CLIENT", "TRACKING", "OFF"];
 

@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use quorlock::{
     NodeError,
-    internal::queue::{Answer, Notice},
+    internal::queue::{Answer, Granted, Notice},
 };
 
 use super::{
@@ -150,9 +150,10 @@ impl World {
                     };
                     notice
                 }
-                Input::Message(message) => message.notice,
+                Input::Message(message) if message.is_trusted => message.notice,
+                Input::Message(_) => return,
             };
-            if let Notice::Grant { token, round, count } = notice {
+            if let Notice::Grant(Granted { token, round, count, .. }) = notice {
                 fencing_history.borrow_mut().saw_forged_reply |= *forged;
                 coverage.grants_published += usize::from(!*forged && is_published);
                 coverage.grants_refreshed += usize::from(!*forged && round > 0);

@@ -140,7 +140,11 @@ fn examine(
     let is_writable = probed?;
     connection.handshake().unusable_reason().map_or(Ok(()), Err)?;
     if config.wait_queue {
-        report.fast_handoff = test_fast_handoff(&mut connection, report);
+        report.fast_handoff = test_fast_handoff(
+            &mut connection,
+            key.as_deref().filter(|_| follows_redirects),
+            report,
+        );
     } else {
         report
             .missing_rights
@@ -175,10 +179,19 @@ fn test_atomicity(mut connections: [&mut BlockingConnection; 2], key: &[u8]) -> 
 
 /// Tests whether the server can wake a waiter by pub/sub, and records missing permissions in
 /// `report`. Returns `None` if the result is unknown. Leaves the connection subscribed.
-fn test_fast_handoff(connection: &mut BlockingConnection, report: &mut NodeReport) -> Option<bool> {
+///
+/// `shard_key` is a key in the server's slots, if it is a master of a cluster node.
+fn test_fast_handoff(
+    connection: &mut BlockingConnection,
+    shard_key: Option<&[u8]>,
+    report: &mut NodeReport,
+) -> Option<bool> {
     let handshake = connection.handshake();
     if !handshake.can_subscribe() || !handshake.capabilities().denied.allows(&WAIT_QUEUE) {
         return Some(false);
+    }
+    if connection.is_cluster_mode() {
+        return shard_key.map_or(Some(false), |key| test_shard_channel(connection, key));
     }
     connection.send(pubsub_query::encode_publish).ok()?;
     // A script sends the real `PUBLISH`, so it does not matter if a proxy rejects this one.
@@ -196,6 +209,14 @@ fn test_fast_handoff(connection: &mut BlockingConnection, report: &mut NodeRepor
         Ok(Some(Ok(()))) | Err(NodeError::Closed) => Some(false),
         Err(_) => None,
     }
+}
+
+/// Tests whether the user can publish and subscribe to a shard channel in the slot of `key`.
+fn test_shard_channel(connection: &mut BlockingConnection, key: &[u8]) -> Option<bool> {
+    connection.send(|out| pubsub_query::encode_shard_publish(out, key)).ok()?;
+    let can_publish = connection.reply(node_query::parse_probe).ok()?.is_ok();
+    connection.send(|out| pubsub_query::encode_shard_subscribe(out, key)).ok()?;
+    Some(connection.reply_unless_pushed(node_query::parse_probe).ok()?.is_none() && can_publish)
 }
 
 /// Connects without a handshake and reads the server's information, persistence setting and clock.

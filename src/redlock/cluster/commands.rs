@@ -27,6 +27,8 @@ pub(super) struct Command {
     pub(super) effect: Effect,
     /// The minimum hold time of the command's keys, which can lengthen a quarantine for it.
     pub(super) min_hold: Option<MinHold>,
+    /// The ID of the locker, if the command joins a wait queue.
+    pub(super) joiner: Option<u64>,
     pub(super) status: Status,
     /// Whether the command is off its normal route: it is waiting to be sent or was redirected,
     /// instead of being outstanding at its slot's owner. Later commands for the slot wait for it,
@@ -54,6 +56,8 @@ pub(super) struct Command {
     /// - other servers' replies to the same command, or
     /// - the replies to earlier commands.
     reply: SmallVec<[u8; 32]>,
+    /// The push messages that must follow the reply.
+    pushes: Vec<u8>,
 }
 
 /// The stage that a command for a Redis Cluster has reached, from unsent to answered.
@@ -153,6 +157,7 @@ impl Commands {
             target,
             effect,
             min_hold,
+            joiner: parsed.joiner(),
             status: Status::Unsent,
             is_detoured: false,
             followed_ask: false,
@@ -163,6 +168,7 @@ impl Commands {
             start,
             end: self.end,
             reply: SmallVec::new(),
+            pushes: Vec::new(),
         });
         Some(CommandNumber(self.next_number() - 1))
     }
@@ -294,6 +300,7 @@ impl Commands {
         self.held -= usize::from(matches!(status, Status::Held(..)));
         if is_first && self.passed == 0 {
             replies.extend_from_slice(reply);
+            replies.extend_from_slice(&self.get(number).pushes);
             self.pop_oldest();
         } else {
             self.get(number).reply = SmallVec::from_slice(reply);
@@ -328,6 +335,7 @@ impl Commands {
                 (None, Status::Answered) => replies.extend_from_slice(&command.reply),
                 (None, _) => break,
             }
+            replies.extend_from_slice(&command.pushes);
             self.blocked -= usize::from(command.status == Status::Answered);
             self.passed += 1;
         }
@@ -355,17 +363,18 @@ impl Commands {
 
     /// Appends a RESP3 push message to `replies`, or delays it to keep it in order.
     ///
-    /// If final replies are waiting for an earlier command, the push is queued after the last of
-    /// them. Otherwise an invalidation could overtake the `PTTL` reply for its key, and a request
-    /// that waits for that lock would stay asleep. The push is not delayed if too many bytes are
-    /// queued there already.
+    /// If replies have arrived but are still waiting, the push is queued after the last of them.
+    /// Otherwise it could overtake an older report on its key, and a request that waits for that lock
+    /// would stay asleep. The push is not delayed if too many bytes are queued there already.
     pub(super) fn forward_push(&mut self, push: &[u8], replies: &mut BytesMut) {
         // Bounds the memory that a server can fill with pushes while another server is slow.
         const DELAYED_BYTES_MAX: usize = 1 << 16;
-        let is_answered = |command: &&mut Command| command.status == Status::Answered;
-        let last = self.is_blocked().then(|| self.commands.iter_mut().rfind(is_answered)).flatten();
-        match last.filter(|command| command.reply.len() < DELAYED_BYTES_MAX) {
-            Some(command) => command.reply.extend_from_slice(push),
+        let has_reply =
+            |it: &&mut Command| matches!(it.status, Status::Answered | Status::Held(..));
+        let is_waiting = self.is_blocked() || self.has_held();
+        let last = is_waiting.then(|| self.commands.range_mut(self.passed..).rfind(has_reply));
+        match last.flatten().filter(|command| command.pushes.len() < DELAYED_BYTES_MAX) {
+            Some(command) => command.pushes.extend_from_slice(push),
             None => replies.extend_from_slice(push),
         }
     }

@@ -15,6 +15,7 @@ mod discovery;
 mod history;
 mod ids;
 mod map;
+mod notices;
 mod parse;
 mod probing;
 mod routing;
@@ -32,6 +33,7 @@ use self::{
     commands::Commands,
     history::Moment,
     ids::{CommandNumber, Witness},
+    notices::ShardPush,
     routing::Answer,
     server::{Purpose, Server},
 };
@@ -305,7 +307,8 @@ impl Cluster {
     }
 
     /// Returns `true` if a master has been disconnected or replaced since the last call, so that it
-    /// may have lost locks. The caller must process the buffered [`replies`](Self::replies) first.
+    /// may have lost locks, or if notices may have been lost. The caller must process the buffered
+    /// [`replies`](Self::replies) first.
     pub fn take_interruption(&mut self) -> bool {
         std::mem::take(&mut self.is_interrupted)
     }
@@ -402,13 +405,22 @@ impl Cluster {
                 server.error = None;
                 self.handle_ready(now, id);
             }
-            Input::Push(push) => self.commands.forward_push(push.raw(), &mut self.replies),
+            Input::Push(push) => match ShardPush::parse(push) {
+                Some(push) => self.handle_shard_push(now, id, push),
+                None => self.commands.forward_push(push.raw(), &mut self.replies),
+            },
             Input::Reply { entry: None, .. } => {
                 server.connection.pop(now);
                 return Err(ProtocolError::Unasked.into());
             }
             Input::Reply { reply, entry: Some(entry), handshake } => match entry.purpose {
                 Purpose::Discard => server.complete_oldest(now),
+                Purpose::Subscribe => {
+                    let is_lasting =
+                        [&b"-ERR"[..], b"-NOPERM"].iter().any(|it| reply.raw().starts_with(it));
+                    server.complete_oldest(now);
+                    self.subscription_failed(now, id, is_lasting);
+                }
                 Purpose::Probe(step) => {
                     server.probe.findings.read(step, reply, handshake)?;
                     server.complete_oldest(now);

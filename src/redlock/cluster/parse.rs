@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use crate::redlock::{kind::script::Script, util::hash_slot::slot_of};
+use crate::redlock::{kind::script::Script, util::hash_slot::slot_of, wire::queue::Ticket};
 
 /// One command, split into its name and arguments.
 #[derive(Debug)]
@@ -74,6 +74,26 @@ impl<'a> ParsedCommand<'a> {
         }
     }
 
+    /// Returns the arguments of a script call that follow its keys.
+    fn script_args(&self) -> &[&'a [u8]] {
+        self.args.get(3 + self.keys().len()..).unwrap_or_default()
+    }
+
+    /// Returns the ID of the locker, if the command adds or refreshes its entry in a wait queue.
+    pub(super) fn joiner(&self) -> Option<u64> {
+        let [b"join" | b"claim", ticket, _, _, b"pull", ..] = self.script_args() else {
+            return None;
+        };
+        Some(Ticket::parse(std::str::from_utf8(ticket).ok()?)?.locker)
+    }
+
+    /// Returns the words of a command that has a [`joiner`](Self::joiner), with another `wake`.
+    pub(super) fn with_wake(mut self, wake: &'a [u8]) -> SmallVec<[&'a [u8]; 12]> {
+        let index = self.args.len() - self.script_args().len() + WAKE_ARG;
+        self.args[index] = wake;
+        self.args
+    }
+
     /// Returns the destination that follows from the command's keys.
     pub(super) fn target(&self) -> Target {
         let mut slots = self.keys().iter().map(|key| slot_of(key));
@@ -104,8 +124,9 @@ impl<'a> ParsedCommand<'a> {
     pub(super) fn effect(&self) -> Effect {
         match self.args[..] {
             [b"EVAL" | b"EVALSHA", script, ..] => match Script::named(script) {
+                // Only the reply to an offer can be a grant to the caller.
+                Some(Script::Queue) if self.script_args().len() > TERMS_ARG => Effect::Acquires,
                 Some(
-                    // Cluster nodes get no offers, so the queue script grants nothing there.
                     Script::Queue
                     | Script::Align
                     | Script::Release
@@ -156,6 +177,10 @@ fn digits(text: &[u8]) -> Option<usize> {
 }
 
 const LINE_END: usize = 2;
+
+/// The indices of two arguments of `lua/queue.lua`.
+const WAKE_ARG: usize = 4;
+const TERMS_ARG: usize = 8;
 
 #[cfg(test)]
 mod tests {

@@ -150,6 +150,7 @@ impl Cluster {
                 None => self.not_sent(now, number, &reason),
             };
         }
+        let channel = self.commands.get(number).joiner.and_then(|it| self.subscribe(now, to, it));
         let server = &mut self.servers[to.index()];
         if route.importer.is_some() {
             server.send(now, Purpose::Discard, &[b"ASKING"]);
@@ -159,7 +160,10 @@ impl Cluster {
         } else if self.commands.get(number).is_tracked {
             server.send(now, Purpose::Discard, TRACK_NEXT);
         }
-        server.send_encoded(now, Purpose::Command(number), self.commands.bytes(number));
+        match channel {
+            Some(channel) => self.send_join(now, to, number, channel),
+            None => server.send_encoded(now, Purpose::Command(number), self.commands.bytes(number)),
+        }
         self.commands.get(number).status = Status::Sent(route);
     }
 

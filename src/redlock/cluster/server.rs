@@ -11,6 +11,7 @@ use bytes::BytesMut;
 use super::{
     history::History,
     ids::{CommandNumber, ServerId},
+    notices::Channel,
     probing::Probe,
 };
 use crate::{
@@ -65,6 +66,7 @@ pub(super) struct Server {
     pub(super) is_stalled: bool,
     pub(super) history: History,
     pub(super) probe: Probe,
+    pub(super) channel: Channel,
     pub(super) survey: Option<Survey>,
     /// When this server was last asked for its slot map in order to update its slot record.
     pub(super) surveyed_at: Option<Time>,
@@ -105,6 +107,8 @@ pub(super) enum Purpose {
     Map(Time),
     /// One command of a probe.
     Probe(Step),
+    /// `SSUBSCRIBE`, which has a reply only if it fails.
+    Subscribe,
 }
 
 /// An entry in a server's queue of unanswered commands.
@@ -137,6 +141,7 @@ impl Server {
             is_stalled: false,
             history: History::default(),
             probe: Probe::default(),
+            channel: Channel::None,
             survey: None,
             surveyed_at: None,
             active_at: Time::from_nanos(0),
@@ -328,7 +333,7 @@ impl Server {
     pub(super) fn reset(&mut self, now: Time) {
         let delay = self.connection.backoff_mut().jittered_delay(now);
         self.connection.close(now.after(delay));
-        self.disconnected_at = now;
+        (self.disconnected_at, self.channel) = (now, Channel::None);
         (self.has_master_handshake, self.is_stalled) = (false, false);
         (self.probe, self.survey, self.surveyed_at) = (Probe::default(), None, None);
     }

@@ -281,6 +281,9 @@ impl Engine {
             attempt,
         };
         self.emit(Event::Acquired { request: by, grant });
+        if is_queue_grant {
+            self.waiting().offer_completed(by);
+        }
         self.end_request(now, by, Some(id));
     }
 

@@ -170,7 +170,6 @@ impl Engine {
             }
         }
         if was_ready {
-            self.withdraw_offers_on(now, node);
             self.watches.disconnected(node);
             self.handle_interruption(now, node);
             self.inquiries.disconnected(now, node);
@@ -179,9 +178,14 @@ impl Engine {
     }
 
     /// Reports that a server of `node` may have been restarted or replaced. Its earlier grants then
-    /// justify no handoff. A disconnect implies this, so only a cluster's driver needs to call it.
+    /// justify no handoff, and its notices may have been lost. A disconnect implies this, so only a
+    /// cluster's driver needs to call it.
     #[cold]
     pub fn handle_interruption(&mut self, now: Time, node: NodeId) {
+        if self.is_ready(node) {
+            self.waiting().node_connected(now, node);
+        }
+        self.withdraw_offers_on(now, node);
         self.leases.iter_mut().for_each(|lease| lease.record_interruption(node));
         self.settle_watchers(now, None);
     }
@@ -219,6 +223,11 @@ impl Engine {
         if is_outage || self.lookups.iter().any(Option::is_some) {
             attempt.votes = self.nodes().zip(attempt.votes.iter()).map(explain).collect();
         }
+    }
+
+    /// Takes the latest error of the wait queue's script on any node, if there is a new one.
+    pub fn poll_queue_error(&mut self) -> Option<(NodeId, NodeError)> {
+        self.nodes().find_map(|node| Some((node, self.session(node).queue_errors.untraced.take()?)))
     }
 
     /// Takes the round-trip time of `node`, if one was measured since the last call.

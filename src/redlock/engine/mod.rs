@@ -320,6 +320,7 @@ impl Engine {
             node.evicts = session.identity().evicts;
             node.restarts = self.quarantines.restarts_seen(id);
             node.missing_rights = session.denied_permissions().map(|it| it.rule().into()).collect();
+            node.queue_errors = session.queue_errors.count;
             node.login_error = session.login_error().cloned();
             node.last_error = session.disconnect_reason().cloned();
         }

@@ -9,11 +9,11 @@ use super::{Engine, Event};
 use crate::{
     redlock::{
         connection::session::{Caller, WaitQuery},
-        kind::exclusive,
+        kind::LockKind,
         lease::{Lease, Ownership, Phase},
         util::{LeaseId, NodeId, NodeSet, RequestId},
         wait::{Step, fresh_for},
-        wire::queue::{Answer, Message, Notice, Ticket},
+        wire::queue::{Answer, Granted, Message, Notice, Ticket},
     },
     types::{Time, Token, Ttl},
 };
@@ -23,9 +23,9 @@ use crate::{
 pub(super) struct Offers {
     /// The lease of each offered token, for as long as that lease exists.
     leases: BTreeMap<Box<str>, LeaseId>,
-    /// The latest offered tokens that were released, each with the end of its minimum hold time. A
-    /// node can still grant one, if the command that removes it from the queue was lost.
-    released: VecDeque<(Token, Time)>,
+    /// The latest offered tokens that were released, each with its kind and the end of its minimum
+    /// hold time. A node can still grant one, if the command that removes it from the queue was lost.
+    released: VecDeque<(Token, (LockKind, Time))>,
     /// The longest node timeout of any request. It applies to commands that clean up after a
     /// request that has ended.
     node_timeout: Duration,
@@ -43,16 +43,16 @@ impl Offers {
 
     /// Records that `token` is being released, so that nobody relies on it any longer. Its key
     /// must stay until `keep_until`.
-    pub(super) fn release(&mut self, token: Token, keep_until: Time) {
+    pub(super) fn release(&mut self, token: Token, kind: LockKind, keep_until: Time) {
         if self.released.len() == REMEMBERED_MAX {
             self.released.pop_front();
         }
-        self.released.push_back((token, keep_until));
+        self.released.push_back((token, (kind, keep_until)));
     }
 
-    /// Returns the end of the minimum hold time of `token`, if it was released recently.
-    fn released_until(&self, token: &Token) -> Option<Time> {
-        self.released.iter().rev().find(|(other, _)| other == token).map(|(_, until)| *until)
+    /// Returns the kind of `token` and the end of its minimum hold time, if it was released recently.
+    fn released(&self, token: &Token) -> Option<(LockKind, Time)> {
+        self.released.iter().rev().find(|(other, _)| other == token).map(|(_, release)| *release)
     }
 }
 
@@ -118,6 +118,22 @@ impl Engine {
         self.check(now, id, Step::Offer);
     }
 
+    /// Replaces the offer of `token`, unless a quorum has granted it.
+    fn replace_token(&mut self, now: Time, token: &Token) {
+        let lease = self.offer_lease(token).and_then(|id| self.leases.get(id));
+        if let Some(Phase::Offered { request }) = lease.map(Lease::phase) {
+            self.replace_offer(now, request);
+        }
+    }
+
+    /// Leaves the entries and the offer of request `id` to the next local waiter, if that can use them.
+    pub(super) fn bequeath_place(&mut self, now: Time, id: RequestId) -> Option<()> {
+        let heir = self.waiting().bequeath_entries(now, id)?;
+        let offer = self.requests.get_mut(id)?.replace_offer(None)?;
+        self.requests.get_mut(heir)?.replace_offer(Some(offer));
+        self.leases.get_mut(offer).map(|lease| lease.pass_offer(heir))
+    }
+
     /// Withdraws every open offer that was sent to `node`, whose connection has closed. A command
     /// that was lost with the connection may still store the offer, and a grant may have been lost.
     pub(super) fn withdraw_offers_on(&mut self, now: Time, node: NodeId) {
@@ -172,15 +188,20 @@ impl Engine {
             }
             // The node has not seen this round, which may have been the first.
             (Answer::NoScript, Some(_)) => return self.replace_offer(now, query.request),
+            // A router refuses offers during a migration or a quarantine. A plain join keeps the place.
+            (Answer::Failed, Some(_)) if self.sessions[node.index()].is_cluster() => {
+                self.waiting().offer_failed(query.request);
+                return self.replace_offer(now, query.request);
+            }
             _ => {}
         }
-        if let Answer::Notice { notice: Notice::Grant { token, round, count }, .. } = answer {
+        if let Answer::Notice { notice: Notice::Grant(grant), .. } = answer {
             // The waiter must know of the grant before it plans its next step.
             if offer.is_some() && is_current {
                 self.waiting().offer_granted(now, query.request, node);
             }
             self.waiting().answer_received(now, node, query, answer);
-            return self.handle_offer_grant(now, node, token, (round, count), true);
+            return self.handle_offer_grant(now, node, grant, true);
         }
         self.waiting().answer_received(now, node, query, answer);
     }
@@ -197,21 +218,19 @@ impl Engine {
     pub(super) fn handle_message(&mut self, now: Time, node: NodeId, message: &Message) {
         let (key, ticket) = (&*message.key, message.ticket);
         match message.notice {
-            Notice::Grant { token, round, count } => {
+            Notice::Grant(grant @ Granted { token, .. }) => {
+                self.session(node).update_marker(now, key, message.notice);
                 let lease = self.offer_lease(&token).and_then(|id| self.leases.get(id));
                 let releasing = lease.filter(|it| matches!(it.phase(), Phase::Releasing { .. }));
-                let released = self.offers.released_until(&token);
-                if let Some(keep_until) = released.or_else(|| releasing.map(Lease::keep_until)) {
-                    return self.release_orphan(now, node, key, token, keep_until);
-                }
-                self.handle_offer_grant(now, node, token, (round, count), false);
-            }
-            Notice::Yield { token } => {
-                let lease = self.offer_lease(&token).and_then(|id| self.leases.get(id));
-                if let Some(Phase::Offered { request }) = lease.map(|lease| lease.phase()) {
-                    self.replace_offer(now, request);
+                let releasing = releasing.map(|lease| (lease.kind(), lease.keep_until()));
+                match self.offers.released(&token).or(releasing) {
+                    Some(release) => self.release_orphan(now, node, key, token, release),
+                    None if message.is_trusted => self.handle_offer_grant(now, node, grant, false),
+                    // The router collects the missing evidence for the reply to a new offer.
+                    None => self.replace_token(now, &token),
                 }
             }
+            Notice::Yield { token } => self.replace_token(now, &token),
             // A try that leads a tie retries on its own schedule, so it ignores the notice.
             Notice::Place(_) if self.is_leading_tie(ticket) => {}
             // An entry without a waiter was left behind by a winner or by a lost command.
@@ -230,15 +249,8 @@ impl Engine {
 
     /// Counts a grant of the offered `token` by `node`, and completes the request if a quorum has
     /// granted it.
-    fn handle_offer_grant(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        token: Token,
-        grant: (u32, u64),
-        is_reply: bool,
-    ) {
-        let Some(id) = self.offer_lease(&token) else {
+    fn handle_offer_grant(&mut self, now: Time, node: NodeId, grant: Granted, is_reply: bool) {
+        let Some(id) = self.offer_lease(&grant.token) else {
             return;
         };
         let may_vote = self.quarantines.remaining(now, node, self.keys_of(id)).is_none();
@@ -246,6 +258,9 @@ impl Engine {
             return;
         };
         let counts = may_vote && lease.record_offer_grant(node, grant, is_reply);
+        if counts {
+            lease.record_offered_permit(now, node, grant, self.quorum, &self.settings);
+        }
         let Phase::Offered { request: by } = lease.phase() else {
             return self.settle(now, id);
         };
@@ -277,12 +292,12 @@ impl Engine {
         node: NodeId,
         key: &[u8],
         token: Token,
-        keep_until: Time,
+        (kind, keep_until): (LockKind, Time),
     ) {
         let Some(resource) = key.strip_prefix(&*self.settings.key_prefix) else {
             return;
         };
-        let (kind, node_timeout) = (exclusive::KIND, self.offers.node_timeout);
+        let node_timeout = self.offers.node_timeout;
         let id = self
             .recover(now, Ownership { kind, resource, token, node_timeout, min_hold: Ttl::NONE });
         if let Some(lease) = self.leases.get_mut(id) {

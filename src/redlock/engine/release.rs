@@ -89,7 +89,7 @@ impl Engine {
         }
         // A lost lock may have come from an offer, which a node can still grant.
         if self.leases.get(id).is_some_and(Lease::is_recovered) {
-            self.offers.release(owner.token, now);
+            self.offers.release(owner.token, owner.kind, now);
             for holder in self.waiting().holders_of(id) {
                 if self.leases.get(holder).is_some_and(|lease| *lease.token() == owner.token) {
                     self.forbid_reuse(holder);
@@ -231,7 +231,7 @@ impl Engine {
         };
         lease.give_up(reported);
         if lease.is_offer() {
-            self.offers.release(*lease.token(), lease.keep_until());
+            self.offers.release(*lease.token(), lease.kind(), lease.keep_until());
             if was_held {
                 self.leave_queue(now, id);
             }

@@ -181,7 +181,7 @@ impl Engine {
         if let Some(lease) = request.take_lease() {
             self.abandon_attempt(now, lease);
         } else if !request.kind().is_exclusive() {
-            self.waiting().bequeath_entries(now, successor);
+            self.bequeath_place(now, successor);
         }
         self.grant(now, id, successor, attempt, false);
         self.settle(now, id);

@@ -30,19 +30,12 @@ pub enum Script {
     RepairListed,
 }
 
-/// The one implementation of the wait queue's rules, which two scripts contain.
-macro_rules! queue_rules {
-    () => {
-        lua!("parts/expiry" "parts/run" "parts/count" "parts/list" "parts/waiters" "parts/tail" "parts/notices" "queue")
-    };
-}
-
-const QUEUE: &str = assembled!(concat!(lua!("queue_start"), queue_rules!()));
+const QUEUE: &str = assembled!(lua!("queue_start" "queue"));
 
 const BATCH: &str = assembled!(concat!(
     lua!("serve_start"),
     "local function run_queue(KEYS, ARGV, stored)\n",
-    queue_rules!(),
+    lua!("queue"),
     "end\n",
     lua!("serve" "batch")
 ));

@@ -31,27 +31,33 @@ macro_rules! parts {
 }
 
 /// The line that includes each part, and the part's source.
-const PARTS: &[(&str, &str)] =
-    parts!("parts/count" "parts/expiry" "parts/list" "parts/raise" "parts/run" "parts/vacant");
+const PARTS: &[(&str, &str)] = parts!(
+    "parts/count" "parts/entries" "parts/expiry" "parts/handoff" "parts/holders" "parts/list"
+    "parts/notices" "parts/raise" "parts/run" "parts/tail" "parts/vacant"
+);
 
 /// Inserts the parts that `source` includes. Returns the first `N` bytes of the result, and its
 /// whole length. An unknown part fails the build.
-pub(super) const fn expand<const N: usize>(mut source: &[u8]) -> ([u8; N], usize) {
-    let (mut out, mut len) = ([0; N], 0);
-    while let [first, ..] = source {
-        let (mut text, rest) = match *first == b'-' && starts_with(source, b"-- include ") {
-            true => part(source),
-            false => source.split_at(1),
-        };
-        while let [byte, tail @ ..] = text {
-            if len < N {
-                out[len] = *byte;
-            }
-            (text, len) = (tail, len + 1);
-        }
-        source = rest;
-    }
+pub(super) const fn expand<const N: usize>(source: &[u8]) -> ([u8; N], usize) {
+    let mut out = [0; N];
+    let len = append(&mut out, 0, source);
     (out, len)
+}
+
+/// Expands `source` into `out` from the offset `len` on, and returns the offset at which it ends.
+const fn append<const N: usize>(out: &mut [u8; N], mut len: usize, mut source: &[u8]) -> usize {
+    while let [byte, rest @ ..] = source {
+        if *byte == b'-' && starts_with(source, b"-- include ") {
+            let (text, rest) = part(source);
+            (len, source) = (append(out, len, text), rest);
+            continue;
+        }
+        if len < N {
+            out[len] = *byte;
+        }
+        (len, source) = (len + 1, rest);
+    }
+    len
 }
 
 /// Returns the part that the first line of `source` includes, and the lines after that one.

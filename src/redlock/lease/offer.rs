@@ -9,12 +9,13 @@ use super::{Lease, Phase};
 use crate::{
     error::Vote,
     redlock::{
+        kind::semaphore::Listing,
         quorum::Quorum,
         request::Request,
         rules::Offering,
         settings::Settings,
         util::{NodeId, NodeSet, RequestId},
-        wire::queue::{Offer, Ticket},
+        wire::queue::{Granted, Offer, Ticket},
     },
     types::{Time, valid_until},
 };
@@ -35,6 +36,11 @@ impl Lease {
         self.phase = Phase::Offered { request };
         let (offering, acknowledged) = (Offering::new(now), NodeSet::default());
         self.offered = Some(Box::new(Offered { ticket, offering, acknowledged }));
+    }
+
+    /// Makes the open offer that of `request`, which has inherited its place in the queues.
+    pub fn pass_offer(&mut self, request: RequestId) {
+        self.phase = Phase::Offered { request };
     }
 
     /// Returns `true` if the token was offered to the wait queue, in whatever phase the lease is
@@ -94,7 +100,7 @@ impl Lease {
     pub fn record_offer_grant(
         &mut self,
         node: NodeId,
-        (round, count): (u32, u64),
+        Granted { round, count, .. }: Granted,
         is_reply: bool,
     ) -> bool {
         let is_fenced = self.is_fenced();
@@ -112,6 +118,28 @@ impl Lease {
             self.record_claim(node, Vote::Granted);
         }
         counts
+    }
+
+    /// Applies a semaphore's admission rule to a `grant` that counts, as to the reply to an acquire.
+    ///
+    /// A grant does not name the other holders, so only the confirmation round can count them. A
+    /// single node has counted them itself.
+    pub fn record_offered_permit(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        grant: Granted,
+        quorum: Quorum,
+        settings: &Settings,
+    ) {
+        let started = self.offering().and_then(Offering::started);
+        if let Some(started) = started.filter(|_| self.kind().has_admission_rule()) {
+            let until = valid_until(started, self.assured_ttl(node, 0), settings.drift);
+            self.kind.admission().record_entry(now, node, until);
+            if !grant.has_rivals || settings.names.len() == 1 {
+                self.record_holders(node, Listing::default(), quorum);
+            }
+        }
     }
 
     /// Moves an offer that a quorum has granted to [`Phase::Claiming`], where it is settled like

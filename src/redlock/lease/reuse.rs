@@ -116,8 +116,12 @@ impl Lease {
     /// Returns `true` if this host is as good as a new acquire for the reader `next`, which has the
     /// same terms.
     pub(crate) fn admits(&self, next: &Request, facts: &ReuseFacts<'_>) -> bool {
-        let (spec, granted_at) = (next.spec(), self.acquired_at().after(self.round_trip()));
-        let whole = spec.ttl.validity(facts.settings.drift).saturating_sub(self.round_trip());
+        let elapsed = match self.is_offer() {
+            true => self.held_since().since(self.acquired_at()),
+            false => self.round_trip(),
+        };
+        let (spec, granted_at) = (next.spec(), self.acquired_at().after(elapsed));
+        let whole = spec.ttl.validity(facts.settings.drift).saturating_sub(elapsed);
         let least = spec.min_validity.max(least_validity(whole, false));
         self.phase.is_held()
             && next.requested_at() <= granted_at.after(JOIN_WINDOW)

@@ -264,9 +264,9 @@ impl Waiting<'_> {
             self.record_obstacle(query.request, Obstacle::Holder(None));
         }
         self.adapt_to_load(now, query.request);
-        let waiter = self.waiter(query.request);
+        let (request, waiter) = self.parts(query.request);
         if waiter.timers.is_running(Timer::Yield, now) {
-            waiter.timers.advance(Timer::Yield, now.after(waiter.patience()));
+            waiter.timers.advance(Timer::Yield, now.after(waiter.yield_after(request)));
         }
         true
     }

@@ -15,7 +15,6 @@ use super::{
 use crate::{
     redlock::{
         keys::{Company, Position, Release, Standing},
-        lease::Lease,
         request::Obstacle,
         util::{LeaseId, NodeSet, RequestId},
     },
@@ -30,7 +29,7 @@ impl Waiting<'_> {
         if request.spec().deadline.is_none() {
             return Step::Attempt;
         }
-        let (delay, is_plain) = (request.spec().initial_delay, request.kind().is_plain());
+        let delay = request.spec().initial_delay;
         let waiter = self.waiters.by_request.at(id.slot());
         *waiter = Waiter::default();
         if !delay.is_zero() {
@@ -39,13 +38,15 @@ impl Waiting<'_> {
         }
         let entry = self.waiters.keys.open(request.kind(), request.key());
         // On a contended lock, a plain acquire would only be refused or split the votes.
-        let may_offer = is_plain && entry.is_contended(now);
+        let is_contended = entry.is_contended(now);
         let standing = entry.take_standing(now);
         waiter.membership.reserve_for = standing.reserve_for;
         waiter.timers.set(Timer::Reserve, standing.reserved_until);
         match self.join_locally(id, standing.rank) {
             false => Step::Wait,
-            true if may_offer && !self.is_held_here(id) => self.enter_queue(now, id).0,
+            true if is_contended && self.can_offer(id) && !self.is_held_here(id) => {
+                self.enter_queue(now, id).0
+            }
             true => Step::Attempt,
         }
     }
@@ -130,11 +131,7 @@ impl Waiting<'_> {
         if let Some(joined_at) = membership.joined_at.filter(|_| lease.is_some()) {
             self.stats.queue_waits.add(now.since(joined_at));
         }
-        // If the lock came from this request's offer, each grant has removed the request's entry on
-        // that node. The remaining entries stay, so that their nodes still grant the token.
-        if lease.and_then(Lease::ticket).is_none_or(|ticket| Some(ticket) != membership.ticket) {
-            self.occupy(now, id, 0..0);
-        }
+        self.occupy(now, id, 0..0);
         let request = waiting(self.requests, id);
         self.waiters.set_listening(id, request, false);
         let entry = self.waiters.keys.open(request.kind(), request.key());

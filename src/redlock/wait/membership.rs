@@ -36,7 +36,7 @@ pub(super) struct Membership {
     pub(super) reserve_for: Duration,
 }
 
-/// Whether a request for a plain exclusive lock offers a token.
+/// Whether a request for one key offers a token.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Offers {
     #[default]
@@ -203,14 +203,22 @@ impl Waiting<'_> {
     /// Returns `true` if the nodes can grant the lock of request `id` on its behalf, and no such
     /// grant has failed.
     ///
-    /// A grant from a cluster server needs evidence that the server still owns the slot, which the
-    /// router collects only for the replies to lock commands.
+    /// Only the first of a key's local requests waits at the nodes. In cluster mode, a grant needs the
+    /// evidence that a router collects.
     pub(super) fn can_offer(&mut self, id: RequestId) -> bool {
-        let (request, waiter) = self.parts(id);
-        request.kind().is_plain()
+        let request = waiting(self.requests, id);
+        let entry = self.waiters.keys.get(request.kind(), request.key());
+        request.has_one_key()
             && request.spec().token.is_none()
-            && waiter.membership.offers != Offers::Failed
-            && !self.sessions.iter().any(|session| session.identity().is_cluster_mode)
+            && !entry.is_some_and(|entry| entry.is_surplus(id))
+            && self.sessions.iter().all(|it| it.is_cluster() || !it.identity().is_cluster_mode)
+            && self.waiter(id).membership.offers != Offers::Failed
+    }
+
+    /// Records that the offer of request `id` has become its lock. Each grant has removed the entry
+    /// on that node. The lease takes over the others, so that their nodes still grant the token.
+    pub(crate) fn offer_completed(&mut self, id: RequestId) {
+        self.waiter(id).membership.keys = 0..0;
     }
 
     /// Records that a grant of the offer of request `id` did not count.

@@ -9,8 +9,8 @@
 //! queue (`lua/queue.lua`), with a ticket that ranks it the same on all nodes. When its turn comes,
 //! it gets the lock in one of two ways:
 //!
-//! - **Offer.** A waiter for a plain exclusive lock includes a token, which the nodes grant to it
-//!   as part of the previous holder's release.
+//! - **Offer.** A waiter for one key includes a token, which the nodes grant to it as part of the
+//!   release that makes room.
 //! - **Claim.** Any other waiter is called, while the nodes briefly reserve the lock. It then sends
 //!   a claim and an ordinary acquire.
 //!

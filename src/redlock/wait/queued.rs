@@ -15,7 +15,8 @@ use super::{
 use crate::{
     redlock::{
         connection::session::{Caller, WaitQuery},
-        request::Spec,
+        kind::Sharing,
+        request::{Request, Spec},
         settings::Settings,
         util::{NodeId, RequestId},
         wire::{
@@ -51,8 +52,14 @@ impl Queued {
     /// The lock is idle while the queue waits for a polling waiter, so that waiter polls faster
     /// while the queue moves. It never waits longer than the `delay` of its retry policy, or so long
     /// that a call could lapse.
+    ///
+    /// A waiter that has only key tracking hears of every handoff. Far from the front, it reacts at
+    /// the same pace.
     fn adjust_polling(&mut self, now: Time, place: Place, pace: &Pace, delay: Duration) {
-        let longest = delay.min(CALL / 2);
+        let is_far_back = u32::from(place.position) >= NEAR_FRONT
+            && !place.is_subscribed
+            && self.survey.views().any(|view| view.tracking != Tracking::Unavailable);
+        let longest = if is_far_back { CALL / 2 } else { delay.min(CALL / 2) };
         let (previous, last) = self.progress.unwrap_or((0, longest));
         let (position, moved) =
             (u32::from(place.position), previous.saturating_sub(place.position));
@@ -60,12 +67,16 @@ impl Queued {
         let is_moving = previous != place.position || place.state == queue::State::Reserved;
         let interval = match moved {
             _ if is_moving && position < NEAR_FRONT => shortest,
+            0 if is_far_back => shortest,
             0 => last * 2,
             // At the observed speed, this is half of the remaining wait.
             moved => shortest.max(last * position / u32::from(moved) / 2),
         };
         self.progress = Some((place.position, interval.min(longest)));
         self.survey.poll_at = now.after(interval.min(longest));
+        if is_far_back {
+            self.survey.quiet_until = self.survey.quiet_until.max(self.survey.poll_at);
+        }
     }
 }
 
@@ -156,7 +167,7 @@ impl Waiting<'_> {
                 waiter.keep_entry(place);
                 Status::Taken { place, at: now }
             }
-            Answer::Notice { notice: Notice::Grant { .. }, .. } => Status::Open,
+            Answer::Notice { notice: Notice::Grant(_), .. } => Status::Open,
             Answer::Notice { .. } => Status::Unknown,
             Answer::NoScript => {
                 self.refresh_by(id, now);
@@ -245,7 +256,7 @@ impl Waiting<'_> {
             // Until a quorum has replied, the known round trip may be that of a nearby minority.
             let patience = match survey.replies < needed {
                 true => waiter.patience().max(request.spec().node_timeout),
-                false => waiter.patience(),
+                false => waiter.yield_after(request),
             };
             waiter.timers.advance(Timer::Yield, now.after(patience));
             self.plan(now, id);
@@ -254,6 +265,17 @@ impl Waiting<'_> {
 }
 
 impl Waiter {
+    /// Returns how long the waiter keeps a minority of grants.
+    ///
+    /// A reader's entry is in no other reader's way, and many readers can make one node lag behind
+    /// another. Giving up early would only add to that load.
+    pub(super) fn yield_after(&self, request: &Request) -> Duration {
+        match request.kind().sharing() {
+            Sharing::Readers => self.patience().max(request.spec().node_timeout),
+            Sharing::None | Sharing::Permits => self.patience(),
+        }
+    }
+
     /// Schedules another join if `place` is at the front of the queue, behind a list of holders.
     /// The waiter's entry lapses without that join, so later news must not postpone it.
     fn keep_entry(&mut self, place: Place) {

@@ -42,15 +42,18 @@ impl Waiters {
 impl Waiting<'_> {
     /// Leaves the entries of request `id` in the nodes' queues to the next local waiter, because
     /// `id` is about to get a permit or a slot by a handoff. The handoff then needs no command.
-    pub(crate) fn bequeath_entries(&mut self, now: Time, id: RequestId) {
+    /// Returns that waiter.
+    pub(crate) fn bequeath_entries(&mut self, now: Time, id: RequestId) -> Option<RequestId> {
         let request = waiting(self.requests, id);
         if !matches!(self.waiters.by_request.at(id.slot()).state, State::Queued(_)) {
-            return;
+            return None;
         }
         let entry = self.waiters.keys.open(request.kind(), request.key());
-        let Some(heir) = entry.next_alike().filter(|_| request.is_idle()) else {
-            return;
-        };
+        let heir = entry.next_alike().filter(|_| request.is_idle())?;
+        let terms = |request: &Request| (request.spec().ttl, request.spec().fencing);
+        if request.offer().is_some() && terms(request) != terms(waiting(self.requests, heir)) {
+            return None;
+        }
         entry.activate_next();
         self.waiters.set_listening(id, request, false);
         self.waiters.set_listening(heir, request, true);
@@ -69,5 +72,6 @@ impl Waiting<'_> {
         *self.waiter(id) = old;
         self.record_obstacle(heir, Obstacle::Holder(None));
         self.plan(now, heir);
+        Some(heir)
     }
 }

@@ -101,6 +101,14 @@ pub const FAST_HANDOFF: Feature = Feature {
     without: "A lock takes longer to reach the next waiter, and a dead waiter delays the queue.",
 };
 
+/// The same for a cluster, which needs shard channels.
+pub const SHARD_HANDOFF: Feature = Feature {
+    name: "fast handoff in cluster mode (Redis 7, Valkey)",
+    scope: Scope::Version,
+    needs: &[P::Spublish, P::Ssubscribe, P::WakeChannels],
+    without: FAST_HANDOFF.without,
+};
+
 /// The permission with which a holder reads its lock and the lock's wait queue.
 pub const WATCHING: Feature = Feature {
     name: "wanted signal and lease cache",
@@ -121,7 +129,7 @@ pub const LONG_QUEUES: Feature = Feature {
 /// previous holder and not the waiter.
 const FENCED_HANDOFF: Feature = Feature {
     name: "fast handoff of fenced locks",
-    scope: Scope::Standalone,
+    scope: Scope::All,
     needs: FENCING.needs,
     without: "A lock that this user releases takes longer to reach a fenced waiter.",
 };
@@ -262,6 +270,7 @@ pub const FEATURES: &[Feature] = &[
         needs: &[P::Subscribe, P::SwitchMasterChannel],
         without: "A failover is detected by the next poll of the sentinels.",
     },
+    SHARD_HANDOFF,
     Feature {
         name: "library name (Redis 7.2, Valkey)",
         scope: Scope::Version,
@@ -321,6 +330,8 @@ pub enum Permission {
     SentinelAddress,
     SentinelMaster,
     Set,
+    Spublish,
+    Ssubscribe,
     Subscribe,
     SwitchMasterChannel,
     Time,
@@ -399,6 +410,8 @@ permissions! {
     Select "+select" [],
     SentinelAddress "+sentinel|get-master-addr-by-name" [],
     SentinelMaster "+sentinel|master" [],
+    Spublish "+spublish" [],
+    Ssubscribe "+ssubscribe" [],
     Subscribe "+subscribe" [],
     SwitchMasterChannel "&+switch-master" [],
     WakeChannels "&quorlock:wake:*" [],
@@ -651,11 +664,21 @@ mod tests {
     fn queue_script_calls_only_commands_of_its_features() {
         let source = Script::Queue.source();
         // The counter is advanced inside Lua's `pcall`, so the commands of its three parts are optional.
-        assert!(source.contains("pcall(count,") && source.matches("count(").count() == 1);
-        let (start, rest) = source.split_once("local function clock_micros(").unwrap();
-        let required = [start, rest.split_once("local function clock(").unwrap().1].concat();
+        assert!(
+            source.contains("pcall(advance_counter,")
+                && source.matches("advance_counter(").count() == 1
+        );
+        let (start, rest) = source.split_once("local function advance_counter(").unwrap();
+        let required = [start, rest.split_once("local function grant(").unwrap().1].concat();
         assert_eq!(&calls(&required, "redis.call") - &rules_of([&LOCKS]), rules_of([&WAIT_QUEUE]));
-        let all = rules_of([&LOCKS, &WAIT_QUEUE, &LONG_QUEUES, &FAST_HANDOFF, &FENCED_HANDOFF]);
+        let all = rules_of([
+            &LOCKS,
+            &WAIT_QUEUE,
+            &LONG_QUEUES,
+            &FAST_HANDOFF,
+            &SHARD_HANDOFF,
+            &FENCED_HANDOFF,
+        ]);
         let unlisted = &(&calls(source, "redis.call") | &calls(source, "redis.pcall")) - &all;
         assert!(unlisted.is_empty(), "{unlisted:?}");
         assert_eq!(P::WakeChannels.rule(), format!("&{CHANNEL_PREFIX}*"));

@@ -101,6 +101,10 @@ pub fn ballot(
         (Verb::Adopt | Verb::Extend, ReplyKind::Integer(-2 | -3)) => Some(Ballot::Refused),
         (Verb::Release, ReplyKind::Integer(1)) => Some(Ballot::Granted),
         (Verb::Release, ReplyKind::Integer(5)) if by == Invocation::Serving => Some(Ballot::Wanted),
+        // The release has succeeded, but serving the wait queue has not.
+        (Verb::Release, ReplyKind::Bulk(text)) if by == Invocation::Serving => {
+            text.starts_with(b"batch 1 ").then_some(Ballot::Granted)
+        }
         (Verb::Release, ReplyKind::Integer(0 | -1)) => Some(Ballot::Refused),
         (Verb::Repair, ReplyKind::Integer(4)) => Some(Ballot::Granted),
         (Verb::Repair, ReplyKind::Integer(-4)) => Some(Ballot::Refused),

@@ -63,6 +63,17 @@ pub fn encode(out: &mut impl BufMut, members: &[Member<'_>], run_id: &[u8]) {
     encode::bulk(out, run_id);
 }
 
+/// Returns the error with which a batch or a single release has failed to serve a wait queue.
+pub fn serving_error(reply: Reply<'_>) -> Option<&[u8]> {
+    fields(reply).nth(1)
+}
+
+/// Iterates over the marks and the error in a reply of the form `batch MARKS [ERROR]`.
+fn fields(reply: Reply<'_>) -> impl Iterator<Item = &[u8]> {
+    let text = if let ReplyKind::Bulk(text) = reply.kind() { text } else { b"" };
+    text.strip_prefix(b"batch ").into_iter().flat_map(|it| it.splitn(2, |byte| *byte == b' '))
+}
+
 /// The outcome of a batch for one of its locks.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Outcome {
@@ -97,8 +108,7 @@ impl Results {
                     matches!(error, ServerError::NoScript | ServerError::EvalshaRejected);
                 return Ok(Self::Rejected { lacks_script });
             }
-            ReplyKind::Bulk(text) => text.strip_prefix(b"batch "),
-            _ => None,
+            _ => fields(reply).next(),
         };
         let is_valid =
             |marks: &&[u8]| marks.len() == len && marks.iter().all(|it| b"01?".contains(it));

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `STATE POSITION TTL FLAGS` | The waiter's [`Place`]. |
 //! | `grant TOKEN ROUND COUNT` | The node has written the offered token to the lock's key. |
+//! | `grant TOKEN ROUND COUNT among` | The same, for a permit beside other holders. |
 //! | `yield TOKEN` | An older waiter wants the node that was granted to the token. |
 //! | `left`, `wanted` | The reply to `leave`: whether only a client that does not know the queue waits. |
 //!
@@ -18,6 +19,7 @@ use smallvec::SmallVec;
 
 use super::{
     ballot::digits,
+    cluster::{POSTPONED, RESUMED, router_error},
     command::{Invocation, encode_set_absent},
     resp::{
         decode::{Reply, ReplyKind},
@@ -181,7 +183,7 @@ pub struct Peer<'a> {
 pub fn encode(out: &mut impl BufMut, call: Call<'_>, queue: &[u8], peer: Peer<'_>) {
     let (marker, counter) =
         (suffixed(call.key, CONTENTION_SUFFIX), suffixed(call.key, COUNTER_SUFFIX));
-    // Cluster nodes take no offers, so they need no counter.
+    // In cluster mode the script derives the counter's name.
     let key_count: u8 = match peer.is_cluster_mode {
         true if has_remote_marker(call.key) => 2,
         true => 3,
@@ -233,6 +235,17 @@ pub fn encode_subscribe(out: &mut impl BufMut, locker: u64) {
     command(out, &[b"SUBSCRIBE", &text(format_args!("{CHANNEL_PREFIX}{locker:018}"))]);
 }
 
+/// Iterates over the possible numbers of a shard channel, each with its hash slot. The number is the
+/// channel's hash tag, and must fit into an entry beside a time (`lua/parts/entries.lua`).
+pub fn shard_numbers() -> impl Iterator<Item = (u16, u16)> {
+    (1..900).map(|number: u16| (number, slot_of(Decimal::new(number.into()).as_bytes())))
+}
+
+/// Returns the name of the shard channel `number` of the locker with the ID `locker`.
+pub fn shard_channel(locker: u64, number: u16) -> String {
+    format!("{CHANNEL_PREFIX}{locker:018}{{{number}}}")
+}
+
 /// Appends the command that sets the contention marker of the lock `key`, as the queue script would.
 /// See [`encode_set_absent`] for `checks_key`.
 pub fn encode_set_marker(out: &mut impl BufMut, key: &[u8], checks_key: bool) {
@@ -275,13 +288,7 @@ fn text(arguments: fmt::Arguments<'_>) -> SmallVec<[u8; 64]> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Notice {
     Place(Place),
-    /// The node has granted the lock to `token`, as offered in `round`. `count` is its fencing
-    /// counter, or zero for a lock without fencing.
-    Grant {
-        token: Token,
-        round: u32,
-        count: u64,
-    },
+    Grant(Granted),
     /// An older waiter is queued on a node that has granted the lock to `token`.
     Yield {
         token: Token,
@@ -291,6 +298,17 @@ pub enum Notice {
     Left {
         is_wanted: bool,
     },
+}
+
+/// A node's report that it has granted the lock to `token`, as offered in `round`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Granted {
+    pub token: Token,
+    pub round: u32,
+    /// The node's fencing counter, or zero for a lock without fencing.
+    pub count: u64,
+    /// `true` if the lock is a permit, and the node lists other holders.
+    pub has_rivals: bool,
 }
 
 /// A waiter's place in one node's queue.
@@ -371,12 +389,24 @@ pub fn parse_answer(reply: Reply<'_>) -> Result<Answer, ProtocolError> {
     }
 }
 
+/// Returns the error of the queue script in the reply to a [`Call`], if it has failed on a server.
+pub fn parse_failure(reply: Reply<'_>) -> Option<&[u8]> {
+    let (ReplyKind::Error(text) | ReplyKind::BulkError(text)) = reply.kind() else {
+        return None;
+    };
+    let is_routers =
+        [POSTPONED, RESUMED].contains(&reply.raw()) || router_error::parse(text).is_some();
+    (!is_routers && parse_answer(reply) == Ok(Answer::Failed)).then_some(text)
+}
+
 /// A notice that a node has published for the waiter with `ticket` in the queue of the lock `key`.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Message {
     pub key: Box<[u8]>,
     pub ticket: Ticket,
     pub notice: Notice,
+    /// `false` for a message from a shard channel, unless the cluster's router has vouched for it.
+    pub is_trusted: bool,
 }
 
 /// Returns `true` if `push` confirms a `SUBSCRIBE`. In RESP3 it takes the place of the reply.
@@ -387,14 +417,15 @@ pub fn is_subscribed(push: Reply<'_>) -> bool {
 /// Parses a push as a published notice. Returns `None` for any other push.
 pub fn parse_message(push: Reply<'_>) -> Option<Message> {
     let mut parts = push.children().map(|part| part.kind());
-    let (ReplyKind::Bulk(b"message"), ReplyKind::Bulk(payload)) = (parts.next()?, parts.nth(1)?)
+    let (ReplyKind::Bulk(kind @ (b"message" | b"smessage")), ReplyKind::Bulk(payload)) =
+        (parts.next()?, parts.nth(1)?)
     else {
         return None;
     };
     let end = payload.iter().position(|byte| *byte == b'\n')?;
     let (ticket, notice) = str::from_utf8(&payload[..end]).ok()?.split_once(' ')?;
     let (ticket, notice) = (Ticket::parse(ticket)?, parse_notice(notice)?);
-    Some(Message { key: payload[end + 1..].into(), ticket, notice })
+    Some(Message { key: payload[end + 1..].into(), ticket, notice, is_trusted: kind == b"message" })
 }
 
 fn parse_notice(text: &str) -> Option<Notice> {
@@ -410,8 +441,9 @@ fn parse_notice(text: &str) -> Option<Notice> {
         }
         "grant" => {
             let (token, round, count) = (next()?.parse().ok()?, digits(next()?)?, digits(next()?)?);
+            let has_rivals = next().map_or(Some(false), |it| (it == "among").then_some(true))?;
             let is_valid = count <= FencingToken::COUNT_MAX && next().is_none();
-            return is_valid.then_some(Notice::Grant { token, round, count });
+            return is_valid.then_some(Notice::Grant(Granted { token, round, count, has_rivals }));
         }
         "turn" => State::Turn,
         "reserved" => State::Reserved,
@@ -513,12 +545,17 @@ mod tests {
             ("reserved 999 7 8", Place { position: 999, ..place(State::Reserved, ms(7)) }),
         ];
         let count = FencingToken::COUNT_MAX;
+        let granted = Granted { token, round: 0, count: 0, has_rivals: false };
         let others = [
             ("left", Notice::Left { is_wanted: false }),
             ("wanted", Notice::Left { is_wanted: true }),
             ("yield TOKEN", Notice::Yield { token }),
-            ("grant TOKEN 0 0", Notice::Grant { token, round: 0, count: 0 }),
-            ("grant TOKEN 3 9007199254740991", Notice::Grant { token, round: 3, count }),
+            ("grant TOKEN 0 0", Notice::Grant(granted)),
+            ("grant TOKEN 0 0 among", Notice::Grant(Granted { has_rivals: true, ..granted })),
+            (
+                "grant TOKEN 3 9007199254740991",
+                Notice::Grant(Granted { round: 3, count, ..granted }),
+            ),
         ];
         let places = places.map(|(text, place)| (text, Notice::Place(place)));
         for (text, notice) in places.into_iter().chain(others) {
@@ -540,6 +577,7 @@ mod tests {
             "1 yield TOKEN 1",
             "1 grant TOKEN 1",
             "1 grant TOKEN 1 1 1",
+            "1 grant TOKEN 1 1 among 1",
             "1 grant TOKEN 4294967296 1",
             "1 grant TOKEN 1 9007199254740992",
             "1 free 0 1 0",
@@ -574,9 +612,12 @@ mod tests {
         let key = b"a b\n\xff";
         let payload = [format!("{TICKET} yield {TOKEN}\n").as_bytes(), key].concat();
         let (ticket, token) = (Ticket::parse(TICKET).unwrap(), TOKEN.parse().unwrap());
-        let expected = Message { key: key[..].into(), ticket, notice: Notice::Yield { token } };
-        assert_eq!(decoded(&push(&[b"message", b"c", &payload]), parse_message), Some(expected));
-        assert_eq!(decoded(&push(&[b"smessage", b"c", &payload]), parse_message), None);
+        for (kind, is_trusted) in [(&b"message"[..], true), (b"smessage", false)] {
+            let notice = Notice::Yield { token };
+            let expected = Message { key: key[..].into(), ticket, notice, is_trusted };
+            assert_eq!(decoded(&push(&[kind, b"c", &payload]), parse_message), Some(expected));
+        }
+        assert_eq!(decoded(&push(&[b"pmessage", b"c", &payload]), parse_message), None);
         assert_eq!(decoded(&push(&[b"message", &payload]), parse_message), None);
     }
 

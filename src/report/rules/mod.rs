@@ -520,9 +520,10 @@ fn slow_handoff(node: &NodeReport) -> Option<Finding> {
         return None;
     }
     let (what, remedy) = match (node.cluster, node.tells) {
-        (Some(true), _) => (
-            "in cluster mode, waiters are woken by key tracking instead of pub/sub",
-            "No action is needed. Standalone and Sentinel nodes hand over contended locks faster.",
+        (Some(true), Some(_)) => (
+            "in cluster mode, a fast handoff needs shard channels, which are not available",
+            "If that matters: use redis+cluster:// with Redis 7 or Valkey, and ACL SETUSER USER \
+             +spublish +ssubscribe &quorlock:wake:*",
         ),
         (_, None) => {
             ("waiters poll, because `tracking` is off", "If that matters: turn `tracking` on.")

@@ -4,7 +4,10 @@
 //! The value is a heading (`shared:1` or `permits:1`) followed by one `KIND END SINCE TOKEN LABEL`
 //! line per entry. Times are in milliseconds of the server's clock.
 
-use std::{fmt::Write, time::Duration};
+use std::{
+    fmt::{self, Write},
+    time::Duration,
+};
 
 use crate::types::Time;
 
@@ -112,8 +115,8 @@ impl List {
             ends => ends,
         };
         let mut text = heading.to_owned();
-        for Line { kind, ends, rest, .. } in &self.lines {
-            let _ = write!(text, "\n{kind} {ends} {rest}");
+        for line in &self.lines {
+            let _ = write!(text, "{line}");
         }
         let until = Time::from_nanos(0).after(Duration::from_millis(ends + 1));
         (ends > 0).then(|| (text.into(), until))
@@ -135,7 +138,7 @@ impl Line {
         Self { ends, since, rest: format!("{since} {token_and_label}"), ..self }
     }
 
-    fn read(line: &str) -> Option<Self> {
+    pub(super) fn read(line: &str) -> Option<Self> {
         let (kind, line) = line.split_once(' ')?;
         let (ends, rest) = line.split_once(' ')?;
         let (since, token_and_label) = rest.split_once(' ')?;
@@ -145,6 +148,12 @@ impl Line {
             .to_owned();
         let (ends, since, rest) = (digits(ends)?, digits(since)?, rest.into());
         (!token.is_empty()).then_some(Self { kind, ends, since, token, rest })
+    }
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\n{} {} {}", self.kind, self.ends, self.rest)
     }
 }
 

@@ -1,4 +1,5 @@
-//! A model of `SUBSCRIBE` and `PUBLISH` for RESP3 connections.
+//! A model of `SUBSCRIBE` and `PUBLISH` for RESP3 connections. A channel with a hash tag is a shard
+//! channel.
 
 use super::{bulk, number};
 
@@ -28,7 +29,7 @@ impl PubSub {
         }
         let count = self.subscriptions.iter().filter(|(owner, _)| *owner == connection).count();
         let count = number(count.try_into().expect("the number should be small"));
-        [&b">3\r\n"[..], &bulk("subscribe"), &bulk(channel), &count].concat()
+        [&b">3\r\n"[..], &kind(channel, "subscribe"), &bulk(channel), &count].concat()
     }
 
     /// Ends the subscriptions of a connection that has closed.
@@ -46,7 +47,7 @@ impl PubSub {
         for (connection, _) in self.subscriptions.iter().filter(|(_, name)| name == channel) {
             self.pushes.push((*connection, message(channel, payload)));
         }
-        Some(self.pushes.len() - before + self.patterns)
+        Some(self.pushes.len() - before + if is_shard(channel) { 0 } else { self.patterns })
     }
 
     /// Removes and returns the queued pushes in order, each with the connection that receives it.
@@ -55,8 +56,18 @@ impl PubSub {
     }
 }
 
+fn is_shard(channel: &str) -> bool {
+    channel.ends_with('}')
+}
+
+/// Encodes the first element of a push about `channel`.
+fn kind(channel: &str, name: &str) -> Vec<u8> {
+    if is_shard(channel) { bulk(&format!("s{name}")) } else { bulk(name) }
+}
+
 /// Encodes the push that a subscriber of `channel` receives for a published `payload`.
 pub fn message(channel: &str, payload: &[u8]) -> Vec<u8> {
     let length = format!("${}\r\n", payload.len());
-    [&b">3\r\n"[..], &bulk("message"), &bulk(channel), length.as_bytes(), payload, b"\r\n"].concat()
+    [&b">3\r\n"[..], &kind(channel, "message"), &bulk(channel), length.as_bytes(), payload, b"\r\n"]
+        .concat()
 }

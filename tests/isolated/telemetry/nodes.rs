@@ -80,3 +80,18 @@ fn server_restart_logs_two_events() {
     eventually("it is back", || lines("127.0.0.1", &port) == (1, 1));
     assert!(is_ready(&locker));
 }
+
+#[test]
+fn failing_queue_logs_one_event() {
+    told();
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    servers[0].command(&["SET", "r:wait-queue", "queue:1 broken\n"]).unwrap();
+    (0..3).for_each(|_| locker.lock("r").try_acquire().unwrap().release().unwrap());
+    eventually("all are counted", || locker.stats().unwrap().nodes[0].queue_errors == 3);
+    let events =
+        || find("quorlock.node.queue_failed", "server.port", &servers[0].port().to_string());
+    eventually("it is logged", || !events().is_empty());
+    let [(_, event)] = &events()[..] else { panic!("more than one event") };
+    assert!(event.field("error.message").contains("holds another value"));
+}

@@ -157,12 +157,12 @@ fn queued_requests_are_counted_by_both_lockers() {
     eventually("it is counted", || of("queued_total") == 1.0);
     drop(waiting);
 
-    // A reader is woken by the queue but acquires the lock itself.
-    let held = hold("shared");
-    let waiting = locker.lock("shared").shared().acquire_async();
-    wait_until_queued("shared");
+    // A request for several resources is woken by the queue but acquires the lock itself.
+    let held = hold("one");
+    let waiting = locker.lock_all(["one", "two"]).acquire_async();
+    wait_until_queued("one");
     drop(held);
-    let _reader = block_on(waiting).unwrap();
+    let _both = block_on(waiting).unwrap();
     assert_eq!(names.map(of), [2.0, 0.0, 1.0]);
 
     let held = hold("local");

@@ -66,18 +66,18 @@ fn resent_first_round_is_not_mistaken_for_the_second() {
 fn next_permit_is_reserved_for_the_longest_waiter() {
     let (mut world, first) = with_one_taken(1);
     let waiting = awaited(&world, 1);
-    world.acquire(waiting);
+    let waiter = world.acquire(waiting);
     for _ in 0..20 {
         world.live(ms(100));
         let is_kept = |value: &Option<String>| value.as_ref().unwrap().contains("\nw ");
         assert!(world.holders("s").iter().all(is_kept), "{:?}", world.holders("s"));
     }
     world.release(first.lease);
-    // A new request reaches the nodes before the waiter retries, and is refused.
+    // A new request reaches the nodes before the waiter hears of its grant, and is refused.
     world.acquire(Spec { resource: b"s", ..permit(1) });
     world.settle();
     let events: Vec<_> = world.events.drain(..).map(|event| format!("{event:?}")).collect();
     assert!(events.iter().any(|event| event.starts_with("NotAcquired")), "{events:?}");
-    world.live(ms(300));
-    world.granted();
+    let granted = format!("Acquired {{ request: {waiter:?},");
+    assert!(events.iter().any(|event| event.starts_with(&granted)), "{events:?}");
 }

@@ -1,7 +1,12 @@
 //! `status`, `watch` and `inspect` on a cluster.
 
 use quorlock::{Builder, FindingKind as Kind, KeyState, LocalLocker, NodeStatus, testing::Server};
-use test_support::{cluster::Cluster, eventually, secs, unhurried};
+use test_support::{
+    cluster::Cluster,
+    eventually,
+    features::{SHARD_CHANNELS, can},
+    secs, unhurried,
+};
 
 fn place(server: &Server) -> String {
     format!("127.0.0.1:{}", server.port())
@@ -114,8 +119,13 @@ fn inspect_reports_the_least_healthy_master() {
     assert_eq!(well.nodes[0].master, Some(place(&cluster.servers[0]).into()));
     // Whether the servers still count as young depends on how fast the cluster formed.
     let kinds = well.findings.iter().map(|it| it.kind).filter(|kind| *kind != Kind::Young);
-    assert_eq!(kinds.collect::<Vec<_>>(), [Kind::NoPersistence, Kind::SlowHandoff], "{well:?}");
-    let last = well.findings.last().unwrap();
+    let is_fast = can(&cluster.servers[0], SHARD_CHANNELS);
+    let expected = &[Kind::NoPersistence, Kind::SlowHandoff][..2 - usize::from(is_fast)];
+    assert_eq!(kinds.collect::<Vec<_>>(), expected, "{well:?}");
+    if is_fast {
+        test_support::on_all(&cluster.servers, &["ACL", "SETUSER", "default", "-ssubscribe"]);
+    }
+    let last = report(&cluster.url()).findings.pop().unwrap();
     assert!(last.severity == quorlock::Severity::Remark && last.what.contains("cluster mode"));
 
     let worst = &cluster.servers[1];

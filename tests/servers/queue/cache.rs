@@ -214,6 +214,8 @@ fn lease_ends_with_its_keys_or_its_watch(nodes: &mut Nodes) {
         assert_no_residue(nodes);
     }
     let Some(locker) = cached(nodes) else { return };
+    // A lease stays idle only if a quorum of the remaining nodes has granted it.
+    all_have(nodes.servers(), QUEUE_KEY);
     nodes.server_mut(0).kill().unwrap();
     wait_until("the node is down", || !stats(&locker).nodes[0].ready);
     assert_eq!(stats(&locker).cached, 1);

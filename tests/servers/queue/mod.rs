@@ -37,6 +37,7 @@ mod departure;
 mod fairness;
 mod fallback;
 mod faults;
+mod grants;
 mod groups;
 mod in_process;
 mod inquiry;

@@ -51,6 +51,7 @@ struct Pair {
     /// The connections that subscribe to all channels.
     patterns: Vec<UnixStream>,
     has_resp3: bool,
+    has_shard_channels: bool,
     waiters: Vec<Waiter>,
     /// The kinds of replies and messages that have occurred.
     seen: BTreeSet<String>,
@@ -95,6 +96,10 @@ impl Pair {
         let run_id = counters::run_id(&server);
         Self {
             has_resp3: !matches!(server.command(&["ACL", "WHOAMI"]).unwrap(), Reply::Error(_)),
+            has_shard_channels: matches!(
+                server.command(&["SPUBLISH", "c", ""]),
+                Ok(Reply::Integer(_))
+            ),
             server,
             model: Model::new(&run_id),
             run_id,
@@ -116,7 +121,9 @@ impl Pair {
             12..22 => self.write(LOCK, None),
             22..27 => {
                 let value = self.lock_value(rng);
-                self.write(LOCK, Some((&value, rng.pick(&[400, 2_000]))))
+                // The key of a list outlives its holders.
+                let ttl = if value.contains('\n') { 2_000 } else { rng.pick(&[400, 2_000]) };
+                self.write(LOCK, Some((&value, ttl)))
             }
             27..33 => self.toggle_subscriber(draw_locker(rng) as usize, rng),
             33 | 34 => self.mark(rng),
@@ -129,13 +136,14 @@ impl Pair {
                 self.model.pubsub.is_denied = rng.permille(300);
                 let rule = if self.model.pubsub.is_denied { "-publish" } else { "+publish" };
                 self.ask(&["ACL", "SETUSER", "default", rule]);
+                self.ask(&["ACL", "SETUSER", "default", &rule.replace('p', "sp")]);
                 rule.into()
             }
             37 | 38 => self.restart_queue(rng),
             39 => self.serve_readers(rng),
             40 if self.has_resp3 => self.toggle_pattern(rng),
-            41..44 => self.serve_offers(rng),
-            44..52 => self.release(rng),
+            41..48 => self.serve_offers(rng),
+            48..55 => self.release(rng),
             _ => self.call(rng),
         }
     }
@@ -173,16 +181,29 @@ impl Pair {
         if !self.has_resp3 || self.model.pubsub.is_denied {
             return "nothing happens".into();
         }
+        let channel = self.channel(locker);
+        let shard = if channel.ends_with('}') { "S" } else { "" };
         if let Some(mut stream) = self.subscribers[locker - 1].take_if(|_| rng.permille(400)) {
-            exchange(&mut stream, "UNSUBSCRIBE\r\n");
+            exchange(&mut stream, &format!("{shard}UNSUBSCRIBE\r\n"));
             self.model.pubsub.disconnect(locker);
             return format!("locker {locker} goes away");
         }
         let stream = self.subscribers[locker - 1].get_or_insert_with(|| connect(&self.server));
-        let channel = channel(locker);
-        let confirmation = exchange(stream, &format!("SUBSCRIBE {channel}\r\n"));
+        let confirmation = exchange(stream, &format!("{shard}SUBSCRIBE {channel}\r\n"));
         assert_eq!(confirmation.as_bytes(), self.model.pubsub.subscribe(locker, &channel));
         format!("locker {locker} subscribes")
+    }
+
+    /// Returns the number of the channel of `locker`. The last one uses a shard channel if it can.
+    fn channel_number(&self, locker: u64) -> u16 {
+        if self.has_shard_channels && locker == LOCKERS as u64 { 899 } else { 0 }
+    }
+
+    fn channel(&self, locker: usize) -> String {
+        match self.channel_number(locker as u64) {
+            0 => format!("{CHANNEL_PREFIX}{locker:018}"),
+            number => queue::shard_channel(locker as u64, number),
+        }
     }
 
     fn toggle_pattern(&mut self, rng: &mut Random) -> String {
@@ -212,8 +233,8 @@ impl Pair {
             3 => (rng.between(242, 247), 1_000),
             8 => (260, 1_000),
             // Around the length at which a tail begins, and far beyond it.
-            4 | 5 => (rng.between(29, 36), 1),
-            6 | 7 => (rng.pick(&[60, 200]), 1),
+            4 | 5 => (rng.between(54, 64), 1),
+            6 | 7 => (rng.pick(&[70, 130, 200]), 1),
             _ => return "the queue is deleted".into(),
         };
         let micros = self.waiters[rng.below(3) as usize].ticket.micros + 1;
@@ -227,35 +248,44 @@ impl Pair {
             }
         };
         let entries = (0..count).map(entry).collect();
-        self.set_queue(entries);
+        self.set_queue(entries, rng.pick(&[3, 15, 32, 200]));
         format!("the queue has {count} other waiters")
     }
 
     /// Serves a short queue of readers after a downgrade.
     fn serve_readers(&mut self, rng: &mut Random) -> String {
         let (count, limit) = (rng.between(1, 4), rng.pick(&[3, 100]));
-        let micros = (millis(self.now) - rng.pick(&[0, 749, 750])) * 1000;
+        let micros = millis(self.now) * 1000;
         let mode = Mode { kind: 'r', limit };
         let entries = (0..count).map(|index| self.entry(micros + index, mode, rng)).collect();
-        self.set_queue(entries);
+        self.set_queue(entries, 0);
         let list = format!("shared:1\nr 0 2000 {}", draw_token(rng).as_str());
         self.write(LOCK, Some((&list, 2_000)));
         format!("{count} readers wait for {limit} places; {}", self.serve())
     }
 
-    /// Releases the lock while a few waiters have fresh offers, some of them fenced.
+    /// Releases the lock while waiters have offers, some of them fenced.
     fn serve_offers(&mut self, rng: &mut Random) -> String {
+        let count = rng.pick(&[3, 20]);
+        let usual =
+            rng.pick(&[WRITER, WRITER, Mode { kind: 'r', limit: 2 }, Mode { kind: 'p', limit: 2 }]);
         let entry = |index| {
-            let (token, block) = (draw_token(rng), rng.pick(&[0, 1, 8]));
+            let mode = if rng.permille(800) { usual } else { WRITER };
+            let (token, block) = (draw_token(rng), rng.pick(&[0, 0, 0, 1, 8]));
             let (round, ttl_ms, fresh_ms, counter_ttl_ms) = (1, 300, 50, 600_000);
             let offer = waiters::Offer { token, round, ttl_ms, fresh_ms, block, counter_ttl_ms };
-            let entry = self.entry(millis(self.now) * 1000 + index, WRITER, rng);
-            waiters::Entry { offer: Some(offer).filter(|_| entry.is_subscribed), ..entry }
+            let entry = self.entry(millis(self.now) * 1000 + index, mode, rng);
+            waiters::Entry {
+                offer: Some(offer).filter(|_| entry.channel.is_some()),
+                is_movable: true,
+                ..entry
+            }
         };
-        let entries = (0..3).map(entry).collect();
-        self.set_queue(entries);
+        let entries = (0..count).map(entry).collect();
+        self.set_queue(entries, rng.between(8, 14) as usize);
         self.write(LOCK, None);
-        format!("three waiters have offers; {}", self.release(rng))
+        self.pass(rng.pick(&[0, 0, 0, 50, 51]));
+        format!("{count} waiters have offers; {}", self.release(rng))
     }
 
     /// Sets the contention marker as an older client does. The lock may then be freed without a
@@ -275,10 +305,11 @@ impl Pair {
 
     /// Returns the entry of a waiter that never responds.
     fn entry(&self, micros: u64, mode: Mode, rng: &mut Random) -> waiters::Entry {
+        let locker = draw_locker(rng);
         waiters::Entry {
-            ticket: Ticket::new(micros, draw_locker(rng), 0),
+            ticket: Ticket::new(micros, locker, 0),
             mode,
-            is_subscribed: rng.permille(900),
+            channel: rng.permille(900).then(|| self.channel_number(locker)),
             is_called: false,
             is_movable: false,
             seen: millis(self.now),
@@ -288,11 +319,12 @@ impl Pair {
         }
     }
 
-    fn set_queue(&mut self, entries: Vec<waiters::Entry>) {
+    /// Stores a queue that has `front_len` of its movable entries in the string.
+    fn set_queue(&mut self, entries: Vec<waiters::Entry>, front_len: usize) {
         let mut movable = 0;
         let (tail, entries) = entries.into_iter().partition(|entry: &waiters::Entry| {
             movable += usize::from(entry.is_movable);
-            entry.is_movable && movable > 32
+            entry.is_movable && movable > front_len
         });
         let queue = Queue { entries, tail, ..Queue::default() };
         self.model.write(QUEUE.as_bytes(), None);
@@ -318,7 +350,10 @@ impl Pair {
         }
         let wire = encode(self.waiters[index], self.has_resp3, &self.run_id, rng);
         let words = RawCommand::next(&mut &*wire).unwrap();
-        let words: Vec<_> = words.iter().map(|it| std::str::from_utf8(it).unwrap()).collect();
+        let is_shard = self.channel_number(self.waiters[index].ticket.locker) > 0;
+        let words = words.iter().map(|it| std::str::from_utf8(it).unwrap());
+        let words: Vec<_> =
+            words.map(|it| if is_shard && it == "push" { "899" } else { it }).collect();
         let limit = if rng.permille(80) { Limit::Memory } else { Limit::None };
         self.run("reply", &words, limit)
     }
@@ -374,22 +409,24 @@ impl Pair {
         let pushes = self.model.pubsub.take_pushes();
         for locker in 1..=LOCKERS {
             let Some(stream) = &mut self.subscribers[locker - 1] else { continue };
-            let mut received = exchange(stream, "");
-            if has_failed {
-                let probe = pubsub::message(&channel(locker), b"");
-                received = received.replace(std::str::from_utf8(&probe).unwrap(), "");
-            }
+            let received = exchange(stream, "");
             let expected = pushes.iter().filter(|(receiver, _)| *receiver == locker);
             let expected: Vec<_> = expected.flat_map(|(_, push)| push).copied().collect();
-            assert_eq!(received, String::from_utf8(expected).unwrap(), "{what}: locker {locker}");
+            let mut both = [received.clone(), String::from_utf8(expected).unwrap()];
+            // A failed script, and a short path that gives up, have tested connections in vain.
+            if has_failed || source == "release" {
+                let probe = pubsub::message(&self.channel(locker), b"");
+                both = both.map(|it| it.replace(std::str::from_utf8(&probe).unwrap(), ""));
+            }
+            assert_eq!(both[0], both[1], "{what}: locker {locker}");
             self.note("push", &received);
             self.note(&format!("push after {source}"), &received);
             self.note(&format!("push with {limit:?}"), &received);
         }
         self.patterns.iter_mut().for_each(|stream| drop(exchange(stream, "")));
-        if !matches!(&command, Command::Queue(call) if call.waiter().is_some()) {
-            self.seen.extend(self.has_spare_room().then(|| "spare room".into()));
-        } else if self.stored(QUEUE).is_some_and(|(value, _)| value.len() > 263_000) {
+        if matches!(&command, Command::Queue(call) if call.waiter().is_some())
+            && self.stored(QUEUE).is_some_and(|(value, _)| value.len() > 263_000)
+        {
             self.seen.insert("full".into());
         }
         format!("{what}: {reply:?}")
@@ -409,14 +446,6 @@ impl Pair {
             Reply::Error(text) => format!("-{text}\r\n"),
             reply => panic!("{:?}: {reply:?}", &words[2..]),
         }
-    }
-
-    /// Returns `true` if waiters have been called to a holder list without a reservation.
-    fn has_spare_room(&self) -> bool {
-        let is_unreserved =
-            |(value, _): (String, _)| value.contains("\nr ") && !value.contains("\nw ");
-        self.stored(LOCK).is_some_and(is_unreserved)
-            && self.stored(QUEUE).is_some_and(|(value, _)| value.contains(" called "))
     }
 
     /// Records the kinds of notices in `text`.
@@ -520,10 +549,6 @@ fn connect(server: &Server) -> UnixStream {
     stream
 }
 
-fn channel(locker: usize) -> String {
-    format!("{CHANNEL_PREFIX}{locker:018}")
-}
-
 /// Sends inline `commands` and a `PING`, and returns everything that arrives before the `PONG`.
 fn exchange(stream: &mut UnixStream, commands: &str) -> String {
     stream.write_all(format!("{commands}PING\r\n").as_bytes()).unwrap();
@@ -583,7 +608,7 @@ fn encode(waiter: Waiter, has_resp3: bool, run_id: &str, rng: &mut Random) -> Ve
         2 | 3 => Operation::Claim(entry, token),
         4 if rng.permille(200) => Operation::Time,
         4 => Operation::Join(entry, None),
-        _ => Operation::Join(entry, Some(offer).filter(|_| sharing == Sharing::None)),
+        _ => Operation::Join(entry, Some(offer)),
     };
     let peer = Peer {
         by: Invocation::Source,
@@ -614,8 +639,7 @@ fn compare(program: Option<PathBuf>, seed: u64, steps: usize) -> BTreeSet<String
 #[test]
 fn model_matches_the_queue_script() {
     let can_push = Pair::start(None).has_resp3;
-    let needs_pushes =
-        |kind: &str| ["push", "asked", "spare"].iter().any(|it| kind.starts_with(it));
+    let needs_pushes = |kind: &str| ["push", "asked"].iter().any(|it| kind.starts_with(it));
     let seen = compare(None, 1, 3_000);
     let expected = COVERED.iter().filter(|kind| can_push || !needs_pushes(kind));
     let missing: Vec<_> = expected.filter(|kind| !seen.contains(**kind)).collect();
@@ -650,7 +674,8 @@ const COVERED: &[&str] = &[
     "release :5",
     "reply OOM",
     "reply wanted",
-    "spare room",
+    "push among",
+    "reply among",
     "gap",
     "full",
     "tail",

@@ -25,7 +25,7 @@ use self::{
     counters::ArrivalClock,
     expected::{stale_error, unsolicited_error},
     parked::Parked,
-    queue::{QueueCalls, Subscription},
+    queue::{QueueCalls, QueueErrors, Subscription},
     role::RoleChecks,
     tracking::Tracking,
     watch::PendingRead,
@@ -84,6 +84,7 @@ pub struct Session {
     input_at: Time,
     /// The microseconds to add to this machine's clock to get the server's wall clock, if known.
     clock_offset: Option<i64>,
+    pub(crate) queue_errors: QueueErrors,
     current: PerConnection,
 }
 
@@ -142,6 +143,7 @@ impl Session {
             is_cluster: false,
             input_at: now,
             clock_offset: None,
+            queue_errors: QueueErrors::default(),
             current: PerConnection::default(),
         }
     }
@@ -578,6 +580,9 @@ impl Session {
         }
         self.close_if_stale()?;
         while let Some(input) = self.connection.next(now)? {
+            if let Input::Reply { reply, entry: Some(entry), .. } = input {
+                self.queue_errors.record(entry, reply);
+            }
             let output = match input {
                 Input::Push(push) if is_subscribed(push) => {
                     if self

@@ -5,16 +5,20 @@ use std::{collections::VecDeque, time::Duration};
 
 use smallvec::SmallVec;
 
-use super::{Caller, Output, Purpose, Session};
+use super::{Caller, Expected, Output, Purpose, Session};
 use crate::{
+    error::NodeError,
     redlock::{
         kind::script::Script,
         util::{LeaseId, RequestId, names},
         wire::{
             acl::{Permission, WAIT_QUEUE},
+            batch,
             command::Invocation,
             occupants,
-            queue::{self, Answer, Call, Notice, Operation, Peer, Place, State, Ticket},
+            queue::{self, Answer, Call, Notice, Offer, Operation, Peer, State, Ticket},
+            resp::decode::Reply,
+            server_error::{ServerError, strip_script_wrapper},
         },
     },
     types::Time,
@@ -36,6 +40,29 @@ pub(super) struct QueueCalls {
     marked: Option<(u64, Time)>,
 }
 
+/// The errors of the queue script on one node.
+#[derive(Debug, Default)]
+pub(crate) struct QueueErrors {
+    pub(crate) count: u64,
+    /// The latest error, until it is traced.
+    pub(crate) untraced: Option<NodeError>,
+}
+
+impl QueueErrors {
+    /// Records the error in `reply`, if the command `entry` has run the queue script and that failed.
+    pub(super) fn record(&mut self, entry: &Expected, reply: Reply<'_>) {
+        let text = match entry.purpose {
+            Purpose::Queue => queue::parse_failure(reply),
+            Purpose::Command(_) => batch::serving_error(reply),
+            _ => None,
+        };
+        if let Some(text) = text.map(strip_script_wrapper) {
+            self.count += 1;
+            self.untraced = Some(ServerError::classify(text).to_node_error(text));
+        }
+    }
+}
+
 #[derive(Debug)]
 struct PendingCall {
     caller: Caller,
@@ -54,7 +81,7 @@ enum FollowUp {
     Leave(Ticket),
     /// Repeat this read of the clock if the server lacks the script.
     Time,
-    /// Update the contention marker after this claim, because the script cannot.
+    /// Update the contention marker after this claim or repeated offer, because the script cannot.
     Marker,
 }
 
@@ -138,9 +165,13 @@ impl Session {
         let Some(key) = key else {
             return false;
         };
+        let joins = matches!(call.operation, Operation::Join(..) | Operation::Claim(..));
+        if joins {
+            self.retract_serving(call.key);
+        }
         self.begin_command(now);
         self.forget_queue(names::hash(call.key));
-        if matches!(call.operation, Operation::Join(..) | Operation::Claim(..)) {
+        if joins {
             self.check_role_for_claim(now);
             self.subscribe(call.ticket.locker, deadline);
         }
@@ -150,7 +181,8 @@ impl Session {
             self.current.queue.is_cached_from.get_or_insert(now);
         }
         let (by, has_source) = self.queue_invocation(now, deadline);
-        let is_subscribed = self.is_subscribed();
+        // A cluster's router subscribes, and names its channel in the call.
+        let is_subscribed = self.is_subscribed() && !self.is_cluster;
         let run_id = SmallVec::<[u8; 64]>::from_slice(self.run().as_bytes());
         let run_id = std::str::from_utf8(&run_id).unwrap_or_default();
         let peer = Peer { by, is_cluster_mode, is_subscribed, run_id };
@@ -164,7 +196,9 @@ impl Session {
                 Some(FollowUp::Leave(call.ticket))
             }
             (Operation::Time, _) => Some(FollowUp::Time),
-            (Operation::Claim(..), _) if is_cluster_mode && queue::has_remote_marker(call.key) => {
+            (Operation::Claim(..) | Operation::Join(_, Some(Offer { round: 1.., .. })), _)
+                if is_cluster_mode && queue::has_remote_marker(call.key) =>
+            {
                 Some(FollowUp::Marker)
             }
             _ => None,
@@ -174,6 +208,21 @@ impl Session {
         self.current.queue.pending.push_back(call);
         self.current.queue.sources += usize::from(has_source);
         true
+    }
+
+    /// Takes back the latest command if it is unwritten and only serves the queue of `key`, which
+    /// the next command does anyway.
+    fn retract_serving(&mut self, key: &[u8]) {
+        let only_serves = self.current.queue.pending.back().is_some_and(|call| {
+            let is_same = matches!(&call.follow_up, Some((it, FollowUp::Leave(Ticket::NONE))) if **it == *key);
+            is_same && !call.has_source
+        });
+        let (queued, written) = (self.connection.pending(), self.connection.written());
+        let last = queued.back().filter(|it| it.purpose == Purpose::Queue && it.start >= written);
+        if let Some(&Expected { start, .. }) = last.filter(|_| only_serves) {
+            self.connection.take_back(queued.len() - 1, start, &mut Vec::new(), &mut Vec::new());
+            self.current.queue.pending.pop_back();
+        }
     }
 
     /// Removes the entry with `ticket` from the queue of each of `keys`, and serves those queues.
@@ -222,7 +271,8 @@ impl Session {
 
     /// Subscribes to the locker's channel, once per connection.
     fn subscribe(&mut self, locker: u64, deadline: Time) {
-        let is_supported = self.connection.handshake().can_subscribe();
+        let is_supported =
+            self.connection.handshake().can_subscribe() && !self.identity().is_cluster_mode;
         if is_supported && self.current.queue.subscription == Subscription::None {
             self.current.queue.subscription = Subscription::Requested;
             self.expect(Purpose::Subscribe, Invocation::Digest, deadline, |out| {
@@ -264,10 +314,15 @@ impl Session {
                 let offset = |at| signed(server) - signed(micros(at));
                 let (low, high) = (offset(now), offset(sent_at));
                 self.clock_offset = Some(self.clock_offset.unwrap_or(high).max(low).min(high));
+                // Only the replies show whether a cluster's router has subscribed.
+                if let (Notice::Place(place), true) = (notice, self.is_cluster) {
+                    self.current.queue.subscription = match place.is_subscribed {
+                        true => Subscription::Requested,
+                        false => Subscription::Refused,
+                    };
+                }
                 match (follow_up, notice, caller) {
-                    (Some((key, FollowUp::Marker)), Notice::Place(place), _) => {
-                        self.update_marker(now, &key, place, deadline);
-                    }
+                    (Some((key, FollowUp::Marker)), ..) => self.update_marker(now, &key, notice),
                     (Some((key, _)), Notice::Left { is_wanted: true }, Caller::None) => {
                         return Some(Output::Wanted(key.as_slice().into()));
                     }
@@ -292,16 +347,18 @@ impl Session {
         Some(Output::Queue { caller, answer })
     }
 
-    /// Sets the contention marker if a claim finds that a client outside the queue has taken the
+    /// Sets the contention marker if a waiter finds that a client outside the queue has taken the
     /// lock, and deletes it when the waiter's turn comes. An older client that keeps retaking the
     /// lock pauses if it finds the marker.
-    fn update_marker(&mut self, now: Time, key: &[u8], place: Place, deadline: Time) {
-        let key_hash = names::hash(key);
-        let is_overtaken = place.state == State::Held && place.position == 0 && !place.is_managed;
+    pub fn update_marker(&mut self, now: Time, key: &[u8], notice: Notice) {
+        let (key_hash, deadline) = (names::hash(key), now.after(self.connect_timeout));
+        let place = if let Notice::Place(place) = notice { Some(place) } else { None };
+        let is_overtaken =
+            place.is_some_and(|it| it.state == State::Held && it.position == 0 && !it.is_managed);
         let marked = self.current.queue.marked.filter(|(hash, _)| *hash == key_hash);
         let is_needed = match is_overtaken {
             true => marked.is_none_or(|(_, at)| now.since(at) >= MARKER_PERIOD),
-            false => marked.is_some() && place.is_turn(),
+            false => marked.is_some() && place.is_none_or(|it| it.is_turn()),
         };
         if is_needed && self.accepts_optional_commands() {
             self.current.queue.marked = is_overtaken.then_some((key_hash, now));

@@ -202,10 +202,10 @@ impl Handshake {
 
     /// Returns `true` if a waiter may subscribe to its locker's channel on this connection.
     ///
-    /// A proxy may not support that, and a cluster would broadcast each message to all its servers.
+    /// A proxy may not support that. In cluster mode it must be a shard channel, because the
+    /// cluster would broadcast any other message to all its servers.
     pub fn can_subscribe(&self) -> bool {
-        let NodeCapabilities { identity, supports_tracking, .. } = &self.capabilities;
-        *supports_tracking && self.is_direct && !identity.is_cluster_mode
+        self.capabilities.supports_tracking && self.is_direct
     }
 
     /// Returns an ID that changes when the server restarts or fails over, for use by the fencing

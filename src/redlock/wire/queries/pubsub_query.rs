@@ -20,6 +20,16 @@ pub(crate) fn encode_subscribe(out: &mut impl BufMut) {
     command(out, &[b"SUBSCRIBE", channel().as_bytes()]);
 }
 
+/// Appends an `SPUBLISH` to a test channel in the slot of `key`.
+pub(crate) fn encode_shard_publish(out: &mut impl BufMut, key: &[u8]) {
+    command(out, &[b"SPUBLISH", &[channel().as_bytes(), key].concat(), b""]);
+}
+
+/// Appends an `SSUBSCRIBE` to a test channel in the slot of `key`, which must have a hash tag.
+pub(crate) fn encode_shard_subscribe(out: &mut impl BufMut, key: &[u8]) {
+    command(out, &[b"SSUBSCRIBE", &[channel().as_bytes(), key].concat()]);
+}
+
 /// Returns a channel that the ACL pattern for wake-ups covers and that no locker uses.
 fn channel() -> String {
     format!("{CHANNEL_PREFIX}check")

@@ -2,6 +2,7 @@
 //!
 //! This module parses a call, [`waiters`] models the stored value, and `script` runs the call.
 
+mod holders;
 mod script;
 pub mod waiters;
 
@@ -9,6 +10,7 @@ use super::command::number;
 use crate::{
     redlock::{
         kind::COUNTER_SUFFIX,
+        util::hash_slot::sibling_key,
         wire::queue::{QUEUE_SUFFIX, Ticket},
     },
     types::Token,
@@ -24,8 +26,9 @@ pub struct QueueCall {
     pub queue: Vec<u8>,
     /// Whether the call's keys include the lock's contention marker.
     pub has_marker: bool,
-    /// The key of the lock's fencing counter, if the call includes it.
+    /// The key of the lock's fencing counter, if it can have one.
     pub counter: Option<Vec<u8>>,
+    pub is_cluster_mode: bool,
     pub ticket: Ticket,
     pub operation: Operation,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
@@ -45,8 +48,8 @@ pub enum Operation {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Waiter {
     pub mode: Mode,
-    /// Whether the caller has subscribed to its locker's channel.
-    pub wants_pushes: bool,
+    /// The channel to which the caller has subscribed: 0, or the number of a shard channel.
+    pub channel: Option<u16>,
     pub queue_ttl_ms: u64,
     pub label: String,
     /// The lock token that the caller offers, or is about to acquire the lock with.
@@ -64,6 +67,7 @@ impl QueueCall {
             queue: [key, QUEUE_SUFFIX].concat(),
             has_marker: true,
             counter: Some([key, COUNTER_SUFFIX].concat()),
+            is_cluster_mode: false,
             ticket: Ticket::NONE,
             operation: Operation::Leave,
             by_source: false,
@@ -86,7 +90,11 @@ impl QueueCall {
             key: keys[0].into(),
             queue: keys[1].into(),
             has_marker: keys.len() > 2,
-            counter: keys.get(3).map(|counter| counter.to_vec()),
+            counter: match keys[1].ends_with(QUEUE_SUFFIX) {
+                true => Some([keys[0], COUNTER_SUFFIX].concat()),
+                false => sibling_key(keys[0], COUNTER_SUFFIX).map(|key| key.to_vec()),
+            },
+            is_cluster_mode: keys.len() < 4,
             ticket: Ticket::parse(text(ticket)).expect("a ticket should have 40 digits"),
             operation,
             by_source,
@@ -117,7 +125,7 @@ impl Waiter {
         });
         Self {
             mode: Mode { kind: mode[0].into(), limit: number(&mode[1..]) },
-            wants_pushes: wake == b"push",
+            channel: if wake == b"push" { Some(0) } else { text(wake).parse().ok() },
             queue_ttl_ms: number(queue_ttl),
             label: text(label).into(),
             token,

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use super::{
     Operation, QueueCall, Waiter,
-    waiters::{Entry, Mode, Offer, Queue},
+    holders::{Holders, PERMITS, RESERVATION, SHARED},
+    waiters::{Entry, FRONT_BYTES, Mode, Offer, Queue},
 };
 use crate::{
-    redlock::wire::queue::{CHANNEL_PREFIX, Ticket},
+    redlock::wire::queue::{CHANNEL_PREFIX, Ticket, shard_channel},
     testing::model::{
         bulk,
-        list::{List, millis},
+        list::{Line, millis},
         server::{RUN, Server},
         signed,
     },
@@ -46,42 +47,8 @@ impl QueueCall {
             server.touched_queue = is_leaving.then(|| self.queue.clone());
             return without_queue(server);
         }
-        let (mut queue, until) = stored.unwrap_or_else(|| (Queue::default(), now));
-        if self.waiter().is_none() {
-            queue.entries.retain(|entry| entry.ticket != self.ticket);
-        }
-        queue.tail.retain(|entry| entry.ticket != self.ticket);
-        queue.balance();
-        let is_full = queue.locate(self.ticket).is_err()
-            && (queue.is_longer(queue.entries.len(), QUEUE_BYTES_MAX)
-                || queue.tail.len() >= TAIL_LEN_MAX);
-
-        let mut run = Run::new(self, now, server, queue);
-        if let Some(waiter) = self.waiter().filter(|_| !is_full) {
-            run.update_entry(waiter);
-        }
-        run.open_gap();
-        run.serve_front();
-        run.admit_passed_over();
-        let is_asking =
-            !run.called.is_empty() && run.queue.entries.first().is_some_and(|it| it.due > 0);
-        let is_stalled = !run.is_held && (run.lapsed > 0 || is_asking);
-        let position = if is_stalled { 0 } else { run.own_position(is_full) };
-        if run.has_called {
-            run.notify_backups();
-        }
-        if is_stalled {
-            run.ask_to_respond();
-        }
-        run.reserve();
-        run.mark();
-        let notice = match self.waiter() {
-            None => "left".into(),
-            Some(_) => run.own_notice.take().unwrap_or_else(|| run.place(position, false, true)),
-        };
-        run.send_notices();
-        run.store(until);
-        reply(&notice)
+        let (queue, until) = stored.unwrap_or_else(|| (Queue::default(), now));
+        reply(&Run::new(self, now, server, queue).steps(until))
     }
 }
 
@@ -98,23 +65,20 @@ struct Run<'a> {
     marker: Marker,
     /// The value of the lock's key before the call.
     value: Option<Vec<u8>>,
-    /// The first line of the holder list, if the lock's key stores one.
-    heading: Option<&'static str>,
-    /// The holder list. Its `own` entry is the queue's reservation.
-    list: List,
+    list: Holders,
     is_held: bool,
-    is_listed: bool,
     is_managed: bool,
-    is_gap: bool,
-    own_mode: Option<Mode>,
+    own_entry: Option<Entry>,
+    is_left_out: bool,
     own_offer: Option<Offer>,
     is_notified: bool,
-    is_offer_stored: bool,
     own_notice: Option<String>,
     /// The notices for other waiters, which are published after all probes.
-    notices: Vec<(Ticket, Vec<u8>)>,
+    notices: Vec<(Ticket, u16, Vec<u8>)>,
     /// The waiters whose turn it is.
     called: Vec<Entry>,
+    /// The deadlines of those that the script parses.
+    dues: Vec<u64>,
     /// The first waiter that must go on waiting.
     first: Option<Entry>,
     has_granted: bool,
@@ -144,13 +108,8 @@ impl<'a> Run<'a> {
             _ if server.contention_markers.contains(&call.key) => Marker::Waiter,
             _ => Marker::Absent,
         };
-        let (value, until) = server.live(time, &call.key).cloned().unzip();
-        let heading = [SHARED, PERMITS].into_iter().find(|heading| {
-            let rest = value.as_ref().and_then(|value| value.strip_prefix(heading.as_bytes()));
-            rest.is_some_and(|rest| rest.starts_with(b"\n"))
-        });
-        let listed = value.as_deref().zip(until).filter(|_| heading.is_some());
-        let list = listed.map(|entry| List::read(time, entry, RESERVATION)).unwrap_or_default();
+        let stored = server.live(time, &call.key);
+        let (value, list) = (stored.map(|(value, _)| value.clone()), Holders::open(time, stored));
         let mut run = Self {
             call,
             server,
@@ -158,240 +117,323 @@ impl<'a> Run<'a> {
             now: millis(time),
             queue,
             marker,
-            is_held: value.is_some() && heading.is_none(),
-            is_listed: !list.others().is_empty(),
+            is_held: value.is_some() && list.heading.is_none(),
             value,
-            heading,
             list,
             is_managed: false,
-            is_gap: false,
-            own_mode: None,
+            own_entry: None,
+            is_left_out: false,
             own_offer: None,
             is_notified: false,
-            is_offer_stored: false,
             own_notice: None,
             notices: Vec::new(),
             called: Vec::new(),
+            dues: Vec::new(),
             first: None,
             has_granted: false,
             has_called: false,
             lapsed: 0,
             is_changed: call.operation == Operation::Leave,
         };
-        run.is_managed =
-            run.queue.admitted.is_some_and(|(_, token)| run.is_listed || run.is_held_by(token));
+        run.is_managed = run
+            .queue
+            .admitted
+            .is_some_and(|(_, token)| run.is_listed() || run.is_held && run.has_token(token));
         run
     }
 
-    /// Returns `true` if the lock's key stored `token` before the call.
-    fn is_held_by(&self, token: Token) -> bool {
-        self.value.as_ref().is_some_and(|value| value.starts_with(token.as_bytes()))
+    /// Runs the script's steps, and returns the caller's notice. `until` is the queue's expiry.
+    fn steps(mut self, until: Time) -> String {
+        match self.call.waiter() {
+            Some(waiter) => self.update_entry(waiter),
+            None => self.remove_entry(),
+        }
+        self.open_gap();
+        self.serve_front();
+        if self.own_notice.is_none() && self.is_managed {
+            self.admit_passed_over();
+        }
+        let behind = self.queue.entries.first().filter(|_| !self.called.is_empty());
+        let is_stalled = !self.is_held && (self.lapsed > 0 || behind.is_some_and(|it| it.due > 0));
+        let notice = match (self.call.waiter(), &self.own_notice) {
+            (None, _) => "left".into(),
+            (_, Some(notice)) => notice.clone(),
+            _ => self.place(if is_stalled { 0 } else { self.own_position() }, false, true),
+        };
+        if self.has_called {
+            self.notify_backups();
+        }
+        if is_stalled {
+            self.ask_to_respond();
+        }
+        if !self.is_held && !self.is_gap() {
+            self.reserve();
+        }
+        self.mark();
+        self.send_notices();
+        self.store(until);
+        notice
     }
 
-    /// Adds or refreshes the caller's entry, unless the caller already has the lock.
+    /// Returns `true` if the lock's key contained `token` before the call.
+    fn has_token(&self, token: Token) -> bool {
+        self.value.iter().flat_map(|it| it.windows(Token::LEN)).any(|it| it == token.as_bytes())
+    }
+
+    fn is_listed(&self) -> bool {
+        !self.list.is_empty()
+    }
+
+    fn is_gap(&self) -> bool {
+        self.now < self.queue.gap
+    }
+
+    fn remove_entry(&mut self) {
+        self.queue.entries.retain(|entry| entry.ticket != self.call.ticket);
+        self.queue.tail.retain(|entry| entry.ticket != self.call.ticket);
+    }
+
+    /// Adds or refreshes the caller's entry, unless the caller already has the lock or the queue is
+    /// full.
     fn update_entry(&mut self, waiter: &Waiter) {
-        if waiter.token.is_some_and(|token| self.is_held_by(token)) {
+        if !waiter.is_new && waiter.token.is_some_and(|token| self.has_token(token)) {
             return;
         }
-        let ticket = self.call.ticket;
-        let (index, old) = match self.queue.locate(ticket) {
-            Ok(index) => (index, Some(self.queue.entries.remove(index))),
-            Err(index) => (index, None),
+        let (ticket, queue) = (self.call.ticket, &mut self.queue);
+        let is_long = !queue.tail.is_empty() || queue.is_longer(queue.entries.len(), FRONT_BYTES);
+        let in_tail = queue.tail.binary_search_by_key(&ticket, |entry| entry.ticket).ok();
+        let in_tail = in_tail.map(|index| queue.tail.remove(index));
+        if is_long {
+            queue.spill(ticket);
+        }
+        let (ahead, found) = (queue.count_before(ticket), queue.locate(ticket));
+        let (index, old) = match found {
+            Ok(index) => (index, Some(queue.entries.remove(index))),
+            Err(_)
+                if queue.is_longer(queue.entries.len(), QUEUE_BYTES_MAX)
+                    || ahead >= TAIL_LEN_MAX =>
+            {
+                self.is_left_out = true;
+                return;
+            }
+            Err(index) => (index, in_tail.filter(|_| waiter.offer.is_some() && !waiter.is_new)),
         };
         let stored_token = old.as_ref().and_then(|old| old.offer).map(|offer| offer.token);
-        self.own_mode = Some(waiter.mode);
         self.own_offer = waiter.offer.filter(|_| waiter.is_new || stored_token == waiter.token);
-        let is_subscribed = waiter.wants_pushes
-            && (old.is_some_and(|old| old.is_subscribed)
-                || self.is_connected(ticket) == Some(true));
-        self.is_notified =
-            is_subscribed && self.queue.entries[..index].iter().all(|it| it.is_subscribed);
-        self.is_offer_stored = self.own_offer.is_some()
-            && is_subscribed
-            && !self.queue.is_longer(index, OFFER_BYTES_MAX - 1);
-        let entry = Entry {
+        let mut entry = Entry {
             ticket,
             mode: waiter.mode,
-            is_subscribed,
+            channel: waiter.channel,
             is_called: false,
             is_movable: true,
             seen: self.now,
             due: 0,
-            offer: self.own_offer.filter(|_| self.is_offer_stored),
+            offer: self.own_offer,
             label: waiter.label.clone(),
         };
-        self.queue.entries.insert(index, entry);
-        self.queue.balance();
-        self.is_offer_stored &= self.queue.locate(ticket).is_ok();
-        let younger = self.queue.admitted.filter(|(admitted, _)| ticket < *admitted);
-        if let Some((admitted, token)) = younger.filter(|_| self.is_held && self.is_managed) {
-            self.notify(admitted, &format!("yield {}", token.as_str()));
+        let is_known = old.is_some_and(|old| old.channel.is_some() && old.channel == entry.channel);
+        if !is_known && self.is_connected(&entry) != Some(true) {
+            (entry.channel, entry.offer) = (None, None);
         }
+        let before = &self.queue.entries[..index];
+        self.is_notified = before.iter().chain([&entry]).all(|it| it.channel.is_some());
+        if is_long && (ahead > 0 || found.is_err() && self.queue.tail_starts_at(index)) {
+            self.queue.tail.insert(ahead, entry.clone());
+        } else {
+            entry.offer.take_if(|_| self.queue.is_longer(index, OFFER_BYTES_MAX - 1));
+            self.queue.entries.insert(index, entry.clone());
+        }
+        self.own_entry = Some(entry);
     }
 
     /// Leaves a free lock alone for a moment if a client that does not know the queue waits for it.
     fn open_gap(&mut self) {
-        let is_free = !self.is_held && !self.is_listed;
+        let is_free = !self.is_held && !self.is_listed();
         let is_due = self.queue.gap == 0 && !self.queue.entries.is_empty();
         if self.marker == Marker::Waiter && is_due && is_free {
             self.server.contention_markers.remove(&self.call.key);
             self.server.write(&self.call.key, None);
             self.queue.gap = self.now + GAP;
-            self.list.own = None;
         } else if self.is_held && self.queue.gap > 0 {
             self.queue.gap = 1;
         }
-        self.is_gap = self.now < self.queue.gap;
     }
 
-    /// Visits entries from the front, up to and including the first that must go on waiting.
-    fn serve_front(&mut self) {
-        let mut silent_before = 0;
-        while !self.queue.entries.is_empty() {
-            let mut entry = self.queue.entries.remove(0);
-            let is_own = entry.ticket == self.call.ticket;
-            if !entry.is_subscribed && entry.seen < silent_before {
-                self.is_changed = true;
-            } else if entry.due > 0 && entry.due < self.now {
-                (self.is_changed, self.lapsed) = (true, self.lapsed + 1);
-                let period = if entry.is_called { CALL } else { BLOCK };
-                silent_before = silent_before.max(entry.due.saturating_sub(period));
-                if entry.is_subscribed {
-                    self.notify(entry.ticket, REJOIN);
-                }
-            } else if !self.has_room_for(entry.mode) {
-                if self.inform(&mut entry, is_own) {
-                    self.first = Some(entry);
-                    break;
-                }
-                self.is_changed = true;
-            } else {
-                self.is_changed |= !(is_own || entry.is_called);
-                if self.serve(&mut entry, is_own) {
-                    self.called.push(entry);
-                    if is_own {
-                        self.own_notice = Some(self.place(0, true, true));
-                    }
-                }
-                self.is_changed |= self.has_granted;
-            }
-            if !self.queue.tail.is_empty() {
-                self.queue.balance();
-            }
-        }
-    }
-
-    /// Lets the caller join the holders if it or a later waiter was the last to be admitted.
-    fn admit_passed_over(&mut self) {
-        let is_later = |(ticket, _): (Ticket, _)| self.call.ticket <= ticket && !ticket.is_of_try();
-        let is_passed_over = self.is_listed && self.queue.admitted.is_some_and(is_later);
-        let fits = self.own_mode.is_some_and(|mode| self.has_room_for(mode));
-        if is_passed_over && fits {
-            self.own_notice = Some(self.place(0, true, true));
-        }
-    }
-
-    fn has_room_for(&self, mode: Mode) -> bool {
+    fn has_room_for(&mut self, mode: Mode) -> bool {
         let kind = mode.kind;
         let is_blocked = self.called.first().is_some_and(|it| kind == 'x' || kind != it.mode.kind);
-        if self.is_held || self.is_gap || is_blocked {
+        let is_other_list = kind == 'x' || self.list.heading != Some(heading_of(mode));
+        if self.is_held || self.is_gap() || is_blocked || self.is_listed() && is_other_list {
             return false;
-        } else if kind == 'x' {
-            return !self.is_listed;
         }
-        let taken = u64::try_from(self.list.holders() + self.called.len());
-        (self.heading == Some(heading_of(mode)) || !self.is_listed)
-            && taken.is_ok_and(|taken| taken < mode.limit)
+        let fits = |run: &Self| {
+            let taken = u64::try_from(run.list.holders().count() + run.called.len());
+            taken.is_ok_and(|taken| taken < mode.limit)
+        };
+        if !fits(self) && self.list.reserved_until() < self.now + RENEW_WITHIN {
+            self.list.prune(self.now);
+        }
+        fits(self)
     }
 
-    /// Serves a waiter whose turn it is. Returns `true` if it stays in the queue.
+    /// Adds `block` to the lock's fencing counter, and returns the result.
+    fn advance_counter(&mut self, block: u64) -> Option<i64> {
+        let (name, step) = (self.call.counter.as_ref()?, signed(block));
+        let count = self.server.counter(name).base(step, RUN, || self.server.clock).ok()? + step;
+        self.server.set_counter(name, count);
+        Some(count)
+    }
+
+    /// Gives the lock to the offered token. Returns the notice, or `None` if the offer cannot be used.
+    fn grant(&mut self, entry: &Entry, offer: Offer) -> Option<String> {
+        let (token, Mode { kind, limit }) = (offer.token.as_str(), entry.mode);
+        let is_barred = self.list.lines.iter().any(|line| line.token == token || line.kind == 'w');
+        if self.now.abs_diff(entry.seen) > offer.fresh_ms || is_barred {
+            return None;
+        }
+        let count = if offer.block > 0 { self.advance_counter(offer.block)? } else { 0 };
+        let among = if kind == 'p' && self.is_listed() { " among" } else { "" };
+        if kind == 'x' {
+            self.server.hold(self.time, &self.call.key, offer.token.as_bytes(), offer.ttl_ms);
+            self.is_held = true;
+        } else {
+            let (now, ends) = (self.now, self.now + offer.ttl_ms);
+            self.list.added.extend(Line::read(&match kind {
+                'p' => format!(
+                    "p {ends} {} {token} limit {limit}",
+                    now.min(entry.ticket.micros / 1000)
+                ),
+                _ => format!("r {ends} {now} {token}"),
+            }));
+            self.list.heading = Some(heading_of(entry.mode));
+            self.list.ends = self.list.ends.max(ends);
+        }
+        (self.is_managed, self.is_changed, self.has_granted) = (true, true, true);
+        (self.queue.gap, self.queue.admitted) = (0, Some((entry.ticket, offer.token)));
+        Some(format!("grant {token} {} {count}{among}", offer.round))
+    }
+
+    /// Serves a waiter whose turn it is. Returns `true` if it stays in the queue, as a called waiter.
     fn serve(&mut self, entry: &mut Entry, is_own: bool) -> bool {
         if !is_own && entry.is_called {
-            if entry.seen == UNTOLD && self.is_connected(entry.ticket) == Some(true) {
+            if entry.seen == UNTOLD && self.is_connected(entry) == Some(true) {
                 (entry.seen, entry.offer) = (self.now, None);
-                self.notify(entry.ticket, &self.place(0, true, false));
+                self.notify(entry, &self.place(0, true, false));
             }
             return true;
         }
-        let is_reachable = match is_own {
-            true => Some(true),
-            false if entry.is_subscribed => self.is_connected(entry.ticket),
-            false => None,
-        };
-        if is_reachable == Some(false) {
-            return false;
-        }
+        self.is_changed |= !is_own;
+        let is_reachable = if is_own { Some(true) } else { self.is_connected(entry) };
         let offer = if is_own { self.own_offer } else { entry.offer };
-        let offer = offer.filter(|_| is_reachable.is_some() && entry.mode.kind == 'x');
+        let offer = offer.filter(|_| is_reachable == Some(true));
         let grant = offer.and_then(|offer| self.grant(entry, offer));
-        self.has_granted |= grant.is_some();
-        if is_own && grant.is_some() {
+        if is_own {
             self.own_notice.clone_from(&grant);
-        } else if is_reachable.is_some() && !is_own {
+        } else if is_reachable == Some(true) {
             let notice = grant.clone().unwrap_or_else(|| self.place(0, true, false));
-            self.notify(entry.ticket, &notice);
-        } else if !is_own && entry.is_subscribed {
+            self.notify(entry, &notice);
+        } else if entry.channel.is_some() {
             entry.seen = UNTOLD;
         }
-        if grant.is_none() {
-            (entry.is_called, entry.due, self.queue.gap) = (true, self.now + CALL, 0);
-            entry.is_movable = false;
-            self.has_called |= !is_own;
+        if grant.is_some() || is_reachable == Some(false) {
+            return false;
         }
-        grant.is_none()
+        (entry.is_called, entry.due, self.queue.gap) = (true, self.now + CALL, 0);
+        entry.is_movable = false;
+        self.has_called |= !is_own;
+        true
     }
 
-    /// Writes the offered token to the lock. Returns the notice, or `None` if the offer is stale or
-    /// the fencing counter cannot be advanced.
-    fn grant(&mut self, entry: &Entry, offer: Offer) -> Option<String> {
-        if self.now.abs_diff(entry.seen) > offer.fresh_ms {
-            return None;
+    /// Keeps the called waiter `entry` and, if it `is_settled`, those that were called with it.
+    fn keep_called(&mut self, entry: Entry, is_settled: bool) {
+        let mode = entry.mode;
+        self.dues.push(entry.due);
+        self.called.push(entry);
+        let is_alike = |next: &Entry| is_settled && next.mode == mode && next.is_called;
+        while self.queue.entries.first().is_some_and(is_alike) && self.has_room_for(mode) {
+            self.called.push(self.queue.entries.remove(0));
         }
-        let mut count = 0;
-        if offer.block > 0 {
-            let (name, step) = (self.call.counter.as_ref()?, signed(offer.block));
-            count = self.server.counter(name).base(step, RUN, || self.server.clock).ok()? + step;
-            self.server.set_counter(name, count);
-        }
-        self.server.hold(self.time, &self.call.key, offer.token.as_bytes(), offer.ttl_ms);
-        (self.is_held, self.is_managed) = (true, true);
-        (self.queue.gap, self.queue.admitted) = (0, Some((entry.ticket, offer.token)));
-        Some(format!("grant {} {} {count}", offer.token.as_str(), offer.round))
     }
 
     /// Keeps the first waiter that must go on waiting informed. Returns `true` if it stays in the
     /// queue.
     fn inform(&mut self, entry: &mut Entry, is_own: bool) -> bool {
-        let is_blocked_by_list = self.is_listed && self.called.is_empty();
+        let is_blocked_by_list = self.is_listed() && self.called.is_empty();
         if entry.is_called || !is_blocked_by_list {
             (entry.is_called, entry.due) = (false, 0);
         }
         if is_blocked_by_list && entry.due == 0 {
             entry.due = self.now + BLOCK;
         }
-        if is_own || !entry.is_subscribed || self.is_managed && !self.is_changed {
+        if is_own || self.is_managed && !self.is_changed {
             return true;
         }
-        let is_reachable = self.is_connected(entry.ticket);
+        let is_reachable = self.is_connected(entry);
         if is_reachable == Some(true) {
-            self.notify(entry.ticket, &self.place(0, false, false));
+            self.notify(entry, &self.place(0, false, false));
         }
         is_reachable != Some(false)
     }
 
-    /// Returns the number of waiters between the caller and the front. A caller that has found the
-    /// queue full counts as last.
-    fn own_position(&self, is_full: bool) -> usize {
+    fn next_entry(&mut self) -> Option<Entry> {
+        self.queue.refill();
+        (!self.queue.entries.is_empty()).then(|| self.queue.entries.remove(0))
+    }
+
+    /// Visits entries from the front, up to and including the first that must go on waiting.
+    fn serve_front(&mut self) {
+        let mut silent_before = 0;
+        while let Some(mut entry) = self.next_entry() {
+            let is_own = entry.ticket == self.call.ticket;
+            if entry.channel.is_none() && entry.seen < silent_before {
+                self.is_changed = true;
+            } else if entry.due > 0 && entry.due < self.now {
+                (self.is_changed, self.lapsed) = (true, self.lapsed + 1);
+                let period = if entry.is_called { CALL } else { BLOCK };
+                silent_before = silent_before.max(entry.due.saturating_sub(period));
+                self.notify(&entry, REJOIN);
+            } else if self.has_room_for(entry.mode) {
+                let is_settled = entry.is_called && entry.seen != UNTOLD;
+                if self.serve(&mut entry, is_own) {
+                    self.keep_called(entry, is_settled);
+                    if is_own {
+                        self.own_notice = Some(self.place(0, true, true));
+                    }
+                }
+            } else if self.inform(&mut entry, is_own) {
+                self.first = Some(entry);
+                return;
+            } else {
+                self.is_changed = true;
+            }
+        }
+    }
+
+    /// Handles a caller that still waits, although it or a younger waiter was the last to be let in.
+    fn admit_passed_over(&mut self) {
+        let last = self.queue.admitted.filter(|(last, _)| self.call.ticket <= *last);
+        let Some(((ticket, token), own)) = last.zip(self.own_entry.clone()) else {
+            return;
+        };
+        if self.is_listed() && !ticket.is_of_try() && self.has_room_for(own.mode) {
+            self.own_notice = Some(self.place(0, true, true));
+        } else if own.ticket != ticket {
+            let channel = if self.call.is_cluster_mode { own.channel } else { Some(0) };
+            self.notify(&Entry { ticket, channel, ..own }, &format!("yield {}", token.as_str()));
+        }
+    }
+
+    /// Returns the number of waiters between the caller and the front. A caller that did not fit
+    /// counts as last.
+    fn own_position(&self) -> usize {
         let Queue { entries, tail, .. } = &self.queue;
-        let is_ahead = |entry: &Entry| is_full || entry.ticket < self.call.ticket;
+        let is_ahead = |entry: &Entry| self.is_left_out || entry.ticket < self.call.ticket;
         if !self.first.as_ref().is_some_and(is_ahead) {
             return 0;
         }
         let index = entries.partition_point(is_ahead);
         let uncounted = entries[..index].iter().skip(POSITION_MAX).map(|it| it.to_string().len());
-        (index + 1).min(entries.len()).min(POSITION_MAX)
-            + uncounted.sum::<usize>() / 80
-            + tail.partition_point(|entry| is_full || entry.ticket <= self.call.ticket)
+        1 + index.min(POSITION_MAX) + uncounted.sum::<usize>() / 80 + tail.partition_point(is_ahead)
     }
 
     /// Tells the last waiter and those at doubling distances their positions.
@@ -399,64 +441,50 @@ impl<'a> Run<'a> {
         let len = self.queue.entries.len() + self.queue.tail.len();
         for distance in (1..=POSITION_MAX).filter(|it| it.is_power_of_two() || *it == len) {
             let entry = self.queue.entries.iter().chain(&self.queue.tail).nth(distance - 1);
-            let entry = entry.filter(|entry| entry.is_subscribed);
-            if let Some(ticket) = entry.map(|it| it.ticket).filter(|it| *it != self.call.ticket) {
-                self.notify(ticket, &self.place(distance, false, false));
+            if let Some(entry) = entry.filter(|it| it.ticket != self.call.ticket).cloned() {
+                self.notify(&entry, &self.place(distance, false, false));
             }
         }
     }
 
     /// Gives twice as many waiters as have lapsed one call's time to respond.
     fn ask_to_respond(&mut self) {
-        let mut entries = std::mem::take(&mut self.queue.entries);
-        for entry in entries.iter_mut().take(2 * self.lapsed) {
-            let is_asked =
-                entry.is_subscribed && entry.due == 0 && entry.ticket != self.call.ticket;
-            if is_asked && self.is_connected(entry.ticket) == Some(true) {
+        let count = (2 * self.lapsed).min(ASKED_MAX);
+        let mut asked: Vec<_> = (0..count).filter_map(|_| self.next_entry()).collect();
+        for entry in &mut asked {
+            let is_asked = entry.due == 0 && entry.ticket != self.call.ticket;
+            if is_asked && self.is_connected(entry) == Some(true) {
                 entry.due = self.now + CALL;
-                self.notify(entry.ticket, REJOIN);
+                self.notify(entry, REJOIN);
             }
         }
-        self.queue.entries = entries;
+        self.queue.entries.splice(..0, asked);
     }
 
-    /// Returns `true` if more readers or permits fit beside the holders and all waiters, none of
-    /// whom has waited long.
-    fn has_spare_room(&self) -> bool {
-        let taken = u64::try_from(self.list.holders() + self.called.len()).unwrap_or(u64::MAX);
-        let is_young = |entry: &Entry| self.now < entry.ticket.micros / 1000 + BLOCK;
-        let fits = self.called.first().is_some_and(|it| taken < it.mode.limit && is_young(it));
-        fits && self.first.is_none() && self.list.holders() > 0
-    }
-
-    /// Writes, renews or lifts the reservation that keeps newcomers out.
+    /// Writes the new holders of a list, and the reservation that keeps newcomers out.
     fn reserve(&mut self) {
-        let claimed = match &self.call.operation {
-            Operation::Claim(waiter) if self.own_notice.is_some() => waiter.token,
-            _ => None,
+        let mut front = self.front().map(|entry| (entry.ticket, entry.mode));
+        if let (Operation::Claim(waiter), Some(_)) = (&self.call.operation, &self.own_notice) {
+            (front, self.queue.admitted) = (None, waiter.token.map(|it| (self.call.ticket, it)));
+        }
+        let last_due = self.dues.iter().copied().max().unwrap_or(0);
+        let (needed, ends) = match self.is_listed() {
+            true => (self.now + RENEW_WITHIN, self.now + BLOCK),
+            false => (last_due, last_due),
         };
-        if let Some(token) = claimed {
-            self.queue.admitted = Some((self.call.ticket, token));
-        }
-        if self.is_held || self.is_gap {
-            return;
-        }
-        let heading = self.heading.filter(|_| self.is_listed);
-        let heading =
-            heading.or_else(|| self.front().map(|it| heading_of(it.mode))).unwrap_or(SHARED);
-        let last_due = self.called.iter().map(|entry| entry.due).max().unwrap_or(0);
-        let needed = if self.is_listed { self.now + BLOCK / 2 } else { last_due };
-        let ends = self.list.own.as_ref().map(|reservation| reservation.ends);
-        match self.front().filter(|_| claimed.is_none() && !self.has_spare_room()) {
-            Some(front) if self.has_called || ends.unwrap_or(0) < needed => {
-                let rest = format!("{:013} {RESERVATION}", front.ticket.micros / 1000);
-                let left = if self.is_listed { BLOCK } else { last_due - self.now };
-                self.list.add(self.time, 'w', left, &rest);
+        match front {
+            Some((ticket, mode)) if self.has_called || self.list.reserved_until() < needed => {
+                let line = format!("w {ends} {:013} {RESERVATION}", ticket.micros / 1000);
+                self.list.reservation = Line::read(&line);
+                if !self.is_listed() {
+                    self.list.heading = Some(heading_of(mode));
+                }
             }
-            None if ends.is_some() => {}
-            _ => return,
+            None if self.list.reservation.is_some() => self.list.reservation = None,
+            _ if self.list.added.is_empty() => return,
+            _ => {}
         }
-        self.server.write(&self.call.key, self.list.written(heading));
+        self.server.write(&self.call.key, self.list.written());
     }
 
     /// Sets the contention marker while a client that does not know the queue bypasses it.
@@ -490,42 +518,47 @@ impl<'a> Run<'a> {
 
     /// Returns the notice for a waiter that has `position` others between it and the front.
     fn place(&self, position: usize, is_turn: bool, is_own: bool) -> String {
-        let first_due = self.called.iter().map(|entry| entry.due).min();
+        let first_due = self.dues.iter().min();
         let (state, ttl) = match first_due {
             _ if is_turn => ("turn", CALL),
             _ if self.is_held => {
                 let (_, until) = self.server.keys[&self.call.key];
                 ("held", millis(until) - self.now)
             }
-            _ if self.is_gap => ("reserved", self.queue.gap - self.now),
+            _ if self.is_gap() => ("reserved", self.queue.gap - self.now),
             Some(due) => ("reserved", (due + 1).saturating_sub(self.now)),
             None => ("listed", CALL),
         };
         let flags = u8::from(self.is_managed || first_due.is_some())
             + 2 * u8::from(is_own && self.is_notified)
-            + 4 * u8::from(is_own && self.is_offer_stored);
+            + 4 * u8::from(is_own && self.own_entry.as_ref().is_some_and(|it| it.offer.is_some()));
         format!("{state} {position} {ttl} {flags}")
     }
 
-    /// Returns whether the locker that owns `ticket` listens, or `None` if `PUBLISH` is not allowed.
-    fn is_connected(&mut self, ticket: Ticket) -> Option<bool> {
-        Some(self.publish(ticket, b"")? > self.publish(Ticket::NONE, b"")?)
+    /// Returns whether the locker of `entry` listens, or `None` if the caller cannot publish to it.
+    fn is_connected(&mut self, entry: &Entry) -> Option<bool> {
+        let channel = entry.channel?;
+        Some(self.publish(entry.ticket, channel, b"")? > self.publish(Ticket::NONE, channel, b"")?)
     }
 
-    /// Adds `notice` to those for the locker that owns `ticket`.
-    fn notify(&mut self, ticket: Ticket, notice: &str) {
+    /// Adds `notice` to those for the locker of `entry`.
+    fn notify(&mut self, &Entry { ticket, channel, .. }: &Entry, notice: &str) {
         let message = [format!("{ticket} {notice}\n").as_bytes(), &self.call.key].concat();
-        self.notices.push((ticket, message));
+        self.notices.extend(channel.map(|channel| (ticket, channel, message)));
     }
 
     fn send_notices(&mut self) {
-        for (ticket, message) in std::mem::take(&mut self.notices) {
-            self.publish(ticket, &message);
+        for (ticket, channel, message) in std::mem::take(&mut self.notices) {
+            self.publish(ticket, channel, &message);
         }
     }
 
-    fn publish(&mut self, ticket: Ticket, message: &[u8]) -> Option<usize> {
-        self.server.pubsub.publish(&format!("{CHANNEL_PREFIX}{:018}", ticket.locker), message)
+    fn publish(&mut self, ticket: Ticket, channel: u16, message: &[u8]) -> Option<usize> {
+        let name = match channel {
+            0 => format!("{CHANNEL_PREFIX}{:018}", ticket.locker),
+            _ => shard_channel(ticket.locker, channel),
+        };
+        self.server.pubsub.publish(&name, message)
     }
 }
 
@@ -534,13 +567,12 @@ fn heading_of(mode: Mode) -> &'static str {
     if mode.kind == 'p' { PERMITS } else { SHARED }
 }
 
-const SHARED: &str = "shared:1";
-const PERMITS: &str = "permits:1";
-const RESERVATION: &str = "0000000000000000000000000000000000000000";
 const REJOIN: &str = "reserved 0 0 0";
 const UNTOLD: u64 = 0;
 const CALL: u64 = 300;
 const BLOCK: u64 = 750;
+const RENEW_WITHIN: u64 = 500;
+const ASKED_MAX: usize = 32;
 const GAP: u64 = 50;
 const MARKER_TTL: Duration = Duration::from_secs(10);
 const OFFER_BYTES_MAX: usize = 12_288;

@@ -1,4 +1,5 @@
-//! A model of the wait queue that `lua/parts/waiters.lua` stores. `Display` gives the stored text.
+//! A model of the wait queue that `lua/parts/entries.lua` and `lua/parts/tail.lua` store.
+//! `Display` gives the stored text.
 
 use std::fmt;
 
@@ -22,8 +23,8 @@ pub struct Queue {
 pub struct Entry {
     pub ticket: Ticket,
     pub mode: Mode,
-    /// Whether the waiter's locker listens on its channel.
-    pub is_subscribed: bool,
+    /// The channel on which the waiter's locker listens: 0, or the number of a shard channel.
+    pub channel: Option<u16>,
     /// Whether it is the waiter's turn.
     pub is_called: bool,
     /// Whether the entry may move to the tail.
@@ -64,30 +65,66 @@ impl Queue {
         self.entries.binary_search_by_key(&ticket, |entry| entry.ticket)
     }
 
-    /// Moves one surplus entry to the tail, or refills the string from the tail.
-    pub(super) fn balance(&mut self) {
-        let movable = || (0..self.entries.len()).filter(|index| self.entries[*index].is_movable);
-        if let Some(index) = movable().nth(FRONT_LEN) {
-            let entry = Entry { offer: None, ..self.entries.remove(index) };
-            return self
-                .tail
-                .insert(self.tail.partition_point(|it| it.ticket < entry.ticket), entry);
+    /// Returns the number of entries in the tail that rank before `ticket`.
+    pub(super) fn count_before(&self, ticket: Ticket) -> usize {
+        self.tail.partition_point(|entry| entry.ticket < ticket)
+    }
+
+    /// Returns `true` if the string has enough movable entries before `index`, and none from it on.
+    pub(super) fn tail_starts_at(&self, index: usize) -> bool {
+        let (before, behind) = self.entries.split_at(index);
+        let at: usize = before.iter().map(|entry| entry.to_string().len()).sum();
+        self.movable_offsets().next().is_some_and(|start| at > start + FRONT_BYTES)
+            && behind.iter().all(|entry| !entry.is_movable)
+    }
+
+    /// Moves the string's surplus to the tail, apart from the entry of `ticket`.
+    pub(super) fn spill(&mut self, ticket: Ticket) {
+        let Some(start) = self.movable_offsets().next() else { return };
+        if self.movable_offsets().all(|at| at < start + FRONT_BYTES * 5 / 4) {
+            return;
         }
-        let count = (FRONT_LEN - movable().count()).min(self.tail.len());
-        for entry in self.tail.drain(..count).collect::<Vec<_>>() {
+        let mut at = 0;
+        for entry in std::mem::take(&mut self.entries) {
+            let is_moved = at >= start + FRONT_BYTES && entry.is_movable && entry.ticket != ticket;
+            at += entry.to_string().len();
+            match is_moved {
+                true => self
+                    .tail
+                    .insert(self.count_before(entry.ticket), Entry { offer: None, ..entry }),
+                false => self.entries.push(entry),
+            }
+        }
+    }
+
+    /// Moves the tail's first entries to the string, if few movable ones are left there.
+    pub(super) fn refill(&mut self) {
+        if self.tail.is_empty() || self.movable_offsets().any(|at| at >= FRONT_BYTES / 4) {
+            return;
+        }
+        for entry in self.tail.drain(..REFILL_LEN.min(self.tail.len())).collect::<Vec<_>>() {
             if let Err(index) = self.locate(entry.ticket) {
                 self.entries.insert(index, entry);
             }
         }
     }
 
-    /// Returns `true` if the stored text of the first `count` entries is longer than `limit` bytes.
-    pub(super) fn is_longer(&self, count: usize, limit: usize) -> bool {
-        let entries = &self.entries[..count];
+    /// Iterates over the offsets of the word `movable` in the text of the entries.
+    fn movable_offsets(&self) -> impl Iterator<Item = usize> {
+        let mut end = 0;
+        self.entries.iter().map(Entry::to_string).filter_map(move |line| {
+            end += line.len();
+            Some(end - line.len() + line.find(" movable ")?)
+        })
+    }
+
+    /// Returns `true` if the stored text up to the entry at `index` is longer than `limit` bytes.
+    pub(super) fn is_longer(&self, index: usize, limit: usize) -> bool {
+        let entries = &self.entries[..index];
         // Formatting is slow, and most queues are far below the limit.
         let bound = entries.iter().map(|entry| ENTRY_BYTES_MAX + entry.label.len());
-        bound.sum::<usize>() > limit
-            && entries.iter().map(|entry| entry.to_string().len()).sum::<usize>() > limit
+        ENTRY_BYTES_MAX + bound.sum::<usize>() > limit
+            && Self { entries: entries.into(), tail: Vec::new(), ..*self }.to_string().len() > limit
     }
 }
 
@@ -104,7 +141,8 @@ impl fmt::Display for Queue {
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ticket, mode: Mode { kind, limit }, seen, due, label, .. } = self;
-        let wake = if self.is_subscribed { "push" } else { "pull" };
+        let wake = self.channel.map_or("pull", |it| if it == 0 { "push" } else { "shard" });
+        let seen = seen + u64::from(self.channel.unwrap_or(0)) * 10_u64.pow(13);
         let state = match self {
             Self { is_called: true, .. } => "called",
             Self { is_movable: true, .. } => "movable",
@@ -119,7 +157,8 @@ impl fmt::Display for Entry {
     }
 }
 
-const FRONT_LEN: usize = 32;
+pub(super) const FRONT_BYTES: usize = 4608;
+const REFILL_LEN: usize = 16;
 
 /// An upper bound on the stored length of an entry without its label.
 const ENTRY_BYTES_MAX: usize = 300;

@@ -201,7 +201,7 @@ fn silent_nodes_delay_only_the_first_ticket_of_a_locker() {
 
 /// A random delay would let the other client retake the lock first, every time.
 #[test]
-fn queued_waiter_that_keeps_losing_to_an_outsider_claims_without_delay() {
+fn queued_waiter_that_keeps_losing_to_an_outsider_offers_without_delay() {
     let mut world = World::new(3);
     world.taken_until(world.now.after(secs(600)));
     for node in &mut world.nodes {
@@ -212,10 +212,11 @@ fn queued_waiter_that_keeps_losing_to_an_outsider_claims_without_delay() {
     world.acquire(Spec { kind: LockKind::Shared, max_holders: 100, ..patient(&world) });
     for _ in 0..10 {
         world.live(ms(5));
-        let before = world.engine.counts().attempts;
+        world.take_logs();
         world.extended_until(world.now.after(secs(600)));
         world.live(Duration::ZERO);
-        assert_eq!(world.engine.counts().attempts, before + 1);
+        let calls = world.nodes[0].take_log().into_iter().filter_map(|it| queue_call(&it));
+        assert_eq!(calls.filter(|it| it.waiter().is_some_and(|it| it.offer.is_some())).count(), 1);
     }
 }
 

@@ -12,7 +12,7 @@ pub enum Kind {
 pub enum Style {
     /// Tries once, then joins the queue and claims the lock when it is called.
     Claims,
-    /// Joins the queue with an offer. Only a writer can.
+    /// Joins the queue with an offer.
     Offers,
     /// Joins the queue without an offer, and is then paused until it resumes, if it ever does.
     Pauses,
@@ -43,10 +43,8 @@ pub enum Flaw {
     IgnoreHolders,
     /// The queue script writes no reservation into a list of holders.
     NoReservation,
-    /// Room beside the called waiters counts as spare although another waiter is behind them.
-    SpareRoomBeforeWaiter,
-    /// Spare room is left open however long the called waiters have waited.
-    SpareRoomForever,
+    /// Room beside the called waiters is left open to newcomers.
+    SpareRoom,
     /// The queue script calls one reader or permit request at a time.
     CallOne,
     /// A call never lapses.
@@ -86,8 +84,6 @@ pub struct Model {
     pub arrived: usize,
     /// The number of permits, and the maximum number of readers.
     pub limit: u8,
-    /// Whether the tickets have just been issued. Otherwise they are ten seconds old.
-    pub is_young: bool,
     /// Whether another client's command can run between two commands that were sent in one write.
     pub splits_writes: bool,
     /// The number of waiters that may cancel, disconnect or resume, and of holds that may expire.
@@ -105,7 +101,6 @@ impl Model {
             clients: clients.to_vec(),
             arrived: 0,
             limit,
-            is_young: false,
             splits_writes: false,
             faults: 0,
             passing: Passing::DuringClaims,

@@ -37,7 +37,7 @@ impl Model {
         let has_room = called > 0 && holders + called < limit;
         match self.flaw {
             Some(Flaw::NoReservation) if holders > 0 => shorten_reservation(server, u64::MAX),
-            Some(Flaw::SpareRoomBeforeWaiter) if holders > 0 && has_room => {
+            Some(Flaw::SpareRoom) if holders > 0 && has_room => {
                 shorten_reservation(server, u64::MAX);
             }
             Some(Flaw::NoRollCall) => {

@@ -32,6 +32,8 @@ const WRITER: Role = Role::new(Kind::Writer);
 const READER: Role = Role::new(Kind::Reader);
 const PERMIT: Role = Role::new(Kind::Permit);
 const OFFERING_WRITER: Role = WRITER.that(Style::Offers);
+const OFFERING_READER: Role = READER.that(Style::Offers);
+const OFFERING_PERMIT: Role = PERMIT.that(Style::Offers);
 const READ_LOOP: Role = READER.that(Style::Loops);
 const PERMIT_LOOP: Role = PERMIT.that(Style::Loops);
 

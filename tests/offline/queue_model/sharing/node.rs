@@ -27,7 +27,7 @@ use quorlock::{
 
 use crate::queue_model::sharing::{
     Map,
-    config::{Flaw, Kind, Model, Style},
+    config::{Kind, Model, Style},
 };
 
 /// The length of a tick in milliseconds: a call's 300, and 2 until a waiter sees it lapse.
@@ -145,9 +145,9 @@ impl Model {
                 tick(server);
                 return Effect::default();
             }
-            Command::Join(c) => (self.ticket(c), Operation::Join(self.waiter(c, false))),
-            Command::Claim(c) => (self.ticket(c), Operation::Claim(self.waiter(c, true))),
-            Command::Leave(c) => (self.ticket(c), Operation::Leave),
+            Command::Join(c) => (ticket(c), Operation::Join(self.waiter(c, false))),
+            Command::Claim(c) => (ticket(c), Operation::Claim(self.waiter(c, true))),
+            Command::Leave(c) => (ticket(c), Operation::Leave),
             Command::Serve => (Ticket::NONE, Operation::Leave),
         };
         let call = QueueCall { ticket, operation, has_marker: false, ..QueueCall::serving(KEY) };
@@ -214,18 +214,13 @@ impl Model {
         let offer = (role.style == Style::Offers && !is_claim).then_some(offer);
         Waiter {
             mode,
-            wants_pushes: true,
+            channel: Some(0),
             queue_ttl_ms: TTL,
             label: String::new(),
             token: (is_claim || offer.is_some()).then_some(token),
             offer,
             is_new: true,
         }
-    }
-
-    fn ticket(&self, c: usize) -> Ticket {
-        let age = if self.is_young || self.has(Flaw::SpareRoomForever) { 0 } else { 10_000 };
-        Ticket::new((NOW - age) * 1000, c as u64 + 1, 0)
     }
 }
 
@@ -278,6 +273,10 @@ fn list(server: &Server) -> Option<(String, List)> {
     let (value, until) = server.keys.get(KEY)?;
     let (heading, _) = str::from_utf8(value).unwrap().split_once('\n')?;
     Some((heading.into(), List::read(now(), (value, *until), RESERVATION)))
+}
+
+fn ticket(c: usize) -> Ticket {
+    Ticket::new(NOW * 1000, c as u64 + 1, 0)
 }
 
 fn token(c: usize) -> Token {

@@ -1,7 +1,8 @@
 //! No later request takes the room of a waiter, and compatible waiters are called together.
 
 use crate::queue_model::sharing::{
-    OFFERING_WRITER, PERMIT, PERMIT_LOOP, READ_LOOP, READER, WRITER,
+    OFFERING_PERMIT, OFFERING_READER, OFFERING_WRITER, PERMIT, PERMIT_LOOP, READ_LOOP, READER,
+    WRITER,
     config::{Flaw, Model, Passing, Style},
     holds,
     properties::Violation::{CalledApart, Overtaken},
@@ -25,6 +26,18 @@ fn readers_pass_a_writer_only_during_the_claim_of_a_reader_ahead_of_it() {
     violates(&Model { passing: Passing::Harmless, ..model }, Overtaken);
 }
 
+#[test]
+fn nobody_passes_a_waiter_if_all_offer() {
+    for clients in [
+        [WRITER, OFFERING_READER, OFFERING_WRITER, READ_LOOP],
+        [WRITER, OFFERING_PERMIT, OFFERING_WRITER, PERMIT_LOOP],
+    ] {
+        let model = Model { arrived: 3, passing: Passing::Harmless, ..Model::new(2, &clients) };
+        holds(&model);
+        violates(&model.with(Flaw::NoReservation), Overtaken);
+    }
+}
+
 /// Each release notifies the writer, but only the writer's own `join` keeps it in the queue.
 #[test]
 fn writer_keeps_its_place_while_readers_release_one_by_one() {
@@ -44,9 +57,9 @@ fn waiter_keeps_its_place_if_older_ones_join_after_it() {
 #[test]
 fn room_is_not_spare_while_a_writer_waits() {
     let model = Model::new(4, &[WRITER, READER, READER, WRITER, READ_LOOP]);
-    let model = Model { arrived: 3, is_young: true, ..model };
+    let model = Model { arrived: 3, ..model };
     holds(&model);
-    violates(&model.with(Flaw::SpareRoomBeforeWaiter), Overtaken);
+    violates(&model.with(Flaw::SpareRoom), Overtaken);
 }
 
 #[test]
@@ -76,7 +89,7 @@ fn consecutive_readers_and_permit_requests_are_called_together() {
 #[ignore = "long: `make test-all`"]
 fn long_waiters_keep_their_order_in_larger_models() {
     let clients = [READER, OFFERING_WRITER, READER, WRITER, READ_LOOP];
-    holds(&Model { is_young: true, ..Model::new(4, &clients) });
+    holds(&Model::new(4, &clients));
     holds(&Model::new(2, &[READER, PERMIT, WRITER, READER, WRITER.that(Style::Loops)]));
     holds(&Model::new(3, &[PERMIT, PERMIT, PERMIT, PERMIT_LOOP, PERMIT_LOOP]));
 }

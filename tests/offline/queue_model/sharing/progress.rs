@@ -1,7 +1,8 @@
 //! Every live waiter is served, in spite of newcomers, paused waiters and holds that expire.
 
 use crate::queue_model::sharing::{
-    OFFERING_WRITER, PERMIT, PERMIT_LOOP, READ_LOOP, READER, WRITER,
+    OFFERING_PERMIT, OFFERING_READER, OFFERING_WRITER, PERMIT, PERMIT_LOOP, READ_LOOP, READER,
+    WRITER,
     config::{Flaw, Model, Passing, Role, Style},
     faulty, holds,
     properties::Violation::{Deadlock, Idle, Starved},
@@ -17,7 +18,7 @@ fn spare_room_does_not_let_newcomers_starve_a_called_waiter() {
     for (waiter, newcomer) in [(PERMIT, PERMIT_LOOP), (READER, READ_LOOP)] {
         let model = Model { arrived: 4, ..Model::new(3, &[newcomer, newcomer, newcomer, waiter]) };
         holds(&model);
-        violates(&Model { passing: Passing::Any, ..model }.with(Flaw::SpareRoomForever), Starved);
+        violates(&Model { passing: Passing::Any, ..model }.with(Flaw::SpareRoom), Starved);
     }
 }
 
@@ -26,6 +27,12 @@ fn waiter_notices_a_hold_that_ends_without_serving_the_queue() {
     let model = Model { arrived: 2, idle_max: Some(1), ..faulty(1, 2, &[WRITER, READER, WRITER]) };
     holds(&model);
     violates(&Model { idle_max: None, ..model }.with(Flaw::NoTracking), Deadlock);
+}
+
+#[test]
+fn offers_for_a_holder_list_are_served_in_spite_of_a_fault() {
+    holds(&faulty(1, 2, &[WRITER, PAUSED_READER, OFFERING_READER]));
+    holds(&faulty(1, 1, &[OFFERING_PERMIT, PERMIT, OFFERING_PERMIT]));
 }
 
 #[test]

@@ -169,7 +169,7 @@ impl Model {
     fn read(&self, state: &mut State, c: usize, notice: Notice, is_reply: bool) {
         let client = &mut state.clients[c];
         match (notice, client.phase) {
-            (Notice::Grant { .. }, Phase::Queued) => self.enter(state, c, Phase::Holding),
+            (Notice::Grant(_), Phase::Queued) => self.enter(state, c, Phase::Holding),
             (Notice::Place(place), Phase::Queued | Phase::Paused) if place.is_turn() => {
                 *client = Client { is_called: true, ..Client::new(client.phase) };
             }

@@ -118,12 +118,15 @@ impl World {
         let is_changed = server.touched.is_some() || server.keys.get(&call.key) != value.as_ref();
 
         let pushes = self.nodes[n].server.pubsub.take_pushes();
-        let pushed = pushes.iter().find_map(|(_, push)| self.grant_in(push));
-        let grant = pushed.or_else(|| self.grant_in(&reply));
-        self.check_queue_call(n, &holders, grant.map(|grant| grant.token));
-        self.copy_from_model(n, call, grant);
-        if let Some(grant) = grant {
-            self.nodes[n].lagging_queues = Some(queues);
+        let notices = pushes.iter().map(|(_, push)| push).chain([&reply]);
+        let mut grants: Vec<_> = notices.filter_map(|notice| self.grant_in(notice)).collect();
+        // A locker's old and new connections can both receive a notice.
+        grants.dedup_by_key(|grant| grant.token);
+        grants.sort_by_key(|grant| grant.count);
+        self.check_queue_call(n, &holders, grants.len());
+        self.copy_from_model(n, call, grants.first().copied());
+        for grant in grants {
+            self.nodes[n].lagging_queues = Some(queues.clone());
             self.check_count_rises(n, key_of(&call.key), grant.count);
             self.check_queue_grant(n, grant.token);
         }

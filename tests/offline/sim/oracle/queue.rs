@@ -24,8 +24,8 @@ impl World {
     }
 
     /// Checks that a call of the queue script on node `n` has left the holders `before` it alone,
-    /// and has added only the token that it announced as `granted`.
-    pub fn check_queue_call(&mut self, n: usize, before: &[Holder], granted: Option<usize>) {
+    /// and has added only as many as it has announced `grants`.
+    pub fn check_queue_call(&mut self, n: usize, before: &[Holder], grants: usize) {
         let after = self.nodes[n].holders(self.now);
         let goes_on = |old: &&Holder| {
             let is_same = |new: &&Holder| (new.key, new.token) == (old.key, old.token);
@@ -33,7 +33,7 @@ impl World {
         };
         if !before.iter().all(|old| goes_on(&old)) {
             self.violated(Check::ForeignDelete, format!("n{n}: the queue ends a holder's lock"));
-        } else if after.len() != before.len() + usize::from(granted.is_some()) {
+        } else if after.len() != before.len() + grants {
             self.violated(Check::Credit, format!("n{n}: the queue misreports its grant"));
         }
         let last = self.nodes[n].now_ms(self.now) + self.plan.ttls_ms[2];

@@ -87,7 +87,7 @@ impl Client {
             db: 0,
             client_name: format!("{place}").into(),
             uses_tls: false,
-            tracking: false,
+            tracking: true,
             persistence: false,
             is_cluster_member: true,
             probe_key: Some((*b"nobody").into()),

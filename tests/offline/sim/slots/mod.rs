@@ -5,6 +5,7 @@
 
 mod client;
 mod failover;
+mod notices;
 mod server;
 
 use std::{

@@ -123,6 +123,9 @@ impl Server {
     fn answer(&mut self, now: Time, words: &[&[u8]], asking: bool) -> Vec<u8> {
         let keys: &[&[u8]] = match words {
             [b"ASKING"] => return b"+OK\r\n".into(),
+            [b"SSUBSCRIBE", name] => {
+                return self.data.pubsub.subscribe(0, std::str::from_utf8(name).unwrap());
+            }
             [b"CLUSTER", b"SLOTS"] => return self.map(),
             [b"EVAL" | b"EVALSHA", _, b"2", rest @ ..] => &rest[..2],
             [b"EVAL" | b"EVALSHA", _, b"1", rest @ ..] => &rest[..1],
