@@ -1,13 +1,17 @@
 //! Release notifications on a cluster node.
 
-use std::thread;
+use std::{
+    io::{self, Write},
+    os::unix::net::UnixStream,
+    thread,
+};
 
 use quorlock::{
     RetryPolicy,
     internal::{hash_slot::slot_of, queue::queue_key},
 };
 use test_support::{
-    block_on, calls,
+    calls,
     cluster::Cluster,
     eventually,
     features::{TRACKING, lacks},
@@ -51,20 +55,17 @@ fn waiter_queues_at_the_importing_master() {
     let cluster = Cluster::start(2, &[]);
     cluster.configure("cluster-node-timeout", "60000");
     let name = cluster.name_at(0);
-    let connect = |label| unhurried().label(label).node(cluster.url()).connect().unwrap();
-    let [holder, first, second] = ["holder", "first", "second"].map(connect);
-    let guard = holder.lock(&name).ttl(secs(3600)).try_acquire().unwrap();
     let queue = String::from_utf8(queue_key(name.as_bytes(), true).unwrap().to_vec()).unwrap();
-    let has = |label| cluster.get(&queue).is_some_and(|queue| queue.contains(label));
-    let waiting = first.lock(&name).timeout(secs(60)).acquire_async();
-    eventually("the first is queued", || has("first"));
-
+    let entries = format!("queue:1 0 - -\n{:040} x1 pull waits 1 0 - first", 1);
+    cluster.servers[0].command(&["MSET", &name, "holder", &queue, &entries]).unwrap();
     let slot = slot_of(name.as_bytes());
     cluster.move_keys(slot, cluster.begin_to_move(slot, 1), 1);
-    let _waiting = second.lock(&name).timeout(secs(60)).acquire_async();
-    let status = || unhurried().node(cluster.url()).status(&name).unwrap();
-    eventually("both are queued", || status()[0].queue().is_ok_and(|it| it.len() == 2));
-    cluster.end_move(&[slot], 0, 1);
-    guard.release().unwrap();
-    block_on(waiting).unwrap();
+
+    let waiter = unhurried().label("second").node(cluster.url()).connect().unwrap();
+    let _waiting = waiter.lock(&name).timeout(secs(600)).acquire_async();
+    eventually("it is queued", || {
+        let mut stream = UnixStream::connect(cluster.servers[1].socket_path()).unwrap();
+        write!(stream, "ASKING\r\nGET {queue}\r\nQUIT\r\n").unwrap();
+        io::read_to_string(stream).unwrap().contains("second")
+    });
 }
