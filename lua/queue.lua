@@ -438,10 +438,9 @@ local function store()
   end
   local heading = string.format('queue:1 %.0f %s %s', queue.gap, queue.ticket, queue.token)
   local text = replace_start(queue.text, queue.at, heading .. table.concat(kept))
-  if text ~= stored then
+  -- A "leave" rarely changes anything, and has already set the expiry.
+  if text ~= stored or mode then
     redis.call('SET', KEYS[2], text, 'PX', kept[1] and queue.ttl or CALL)
-  elseif mode then
-    redis.call('PEXPIRE', KEYS[2], queue.ttl)
   end
   if tail and tail.has_entries then
     redis.call('PEXPIRE', tail_key, queue.ttl)

@@ -47,9 +47,9 @@ end
 local function count_holders(list)
   if not list.count then
     local text, at = list.text, list.at
-    -- Most lists have lines of one length. Unlike the number of permits, the limit on readers need not be exact.
-    local count = (#text + 1 - at) / (next_line(text, at) - at)
-    if count % 1 ~= 0 or list.heading ~= 'shared:1' then
+    -- Readers without labels have the shortest lines, so this is never too low. Pruning corrects a coincidence.
+    local count = (#text + 1 - at) / 71
+    if count % 1 ~= 0 or next_line(text, at) - at ~= 71 then
       count = 0
       while at and at <= #text do
         count, at = count + 1, find(text, '\n', at + 1, true)
