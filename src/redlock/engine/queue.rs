@@ -204,6 +204,10 @@ impl Engine {
             return self.handle_offer_grant(now, node, grant, true);
         }
         self.waiting().answer_received(now, node, query, answer);
+        if offer.is_some() && is_current && self.waiting().review_offer(query.request) {
+            self.withdraw_offer(now, query.request, self.nodes().collect());
+            self.waiting().step_back(now, query.request);
+        }
     }
 
     /// Handles the reply of `node` to [`leave_queue`](Self::leave_queue) for the lease `id`.

@@ -8,6 +8,7 @@ use super::{
     Step, Waiting,
     congestion::is_slow,
     membership::Access,
+    outlook::View,
     timer::Timer,
     waiter::{State, Waiter},
     waiting,
@@ -65,8 +66,21 @@ impl Waiting<'_> {
         is_active
     }
 
+    /// Closes the local window if the nodes have refused the offer of request `id`, as a failed attempt
+    /// does. Returns `true` if the request must then [step back](Self::step_back).
+    pub(crate) fn review_offer(&mut self, id: RequestId) -> bool {
+        let survey = self.waiter(id).survey();
+        let refusals = survey.map_or(0, |it| it.views().filter_map(View::place).count());
+        refusals > self.quorum.spare() && {
+            let request = waiting(self.requests, id);
+            let entry = self.waiters.keys.open(request.kind(), request.key());
+            entry.close_window();
+            request.is_idle() && entry.is_surplus(id)
+        }
+    }
+
     /// Withdraws the active request `id` from the nodes, until the requests ahead of it are served.
-    pub(super) fn step_back(&mut self, now: Time, id: RequestId) {
+    pub(crate) fn step_back(&mut self, now: Time, id: RequestId) {
         self.occupy(now, id, 0..0);
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         waiter.enter(State::Behind);

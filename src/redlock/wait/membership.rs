@@ -202,17 +202,11 @@ impl Waiting<'_> {
 
     /// Returns `true` if the nodes can grant the lock of request `id` on its behalf, and no such
     /// grant has failed.
-    ///
-    /// Only the first of a key's local requests waits at the nodes. In cluster mode, a grant needs the
-    /// evidence that a router collects.
     pub(super) fn can_offer(&mut self, id: RequestId) -> bool {
-        let request = waiting(self.requests, id);
-        let entry = self.waiters.keys.get(request.kind(), request.key());
+        let (request, waiter) = self.parts(id);
         request.has_one_key()
             && request.spec().token.is_none()
-            && !entry.is_some_and(|entry| entry.is_surplus(id))
-            && self.sessions.iter().all(|it| it.is_cluster() || !it.identity().is_cluster_mode)
-            && self.waiter(id).membership.offers != Offers::Failed
+            && waiter.membership.offers != Offers::Failed
     }
 
     /// Records that the offer of request `id` has become its lock. Each grant has removed the entry
