@@ -559,6 +559,9 @@ pub fn denies(permission: Permission, reply: Reply<'_>) -> Result<Option<bool>, 
                 _ => text.starts_with(b"ERR").then_some(false),
             })
         }
+        (P::Time, ReplyKind::Array(_)) if reply.children().count() != 2 => {
+            Err(ProtocolError::UnexpectedReply)
+        }
         (P::Asking, ReplyKind::Simple(_))
         | (P::Info, ReplyKind::Bulk(_) | ReplyKind::Verbatim(_))
         | (_, ReplyKind::Array(_) | ReplyKind::Integer(_) | ReplyKind::Null) => Ok(Some(false)),
