@@ -550,23 +550,26 @@ pub fn rules(permissions: impl IntoIterator<Item = Permission>) -> String {
 /// Only a `NOPERM` for the command itself is a denial. A rejection by a proxy is not, because
 /// scripts may still be able to call the command. Nor is a `NOPERM` for the test's key, because the
 /// user may still have access to the keys of its locks.
+///
+/// Fails if the command cannot have such a reply, because the connection is then out of step.
 pub fn denies(permission: Permission, reply: Reply<'_>) -> Result<Option<bool>, ProtocolError> {
-    match (permission, reply.kind()) {
+    let is_expected = match (permission, reply.kind()) {
         (_, ReplyKind::Error(text) | ReplyKind::BulkError(text)) => {
-            Ok(match ServerError::classify(text) {
+            return Ok(match ServerError::classify(text) {
                 ServerError::Denied => Some(true),
                 ServerError::KeyDenied => Some(false),
                 _ => text.starts_with(b"ERR").then_some(false),
-            })
+            });
         }
-        (P::Time, ReplyKind::Array(_)) if reply.children().count() != 2 => {
-            Err(ProtocolError::UnexpectedReply)
-        }
+        (P::Time, ReplyKind::Array(_)) => reply.children().count() == 2,
+        (P::Hmget, ReplyKind::Array(_)) => reply.children().all(|it| it.kind() == ReplyKind::Null),
         (P::Asking, ReplyKind::Simple(_))
         | (P::Info, ReplyKind::Bulk(_) | ReplyKind::Verbatim(_))
-        | (_, ReplyKind::Array(_) | ReplyKind::Integer(_) | ReplyKind::Null) => Ok(Some(false)),
-        _ => Err(ProtocolError::UnexpectedReply),
-    }
+        | (P::Hget | P::Hmget, ReplyKind::Null)
+        | (P::Exists | P::Hincrby | P::Hset | P::Pttl, ReplyKind::Integer(_)) => true,
+        _ => false,
+    };
+    is_expected.then_some(Some(false)).ok_or(ProtocolError::UnexpectedReply)
 }
 
 /// Returns the features that a lock needs in addition to [`LOCKS`] and [`SCRIPTS`].
@@ -587,7 +590,11 @@ mod tests {
     use super::*;
     use crate::redlock::{
         kind::script::Script,
-        wire::{failover::marker::MARKER_SCRIPT, queue::CHANNEL_PREFIX},
+        wire::{
+            failover::marker::MARKER_SCRIPT,
+            queue::CHANNEL_PREFIX,
+            resp::decode::{Decoder, Limits},
+        },
     };
 
     const PAGE: &str = include_str!("../../../docs/acl.md");
@@ -611,6 +618,31 @@ mod tests {
     #[test]
     fn every_permission_belongs_to_a_feature() {
         assert_eq!(rules_of(FEATURES).len(), Permission::ALL.len());
+    }
+
+    #[test]
+    fn probe_accepts_only_the_reply_of_its_command() {
+        let replies =
+            [":0", "_", "+OK", "$1\r\nx", "*1\r\n_", "*1\r\n:7", "*2\r\n$1\r\n1\r\n$1\r\n2"];
+        for (permission, expected) in [
+            (P::Asking, &["+OK"][..]),
+            (P::Exists, &[":0"]),
+            (P::Hget, &["_"]),
+            (P::Hincrby, &[":0"]),
+            (P::Hmget, &["_", "*1\r\n_"]),
+            (P::Hset, &[":0"]),
+            (P::Info, &["$1\r\nx"]),
+            (P::Pttl, &[":0"]),
+            (P::Time, &replies[6..]),
+        ] {
+            let is_accepted = |reply: &&str| {
+                let mut decoder = Decoder::new(Limits::default());
+                decoder.feed(format!("{reply}\r\n").as_bytes()).unwrap();
+                denies(permission, decoder.decode().unwrap().unwrap()).is_ok()
+            };
+            let accepted: Vec<_> = replies.into_iter().filter(is_accepted).collect();
+            assert_eq!(accepted, expected, "{permission:?}");
+        }
     }
 
     #[test]

@@ -143,7 +143,7 @@ fn exclusive_locks() {
 #[test]
 fn all_lock_kinds() {
     let seeds = (COMPANY..).take(48).chain(RELEASES_BEFORE_TRACKING);
-    let tally = hold_all(seeds.chain([SEPARATION_DENIED, WRONG_REPLY_TO_PROBE]));
+    let tally = hold_all(seeds.chain([SEPARATION_DENIED]).chain(WRONG_REPLIES_TO_PROBES));
     assert!(tally.permits > 0 && tally.several > 0 && tally.shared > 0, "{tally}");
     assert!(tally.claims > 0 && tally.members > 0, "{tally}");
 }
@@ -246,8 +246,8 @@ const CLIENTS_ALTERNATE: u64 = 1_798_316_552_381_500_476;
 /// A schedule in which a tie's leader reads a wait queue, and gets a reply of the wrong type.
 const WRONG_REPLY_TO_LEADER: u64 = 1_798_504_884_147_335_778;
 
-/// A schedule in which the test of the `TIME` permission gets an array of the wrong length.
-const WRONG_REPLY_TO_PROBE: u64 = 6_410_334_431_018_310_219;
+/// Schedules in which the tests of the `TIME` and `EXISTS` permissions get an array of one number.
+const WRONG_REPLIES_TO_PROBES: [u64; 2] = [6_410_334_431_018_310_219, 1_798_649_841_026_784_709];
 
 /// A schedule in which a cached lock is released to a local waiter over one TTL after its acquire.
 const STREAK_OUTLASTS_TTL: u64 = 17_939_452_720_668_894_090;
