@@ -84,6 +84,8 @@ impl Waiting<'_> {
                 self.await_holder(now, id);
                 return Step::Wait;
             }
+            // The nodes would grant the next offer at once, which would skip the backoff.
+            Cause::Offer if waiter.pace.misses > 1 => waiter.membership.withhold_offers(true),
             _ if request.needs_several_keys() => self.choose_keys(now, id, attempt, is_miss),
             _ => {}
         }

@@ -41,8 +41,8 @@ pub(super) struct Membership {
 pub(super) enum Offers {
     #[default]
     Allowed,
-    /// The request gave up a minority of grants. It offers again only if the lock may be free,
-    /// because a holder may need those nodes.
+    /// The request gave up grants that it could not use. It offers again only if the lock may be
+    /// free, because a holder may need those nodes.
     Withheld,
     /// A node could not use an offer, or its grant did not count. The request claims its turn with
     /// an ordinary acquire, whose votes report any lasting cause.

@@ -54,6 +54,27 @@ fn permit_beside_another_holder_is_confirmed_unless_one_node_has_counted() {
     }
 }
 
+/// Nodes 0 and 1 each lack another holder, so they grant every offer, and each confirmation fails.
+#[test]
+fn waiter_backs_off_if_its_granted_permits_are_not_admitted() {
+    let mut world = World::new(3);
+    let until = world.now.after(secs(60));
+    let ends = until.as_nanos() / 1_000_000 - 1;
+    let line = |holder: &str| format!("\np {ends} 0 {} limit 2", holder.repeat(40));
+    for (node, holders) in [&["a"][..], &["b"], &["a", "b"]].into_iter().enumerate() {
+        let list = holders.iter().fold("permits:1".into(), |list: String, it| list + &line(it));
+        world.nodes[node].keys.insert(b"lock:r".into(), (list.into(), until));
+    }
+    world.acquire(Spec { deadline: patient(&world).deadline, ..listed(LockKind::Permit) });
+    for _ in 0..5_000 {
+        world.pass(ms(1));
+        (0..3).for_each(|node| world.answer(node));
+    }
+    // Each delay is random, and at most 0.1 s. Without one, every other round trip starts an attempt.
+    let attempts = world.engine.stats().attempts;
+    assert!(world.events.is_empty() && (50..300).contains(&attempts), "{attempts} attempts in 5 s");
+}
+
 #[test]
 fn grant_that_crosses_a_cancellation_is_released_as_its_kind() {
     for kind in [LockKind::Shared, LockKind::Permit] {
