@@ -113,6 +113,9 @@ impl World {
             0 | 1 if self.plan.only_permits && self.plan.nodes == 5 => {
                 self.permits_on_moving_quorums()
             }
+            0 | 1 if self.plan.only_permits && self.plan.nodes == 3 => {
+                self.permits_on_different_quorums()
+            }
             // Only the wait queue protects a waiter from a stream of newcomers.
             0 if self.plan.queues(1) => self.writer_among_readers(),
             3 if self.plan.queues(1) => self.permit_among_others(),
@@ -237,6 +240,21 @@ impl World {
             }
         }
         self.pass(2 * ttl);
+    }
+
+    /// Gives both permits to holders that each miss another node. Those two nodes then have room for
+    /// a waiter, and form a quorum.
+    fn permits_on_different_quorums(&mut self) {
+        let (permit, ttl) = (Lock { kind: LockKind::Permit, keys: 1 }, self.longest_ttl().millis());
+        for c in 0..2 {
+            self.blocked[c][c][0] = self.now + ttl * MS / 2;
+        }
+        for c in 0..3 {
+            self.want(c, permit, true);
+            self.pass(8 * self.plan.latency);
+        }
+        self.pass(ttl * MS / 2);
+        self.until("permit", |world| (0..3).all(|c| world.is_told(c)));
     }
 
     fn permit_that_comes_free(&mut self) {
