@@ -11,7 +11,10 @@ use super::{
 };
 use crate::{
     error::{Attempt, NodeError, Vote},
-    redlock::util::{NodeId, NodeSet, RequestId},
+    redlock::{
+        util::{NodeId, NodeSet, RequestId},
+        wire::queue::CALL,
+    },
     types::Time,
 };
 
@@ -84,8 +87,10 @@ impl Waiting<'_> {
                 self.await_holder(now, id);
                 return Step::Wait;
             }
-            // The nodes would grant the next offer at once, which would skip the backoff.
-            Cause::Offer if waiter.pace.misses > 1 => waiter.membership.withhold_offers(true),
+            // The nodes would grant the next offer at once, and its confirmation would fail again.
+            Cause::Offer if waiter.pace.misses > 1 && request.kind().has_admission_rule() => {
+                waiter.membership.full_until = now.after(CALL);
+            }
             _ if request.needs_several_keys() => self.choose_keys(now, id, attempt, is_miss),
             _ => {}
         }

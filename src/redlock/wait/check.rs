@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use super::{
     Step, Waiting,
-    membership::{Access, Offers, overdue},
+    membership::{Access, Membership, Offers, overdue},
     outlook::{Status, Tracking, View},
     queued::Queued,
     survey::Survey,
@@ -50,7 +50,8 @@ impl Waiting<'_> {
         }
         self.record_distance(id);
         let access = self.access(now, id);
-        let offers = self.can_offer(id) && self.waiter(id).membership.offers == Offers::Allowed;
+        let Membership { offers, full_until, .. } = self.waiter(id).membership;
+        let offers = offers == Offers::Allowed && full_until <= now && self.can_offer(id);
         let offers_as = match access {
             Access::Ranked(_, ticket) if offers => Some(ticket),
             _ => None,

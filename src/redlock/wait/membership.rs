@@ -25,6 +25,10 @@ pub(super) struct Membership {
     /// When the request first joined.
     pub(super) joined_at: Option<Time>,
     pub(super) offers: Offers,
+    /// Until when a permit request treats the semaphore as full, although the nodes have room. That
+    /// happens if the holders use different quorums. The request then joins without an offer, and
+    /// waits for a holder to leave.
+    pub(super) full_until: Time,
     /// The nodes on which the queue script has failed. They are tried again at `retry_at`, after the
     /// interval `retry_after`.
     pub(super) rejected_by: NodeSet,
@@ -41,8 +45,8 @@ pub(super) struct Membership {
 pub(super) enum Offers {
     #[default]
     Allowed,
-    /// The request gave up grants that it could not use. It offers again only if the lock may be
-    /// free, because a holder may need those nodes.
+    /// The request gave up a minority of grants. It offers again only if the lock may be free,
+    /// because a holder may need those nodes.
     Withheld,
     /// A node could not use an offer, or its grant did not count. The request claims its turn with
     /// an ordinary acquire, whose votes report any lasting cause.
@@ -77,8 +81,9 @@ impl Membership {
         self.retry_at = now.after(self.retry_after);
     }
 
-    /// Withholds or resumes offers, unless one has failed.
+    /// Withholds or resumes offers, unless one has failed. Either ends the wait for a holder to leave.
     pub(super) fn withhold_offers(&mut self, is_withheld: bool) {
+        self.full_until = Time::default();
         if self.offers != Offers::Failed {
             self.offers = if is_withheld { Offers::Withheld } else { Offers::Allowed };
         }

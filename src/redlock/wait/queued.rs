@@ -92,11 +92,15 @@ impl Waiting<'_> {
         let (id, index) = (query.request, usize::from(query.key_index));
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         let (session, ticket) = (&mut self.sessions[node.index()], waiter.membership.ticket);
+        let mut entry = entry(now, request, self.settings);
+        if now < waiter.membership.full_until {
+            entry.max_holders = 0;
+        }
         let call = Call {
             key: request.keys().nth(index).unwrap_or_default(),
             ticket: ticket.unwrap_or(Ticket::NONE),
             operation: match ticket {
-                Some(_) => Operation::Join(entry(now, request, self.settings), offer),
+                Some(_) => Operation::Join(entry, offer),
                 None => Operation::Time,
             },
         };

@@ -45,7 +45,12 @@ pub fn queue_call(command: &Command) -> Option<QueueCall> {
 impl World {
     /// Adds `rival` to the queue on `node`, with an offer of its token.
     pub fn join_as(&mut self, rival: Rival, node: usize) {
-        let entry = Entry { sharing: Sharing::None, max_holders: 1, queue_ttl: TTL, label: "" };
+        self.join_for(rival, node, (Sharing::None, 1));
+    }
+
+    /// Adds `rival` to the queue on `node`, with an offer for one of `max_holders` places.
+    pub fn join_for(&mut self, rival: Rival, node: usize, (sharing, max_holders): (Sharing, u32)) {
+        let entry = Entry { sharing, max_holders, queue_ttl: TTL, label: "" };
         let offer = Offer {
             token: rival.token,
             round: 0,

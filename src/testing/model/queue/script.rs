@@ -231,6 +231,9 @@ impl<'a> Run<'a> {
             offer: self.own_offer,
             label: waiter.label.clone(),
         };
+        if entry.mode.limit == 0 {
+            entry.mode.limit = self.list.holders().map(|_| 1).sum::<u64>().max(1);
+        }
         let is_known = old.is_some_and(|old| old.channel.is_some() && old.channel == entry.channel);
         if !is_known && self.is_connected(&entry) != Some(true) {
             (entry.channel, entry.offer) = (None, None);
@@ -266,9 +269,11 @@ impl<'a> Run<'a> {
         if self.is_held || self.is_gap() || is_blocked || self.is_listed() && is_other_list {
             return false;
         }
+        let head = self.called.first().filter(|_| self.is_listed());
+        let limit = head.map_or(mode.limit, |head| head.mode.limit.min(mode.limit));
         let fits = |run: &Self| {
             let taken = u64::try_from(run.list.holders().count() + run.called.len());
-            taken.is_ok_and(|taken| taken < mode.limit)
+            taken.is_ok_and(|taken| taken < limit)
         };
         if !fits(self) && self.list.reserved_until() < self.now + RENEW_WITHIN {
             self.list.prune(self.now);

@@ -4,9 +4,14 @@ use std::time::Duration;
 
 use quorlock::{
     Token,
-    internal::{kind::LockKind, request::Spec, script::Script},
+    internal::{
+        kind::{LockKind, Sharing},
+        queue::{Call, Operation, Ticket},
+        request::Spec,
+        script::Script,
+    },
 };
-use test_support::world::{World, ms, queue_call, secs, watched};
+use test_support::world::{KEY, Rival, World, ms, queue_call, secs, watched};
 
 use super::{
     offers::{grant_on, offer},
@@ -54,25 +59,61 @@ fn permit_beside_another_holder_is_confirmed_unless_one_node_has_counted() {
     }
 }
 
-/// Nodes 0 and 1 each lack another holder, so they grant every offer, and each confirmation fails.
-#[test]
-fn waiter_backs_off_if_its_granted_permits_are_not_admitted() {
-    let mut world = World::new(3);
+/// Stores a semaphore of three permits on `node`, with a holder for each letter.
+fn list_holders(world: &mut World, node: usize, holders: &str) {
     let until = world.now.after(secs(60));
     let ends = until.as_nanos() / 1_000_000 - 1;
-    let line = |holder: &str| format!("\np {ends} 0 {} limit 2", holder.repeat(40));
-    for (node, holders) in [&["a"][..], &["b"], &["a", "b"]].into_iter().enumerate() {
-        let list = holders.iter().fold("permits:1".into(), |list: String, it| list + &line(it));
-        world.nodes[node].keys.insert(b"lock:r".into(), (list.into(), until));
-    }
-    world.acquire(Spec { deadline: patient(&world).deadline, ..listed(LockKind::Permit) });
-    for _ in 0..5_000 {
+    let line = |holder| format!("\np {ends} 0 {} limit 3", String::from(holder).repeat(40));
+    let list = holders.chars().fold("permits:1".into(), |list: String, it| list + &line(it));
+    world.nodes[node].keys.insert(KEY.into(), (list.into(), until));
+}
+
+/// Lets time pass, with a round trip in each millisecond.
+fn run_for(world: &mut World, millis: u64) {
+    for _ in 0..millis {
         world.pass(ms(1));
         (0..3).for_each(|node| world.answer(node));
     }
-    // Each delay is random, and at most 0.1 s. Without one, every other round trip starts an attempt.
-    let attempts = world.engine.stats().attempts;
-    assert!(world.events.is_empty() && (50..300).contains(&attempts), "{attempts} attempts in 5 s");
+}
+
+/// Returns a world with a waiter for three permits whose holders each lack another node. Every node
+/// has room for the waiter, but its confirmation fails.
+fn behind_different_quorums() -> World {
+    let mut world = World::new(3);
+    for (node, holders) in ["de", "ce", "cd"].into_iter().enumerate() {
+        list_holders(&mut world, node, holders);
+    }
+    let deadline = patient(&world).deadline;
+    world.acquire(Spec { deadline, max_holders: 3, ..listed(LockKind::Permit) });
+    run_for(&mut world, 100);
+    world
+}
+
+#[test]
+fn waiter_that_is_not_admitted_tries_only_with_its_regular_checks() {
+    let mut world = behind_different_quorums();
+    let before = world.engine.stats().attempts;
+    run_for(&mut world, 3_000);
+    let attempts = world.engine.stats().attempts - before;
+    assert!(world.events.is_empty() && (6..=10).contains(&attempts), "{attempts} attempts in 3 s");
+}
+
+#[test]
+fn waiter_that_is_not_admitted_gets_the_next_permit() {
+    let (mut world, rival) = (behind_different_quorums(), Rival::younger());
+    (0..3).for_each(|node| world.join_for(rival, node, (Sharing::Permits, 3)));
+    for (node, holders) in [(1, "e"), (2, "d")] {
+        list_holders(&mut world, node, holders);
+        let call = Call { key: KEY, ticket: Ticket::NONE, operation: Operation::Leave };
+        world.nodes[node].call_as_other(world.now, call);
+    }
+    assert!((0..3).all(|node| !lists(&world, node, rival.token)), "the rival has gone first");
+    for node in &mut world.nodes {
+        let call = Call { key: KEY, ticket: rival.ticket, operation: Operation::Leave };
+        node.call_as_other(world.now, call);
+    }
+    run_for(&mut world, 3);
+    assert!(world.granted().is_queue_grant);
 }
 
 #[test]
