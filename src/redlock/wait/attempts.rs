@@ -11,10 +11,7 @@ use super::{
 };
 use crate::{
     error::{Attempt, NodeError, Vote},
-    redlock::{
-        util::{NodeId, NodeSet, RequestId},
-        wire::queue::CALL,
-    },
+    redlock::util::{NodeId, NodeSet, RequestId},
     types::Time,
 };
 
@@ -86,10 +83,6 @@ impl Waiting<'_> {
             _ if is_held_here => {
                 self.await_holder(now, id);
                 return Step::Wait;
-            }
-            // The nodes would grant the next offer at once, and its confirmation would fail again.
-            Cause::Offer if waiter.pace.misses > 1 && request.kind().has_admission_rule() => {
-                waiter.membership.full_until = now.after(CALL);
             }
             _ if request.needs_several_keys() => self.choose_keys(now, id, attempt, is_miss),
             _ => {}

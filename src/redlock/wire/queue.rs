@@ -124,7 +124,6 @@ impl fmt::Display for Ticket {
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     pub sharing: Sharing,
-    /// The most holders, or zero for as many as the node lists at the time of the call.
     pub max_holders: u32,
     /// How long the queue's key lives if no waiter refreshes it.
     pub queue_ttl: Duration,

@@ -149,9 +149,8 @@ impl Command {
             [b"GET", key] | [b"GETRANGE", key, b"0", b"32767"] => Self::Read { key: key.into() },
             [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::PermissionProbe,
             // Permission probes, whose values the client ignores.
-            [b"EXISTS" | b"GETRANGE" | b"HGET" | b"HINCRBY" | b"HMGET" | b"HSET", ..] => {
-                Self::PermissionProbe
-            }
+            [b"EXISTS" | b"GETRANGE" | b"HINCRBY" | b"HSET", ..] => Self::PermissionProbe,
+            [b"HGET" | b"HMGET", key, _] => Self::Read { key: key.into() },
             [b"TIME"] => Self::Time,
             [b"PTTL", key] => Self::Remaining { key: key.into() },
             [b"MGET", key, queue] => Self::Watch { key: key.into(), queue: queue.into() },

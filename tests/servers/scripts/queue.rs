@@ -593,8 +593,6 @@ fn encode(waiter: Waiter, has_resp3: bool, run_id: &str, rng: &mut Random) -> Ve
     let Waiter { ticket, sharing, max_holders, token } = waiter;
     let label = if ticket.locker == 1 { LABEL.trim() } else { "" };
     let queue_ttl = Duration::from_millis(rng.pick(&[1_000, 75_000]));
-    let max_holders =
-        if sharing == Sharing::Permits && rng.permille(200) { 0 } else { max_holders };
     let entry = Entry { sharing, max_holders, queue_ttl, label };
     let offer = Offer {
         token,
