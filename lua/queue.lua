@@ -7,8 +7,7 @@
 --       ticket           all zeros for a call that only serves the queue
 --       run              the server's run, or empty
 --   and for join and claim:
---       mode             xN, rN or pN: exclusive, a reader or a permit, with at most N holders.
---                        An N of 0 stands for the current number, so that the caller waits for one to leave.
+--       mode             xN, rN or pN: exclusive, a reader or a permit, with at most N holders
 --       wake             "pull", "push", or the number of the caller's shard channel
 --       entry_ttl        the least TTL of the queue, in milliseconds
 --       label
@@ -127,9 +126,6 @@ local function update_entry()
     ticket = ticket, kind = sub(mode, 1, 1), limit = tonumber(sub(mode, 2)), state = 'movable', seen = now,
     channel = wake == 'push' and 0 or tonumber(wake), due = 0, offer = own.offer, label = label,
   }
-  if entry.limit == 0 then
-    entry.limit = math.max(count_holders(list), 1)
-  end
   if not (old and old.channel and old.channel == entry.channel or is_connected(entry)) then
     entry.channel, entry.offer = nil, '-'
   end
@@ -171,6 +167,7 @@ local function has_room_for(entry)
   elseif entry.kind == 'x' or list.heading ~= heading_of(entry) then
     return false
   end
+  -- A permit request that was not admitted has a lower limit, which also keeps later ones from passing it.
   local room = math.min(entry.limit, (called.head or entry).limit) - called.count
   if count_holders(list) >= room and not list.is_pruned and list.reserved_until < now + RENEW_WITHIN then
     prune(list)

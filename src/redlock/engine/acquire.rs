@@ -212,6 +212,9 @@ impl Engine {
         }
         // A grant has removed the request's entries. Its next join or its leave serves the queues.
         let is_offer = self.leases.get(id).is_some_and(|lease| lease.is_offer());
+        if is_offer {
+            self.report_full_lists(now, id, by);
+        }
         let joined = match is_offer {
             true => self.nodes().collect(),
             false => self.waiting().joins_after(now, by, &attempt),

@@ -288,6 +288,14 @@ impl Engine {
         self.settle(now, id);
     }
 
+    /// Tells the waiter `by` if the permit that was granted to its offer `id` was one too many.
+    pub(super) fn report_full_lists(&mut self, now: Time, id: LeaseId, by: RequestId) {
+        if let Some((lease, request)) = self.leases.get_mut(id).zip(self.requests.get(by)) {
+            let lists = lease.full_lists(request.spec().max_holders);
+            self.waiting().semaphore_is_full(now, by, lists);
+        }
+    }
+
     /// Releases `token` on `node`, whose grant has arrived after the token's release was sent. Like
     /// that release, this one leaves the key until `keep_until`.
     fn release_orphan(

@@ -193,6 +193,13 @@ impl Admission {
         self.answers.iter().flat_map(|(_, entry)| &entry.others)
     }
 
+    /// Returns each node that has replied to the current round, with the number of other clients
+    /// that it names. Returns none if they name fewer than `limit` together.
+    pub fn full_lists(&self, limit: u32) -> impl Iterator<Item = (NodeId, usize)> {
+        let is_full = !are_fewer_than(limit, self.others());
+        self.answers.iter().filter(move |_| is_full).map(|(node, it)| (*node, it.others.len()))
+    }
+
     fn alone(&self) -> NodeSet {
         let alone = self.answers.iter().filter(|(_, entry)| entry.others.is_empty());
         alone.map(|(node, _)| *node).collect()

@@ -142,6 +142,15 @@ impl Lease {
         }
     }
 
+    /// Returns the number of other holders on each node, if the lock is a permit whose confirmation
+    /// has found all `limit` permits taken.
+    pub fn full_lists(&mut self, limit: u32) -> Vec<(NodeId, usize)> {
+        match self.kind().has_admission_rule() {
+            true => self.kind.admission().full_lists(limit).collect(),
+            false => Vec::new(),
+        }
+    }
+
     /// Moves an offer that a quorum has granted to [`Phase::Claiming`], where it is settled like
     /// an acquire. Returns `false` if no quorum has granted it.
     ///

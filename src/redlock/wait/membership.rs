@@ -11,7 +11,7 @@ use crate::{
         request::Request,
         settings::Settings,
         util::{NodeId, NodeSet, RequestId},
-        wire::queue::{Call, Entry, Operation, Ticket},
+        wire::queue::{CALL, Call, Entry, Operation, Ticket},
     },
     types::{Time, Token},
 };
@@ -25,9 +25,9 @@ pub(super) struct Membership {
     /// When the request first joined.
     pub(super) joined_at: Option<Time>,
     pub(super) offers: Offers,
-    /// Until when a permit request treats the semaphore as full, although the nodes have room. That
-    /// happens if the holders use different quorums. The request then joins without an offer, and
-    /// waits for a holder to leave.
+    /// The number of holders on each node when the request last found a semaphore full, and the
+    /// time until which it waits for one of them to leave.
+    full_lists: Vec<(NodeId, usize)>,
     pub(super) full_until: Time,
     /// The nodes on which the queue script has failed. They are tried again at `retry_at`, after the
     /// interval `retry_after`.
@@ -79,6 +79,13 @@ impl Membership {
         }
         self.rejected_by.insert(node);
         self.retry_at = now.after(self.retry_after);
+    }
+
+    /// Returns the limit for the request's entry on `node`. Its own limit is `max_holders`.
+    pub(super) fn limit_on(&self, now: Time, node: NodeId, max_holders: u32) -> u32 {
+        let list = self.full_lists.iter().find(|(of, _)| *of == node && now < self.full_until);
+        let holders = list.and_then(|(_, holders)| u32::try_from(*holders).ok());
+        holders.map_or(max_holders, |holders| holders.max(1).min(max_holders))
     }
 
     /// Withholds or resumes offers, unless one has failed. Either ends the wait for a holder to leave.
@@ -218,6 +225,23 @@ impl Waiting<'_> {
     /// on that node. The lease takes over the others, so that their nodes still grant the token.
     pub(crate) fn offer_completed(&mut self, id: RequestId) {
         self.waiter(id).membership.keys = 0..0;
+    }
+
+    /// Records that request `id` has found all permits taken, unless `lists` is empty.
+    ///
+    /// If the holders use different quorums, each node still has room, and would grant a new offer
+    /// at once. Until its next regular check, the request therefore joins without an offer, and with
+    /// each node's number of holders as its limit. It keeps its turn, and is called when one leaves.
+    pub(crate) fn semaphore_is_full(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        lists: Vec<(NodeId, usize)>,
+    ) {
+        if !lists.is_empty() {
+            let membership = &mut self.waiter(id).membership;
+            (membership.full_lists, membership.full_until) = (lists, now.after(CALL));
+        }
     }
 
     /// Records that a grant of the offer of request `id` did not count.

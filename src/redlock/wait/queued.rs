@@ -93,9 +93,7 @@ impl Waiting<'_> {
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         let (session, ticket) = (&mut self.sessions[node.index()], waiter.membership.ticket);
         let mut entry = entry(now, request, self.settings);
-        if now < waiter.membership.full_until {
-            entry.max_holders = 0;
-        }
+        entry.max_holders = waiter.membership.limit_on(now, node, entry.max_holders);
         let call = Call {
             key: request.keys().nth(index).unwrap_or_default(),
             ticket: ticket.unwrap_or(Ticket::NONE),

@@ -573,7 +573,7 @@ fn draw_waiters(now: Time, rng: &mut Random) -> Vec<Waiter> {
             _ => Ticket::new(now.as_nanos() / 1000 + index * 2_000, draw_locker(rng), 7),
         },
         sharing: if rng.permille(700) { usual } else { rng.pick(&modes) },
-        max_holders,
+        max_holders: if rng.permille(800) { max_holders } else { 2 },
         token: draw_token(rng),
     };
     (0..6).map(waiter).collect()

@@ -231,9 +231,6 @@ impl<'a> Run<'a> {
             offer: self.own_offer,
             label: waiter.label.clone(),
         };
-        if entry.mode.limit == 0 {
-            entry.mode.limit = self.list.holders().map(|_| 1).sum::<u64>().max(1);
-        }
         let is_known = old.is_some_and(|old| old.channel.is_some() && old.channel == entry.channel);
         if !is_known && self.is_connected(&entry) != Some(true) {
             (entry.channel, entry.offer) = (None, None);
