@@ -87,8 +87,8 @@ replay:
 search:
 	cargo test --release --test offline _model:: -- --include-ignored --show-output
 
-# Every way to get the protocol wrong that is known (tests/mutants), and how soon the simulation sees it. WRITE=1 writes
-# the table, ONLY="Name Other" looks at those that are called so.
+# Every way to get the protocol wrong that is known (tests/mutants), and how soon the simulation sees it. WRITE=1 saves
+# a table in the target folder, ONLY="Name Other" looks at those that are called so.
 mutants:
 	cargo test --quiet --package mutants -- --ignored --nocapture
 

@@ -6,7 +6,11 @@
 //! to break the same rule in the new code. Mutants in `lock_kinds.toml` run against schedules with
 //! all lock kinds.
 //!
-//! `make mutants` builds and simulates each mutant. `docs/mutants.md` lists the results.
+//! `make mutants` builds each mutant, simulates schedules from seed 0, and prints a table row with
+//! the number of the first schedule that fails and the check that it fails. With `WRITE=1`, it also
+//! searches 2,000 schedules for two simultaneous holders, and saves the table in the target folder.
+//! `tests/offline/sim/oracle/mod.rs` and `tests/offline/sim/progress/oracle/mod.rs` describe the
+//! checks.
 
 mod patch;
 mod runner;
@@ -29,19 +33,6 @@ fn every_patch_applies() {
         Mutant::all().iter().filter_map(|mutant| mutant.applied_to(&sources).err()).collect();
     let advice = "update these mutants in tests/mutants/patches, so that they break the same rules";
     assert!(gone.is_empty(), "{advice}:\n{}", gone.join("\n"));
-}
-
-#[test]
-fn docs_list_exactly_the_defined_mutants() {
-    let page = fs::read_to_string(PAGE).unwrap();
-    let (_, rows) = page.split_once(HEADER).expect("a table");
-    let rows = rows.lines().take_while(|row| row.starts_with('|'));
-    let told: Vec<_> = rows.map(|row| row.split(" | ").take(2).collect::<Vec<_>>()).collect();
-    let all = Mutant::all();
-    let names: Vec<_> = all.iter().map(|mutant| format!("| `{}`", mutant.name)).collect();
-    let known: Vec<_> =
-        names.iter().zip(&all).map(|(name, mutant)| vec![name.as_str(), &mutant.wrong]).collect();
-    assert_eq!(told, known, "add the row to docs/mutants.md, or run `make mutants WRITE=1`");
 }
 
 #[test]
@@ -79,7 +70,8 @@ fn every_mutant_is_caught() {
     let rows: Result<Vec<_>, _> = rows.into_iter().map(|(_, row)| row).collect();
     let rows = rows.unwrap_or_else(|error| panic!("{error}"));
     if std::env::var_os("WRITE").is_some() {
-        write(&rows);
+        fs::write(TABLE, format!("{HEADER}{}\n", rows.join("\n"))).unwrap();
+        println!("wrote {TABLE}");
     }
 }
 
@@ -92,20 +84,7 @@ fn row(Mutant { name, wrong, .. }: &Mutant, found: &Found) -> Result<String, Str
     Ok(format!("| `{name}` | {wrong} | {schedules} | {by} | {doubled} |"))
 }
 
-/// Writes `rows` to the table, in which all other mutants keep their rows.
-fn write(rows: &[String]) {
-    let page = fs::read_to_string(PAGE).unwrap();
-    let (head, rest) = page.split_once(HEADER).expect("a table");
-    let (old, rest) = rest.find("\n\n").map_or((rest, "\n"), |end| rest.split_at(end));
-    let row_of = |mutant: &Mutant| {
-        let start = format!("| `{}` |", mutant.name);
-        rows.iter().map(String::as_str).chain(old.lines()).find(|row| row.starts_with(&start))
-    };
-    let rows = Mutant::all().iter().filter_map(row_of).collect::<Vec<_>>().join("\n");
-    fs::write(PAGE, format!("{head}{HEADER}{rows}{rest}")).unwrap();
-}
-
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/mutants.md");
+const TABLE: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/mutants.md");
 
 const HEADER: &str = "\
 | mutant | what it does wrong | schedules | caught by | to two holders |
