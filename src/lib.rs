@@ -6,32 +6,33 @@
 //! a quorum is impossible. If a quorum grants the lock, a dead, silent or slow node affects neither
 //! the outcome nor the latency. With N = 1, this is the plain single-instance lock.
 //!
+//! A lock expires after its *TTL*, 10 s by default. **Work that can take longer needs
+//! [`KeepAlive`]**, which extends the lock while you hold it.
+//!
 //! # Examples
 //!
 //! ```
 //! # let servers = quorlock::testing::Servers::start(3)?;
 //! # let urls = servers.patient_urls();
 //! use std::time::Duration;
-//! use quorlock::Locker;
+//! use quorlock::{KeepAlive, Locker};
 //!
 //! let locker = Locker::connect(urls)?; // "redis://10.0.0.1", "redis://10.0.0.2", …
 //! let guard = locker
 //!     .lock("orders/42")
-//!     .ttl(Duration::from_secs(10))
+//!     .keep_alive(KeepAlive::default())
 //!     .timeout(Duration::from_secs(2))
 //!     .acquire()?;
-//! assert!(guard.validity() > Duration::from_secs(9));
 //!
-//! guard.extend(Duration::from_secs(20))?; // the lock now expires in 20 s
-//! assert!(guard.validity() > Duration::from_secs(19));
+//! assert!(guard.is_valid()); // do the work here
 //!
 //! guard.release()?; // dropping the guard also releases the lock, without waiting
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The lock's keys expire after the *TTL*. The holder may rely on the lock for its *validity*,
-//! which is the TTL minus the elapsed time and an allowance for [clock drift](Drift). A failed
-//! operation reports the vote of each node in an [`Attempt`].
+//! The holder may rely on the lock for its *validity*, which is the TTL minus the elapsed time and
+//! an allowance for [clock drift](Drift). Without keep-alive, [`LockGuard::extend`] renews it. A
+//! failed operation reports the vote of each node in an [`Attempt`].
 //!
 //! # Choosing a locker
 //!
@@ -42,8 +43,8 @@
 //!
 //! Besides exclusive locks, each locker provides [shared (read) locks](LockRequest::shared),
 //! [semaphores](Locker::semaphore), [numbered slots](Locker::slots) and [multi-resource
-//! locks](Locker::lock_all). With a `Locker` or `ShardedLocker`, [`KeepAlive`] extends a lock
-//! automatically, and [`Leader`] implements leader election.
+//! locks](Locker::lock_all). Keep-alive and [leader election](Leader) need a `Locker` or
+//! `ShardedLocker`.
 //!
 //! # Limitations
 //!
@@ -84,14 +85,17 @@
 #[cfg(not(unix))]
 compile_error!("quorlock supports only Unix systems");
 
+// Rustdoc lists methods in the order of their modules, and `Builder::connect` should come first.
+mod locker;
+
+mod local;
+
 mod callbacks;
 mod config;
 mod driver;
 mod error;
 mod leader;
-mod local;
 mod lock_request;
-mod locker;
 pub mod manual;
 #[doc(hidden)]
 mod redlock;

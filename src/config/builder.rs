@@ -31,16 +31,25 @@ use crate::{
 ///
 /// # Examples
 ///
+/// The [recommended settings](crate::manual::guarantees) for a payment service:
+///
 /// ```
 /// use std::time::Duration;
+/// use quorlock::{Builder, Fencing, KeepAlive, RestartGuard};
 ///
-/// let builder = quorlock::Builder::new()
-///     .nodes(["redis://:hunter2@10.0.0.1", "redis://:hunter2@10.0.0.2", "unix:/run/redis.sock"])
-///     .ttl(Duration::from_secs(30))
-///     .key_prefix("billing/");
+/// let builder = Builder::new()
+///     .nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])
+///     .password("hunter2")
+///     .key_prefix("billing/")
+///     .keep_alive(KeepAlive::default())
+///     .restart_guard(RestartGuard::Always)
+///     .ttl_max(Duration::from_secs(30))
+///     .fencing(Fencing::OneRoundTrip);
+/// builder.validate()?; // `builder.connect()` returns the locker.
 ///
 /// // Passwords stay out of logs.
 /// assert!(!format!("{builder:?}").contains("hunter2"));
+/// # Ok::<(), quorlock::ConnectError>(())
 /// ```
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until a locker is connected from it"]
@@ -105,6 +114,7 @@ impl std::panic::RefUnwindSafe for Runtime {}
 #[cfg(feature = "tokio")]
 impl std::panic::UnwindSafe for Runtime {}
 
+/// # Nodes
 impl Builder {
     /// Creates a builder with no nodes and default settings.
     pub fn new() -> Self {
@@ -198,11 +208,6 @@ impl Builder {
         self.add_nodes(Err(ConfigError::setting("nodes", format!("the variable {name} {problem}"))))
     }
 
-    fn add_nodes(mut self, added: Result<Vec<NodeConfig>, ConfigError>) -> Self {
-        self.nodes = self.nodes.and_then(|nodes| Ok([nodes, added?].concat()));
-        self
-    }
-
     /// Adds a node from a [`NodeConfig`], which can override settings for that node.
     ///
     /// # Examples
@@ -222,6 +227,33 @@ impl Builder {
         self
     }
 
+    /// Sets a prefix for all keys, to keep locks separate from other data on the nodes.
+    ///
+    /// Clients with different prefixes do not exclude each other. The prefix can contain any bytes
+    /// and be up to 1 KiB long. The default is no prefix.
+    pub fn key_prefix(mut self, prefix: impl Into<Vec<u8>>) -> Self {
+        self.options.key_prefix = prefix.into().into_boxed_slice();
+        self
+    }
+
+    /// Returns a builder with the nodes of `self` and all other settings from `settings`.
+    pub(crate) fn with_settings_of(self, settings: &Self) -> Self {
+        Self { nodes: self.nodes, ..settings.clone() }
+    }
+
+    /// Returns the nodes without validating them, or the error for the first invalid URL.
+    pub(crate) fn given_nodes(&self) -> Result<&[NodeConfig], ConfigError> {
+        self.nodes.as_deref().map_err(Clone::clone)
+    }
+
+    fn add_nodes(mut self, added: Result<Vec<NodeConfig>, ConfigError>) -> Self {
+        self.nodes = self.nodes.and_then(|nodes| Ok([nodes, added?].concat()));
+        self
+    }
+}
+
+/// # Credentials and TLS
+impl Builder {
     /// Sets the ACL user for nodes that have no user, password or password file of their own.
     ///
     /// A user requires a [`password`](Self::password) or a [`password_file`](Self::password_file).
@@ -248,6 +280,20 @@ impl Builder {
         self
     }
 
+    /// Sets the TLS configuration for nodes with a `rediss://` URL.
+    ///
+    /// TLS parameters in a node's URL take precedence, and nodes with other URL schemes still use
+    /// plain text. The default is [`Tls::new`], which trusts the system's root certificates and
+    /// presents no client certificate.
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: Tls) -> Self {
+        self.tls = Some(tls);
+        self
+    }
+}
+
+/// # Defaults for requests
+impl Builder {
     /// Sets the default time to live (TTL) of a lock, after which its keys expire on the nodes.
     ///
     /// A holder must finish its work or extend the lock before the TTL elapses. If the holder
@@ -288,40 +334,57 @@ impl Builder {
         self.options.timeout = timeout;
         self
     }
+}
 
-    /// Sets how long a node has to reply before it counts as failed for the current attempt.
+/// # Safety
+impl Builder {
+    /// Sets the policy for nodes that have restarted and may have lost their locks.
     ///
-    /// The default is one twentieth of the request's TTL, clamped to between 5 ms and 50 ms. It is
-    /// short because time spent waiting for a dead node reduces the lock's validity. For distant
-    /// nodes, the default rises to three times the measured round trip of the farthest connected
-    /// node, but at most to a fifth of the TTL.
-    ///
-    /// An operation that would end without a quorum extends the default to a twentieth of the TTL,
-    /// so that a short stall of the servers is only a delay. The extension is limited to 1 s, the
-    /// connect timeout, the caller's deadline and the validity. A timeout that you set is never
-    /// adjusted.
-    ///
-    /// The valid range is 1 ms to 60 s.
-    pub fn node_timeout(mut self, timeout: Duration) -> Self {
-        self.options.node_timeout = Some(timeout);
+    /// The default is [`RestartGuard::AfterChange`], which quarantines a node if this locker
+    /// observes its restart. A quarantined node does not vote on new locks until the locks that it
+    /// may have lost have expired.
+    #[doc(alias = "quarantine")]
+    pub fn restart_guard(mut self, guard: RestartGuard) -> Self {
+        self.options.restart_guard = guard;
         self
     }
 
-    /// Sets the time limit for connecting to a node.
+    /// Sets the longest TTL that any client of these nodes uses.
     ///
-    /// The limit covers reading password and certificate files, resolving the host name, trying all
-    /// of its addresses, and the handshake. If a DNS lookup finishes too late, the next connection
-    /// attempt uses its result. If it fails or takes a quarter of this time, a reconnect tries the
-    /// last known address, and accepts only the same server process there.
+    /// A restarted node is [quarantined](Self::restart_guard), which means that it does not vote on
+    /// new locks, until this TTL has elapsed. Set the same value on all clients. Requests for a
+    /// longer TTL are rejected. The valid range is 10 ms to 24 h, and the value must not be below
+    /// an explicit [`ttl`](Self::ttl).
     ///
-    /// A connection that stays silent for this long is replaced. A server that has proved slow gets
-    /// up to eight times as long for its replies, so that reconnects do not add to its load.
+    /// The default is the longest TTL that this locker has requested so far, which is correct if
+    /// all clients use the same TTL. This default can grow in two ways:
     ///
-    /// The default is 1 s, and the valid range is 1 ms to 60 s. The default is longer than that of
-    /// [`node_timeout`](Self::node_timeout) because a connection is still useful after the lock
-    /// attempt that started it has ended.
-    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
-        self.options.connect_timeout = timeout;
+    /// - An acquire uses a longer TTL than before. This can put a recently restarted node back into
+    ///   quarantine.
+    /// - An extension uses a longer TTL. This lengthens the quarantine only for nodes that restart
+    ///   later.
+    ///
+    /// This setting does not limit a [minimum hold time](crate::LockGuard::at_least).
+    pub fn ttl_max(mut self, ttl: Duration) -> Self {
+        self.ttl_max = Some(ttl);
+        self
+    }
+
+    /// Sets whether a held lock is restored on nodes that lack it. The default is `true`.
+    ///
+    /// A node lacks the lock if another client locked that node first, or if the node was
+    /// unreachable or restarted. Without repair, the failure of a minority of nodes can then be
+    /// enough to lose the lock.
+    ///
+    /// Repair covers every kind of lock and never displaces another holder. A
+    /// [kept-alive](crate::KeepAlive) lock is repaired at once, and any other lock when it is
+    /// extended.
+    ///
+    /// A repaired node does not count towards the lock's quorum immediately. First, a later
+    /// extension must succeed without that node's vote. Any
+    /// [restart quarantine](Self::restart_guard) of the node must also have ended.
+    pub fn repair(mut self, repair: bool) -> Self {
+        self.options.repair = repair;
         self
     }
 
@@ -334,86 +397,41 @@ impl Builder {
         self
     }
 
-    /// Sets the delay between attempts to acquire a lock that is held by another client.
+    /// Sets how long the nodes keep a resource's [fencing token](crate::LockRequest::fencing)
+    /// counter after the lock was last acquired.
     ///
-    /// The delay applies if the waiter cannot rely on [notifications](Self::tracking) from the
-    /// nodes. The default is a random delay between 50 ms and 250 ms.
-    #[doc(alias = "backoff")]
-    pub fn retry(mut self, retry: RetryPolicy) -> Self {
-        self.options.retry = retry;
+    /// Each counter uses 170 to 250 bytes of memory on every node, plus the resource name. After a
+    /// counter expires, the node starts a new one from its wall clock. A counter that is ahead of
+    /// that clock is therefore kept for longer, by up to seven days. A node's clock must not step
+    /// back by more than this duration.
+    ///
+    /// The default is 10 minutes, or the restart quarantine if that is longer. Any other value must
+    /// be 1 minute to 365 days, and at least as long as the quarantine. That time is
+    /// [`ttl_max`](Self::ttl_max) plus the drift allowance. If `ttl_max` is not set,
+    /// [`ttl`](Self::ttl) takes its place.
+    pub fn counter_ttl(mut self, ttl: Duration) -> Self {
+        self.options.counter_ttl = ttl;
         self
     }
+}
 
-    /// Sets a prefix for all keys, to keep locks separate from other data on the nodes.
+/// # Waiting
+impl Builder {
+    /// Sets whether waiters join the lock's wait queue on the nodes.
     ///
-    /// Clients with different prefixes do not exclude each other. The prefix can contain any bytes
-    /// and be up to 1 KiB long. The default is no prefix.
-    pub fn key_prefix(mut self, prefix: impl Into<Vec<u8>>) -> Self {
-        self.options.key_prefix = prefix.into().into_boxed_slice();
-        self
-    }
-
-    /// Sets the connection name that the server shows in `CLIENT LIST`.
+    /// The queue serves the waiters of all processes in order of arrival. A writer in the queue
+    /// therefore blocks the readers that arrive after it. Other Redlock libraries do not join the
+    /// queue, so they rarely find the lock free while it has waiters.
     ///
-    /// The name must be 1 to 64 bytes of printable ASCII without spaces, because servers reject
-    /// other characters. The default is `quorlock`.
-    pub fn client_name(mut self, name: impl Into<String>) -> Self {
-        self.options.client_name = name.into().into_boxed_str();
-        self
-    }
-
-    /// Sets a label that identifies this locker as the holder of its locks, such as a host name and
-    /// process ID.
+    /// If the queue is disabled, this locker's waiters race for the lock after each release. There
+    /// is no order between processes and no writer priority, and libraries that poll get a fair
+    /// chance. Disable the queue on every locker that uses the resource, because waiters in the
+    /// queue are served before those that race. Mutual exclusion does not depend on this setting.
     ///
-    /// The label follows the lock token in the value of each lock's key, so
-    /// [`status`](Self::status) and a `GET` on the server show the label. It is only informational:
-    /// clients exclude each other regardless of their labels.
-    ///
-    /// The label must be at most 64 bytes of printable ASCII without spaces. The default is no
-    /// label.
-    pub fn label(mut self, label: impl Into<String>) -> Self {
-        self.options.label = label.into().into_boxed_str();
-        self
-    }
-
-    /// Sets how long a dropped locker waits for the connected nodes to acknowledge pending
-    /// releases.
-    ///
-    /// The wait blocks the thread that drops the locker's last clone or guard, and is skipped if no
-    /// release is pending. With a zero duration, the locker writes as much as it can without
-    /// blocking and disconnects. A server may discard commands that it has not read by then, which
-    /// leaves those keys in place until their TTL elapses.
-    ///
-    /// The default is 100 ms.
-    pub fn linger(mut self, linger: Duration) -> Self {
-        self.options.linger = linger;
-        self
-    }
-
-    /// Sets how long a thread busy-polls for replies before it sleeps.
-    ///
-    /// Spinning avoids a thread wake-up, which is most of a lock's latency apart from the network.
-    /// The cost is that a core stays busy for up to `spin` in each wait. If no core is idle,
-    /// spinning makes locks slower, because it takes CPU time from the process that has to reply. A
-    /// good value is slightly more than the round-trip time to the nodes. See `BENCHMARKS.md` for
-    /// measurements.
-    ///
-    /// The default is zero, which disables spinning. The maximum is 1 ms.
-    pub fn spin(mut self, spin: Duration) -> Self {
-        self.options.spin = spin;
-        self
-    }
-
-    /// Sets how often a caller that waits for a lock checks the lock again, as a fallback for
-    /// missed [notifications](Self::tracking).
-    ///
-    /// The check limits the delay if a notification never arrives, for example after `SWAPDB` or
-    /// because of a server bug. A lost connection is detected without this check. While the lock
-    /// stays held, the interval grows to at most six times this value.
-    ///
-    /// The default is 5 s. The valid range is 10 ms to 1 h.
-    pub fn recheck(mut self, time: Duration) -> Self {
-        self.options.recheck = time;
+    /// The default is `true`.
+    #[doc(alias("fifo", "fair"))]
+    pub fn wait_queue(mut self, enabled: bool) -> Self {
+        self.options.wait_queue = enabled;
         self
     }
 
@@ -475,99 +493,93 @@ impl Builder {
         self
     }
 
-    /// Sets whether waiters join the lock's wait queue on the nodes.
+    /// Sets the delay between attempts to acquire a lock that is held by another client.
     ///
-    /// The queue serves the waiters of all processes in order of arrival. A writer in the queue
-    /// therefore blocks the readers that arrive after it. Other Redlock libraries do not join the
-    /// queue, so they rarely find the lock free while it has waiters.
-    ///
-    /// If the queue is disabled, this locker's waiters race for the lock after each release. There
-    /// is no order between processes and no writer priority, and libraries that poll get a fair
-    /// chance. Disable the queue on every locker that uses the resource, because waiters in the
-    /// queue are served before those that race. Mutual exclusion does not depend on this setting.
-    ///
-    /// The default is `true`.
-    #[doc(alias("fifo", "fair"))]
-    pub fn wait_queue(mut self, enabled: bool) -> Self {
-        self.options.wait_queue = enabled;
+    /// The delay applies if the waiter cannot rely on [notifications](Self::tracking) from the
+    /// nodes. The default is a random delay between 50 ms and 250 ms.
+    #[doc(alias = "backoff")]
+    pub fn retry(mut self, retry: RetryPolicy) -> Self {
+        self.options.retry = retry;
         self
     }
 
-    /// Sets the policy for nodes that have restarted and may have lost their locks.
+    /// Sets how often a caller that waits for a lock checks the lock again, as a fallback for
+    /// missed [notifications](Self::tracking).
     ///
-    /// The default is [`RestartGuard::AfterChange`], which quarantines a node if this locker
-    /// observes its restart. A quarantined node does not vote on new locks until the locks that it
-    /// may have lost have expired.
-    #[doc(alias = "quarantine")]
-    pub fn restart_guard(mut self, guard: RestartGuard) -> Self {
-        self.options.restart_guard = guard;
+    /// The check limits the delay if a notification never arrives, for example after `SWAPDB` or
+    /// because of a server bug. A lost connection is detected without this check. While the lock
+    /// stays held, the interval grows to at most six times this value.
+    ///
+    /// The default is 5 s. The valid range is 10 ms to 1 h.
+    pub fn recheck(mut self, time: Duration) -> Self {
+        self.options.recheck = time;
+        self
+    }
+}
+
+/// # Connections and I/O
+impl Builder {
+    /// Sets how long a node has to reply before it counts as failed for the current attempt.
+    ///
+    /// The default is one twentieth of the request's TTL, clamped to between 5 ms and 50 ms. It is
+    /// short because time spent waiting for a dead node reduces the lock's validity. For distant
+    /// nodes, the default rises to three times the measured round trip of the farthest connected
+    /// node, but at most to a fifth of the TTL.
+    ///
+    /// An operation that would end without a quorum extends the default to a twentieth of the TTL,
+    /// so that a short stall of the servers is only a delay. The extension is limited to 1 s, the
+    /// connect timeout, the caller's deadline and the validity. A timeout that you set is never
+    /// adjusted.
+    ///
+    /// The valid range is 1 ms to 60 s.
+    pub fn node_timeout(mut self, timeout: Duration) -> Self {
+        self.options.node_timeout = Some(timeout);
         self
     }
 
-    /// Sets the longest TTL that any client of these nodes uses.
+    /// Sets the time limit for connecting to a node.
     ///
-    /// A restarted node is [quarantined](Self::restart_guard), which means that it does not vote on
-    /// new locks, until this TTL has elapsed. Set the same value on all clients. Requests for a
-    /// longer TTL are rejected. The valid range is 10 ms to 24 h, and the value must not be below
-    /// an explicit [`ttl`](Self::ttl).
+    /// The limit covers reading password and certificate files, resolving the host name, trying all
+    /// of its addresses, and the handshake. If a DNS lookup finishes too late, the next connection
+    /// attempt uses its result. If it fails or takes a quarter of this time, a reconnect tries the
+    /// last known address, and accepts only the same server process there.
     ///
-    /// The default is the longest TTL that this locker has requested so far, which is correct if
-    /// all clients use the same TTL. This default can grow in two ways:
+    /// A connection that stays silent for this long is replaced. A server that has proved slow gets
+    /// up to eight times as long for its replies, so that reconnects do not add to its load.
     ///
-    /// - An acquire uses a longer TTL than before. This can put a recently restarted node back into
-    ///   quarantine.
-    /// - An extension uses a longer TTL. This lengthens the quarantine only for nodes that restart
-    ///   later.
-    ///
-    /// This setting does not limit a [minimum hold time](crate::LockGuard::at_least).
-    pub fn ttl_max(mut self, ttl: Duration) -> Self {
-        self.ttl_max = Some(ttl);
+    /// The default is 1 s, and the valid range is 1 ms to 60 s. The default is longer than that of
+    /// [`node_timeout`](Self::node_timeout) because a connection is still useful after the lock
+    /// attempt that started it has ended.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.options.connect_timeout = timeout;
         self
     }
 
-    /// Sets how long the nodes keep a resource's [fencing token](crate::LockRequest::fencing)
-    /// counter after the lock was last acquired.
+    /// Sets how long a dropped locker waits for the connected nodes to acknowledge pending
+    /// releases.
     ///
-    /// Each counter uses 170 to 250 bytes of memory on every node, plus the resource name. After a
-    /// counter expires, the node starts a new one from its wall clock. A counter that is ahead of
-    /// that clock is therefore kept for longer, by up to seven days. A node's clock must not step
-    /// back by more than this duration.
+    /// The wait blocks the thread that drops the locker's last clone or guard, and is skipped if no
+    /// release is pending. With a zero duration, the locker writes as much as it can without
+    /// blocking and disconnects. A server may discard commands that it has not read by then, which
+    /// leaves those keys in place until their TTL elapses.
     ///
-    /// The default is 10 minutes, or the restart quarantine if that is longer. Any other value must
-    /// be 1 minute to 365 days, and at least as long as the quarantine. That time is
-    /// [`ttl_max`](Self::ttl_max) plus the drift allowance. If `ttl_max` is not set,
-    /// [`ttl`](Self::ttl) takes its place.
-    pub fn counter_ttl(mut self, ttl: Duration) -> Self {
-        self.options.counter_ttl = ttl;
+    /// The default is 100 ms.
+    pub fn linger(mut self, linger: Duration) -> Self {
+        self.options.linger = linger;
         self
     }
 
-    /// Sets whether a held lock is restored on nodes that lack it. The default is `true`.
+    /// Sets how long a thread busy-polls for replies before it sleeps.
     ///
-    /// A node lacks the lock if another client locked that node first, or if the node was
-    /// unreachable or restarted. Without repair, the failure of a minority of nodes can then be
-    /// enough to lose the lock.
+    /// Spinning avoids a thread wake-up, which is most of a lock's latency apart from the network.
+    /// The cost is that a core stays busy for up to `spin` in each wait. If no core is idle,
+    /// spinning makes locks slower, because it takes CPU time from the process that has to reply. A
+    /// good value is slightly more than the round-trip time to the nodes. See `BENCHMARKS.md` for
+    /// measurements.
     ///
-    /// Repair covers every kind of lock and never displaces another holder. A
-    /// [kept-alive](crate::KeepAlive) lock is repaired at once, and any other lock when it is
-    /// extended.
-    ///
-    /// A repaired node does not count towards the lock's quorum immediately. First, a later
-    /// extension must succeed without that node's vote. Any
-    /// [restart quarantine](Self::restart_guard) of the node must also have ended.
-    pub fn repair(mut self, repair: bool) -> Self {
-        self.options.repair = repair;
-        self
-    }
-
-    /// Sets the TLS configuration for nodes with a `rediss://` URL.
-    ///
-    /// TLS parameters in a node's URL take precedence, and nodes with other URL schemes still use
-    /// plain text. The default is [`Tls::new`], which trusts the system's root certificates and
-    /// presents no client certificate.
-    #[cfg(feature = "tls")]
-    pub fn tls(mut self, tls: Tls) -> Self {
-        self.tls = Some(tls);
+    /// The default is zero, which disables spinning. The maximum is 1 ms.
+    pub fn spin(mut self, spin: Duration) -> Self {
+        self.options.spin = spin;
         self
     }
 
@@ -606,6 +618,32 @@ impl Builder {
     #[cfg(feature = "tokio")]
     pub fn runtime(mut self, runtime: tokio::runtime::Handle) -> Self {
         self.options.runtime = Some(Runtime(runtime));
+        self
+    }
+}
+
+/// # Names in monitoring
+impl Builder {
+    /// Sets a label that identifies this locker as the holder of its locks, such as a host name and
+    /// process ID.
+    ///
+    /// The label follows the lock token in the value of each lock's key, so
+    /// [`status`](Self::status) and a `GET` on the server show the label. It is only informational:
+    /// clients exclude each other regardless of their labels.
+    ///
+    /// The label must be at most 64 bytes of printable ASCII without spaces. The default is no
+    /// label.
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.options.label = label.into().into_boxed_str();
+        self
+    }
+
+    /// Sets the connection name that the server shows in `CLIENT LIST`.
+    ///
+    /// The name must be 1 to 64 bytes of printable ASCII without spaces, because servers reject
+    /// other characters. The default is `quorlock`.
+    pub fn client_name(mut self, name: impl Into<String>) -> Self {
+        self.options.client_name = name.into().into_boxed_str();
         self
     }
 
@@ -654,16 +692,6 @@ impl Builder {
     ) -> Self {
         self.options.naming.in_metrics = Some(Namer::new(label));
         self
-    }
-
-    /// Returns a builder with the nodes of `self` and all other settings from `settings`.
-    pub(crate) fn with_settings_of(self, settings: &Self) -> Self {
-        Self { nodes: self.nodes, ..settings.clone() }
-    }
-
-    /// Returns the nodes without validating them, or the error for the first invalid URL.
-    pub(crate) fn given_nodes(&self) -> Result<&[NodeConfig], ConfigError> {
-        self.nodes.as_deref().map_err(Clone::clone)
     }
 }
 

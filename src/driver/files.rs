@@ -108,6 +108,7 @@ fn read_in_time<T: Send + 'static>(
     Ok(result.recv_timeout(config.connect_timeout()).ok())
 }
 
+/// # Inspection
 impl Builder {
     /// Checks the settings and the password and certificate files, without contacting any node.
     ///

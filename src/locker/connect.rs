@@ -21,6 +21,7 @@ use crate::{
     types::Time,
 };
 
+/// # Connecting
 impl Builder {
     /// Connects to the nodes and returns a [`Locker`].
     ///
