@@ -49,8 +49,7 @@ use super::{
 /// A master and its replicas under Redis Sentinel count as one node with one vote. List all of the
 /// sentinels, and use the same list on all clients. Their default port is 26379. If the sentinels
 /// require authentication, add `sentinel_user`, and `sentinel_pass` or `sentinel_password_file`.
-/// See [`manual::guarantees`](crate::manual::guarantees#failover) for the effect of a failover on
-/// locks.
+/// See [`RestartGuard`](crate::RestartGuard) for the effect of a failover on locks.
 ///
 /// A Redis Cluster also counts as one node with one vote, regardless of which master stores the
 /// lock. The locker discovers the cluster from the seed servers in the URL, so list several that

@@ -11,8 +11,8 @@
 /// holds are still extended and released. A [minimum hold time](crate::LockGuard::at_least) that
 /// this locker used before the restart lengthens the quarantine only for its own resource.
 ///
-/// A node that [fails over](crate::manual::guarantees#failover) loses the locks that were not
-/// replicated. On a plain node, every policy treats a promotion like a restart without persistence.
+/// A node that fails over loses the locks that were not replicated. On a plain node, every policy
+/// treats a promotion like a restart without persistence.
 ///
 /// A Sentinel or cluster node is quarantined for five seconds longer after a failover. During that
 /// quarantine, its votes on extensions may be ignored too. Every policy except `Off` quarantines

@@ -53,8 +53,8 @@ pub enum NodeError {
     /// A quarantined node receives no requests for new locks while a lock that it lost may still be
     /// held. See [`RestartGuard`](crate::RestartGuard).
     ///
-    /// After a [failover](crate::manual::guarantees#failover), the quarantine might not start until
-    /// the first client connects. To wait it out, acquire with a timeout longer than `stays_away`.
+    /// After a failover, the quarantine might not start until the first client connects. To wait it
+    /// out, acquire with a timeout longer than `stays_away`.
     #[doc(alias = "Quarantined")]
     Restarted {
         /// The time until the restarted node may vote on new locks again.

@@ -426,12 +426,12 @@ impl<'a, L> LockRequest<'a, L> {
     }
 }
 
-/// Maximum number of entries of a shared lock. Each entry adds up to half a microsecond of server
-/// time to every command on that lock.
+/// Maximum number of entries of a shared lock. Every command on the lock copies or parses all
+/// entries.
 const READERS_MAX: u32 = 100;
 
-/// Maximum number of permits of a semaphore. Each holder adds up to half a microsecond of server
-/// time to every command on that semaphore.
+/// Maximum number of permits of a semaphore. Every acquire and extension parses all holders, and
+/// names them in its reply.
 const PERMITS_MAX: u32 = 100;
 
 /// Maximum number of resources in one lock. A server runs no other command while it locks them.

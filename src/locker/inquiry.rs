@@ -21,7 +21,8 @@ impl Locker {
     /// The answer is advisory, because it can be outdated when you receive it. To act on a resource,
     /// lock it. Any holder counts, including a reader, one permit of a semaphore, and this locker. So
     /// does a lock that is passing to a waiter, or is in another locker's [lease
-    /// cache](crate::Builder::lease_cache).
+    /// cache](crate::Builder::lease_cache). A slot is a resource of its own, such as `gpu:0`, so
+    /// `is_locked("gpu")` does not see it.
     ///
     /// The query uses the locker's connections, and needs the ACL permission `+getrange`.
     ///

@@ -74,8 +74,8 @@ impl LockRequest<'_, Locker> {
     /// policy](Self::retry). A lock that the queue grants can have up to an eighth of its TTL less
     /// validity, or 0.5 s if that is less.
     ///
-    /// The [FAQ](crate::manual::faq#when-can-a-later-request-go-first) lists the cases in which a
-    /// later request can go first.
+    /// The [manual](crate::manual::waiting#fairness) lists the cases in which a later request can
+    /// go first.
     ///
     /// # Errors
     ///

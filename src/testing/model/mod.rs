@@ -1,7 +1,7 @@
 //! An in-memory model of the Redis commands and Lua scripts that locks use.
 //!
 //! All simulated nodes build on it: `testing::Cluster`, the engine tests, the simulator, the fuzzer
-//! and the fencing model checker. `tests/offline/fencing_model` verifies that the modelled scripts behave
+//! and the fencing model checker. `tests/servers/scripts` verifies that the modelled scripts behave
 //! like the real ones on real servers.
 #![allow(clippy::exhaustive_enums, clippy::exhaustive_structs)] // not a public API
 

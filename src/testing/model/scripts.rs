@@ -1,6 +1,6 @@
 //! Models of the scripts in `lua/` for an exclusive lock on one resource.
 //!
-//! `tests/offline/fencing_model` compares them with the real scripts on real servers.
+//! `tests/servers/scripts` compares them with the real scripts on real servers.
 
 use super::{bulk, number};
 
