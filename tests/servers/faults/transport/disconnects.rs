@@ -11,7 +11,9 @@ use test_support::{
     asked::{RELEASE, SET, asked},
     behind_proxies, calls,
     child::{black_hole, in_namespace, ip, undo_black_hole},
-    connected_by, connections_to, deletes, eventually, ms, no_quorum,
+    connected_by, connections_to, deletes, eventually,
+    features::{REDIRECTION, can},
+    handshake_passes, ms, no_quorum,
     proxy::{Cut, Flow, Plan},
     pttl, releases, reset_calls, said, secs, unhurried, values,
 };
@@ -316,6 +318,12 @@ fn t12_set_that_runs_after_the_client_left_is_released() {
 
 // T13: a release that may overtake its SET.
 
+/// Returns how much one handshake adds to [`releases`]. If that counts `EVAL` too, it includes the
+/// probe with keys in two hash slots.
+fn probes_among_releases(server: &Server) -> u64 {
+    handshake_passes(server) * if can(server, REDIRECTION) { 1 } else { 2 }
+}
+
 /// The network delivers the SET and its release long after the client closed the connection. A copy
 /// of the release has already arrived, too early, on a new connection.
 #[test]
@@ -329,11 +337,11 @@ fn t13_set_delivered_after_a_reconnect_is_released() {
     assert_eq!(said(&attempt), ["timed out after sending"]);
     eventually("the release is answered on another connection", || locker.flush(ms(50)) == 0);
     // The release count includes the handshake's probes.
-    let probes = test_support::handshake_passes(&servers[0]);
+    let (passes, probes) = (handshake_passes(&servers[0]), probes_among_releases(&servers[0]));
     assert_eq!((calls(&servers[0], "set"), releases(&servers[0])), (0, probes + 1));
     eventually("the first connection's commands arrive", || releases(&servers[0]) == probes + 2);
     // The early release deleted nothing.
-    assert_eq!((calls(&servers[0], "set"), deletes(&servers[0])), (1, probes + 1));
+    assert_eq!((calls(&servers[0], "set"), deletes(&servers[0])), (1, passes + 1));
     assert_eq!(servers[0].get("r").unwrap(), None, "an hour before its ttl");
     let sent = asked(&proxies[0], "r");
     let token = sent[0][0].1.clone();
@@ -366,7 +374,7 @@ fn t13_set_delivered_after_every_release_expires_with_its_ttl() {
     let left = pttl(&servers[0], "r");
     assert!((1..=3000).contains(&left), "{left}");
     // The count includes the handshake's probes.
-    let probes = test_support::handshake_passes(&servers[0]);
+    let probes = probes_among_releases(&servers[0]);
     assert_eq!(releases(&servers[0]), probes + 1, "nothing comes behind it");
     locker.lock("r").try_acquire().unwrap_err();
     drop(locker.lock("r").timeout(secs(10)).acquire().unwrap());
