@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorlock::{KeepAlive, LockGuard, LockRequest, Locker, LostReason, Token};
-use test_support::{block_on, ms, on_all, secs};
+use test_support::{block_on, features::can, ms, on_all, secs};
 
 use crate::queue::{
     client::{Kind, connect},
@@ -110,6 +110,9 @@ fn token_gets_its_entry_after_an_outage(nodes: &Nodes) {
     let locker = connect(nodes.builder());
     let [passed, kept] = readers(nodes, &locker, 2).try_into().unwrap();
     on_all(nodes.servers(), &["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    if can(&nodes.servers()[0], &["EVAL", "return redis.call('DEL', 'unused')", "0"]) {
+        return println!("skipped: this server lets scripts write despite min-replicas-to-write");
+    }
     let tokens = [passed.into_token(), *kept.token()];
     assert!(!nodes.all_list(&tokens[..1]));
     on_all(nodes.servers(), &["CONFIG", "SET", "min-replicas-to-write", "0"]);
