@@ -276,7 +276,7 @@ fn live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters(nodes: 
     holder.guard.into_token();
     kill(nodes, processes.into());
     live.assert_served_in_order();
-    nodes.assert_keys(&[]);
+    nodes.assert_abandoned_entries_go();
 }
 
 /// The time after which a node no longer grants the lock to a waiter that has not responded.

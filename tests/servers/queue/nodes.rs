@@ -13,7 +13,7 @@ use quorlock::{
 use test_support::{
     cluster::Cluster,
     fake::{Act, Fake},
-    features::{ACL, TRACKING, lacks},
+    features::{ACL, TRACKING, can, lacks},
     ms, on_all, secs, unhurried,
 };
 
@@ -230,6 +230,22 @@ impl Nodes {
     #[track_caller]
     pub(crate) fn wait_for_queue_len(&self, len: usize) {
         self.wait_for_queue(&format!("{len} are queued"), RESOURCE, |queue| queue.len() == len);
+    }
+
+    /// Asserts that no keys remain of waiters that could not leave the queue.
+    ///
+    /// Without pub/sub, a node finds out that such a waiter is gone only when it is served after the
+    /// waiter's call has lapsed. The last holder may not have needed that node, so use the lock again.
+    #[track_caller]
+    pub(crate) fn assert_abandoned_entries_go(&self) {
+        if !self.servers().iter().all(|server| can(server, TRACKING)) {
+            let locker = self.builder().connect().unwrap();
+            wait_until("the queues are empty", || {
+                drop(locker.lock(RESOURCE).try_acquire());
+                self.queues(RESOURCE).iter().all(Vec::is_empty)
+            });
+        }
+        self.assert_keys(&[]);
     }
 
     /// Waits until the servers have only `expected`, apart from fencing counters and failover
