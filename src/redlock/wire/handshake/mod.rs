@@ -79,6 +79,9 @@ pub struct Handshake {
     is_follow_up: bool,
     /// Whether the peer has rejected a script with keys in two hash slots.
     is_sharded: bool,
+    /// Whether the peer has replied `CLUSTERDOWN`. It is then a cluster's server and not a sharded
+    /// database, even if it has rejected that script first, as newer servers do.
+    is_cluster_down: bool,
     /// The `run_id` from the last completed handshake.
     known_process: Option<Box<str>>,
     lookup_error: Option<NodeError>,
@@ -290,7 +293,7 @@ impl Handshake {
         self.replies = 0;
         self.refusal = None;
         self.capabilities = NodeCapabilities::default();
-        (self.is_direct, self.is_sharded) = (false, false);
+        (self.is_direct, self.is_sharded, self.is_cluster_down) = (false, false, false);
         (self.is_read_denied, self.is_write_allowed) = (false, false);
     }
 
@@ -358,7 +361,8 @@ impl Handshake {
                 self.has_used_resp3 |= !self.uses_resp2();
                 self.has_identified |= self.capabilities.identity.can_detect_restart();
                 self.fallbacks.complete();
-                self.capabilities.identity.is_cluster_mode |= self.is_sharded;
+                self.capabilities.identity.is_cluster_mode |=
+                    self.is_sharded && !self.is_cluster_down;
                 self.known_process.clone_from(&self.capabilities.identity.run_id);
                 self.name_run();
                 Ok(None)
@@ -409,6 +413,7 @@ impl Handshake {
         if step == Step::Hidden {
             return self.capabilities.denied.read_hidden(text);
         }
+        self.is_cluster_down |= text.starts_with(b"CLUSTERDOWN");
         self.is_sharded |= step == Step::CrossSlot && error == ServerError::CrossSlot;
         if step == Step::Mark && self.config.marker.is_none() {
             // A server that cannot write for now may have been promoted a moment ago.
