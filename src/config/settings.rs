@@ -62,7 +62,7 @@ pub struct Settings {
     #[serde(with = "time")]
     pub connect_timeout: Option<Duration>,
     /// How long the nodes keep an unused fencing token counter. See [`Builder::counter_ttl`].
-    /// Defaults to 7 days.
+    /// Defaults to 10 minutes, or the restart quarantine if that is longer.
     #[serde(with = "time")]
     pub counter_ttl: Option<Duration>,
     /// The constant part of the [`Drift`] allowance. Defaults to 2 ms.
