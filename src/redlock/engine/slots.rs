@@ -38,13 +38,15 @@ impl Engine {
         occupants: &Occupants,
     ) {
         let disconnected = self.disconnected_nodes();
+        let has_joined = self.requests.get(id).is_some_and(|it| it.spec().deadline.is_some())
+            && self.waiters.has_joined(id);
         // A pass can end only with an attempt, whose votes explain the failure.
         let request = self.requests.get_mut(id);
         let Some((attempt, request)) = request.and_then(|it| Some((it.lease()?, it))) else {
             return;
         };
-        // A waiter may be the one for which the slot is reserved.
-        if occupants.ids.is_empty() && !(occupants.is_reserved && request.is_try()) {
+        // A queued waiter may be the one for which the slot is reserved.
+        if occupants.ids.is_empty() && (has_joined || !occupants.is_reserved) {
             return;
         }
         request.slots_mut().record_taken(slot.into(), disconnected | node.into(), self.quorum);
