@@ -78,8 +78,8 @@ soak:
 	scripts/soak.sh $(if $(SECONDS),SECONDS=$(SECONDS),SCHEDULES=$(or $(SCHEDULES),1000000)) \
 		TIMEOUTS=$(or $(TIMEOUTS),100000)
 
-# Replays one simulated schedule with a trace: SEED=…, PROGRESS=… for a progress schedule, SLOTS=… for a cluster,
-# or ENDPOINT=… for an address that fails over.
+# Replays one simulated schedule with a trace: SEED=…, PROGRESS=… for a progress schedule, POOL=… for one with slots,
+# SLOTS=… for a cluster, or ENDPOINT=… for an address that fails over.
 replay:
 	cargo test --config .cargo/optimized.toml --test offline sim::replay -- --ignored --nocapture
 

@@ -7,7 +7,7 @@
 --       ticket           all zeros for a call that only serves the queue
 --       run              the server's run, or empty
 --   and for join and claim:
---       mode             xN, rN or pN: exclusive, a reader or a permit, with at most N holders
+--       mode             x1 for an exclusive lock, xN for any of N slots, rN or pN for one of N readers or permits
 --       wake             "pull", "push", or the number of the caller's shard channel
 --       entry_ttl        the least TTL of the queue, in milliseconds
 --       label
@@ -17,6 +17,7 @@
 --       is_new           "1" if the offer may be stored, and "0" if it may only be refreshed
 -- `stored` is the value of the queue's key.
 -- Reply: "MICROSECONDS NOTICE". src/redlock/wire/queue.rs lists the notices.
+-- A second result, for parts/pool.lua, lists the entries for a choice of slots that the call has affected.
 --
 -- The script never deletes or shortens a holder's lock, and it writes a token only where an acquire would.
 -- The steps are at the end. src/testing/model/queue/script.rs has the same ones.
@@ -81,12 +82,21 @@ local called = {count = 0, first_due = math.huge, last_due = 0}
 -- The first waiter that must go on waiting, and the number that were dropped because they did not respond.
 local first, lapsed = nil, 0
 local is_changed, has_granted, has_called = operation == 'leave', false, false
+local choices
+
+local function record_choice(entry, is_dropped)
+  if entry and entry.kind == 'x' and entry.limit > 1 then
+    choices = choices or {}
+    choices[#choices + 1], entry.is_dropped = entry, is_dropped
+  end
+end
 
 local function remove_entry()
   -- A server whose memory is full refuses only a script's first write, and never PEXPIRE.
   redis.call('PEXPIRE', KEYS[2], queue.ttl)
   if find(ticket, '[^0]') then
     local from, to = locate(queue, ticket)
+    record_choice(from < to and parse_entry(queue.text, from), true)
     splice(queue, from, to, '')
     if tail then
       tail.take(ticket)
@@ -112,6 +122,7 @@ local function update_entry()
   local from, to = locate(queue, ticket)
   if from < to then
     old = parse_entry(queue.text, from)
+    record_choice(old)
   elseif #queue.text > QUEUE_BYTES_MAX or (ahead or 0) >= TAIL_LEN_MAX then
     own.is_left_out = true
     return
@@ -141,6 +152,7 @@ local function update_entry()
     entry.offer = from <= OFFER_BYTES_MAX and entry.offer or '-'
     splice(queue, from, to, format_entry(entry))
   end
+  record_choice(entry)
   own.entry, own.flags = entry, (is_notified and 2 or 0) + (entry.offer ~= '-' and 4 or 0)
 end
 
@@ -318,7 +330,7 @@ local function serve_front()
   -- A waiter without a subscription reacts to a reservation. It is gone if it was last seen before a lapsed one.
   local silent_before = 0
   for entry in next_entry do
-    local is_own, was_called = entry.ticket == ticket, entry.state == 'called'
+    local is_own, was_called, kept_before = entry.ticket == ticket, entry.state == 'called', #kept
     if not entry.channel and entry.seen < silent_before then
       is_changed = true
     elseif entry.due > 0 and entry.due < now then
@@ -333,10 +345,13 @@ local function serve_front()
       end
     elseif inform(entry, is_own) then
       first, kept[#kept + 1] = entry, format_entry(entry)
+      -- The entry may have come from the tail, and then has no copies yet.
+      record_choice(is_changed and entry)
       return
     else
       is_changed = true
     end
+    record_choice(#kept == kept_before and entry, true)
   end
 end
 
@@ -475,4 +490,4 @@ end
 mark()
 store()
 send_notices()
-return time[1] .. sub('00000' .. time[2], -6) .. ' ' .. notice
+return time[1] .. sub('00000' .. time[2], -6) .. ' ' .. notice, choices

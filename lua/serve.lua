@@ -3,7 +3,7 @@
 --
 -- The queue's keys are derived instead of declared, so that a release succeeds even if they are
 -- not accessible. Only a server without cluster mode and without a proxy is sent this script.
--- luacheck: read globals run_queue
+-- luacheck: read globals call_queue
 
 -- The first error of the queue script, which a reply reports after its marks.
 local failure
@@ -19,7 +19,7 @@ local function serve(key, run)
     redis.pcall('DEL', keys[2])
     return false
   end
-  local is_ok, reply = pcall(run_queue, keys, {'leave', '0', run}, stored)
+  local is_ok, reply = pcall(call_queue, keys, {'leave', '0', run}, stored)
   failure = failure or type(reply) == 'table' and reply.err or not is_ok and tostring(reply)
   return stored
 end

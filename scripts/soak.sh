@@ -31,6 +31,7 @@ SECONDS=*)
     schedules=${1:-SCHEDULES=1000000}
     soak offline sim "$schedules"
     soak offline sim::progress "$schedules"
+    soak offline sim::progress::pools "SCHEDULES=$((${schedules#SCHEDULES=} / 50))"
     soak offline sim::slots "SCHEDULES=$((${schedules#SCHEDULES=} / 100))"
     ;;
 esac

@@ -33,6 +33,7 @@ pub const CELLS: &[Cell] = &[
     Cell::new(Permits, Cluster, (1, 500), New, Stall),
     Cell::new(Slots, Single, (1, 500), One, Stall),
     Cell::new(Slots, Three, (200, 1), New, Calm),
+    Cell::new(Slots, Three, (200, 1), One, Calm),
     Cell::new(Slots, Cluster, (10, 50), One, Hold),
     Cell::new(Multi, Single, (200, 1), One, Stall),
     Cell::new(Multi, Three, (1, 500), One, Calm),

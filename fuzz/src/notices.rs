@@ -82,6 +82,7 @@ fn notice(words: &[&[u8]]) -> Option<Notice> {
                 ttl,
                 is_managed: flags % 2 == 1,
                 is_subscribed: flags / 2 % 2 == 1,
+                is_relayed: flags / 8 % 2 == 1,
                 has_offer: flags / 4 % 2 == 1,
             })
         }

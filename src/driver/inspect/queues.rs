@@ -8,10 +8,11 @@ use std::time::{Duration, SystemTime};
 use super::{KEYS_PER_BATCH, blocking::BlockingConnection};
 use crate::{
     error::NodeError,
+    redlock::kind::slots::COUNT_MAX,
     redlock::wire::{
         node_query,
         notification::{self, RemainingTtl},
-        queue::{TAIL_SUFFIX, queue_key},
+        queue::{QUEUE_SUFFIX, TAIL_SUFFIX, queue_key},
         queue_query::{self, Entry},
     },
     types::Waiter,
@@ -46,6 +47,51 @@ pub(super) fn read(
     connection: &mut BlockingConnection,
     keys: &[&[u8]],
 ) -> Result<Vec<Queue>, NodeError> {
+    let mut queues = read_entries(connection, keys)?;
+    for (key, queue) in keys.iter().zip(&mut queues) {
+        if let Some(queue) = queue.as_mut().ok().filter(|it| !it.entries.is_empty()) {
+            add_relayed(connection, key, queue)?;
+        }
+    }
+    let has_waiters = queues.iter().flatten().any(|queue| !queue.entries.is_empty());
+    let now = if has_waiters { server_time(connection)? } else { Duration::ZERO };
+    let waiters = |queue: Listing<Entry>| Listing {
+        entries: queue.entries.into_iter().map(|entry| entry.into_waiter(now)).collect(),
+        tail_error: queue.tail_error,
+    };
+    Ok(queues.into_iter().map(|queue| queue.map(waiters)).collect())
+}
+
+/// If `key` is a slot, completes its `queue` with the waiters that have joined only the queue of a
+/// later slot (`lua/parts/pool.lua`).
+fn add_relayed(
+    connection: &mut BlockingConnection,
+    key: &[u8],
+    queue: &mut Listing<Entry>,
+) -> Result<(), NodeError> {
+    let stem_and_slot = (0..COUNT_MAX)
+        .find_map(|slot| key.strip_suffix(format!(":{slot}").as_bytes()).map(|stem| (stem, slot)));
+    let has_siblings = key_on(connection, key).is_some_and(|name| name.ends_with(QUEUE_SUFFIX));
+    let Some((stem, slot)) = stem_and_slot.filter(|_| has_siblings) else {
+        return Ok(());
+    };
+    let later = slot + 1..COUNT_MAX;
+    let keys: Vec<_> =
+        later.clone().map(|it| [stem, format!(":{it}").as_bytes()].concat()).collect();
+    let lines = read_entries(connection, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+    for (last, line) in later.zip(lines) {
+        let entries = line.into_iter().flat_map(|line| line.entries);
+        queue.entries.extend(entries.filter(|entry| entry.slots == Some(last + 1)));
+    }
+    queue_query::order(&mut queue.entries);
+    Ok(())
+}
+
+/// Reads the entries that are stored in the wait queue of each lock in `keys`.
+fn read_entries(
+    connection: &mut BlockingConnection,
+    keys: &[&[u8]],
+) -> Result<Vec<Result<Listing<Entry>, NodeError>>, NodeError> {
     let mut queues = Vec::new();
     for keys in keys.chunks(KEYS_PER_BATCH) {
         let names: Vec<_> = keys.iter().map(|key| key_on(connection, key)).collect();
@@ -64,13 +110,7 @@ pub(super) fn read(
         });
         add_tails(connection, tails.collect())?;
     }
-    let has_waiters = queues.iter().flatten().any(|queue| !queue.entries.is_empty());
-    let now = if has_waiters { server_time(connection)? } else { Duration::ZERO };
-    let waiters = |queue: Listing<Entry>| Listing {
-        entries: queue.entries.into_iter().map(|entry| entry.into_waiter(now)).collect(),
-        tail_error: queue.tail_error,
-    };
-    Ok(queues.into_iter().map(|queue| queue.map(waiters)).collect())
+    Ok(queues)
 }
 
 /// The entries of one tail, or the error that prevented reading them.

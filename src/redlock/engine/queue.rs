@@ -241,6 +241,7 @@ impl Engine {
             Notice::Place(place) => {
                 if !self.waiting().place_received(now, node, (key, ticket), place)
                     && place.is_turn()
+                    && !self.session(node).is_leaving(ticket)
                 {
                     let overdue =
                         now.after(self.settings.connect_timeout.max(self.offers.node_timeout));

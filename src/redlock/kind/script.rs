@@ -30,15 +30,22 @@ pub enum Script {
     RepairListed,
 }
 
-const QUEUE: &str = assembled!(lua!("queue_start" "queue"));
+/// The source that defines `call_queue`.
+macro_rules! queue {
+    () => {
+        concat!(
+            "local function run_queue(KEYS, ARGV, stored)\n",
+            lua!("queue"),
+            "end\n",
+            lua!("queue_call")
+        )
+    };
+}
 
-const BATCH: &str = assembled!(concat!(
-    lua!("serve_start"),
-    "local function run_queue(KEYS, ARGV, stored)\n",
-    lua!("queue"),
-    "end\n",
-    lua!("serve" "batch")
-));
+const QUEUE: &str =
+    assembled!(concat!(lua!("queue_start"), queue!(), "return call_queue(KEYS, ARGV, stored)\n"));
+
+const BATCH: &str = assembled!(concat!(lua!("serve_start"), queue!(), lua!("serve" "batch")));
 
 impl Script {
     pub const ALL: [Self; 18] = [

@@ -4,7 +4,7 @@ use std::{ops::Range, time::Duration};
 
 use super::{
     Step, Waiting,
-    membership::{Access, Membership, Offers, overdue},
+    membership::{Access, Membership, Offers, Relay, overdue},
     outlook::{Status, Tracking, View},
     queued::Queued,
     survey::Survey,
@@ -58,8 +58,8 @@ impl Waiting<'_> {
         };
         let granted = if offers_as.is_some() { granted } else { NodeSet::default() };
         let keys = self.checked_keys(now, id, access);
-        if let Access::Ranked(..) = access {
-            self.occupy(now, id, keys.clone());
+        if let Access::Ranked(usable, _) = access {
+            self.prepare_join(now, id, keys.clone(), usable);
         }
         let mut survey = self.next_survey(now, id, keys, access);
         let nodes = self.choose_nodes(now, id, &mut survey, (access, granted));
@@ -155,6 +155,9 @@ impl Waiting<'_> {
                 None => asked.insert(node),
             }
         }
+        if waiter.membership.relay == Relay::Active {
+            asked.for_each(|node| survey.set_all(node, Status::Relayed));
+        }
         asked
     }
 
@@ -189,12 +192,15 @@ impl Waiting<'_> {
         }
     }
 
-    /// Iterates over the queries of the current check of request `id`, one for each key.
+    /// Iterates over the queries of the current check of request `id`, one for each key that it
+    /// asks about.
     pub(super) fn queries(&mut self, id: RequestId) -> impl Iterator<Item = WaitQuery> + use<> {
         let waiter = self.waiter(id);
         let (check, keys) =
             (waiter.pace.checks, waiter.survey().map_or(0..0, |it| it.keys.clone()));
-        keys.clone().map(move |index| {
+        let first =
+            if waiter.membership.relay == Relay::Active { keys.end - 1 } else { keys.start };
+        (first..keys.end).map(move |index| {
             let key_index = u8::try_from(index).unwrap_or(u8::MAX);
             WaitQuery { request: id, check, key_index, is_last: index + 1 == keys.end }
         })

@@ -8,6 +8,7 @@ use super::{Waiting, check::RECHECK_GROWTH, waiter::State, waiting};
 use crate::{
     redlock::{
         connection::session::Caller,
+        kind::Sharing,
         request::Request,
         settings::Settings,
         util::{NodeId, NodeSet, RequestId},
@@ -25,6 +26,7 @@ pub(super) struct Membership {
     /// When the request first joined.
     pub(super) joined_at: Option<Time>,
     pub(super) offers: Offers,
+    pub(super) relay: Relay,
     /// The number of holders on each node when the request last found a semaphore full, and the
     /// time until which it waits for one of them to leave.
     full_lists: Vec<(NodeId, usize)>,
@@ -53,6 +55,19 @@ pub(super) enum Offers {
     Failed,
 }
 
+/// Whether a request for one of several slots has joined only the queue of the last.
+///
+/// The nodes then copy its entry to the other queues when it nears the front (`lua/parts/pool.lua`).
+/// The waiter does not see those locks expire, so its next check joins all the queues. While the
+/// slots change hands quickly, its turn comes before that check.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) enum Relay {
+    #[default]
+    Untried,
+    Active,
+    Ended,
+}
+
 /// The use that a request can make of the queues, with the nodes whose queues work.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Access {
@@ -69,7 +84,7 @@ impl Membership {
 
     /// Returns `true` if the request may have an entry with `ticket` for its key `index`.
     pub(super) fn has_entry(&self, ticket: Ticket, index: usize) -> bool {
-        self.ticket == Some(ticket) && self.keys.contains(&index)
+        self.ticket == Some(ticket) && (self.relay == Relay::Active || self.keys.contains(&index))
     }
 
     /// Avoids the queue of `node` for a while, because the queue script has failed there.
@@ -171,10 +186,6 @@ impl Waiting<'_> {
         let Access::Ranked(usable, ticket) = self.access(now, id) else {
             return;
         };
-        // The slots that the attempt does not need go to the next waiter at once.
-        let request = waiting(self.requests, id);
-        let slot = request.slots().current();
-        self.occupy(now, id, slot.map_or_else(|| 0..request.keys().count(), |slot| slot..slot + 1));
         let request = waiting(self.requests, id);
         let (overdue, (kind, keys)) = (overdue(now, request, self.settings), request.target());
         let operation = Operation::Claim(entry(now, request, self.settings), token);
@@ -184,6 +195,27 @@ impl Waiting<'_> {
                 self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
             }
         }
+        // The slots that the attempt does not need go to the next waiter at once. A relayed entry
+        // must stay until the claim has replaced its copy.
+        let slot = request.slots().current();
+        self.occupy(now, id, slot.map_or_else(|| 0..request.keys().count(), |slot| slot..slot + 1));
+    }
+
+    /// Makes request `id` join the queues of the keys with the indices `keys` with its next check of
+    /// `nodes`, or only the last of them if the nodes can relay its entry.
+    pub(super) fn prepare_join(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        keys: Range<usize>,
+        mut nodes: NodeSet,
+    ) {
+        let request = waiting(self.requests, id);
+        let last = request.keys().skip(1).last().filter(|_| request.needs_any_key());
+        let is_relayed = self.waiters.by_request.at(id.slot()).membership.relay == Relay::Untried
+            && last.is_some_and(|key| nodes.all(|it| self.sessions[it.index()].may_relay(key)));
+        self.occupy(now, id, if is_relayed { keys.end - 1..keys.end } else { keys });
+        self.waiter(id).membership.relay = if is_relayed { Relay::Active } else { Relay::Ended };
     }
 
     /// Records that request `id` is about to join the queues of the keys with the indices `keys`,
@@ -194,6 +226,11 @@ impl Waiting<'_> {
             membership.joined_at = Some(now);
             self.stats.queued += 1;
         }
+        membership.relay = match membership.relay {
+            _ if keys.is_empty() => Relay::Untried,
+            Relay::Active => Relay::Ended,
+            relay => relay,
+        };
         let before = std::mem::replace(&mut membership.keys, keys.clone());
         let Some(ticket) = membership.ticket.filter(|_| !before.is_empty()) else {
             return;
@@ -258,9 +295,10 @@ pub(crate) fn overdue(now: Time, request: &Request, settings: &Settings) -> Time
 /// Returns the entry that `request` has in a wait queue.
 pub(crate) fn entry<'a>(now: Time, request: &Request, settings: &'a Settings) -> Entry<'a> {
     let longest = request.spec().deadline.unwrap_or(now).since(now);
+    let sharing = request.kind().sharing();
     Entry {
-        sharing: request.kind().sharing(),
-        max_holders: request.spec().max_holders,
+        sharing,
+        max_holders: if sharing == Sharing::None { 1 } else { request.spec().max_holders },
         // The queue outlives two missed rechecks of its last waiter, or that waiter's deadline.
         queue_ttl: (settings.recheck * RECHECK_GROWTH * 5 / 2).min(longest).max(QUEUE_TTL_MIN),
         label: &settings.label,

@@ -38,6 +38,8 @@ pub(super) enum Status {
     Unknown,
     /// A reply is on its way. Asking again would only add to the load of a slow node.
     Asked,
+    /// The node relays the waiter's entry from the queue of another slot, and will call it.
+    Relayed,
     /// The node would grant the lock to this waiter, or has done so.
     Open,
     /// The lock is not available, according to a report that arrived at `at`.
@@ -113,7 +115,7 @@ impl View {
                 at.after(ttl.saturating_add(EXPIRY_SLACK + delay))
             }),
             Status::Quarantined { until } => Some(until),
-            Status::Unknown | Status::Asked | Status::Disconnected => None,
+            Status::Unknown | Status::Asked | Status::Relayed | Status::Disconnected => None,
         }
     }
 
@@ -124,6 +126,7 @@ impl View {
                 self.tracking != Tracking::Unavailable || will_be_called(place)
             }
             Status::Asked
+            | Status::Relayed
             | Status::Changed { .. }
             | Status::Quarantined { .. }
             | Status::Disconnected => true,
@@ -138,7 +141,7 @@ fn will_be_called(place: Place) -> bool {
 }
 
 /// Returns how long a waiter relies on the waiters ahead of it to keep the queue moving.
-fn backup_delay(place: Place) -> Duration {
+pub(super) fn backup_delay(place: Place) -> Duration {
     BACKUP_STEP * place.position.into()
 }
 
@@ -220,7 +223,7 @@ const EXPIRY_SLACK: Duration = Duration::from_millis(1);
 
 /// The delay for each waiter ahead before a waiter checks that the queue still moves. A queue of
 /// any length then causes only a few dozen such checks per second.
-const BACKUP_STEP: Duration = Duration::from_millis(150);
+pub(super) const BACKUP_STEP: Duration = Duration::from_millis(150);
 
 #[cfg(test)]
 mod tests {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::{
     Waiting,
     check::is_near,
-    membership::{Offers, entry, overdue},
-    outlook::{Status, Tracking, View},
+    membership::{Offers, Relay, entry, overdue},
+    outlook::{BACKUP_STEP, Status, Tracking, View, backup_delay},
     survey::Survey,
     timer::Timer,
     waiter::{Pace, State, Waiter},
@@ -93,7 +93,10 @@ impl Waiting<'_> {
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         let (session, ticket) = (&mut self.sessions[node.index()], waiter.membership.ticket);
         let mut entry = entry(now, request, self.settings);
-        entry.max_holders = waiter.membership.limit_on(now, node, entry.max_holders);
+        entry.max_holders = match waiter.membership.relay {
+            Relay::Active => u32::from(query.key_index) + 1,
+            _ => waiter.membership.limit_on(now, node, entry.max_holders),
+        };
         let call = Call {
             key: request.keys().nth(index).unwrap_or_default(),
             ticket: ticket.unwrap_or(Ticket::NONE),
@@ -166,7 +169,12 @@ impl Waiting<'_> {
                 Status::Open
             }
             Answer::Notice { notice: Notice::Place(place), .. } => {
-                waiter.keep_entry(place);
+                if waiter.membership.relay == Relay::Active
+                    && !(place.is_relayed && place.is_subscribed)
+                {
+                    waiter.timers.advance(Timer::Refresh, now);
+                }
+                waiter.keep_entry(now, place);
                 Status::Taken { place, at: now }
             }
             Answer::Notice { notice: Notice::Grant(_), .. } => Status::Open,
@@ -240,7 +248,7 @@ impl Waiting<'_> {
             let place = Place { is_subscribed, has_offer: is_stored, ..place };
             view.status = Status::Taken { place, at: now };
             let needs_new_offer = *has_offer && place.position == 0 && (is_old || !is_stored);
-            waiter.keep_entry(place);
+            waiter.keep_entry(now, place);
             if place.asks_to_rejoin() || needs_new_offer {
                 self.refresh_by(id, now);
             }
@@ -278,9 +286,14 @@ impl Waiter {
         }
     }
 
-    /// Schedules another join if `place` is at the front of the queue, behind a list of holders.
-    /// The waiter's entry lapses without that join, so later news must not postpone it.
-    fn keep_entry(&mut self, place: Place) {
+    /// Schedules the join that `place` calls for, which later news must not postpone.
+    ///
+    /// An entry at the front of the queue, behind a list of holders, lapses without one. A relayed
+    /// waiter must join all its queues before it has to watch their locks.
+    fn keep_entry(&mut self, now: Time, place: Place) {
+        if self.membership.relay == Relay::Active {
+            self.timers.advance(Timer::Refresh, now.after(backup_delay(place) + BACKUP_STEP));
+        }
         let is_owed = place.state == queue::State::Listed && place.position == 0;
         if let Some(survey) = self.state.survey().filter(|_| is_owed) {
             self.timers.advance(Timer::Refresh, survey.sent_at.after(CALL));

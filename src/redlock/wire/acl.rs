@@ -715,7 +715,8 @@ mod tests {
             &FENCED_HANDOFF,
         ]);
         let unlisted = &(&calls(source, "redis.call") | &calls(source, "redis.pcall")) - &all;
-        assert!(unlisted.is_empty(), "{unlisted:?}");
+        // The script falls back to `GET`.
+        assert_eq!(Vec::from_iter(unlisted), [P::Mget.rule()]);
         assert_eq!(P::WakeChannels.rule(), format!("&{CHANNEL_PREFIX}*"));
         assert!(source.contains(&format!("redis.pcall('PUBLISH','{CHANNEL_PREFIX}'..")));
     }

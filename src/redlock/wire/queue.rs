@@ -124,6 +124,7 @@ impl fmt::Display for Ticket {
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
     pub sharing: Sharing,
+    /// For an exclusive lock, this is 1, or the number of slots for which the entry stands.
     pub max_holders: u32,
     /// How long the queue's key lives if no waiter refreshes it.
     pub queue_ttl: Duration,
@@ -204,7 +205,7 @@ pub fn encode(out: &mut impl BufMut, call: Call<'_>, queue: &[u8], peer: Peer<'_
         Operation::Join(entry, offer) => (b"join", entry, offer.map(|it| it.token), offer),
     };
     let mode = match entry.sharing {
-        Sharing::None => text(format_args!("x1")),
+        Sharing::None => text(format_args!("x{}", entry.max_holders)),
         Sharing::Readers => text(format_args!("r{}", entry.max_holders)),
         Sharing::Permits => text(format_args!("p{}", entry.max_holders)),
     };
@@ -326,13 +327,21 @@ pub struct Place {
     pub is_subscribed: bool,
     /// `true` if the node has stored the waiter's offer. Set only in a reply.
     pub has_offer: bool,
+    /// `true` if the node relays the waiter's entry to the queues of its other slots. Set only in a
+    /// reply.
+    pub is_relayed: bool,
 }
 
 impl Place {
     /// Creates the place of a waiter that is not in a queue, for a key that expires after `ttl`.
     pub fn held(ttl: Option<Duration>) -> Self {
-        let (is_managed, is_subscribed, has_offer) = (false, false, false);
-        Self { state: State::Held, position: 0, ttl, is_managed, is_subscribed, has_offer }
+        Self::with_flags(State::Held, 0, ttl, 0)
+    }
+
+    fn with_flags(state: State, position: u16, ttl: Option<Duration>, flags: u8) -> Self {
+        let [is_managed, is_subscribed, has_offer, is_relayed] =
+            [1, 2, 4, 8].map(|bit| flags & bit != 0);
+        Self { state, position, ttl, is_managed, is_subscribed, has_offer, is_relayed }
     }
 
     pub fn is_turn(self) -> bool {
@@ -458,9 +467,7 @@ fn parse_notice(text: &str) -> Option<Notice> {
         "-2" => Some(Duration::ZERO),
         millis => Some(Duration::from_millis(digits(millis)?)),
     };
-    let flags: u8 = digits(next()?)?;
-    let [is_managed, is_subscribed, has_offer] = [1, 2, 4].map(|bit| flags & bit != 0);
-    let place = Place { state, position, ttl, is_managed, is_subscribed, has_offer };
+    let place = Place::with_flags(state, position, ttl, digits(next()?)?);
     next().is_none().then_some(Notice::Place(place))
 }
 
@@ -542,7 +549,8 @@ mod tests {
             ("turn 0 300 1", Place { is_managed: true, ..place(State::Turn, ms(300)) }),
             ("listed 0 -2 2", Place { is_subscribed: true, ..place(State::Listed, ms(0)) }),
             ("held 0 -1 4", Place { has_offer: true, ..place(State::Held, None) }),
-            ("reserved 999 7 8", Place { position: 999, ..place(State::Reserved, ms(7)) }),
+            ("held 0 -1 8", Place { is_relayed: true, ..place(State::Held, None) }),
+            ("reserved 999 7 16", Place { position: 999, ..place(State::Reserved, ms(7)) }),
         ];
         let count = FencingToken::COUNT_MAX;
         let granted = Granted { token, round: 0, count: 0, has_rivals: false };
@@ -652,10 +660,12 @@ mod tests {
             counter_ttl: secs(60),
             is_new,
         };
-        let join = |offer| Operation::Join(entry(Sharing::None), Some(offer));
+        let exclusive = Entry { max_holders: 1, ..entry(Sharing::None) };
+        let join = |offer| Operation::Join(exclusive, Some(offer));
         for (operation, expected) in [
             (Operation::Leave, "leave|TICKET|run"),
             (Operation::Join(entry(Sharing::Readers), None), "join|TICKET|run|r3|push|5000|ann|-"),
+            (Operation::Join(entry(Sharing::None), None), "join|TICKET|run|x3|push|5000|ann|-"),
             (
                 Operation::Claim(entry(Sharing::Permits), token),
                 "claim|TICKET|run|p3|push|5000|ann|TOKEN",

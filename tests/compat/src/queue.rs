@@ -45,6 +45,7 @@ macro_rules! on_every_deployment {
 }
 
 on_every_deployment!(waiters_are_served_in_arrival_order);
+on_every_deployment!(waiters_for_two_slots_are_served_in_arrival_order);
 on_every_deployment!(status_lists_the_waiters_of_both_versions);
 
 #[test]
@@ -161,7 +162,7 @@ fn resource(has_hash_tag: bool) -> String {
 /// Returns the probe's description of a lock that competes for `resource`.
 fn lock(kind: &str, resource: &str) -> String {
     match kind {
-        "only-slot" => format!("{kind} {}", resource.strip_suffix(":0").unwrap()),
+        "only-slot" | "slot" => format!("{kind} {}", resource.strip_suffix(":0").unwrap()),
         "multi" => format!("{kind} {resource} {resource}-other"),
         _ => format!("{kind} {resource}"),
     }
@@ -188,6 +189,21 @@ fn waiters_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build;
         repeat_if_stalled(|| {
             let resource = resource(has_hash_tag);
             let order = serve(&mut clients, kinds, &resource);
+            assert_order(order.is_sorted(), (kinds, resource, builds[0].name, order));
+        });
+    }
+}
+
+/// The current build joins only the queue of slot 1, and the node copies its entry to that of slot 0.
+fn waiters_for_two_slots_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build; 2]) {
+    let mut clients = [0, 1, 0, 1, 0].map(|version| Client::start(builds[version], deployment));
+    let mut other = Probe::start(builds[0], &deployment.urls);
+    for kinds in [["exclusive", "slot", "slot", "slot", "slot"], ["shared", "slot", "exclusive", "slot", "slot"]] {
+        repeat_if_stalled(|| {
+            let resource = resource(true);
+            other.acquire(&lock("exclusive", &resource.replace(":0", ":1")));
+            let order = serve(&mut clients, &kinds, &resource);
+            other.release();
             assert_order(order.is_sorted(), (kinds, resource, builds[0].name, order));
         });
     }

@@ -111,19 +111,20 @@ fn fresh() -> u64 {
 }
 
 #[test]
-#[ignore = "needs SEED, ENDPOINT, SLOTS or PROGRESS: `make replay`"]
+#[ignore = "needs SEED, ENDPOINT, SLOTS, POOL or PROGRESS: `make replay`"]
 fn replay() {
     if let Some(seed) = number("SLOTS") {
         return slots::run(seed, None, true).unwrap();
     }
-    if let Some(seed) = number("PROGRESS") {
-        let grants = progress::run(seed, true).unwrap_or_else(|violation| panic!("{violation}"));
+    let pool = number("POOL").map(|seed| progress::pools::run(seed, true));
+    if let Some(result) = pool.or_else(|| number("PROGRESS").map(|it| progress::run(it, true))) {
+        let grants = result.unwrap_or_else(|violation| panic!("{violation}"));
         return println!("{grants} locks");
     }
     if let Some(seed) = number("ENDPOINT") {
         return run(endpoints::mode(seed), seed, true).0.unwrap();
     }
-    let seed = number("SEED").expect("set SEED, ENDPOINT, SLOTS or PROGRESS");
+    let seed = number("SEED").expect("set SEED, ENDPOINT, SLOTS, POOL or PROGRESS");
     let (result, tally) = run(mode(seed), seed, true);
     println!("{tally}");
     if let Err(violation) = result {

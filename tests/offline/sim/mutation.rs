@@ -22,6 +22,9 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
                 progress::run(caching + seed, false)
                     .map_err(|violation| format!("{:?}", violation.check))?;
             }
+            if only.is_none() && first == 0 && !is_endpoint && seed < POOL_SCHEDULES {
+                progress::pools::run(seed, false).map_err(|it| format!("{:?}", it.check))?;
+            }
             let name = |violation: Violation| format!("{:?}", violation.check);
             let seed = caching + first + seed;
             let mut world = World::new(mode(seed), seed, false);
@@ -64,3 +67,4 @@ fn report_first_violation() {
 /// The number of progress schedules in a search. Each of their scenes is aimed at a fault, so more
 /// would only slow the search for the other mutants.
 const PROGRESS_SCHEDULES: u64 = 2000;
+const POOL_SCHEDULES: u64 = 100;

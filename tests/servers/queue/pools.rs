@@ -31,6 +31,30 @@ fn local_crowd_has_one_waiter_at_the_nodes(nodes: &Nodes) {
     }
 }
 
+on_nodes!(waiters_for_slots_are_listed_and_served_in_order: plain, cluster, old_acl);
+fn waiters_for_slots_are_listed_and_served_in_order(nodes: &Nodes) {
+    let (holder, kind) = (connect(nodes.builder().hand_overs(0)), Kind::Slot(4));
+    let mut held: VecDeque<_> = (0..4).map(|_| request(&holder, kind).acquire().unwrap()).collect();
+    let labels: Vec<_> = (0..12).map(|index| format!("w{index}")).collect();
+    let wait = |label: &String| {
+        let locker = connect(nodes.builder().label(label));
+        let waiting = request(&locker, kind).acquire_async();
+        nodes.wait_until_queued("{q}job:3", label);
+        (locker, waiting)
+    };
+    let waiters: Vec<_> = labels.iter().map(wait).collect();
+    assert!(nodes.queues(RESOURCE).contains(&labels), "{:?}", nodes.queues(RESOURCE));
+    let mut lockers = Vec::new();
+    for (locker, waiting) in waiters {
+        let slot = held.pop_front().unwrap().slot();
+        held.push_back(block_on(waiting).unwrap());
+        assert_eq!(held[3].slot(), slot);
+        lockers.push(locker);
+    }
+    drop(held);
+    nodes.assert_keys(&[]);
+}
+
 on_nodes!(permit_passes_only_to_a_request_with_the_same_limit: single);
 fn permit_passes_only_to_a_request_with_the_same_limit(nodes: &Nodes) {
     let locker = connect(nodes.builder());

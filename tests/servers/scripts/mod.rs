@@ -3,5 +3,6 @@
 mod counters;
 mod exclusive;
 mod lock_kinds;
+mod pool;
 mod queue;
 mod short_paths;

@@ -434,18 +434,12 @@ impl Pair {
 
     /// Runs a script call under `limit`, and returns the encoded reply.
     fn run_on_server(&self, words: &[&str], limit: Limit) -> String {
-        let script = format!("local NOW = {}\n{PRELUDE}\n{}", millis(self.now), words[1]);
         let configure =
             |line: &str| on_all(from_ref(&self.server), &Vec::from_iter(line.split(' ')));
         limit.commands().into_iter().for_each(|[impose, _]| configure(impose));
-        let reply = self.ask(&[&["EVAL", &script], &words[2..]].concat());
+        let reply = eval_at(&self.server, self.now, words);
         limit.commands().into_iter().for_each(|[_, lift]| configure(lift));
-        match reply {
-            Reply::Text(text) => format!("${}\r\n{text}\r\n", text.len()),
-            Reply::Integer(number) => format!(":{number}\r\n"),
-            Reply::Error(text) => format!("-{text}\r\n"),
-            reply => panic!("{:?}: {reply:?}", &words[2..]),
-        }
+        reply
     }
 
     /// Records the kinds of notices in `text`.
@@ -510,26 +504,46 @@ impl Pair {
         if key == QUEUE {
             self.ask(&["DEL", TAIL]);
         }
-        let Some((value, ttl_ms)) = value else {
-            self.ask(&["DEL", key]);
-            return;
-        };
-        let until = (millis(self.now) + ttl_ms).to_string();
-        self.ask(&["MSET", key, value, &format!("until:{key}"), &until]);
+        set_at(&self.server, self.now, key, value);
     }
 
-    /// Returns the value and the recorded expiry time of a key on the server.
     fn stored(&self, key: &str) -> Option<(String, u64)> {
-        let Reply::Array(both) = self.ask(&["MGET", key, &format!("until:{key}")]) else {
-            panic!()
-        };
-        let [Reply::Text(value), Reply::Text(until)] = &both[..] else { return None };
-        Some((value.clone(), until.parse().unwrap()))
+        stored(&self.server, key)
     }
 
     fn ask(&self, words: &[&str]) -> Reply {
         self.server.command(words).unwrap()
     }
+}
+
+/// Runs the `EVAL` in `words` as if the time were `now`, and returns the encoded reply.
+pub(super) fn eval_at(server: &Server, now: Time, words: &[&str]) -> String {
+    let script = format!("local NOW = {}\n{PRELUDE}\n{}", millis(now), words[1]);
+    match server.command(&[&["EVAL", &script], &words[2..]].concat()).unwrap() {
+        Reply::Text(text) => format!("${}\r\n{text}\r\n", text.len()),
+        Reply::Integer(number) => format!(":{number}\r\n"),
+        Reply::Error(text) => format!("-{text}\r\n"),
+        reply => panic!("{:?}: {reply:?}", &words[2..]),
+    }
+}
+
+/// Sets `key` to a value with a TTL in milliseconds from `now`, or deletes it.
+pub(super) fn set_at(server: &Server, now: Time, key: &str, value: Option<(&str, u64)>) {
+    let Some((value, ttl_ms)) = value else {
+        server.command(&["DEL", key]).unwrap();
+        return;
+    };
+    let until = (millis(now) + ttl_ms).to_string();
+    server.command(&["MSET", key, value, &format!("until:{key}"), &until]).unwrap();
+}
+
+/// Returns the value and the recorded expiry time of `key`.
+pub(super) fn stored(server: &Server, key: &str) -> Option<(String, u64)> {
+    let get = |key: &str| match server.command(&["GET", key]).unwrap() {
+        Reply::Text(text) => Some(text),
+        _ => None,
+    };
+    Some((get(key)?, get(&format!("until:{key}"))?.parse().unwrap()))
 }
 
 /// Returns `command` as it acts if the wait queues are not accessible.
@@ -542,7 +556,7 @@ fn without_serving(mut command: Command) -> Command {
     command
 }
 
-fn connect(server: &Server) -> UnixStream {
+pub(super) fn connect(server: &Server) -> UnixStream {
     let mut stream = UnixStream::connect(server.socket_path()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     exchange(&mut stream, "HELLO 3\r\n");
@@ -550,7 +564,7 @@ fn connect(server: &Server) -> UnixStream {
 }
 
 /// Sends inline `commands` and a `PING`, and returns everything that arrives before the `PONG`.
-fn exchange(stream: &mut UnixStream, commands: &str) -> String {
+pub(super) fn exchange(stream: &mut UnixStream, commands: &str) -> String {
     stream.write_all(format!("{commands}PING\r\n").as_bytes()).unwrap();
     let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
     loop {

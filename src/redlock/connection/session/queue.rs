@@ -128,6 +128,15 @@ impl Session {
         self.current.queue.subscription == Subscription::Requested
     }
 
+    /// Returns `true` if the node may be able to relay an entry for the slot `key` to the other
+    /// slots, and to notify its waiter.
+    pub fn may_relay(&self, key: &[u8]) -> bool {
+        let queue = queue::queue_key(key, self.identity().is_cluster_mode);
+        queue.is_some_and(|queue| queue.ends_with(queue::QUEUE_SUFFIX))
+            && (self.is_cluster || self.connection.handshake().can_subscribe())
+            && self.current.queue.subscription != Subscription::Refused
+    }
+
     /// Returns the time `at` in Unix microseconds by the server's clock, if a call of the queue
     /// script has reported that clock.
     pub fn server_micros(&self, at: Time) -> Option<u64> {
@@ -137,6 +146,12 @@ impl Session {
     /// Returns `true` if a call of the queue script that was sent before `time` is unanswered.
     pub fn has_queue_call_before(&self, time: Time) -> bool {
         self.current.queue.pending.front().is_some_and(|call| call.sent_at < time)
+    }
+
+    /// Returns `true` if a `leave` for `ticket` is unanswered.
+    pub fn is_leaving(&self, ticket: Ticket) -> bool {
+        let mut follow_ups = self.current.queue.pending.iter().flat_map(|call| &call.follow_up);
+        follow_ups.any(|(_, it)| matches!(it, FollowUp::Leave(other) if *other == ticket))
     }
 
     /// Makes the replies to the unanswered queries of request `from` go to request `to`.

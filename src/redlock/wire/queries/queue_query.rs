@@ -12,6 +12,7 @@ use super::key_query::to_error;
 use crate::{
     error::NodeError,
     redlock::wire::{
+        ballot::digits,
         queue::Ticket,
         resp::{
             decode::{Reply, ReplyKind},
@@ -35,6 +36,8 @@ const BYTES_MAX: u32 = 512 * 1024;
 pub(crate) struct Entry {
     ticket: Ticket,
     mode: WaitMode,
+    /// The number of slots that an exclusive waiter can choose from.
+    pub(crate) slots: Option<u8>,
     label: Option<Box<str>>,
 }
 
@@ -115,20 +118,22 @@ impl Entry {
     fn parse(line: &[u8]) -> Option<Self> {
         let mut fields = line.splitn(8, |byte| *byte == b' ');
         let ticket = Ticket::parse(str::from_utf8(fields.next()?).ok()?)?;
-        let mode = match fields.next()? {
-            [b'x', ..] => WaitMode::Exclusive,
-            [b'r', ..] => WaitMode::Shared,
-            [b'p', ..] => WaitMode::Permit,
+        let (mode, slots) = match fields.next()? {
+            [b'x', count @ ..] => {
+                (WaitMode::Exclusive, str::from_utf8(count).ok().and_then(digits))
+            }
+            [b'r', ..] => (WaitMode::Shared, None),
+            [b'p', ..] => (WaitMode::Permit, None),
             _ => return None,
         };
         let label = fields.nth(5)?;
         let label = (!label.is_empty()).then(|| ascii(label).into());
-        Some(Self { ticket, mode, label })
+        Some(Self { ticket, mode, slots, label })
     }
 
     /// Converts the entry to a [`Waiter`]. `now` is the node's time since the Unix epoch.
     pub(crate) fn into_waiter(self, now: Duration) -> Waiter {
-        let Self { ticket, mode, label } = self;
+        let Self { ticket, mode, label, .. } = self;
         let waited = now.saturating_sub(Duration::from_micros(ticket.micros));
         Waiter { ticket: ticket.to_string().into(), mode, label, waited }
     }

@@ -1,8 +1,10 @@
 //! A model of `lua/queue.lua`, the script that keeps and serves a lock's wait queue.
 //!
-//! This module parses a call, [`waiters`] models the stored value, and `script` runs the call.
+//! This module parses a call, [`waiters`] models the stored value, `script` runs the call, and
+//! `pool` updates the queues of a slot's siblings.
 
 mod holders;
+mod pool;
 mod script;
 pub mod waiters;
 

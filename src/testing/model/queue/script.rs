@@ -5,12 +5,14 @@ use std::time::Duration;
 use super::{
     Operation, QueueCall, Waiter,
     holders::{Holders, PERMITS, RESERVATION, SHARED},
+    pool::{Choice, Pools},
     waiters::{Entry, FRONT_BYTES, Mode, Offer, Queue},
 };
 use crate::{
     redlock::wire::queue::{CHANNEL_PREFIX, Ticket, shard_channel},
     testing::model::{
         bulk,
+        command::number,
         list::{Line, millis},
         server::{RUN, Server},
         signed,
@@ -42,13 +44,35 @@ impl QueueCall {
         if server.is_full && self.waiter().is_some() {
             return b"-OOM command not allowed when used memory > 'maxmemory'.\r\n".into();
         }
-        let stored = server.queues.remove(&self.queue).filter(|(_, until)| now <= *until);
+        let stored = self.take_queue(now, server);
         if stored.is_none() && self.waiter().is_none() {
             server.touched_queue = is_leaving.then(|| self.queue.clone());
             return without_queue(server);
         }
-        let (queue, until) = stored.unwrap_or_else(|| (Queue::default(), now));
-        reply(&Run::new(self, now, server, queue).steps(until))
+        let stored = stored.unwrap_or_else(|| (Queue::default(), now));
+        let (notice, choices) = self.run_queue(now, server, stored);
+        let pools = Pools::open(self, now, server).filter(|_| !choices.is_empty());
+        match notice.rsplit_once(' ').zip(pools.map(|pools| pools.update_pools(&choices))) {
+            Some(((place, flags), true)) => {
+                reply(&format!("{place} {}", number(flags.as_bytes()) + 8))
+            }
+            _ => reply(&notice),
+        }
+    }
+
+    /// Removes the call's queue from `server`, and returns it with its expiry time.
+    pub(super) fn take_queue(&self, now: Time, server: &mut Server) -> Option<(Queue, Time)> {
+        server.queues.remove(&self.queue).filter(|(_, until)| now <= *until)
+    }
+
+    /// Runs `lua/queue.lua` on a queue that expires at `until`, and returns its two results.
+    pub(super) fn run_queue(
+        &self,
+        now: Time,
+        server: &mut Server,
+        (queue, until): (Queue, Time),
+    ) -> (String, Vec<Choice>) {
+        Run::new(self, now, server, queue).steps(until)
     }
 }
 
@@ -86,6 +110,7 @@ struct Run<'a> {
     /// The number of waiters that were dropped because they did not respond in time.
     lapsed: usize,
     is_changed: bool,
+    choices: Vec<Choice>,
 }
 
 /// The contention marker before the call.
@@ -134,6 +159,7 @@ impl<'a> Run<'a> {
             has_called: false,
             lapsed: 0,
             is_changed: call.operation == Operation::Leave,
+            choices: Vec::new(),
         };
         run.is_managed = run
             .queue
@@ -142,8 +168,8 @@ impl<'a> Run<'a> {
         run
     }
 
-    /// Runs the script's steps, and returns the caller's notice. `until` is the queue's expiry.
-    fn steps(mut self, until: Time) -> String {
+    /// Runs the script's steps, and returns its results. `until` is the queue's expiry.
+    fn steps(mut self, until: Time) -> (String, Vec<Choice>) {
         match self.call.waiter() {
             Some(waiter) => self.update_entry(waiter),
             None => self.remove_entry(),
@@ -171,8 +197,9 @@ impl<'a> Run<'a> {
         }
         self.mark();
         self.send_notices();
+        let choices = std::mem::take(&mut self.choices);
         self.store(until);
-        notice
+        (notice, choices)
     }
 
     /// Returns `true` if the lock's key contained `token` before the call.
@@ -188,8 +215,15 @@ impl<'a> Run<'a> {
         self.now < self.queue.gap
     }
 
+    fn record_choice(&mut self, ticket: Ticket, mode: Mode, is_dropped: bool) {
+        self.choices.extend(mode.slots().map(|count| Choice { ticket, count, is_dropped }));
+    }
+
     fn remove_entry(&mut self) {
-        self.queue.entries.retain(|entry| entry.ticket != self.call.ticket);
+        if let Ok(index) = self.queue.locate(self.call.ticket) {
+            let entry = self.queue.entries.remove(index);
+            self.record_choice(entry.ticket, entry.mode, true);
+        }
         self.queue.tail.retain(|entry| entry.ticket != self.call.ticket);
     }
 
@@ -218,6 +252,9 @@ impl<'a> Run<'a> {
             }
             Err(index) => (index, in_tail.filter(|_| waiter.offer.is_some() && !waiter.is_new)),
         };
+        if let Some(old) = old.as_ref().filter(|_| found.is_ok()) {
+            self.record_choice(ticket, old.mode, false);
+        }
         let stored_token = old.as_ref().and_then(|old| old.offer).map(|offer| offer.token);
         self.own_offer = waiter.offer.filter(|_| waiter.is_new || stored_token == waiter.token);
         let mut entry = Entry {
@@ -243,6 +280,7 @@ impl<'a> Run<'a> {
             entry.offer.take_if(|_| self.queue.is_longer(index, OFFER_BYTES_MAX - 1));
             self.queue.entries.insert(index, entry.clone());
         }
+        self.record_choice(ticket, entry.mode, false);
         self.own_entry = Some(entry);
     }
 
@@ -386,7 +424,8 @@ impl<'a> Run<'a> {
     fn serve_front(&mut self) {
         let mut silent_before = 0;
         while let Some(mut entry) = self.next_entry() {
-            let is_own = entry.ticket == self.call.ticket;
+            let Entry { ticket, mode, .. } = entry;
+            let (is_own, called_before) = (ticket == self.call.ticket, self.called.len());
             if entry.channel.is_none() && entry.seen < silent_before {
                 self.is_changed = true;
             } else if entry.due > 0 && entry.due < self.now {
@@ -404,9 +443,15 @@ impl<'a> Run<'a> {
                 }
             } else if self.inform(&mut entry, is_own) {
                 self.first = Some(entry);
+                if self.is_changed {
+                    self.record_choice(ticket, mode, false);
+                }
                 return;
             } else {
                 self.is_changed = true;
+            }
+            if self.called.len() == called_before {
+                self.record_choice(ticket, mode, true);
             }
         }
     }

@@ -42,8 +42,15 @@ pub struct Entry {
 pub struct Mode {
     /// `x` for an exclusive lock, `r` for a reader, or `p` for a permit.
     pub kind: char,
-    /// The maximum number of holders.
+    /// The maximum number of holders or, for an exclusive lock, the number of slots to choose from.
     pub limit: u64,
+}
+
+impl Mode {
+    /// Returns the number of slots, if the waiter has a choice of several.
+    pub(super) fn slots(self) -> Option<u64> {
+        (self.kind == 'x' && self.limit > 1).then_some(self.limit)
+    }
 }
 
 /// A waiter's permission for the node to write `token` to the lock's key.

@@ -14,6 +14,7 @@ mod caller;
 mod node;
 mod oracle;
 mod plan;
+pub mod pools;
 mod process;
 mod saturation;
 mod scenes;

@@ -1,9 +1,9 @@
 //! A simulated node: the model server, with key tracking, ACL users and a memory limit.
 
-use quorlock::internal::{script::Script, time::Time};
+use quorlock::internal::{queue::CONTENTION_SUFFIX, script::Script, time::Time};
 
 use super::{
-    plan::Service,
+    plan::{Service, index_of},
     world::{Event, World},
 };
 use crate::sim::model::{
@@ -54,7 +54,10 @@ impl Node {
         let state = match role {
             Role::Lock => keys.get(name).map(|(value, end)| (Value::Text(value.clone()), *end)),
             Role::Queue => queues.get(name).map(|(queue, end)| (Value::Queue(queue.clone()), *end)),
-            Role::Marker => queue_markers.get(&name[..1]).map(|end| (Value::Text(vec![]), *end)),
+            Role::Marker => {
+                let end = name.strip_suffix(CONTENTION_SUFFIX).and_then(|it| queue_markers.get(it));
+                end.map(|end| (Value::Text(vec![]), *end))
+            }
         };
         state.filter(|(_, end)| now <= *end)
     }
@@ -123,7 +126,7 @@ impl World {
                 (true, 1) => node.track(now, l, key, Role::Queue),
                 (true, 2) => node.track(now, l, key, Role::Marker),
                 (true, _) => {}
-                (false, _) if key.len() == 1 => node.track(now, l, key, Role::Lock),
+                (false, _) if index_of(key).is_some() => node.track(now, l, key, Role::Lock),
                 (false, _) => node.track(now, l, key, Role::Queue),
             }
         }
@@ -144,13 +147,12 @@ impl World {
             self.trace(|| format!("    to p{}: {}", self.links[receiver].process, text(&push)));
             self.output(receiver, &push);
         }
-        // The first letter of every key is the name of its lock.
+        // A script can also change the queues of other slots.
         let server = &mut self.nodes[n].server;
         let touched = [server.touched.take(), server.touched_queue.take()];
         self.invalidate(n, |node, tracked| {
             touched.iter().flatten().any(|name| *name == tracked.name)
-                || keys.iter().any(|key| key[0] == tracked.name[0])
-                    && node.state(now, &tracked.name, tracked.role) != tracked.state
+                || !keys.is_empty() && node.state(now, &tracked.name, tracked.role) != tracked.state
         });
         // The queue script reads the lock's TTL last.
         if is_tracked && is_queue_call {

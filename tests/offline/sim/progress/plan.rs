@@ -152,17 +152,22 @@ impl Lock {
     /// Returns the resource names in the engine's encoding.
     pub fn resource(self) -> Vec<u8> {
         if !self.kind.has_many_keys() {
-            return self.each().map(name).collect();
+            return self.each().flat_map(name).collect();
         }
         let mut resource = Vec::new();
-        self.each().for_each(|k| names::push(&mut resource, &[&[name(k)]]));
+        self.each().for_each(|k| names::push(&mut resource, &[&name(k)]));
         resource
     }
 }
 
-/// Returns the name of key `k`, which is one letter.
-pub fn name(k: usize) -> u8 {
-    b'a' + k as u8
+/// Returns the name of key `k`, which is also that of slot `k`.
+fn name(k: usize) -> Vec<u8> {
+    format!("k:{k}").into()
+}
+
+/// Returns the index of the key with `name`, unless that is the name of a queue or a marker.
+pub fn index_of(name: &[u8]) -> Option<usize> {
+    std::str::from_utf8(name).ok()?.strip_prefix("k:")?.parse().ok()
 }
 
 pub const KEYS_MAX: usize = 16;

@@ -89,8 +89,23 @@ fn semaphore_drains() {
     assert_drains(Lock::on(Permit, 0), 10, 3.0);
 }
 
-/// Each slot has its own queue.
 #[test]
 fn slots_drain() {
     assert_drains(Lock::over(AnySlot, 0..10), 10, 8.0);
+}
+
+/// No handoff helps here, and a waiter that joined the queue of each slot would make 31 calls.
+#[test]
+fn slots_drain_with_a_locker_for_each_caller() {
+    let mut plan = plan(Lock::over(AnySlot, 0..16), 16);
+    plan.callers.drain(..CALLERS as usize - 60);
+    plan.processes = vec![Host { delays: vec![MS / 10; NODES], ..plan.processes[0].clone() }; 61];
+    for (process, caller) in plan.callers.iter_mut().enumerate() {
+        let is_writer = caller.lock.kind != AnySlot;
+        *caller = Habit { process, rounds: Some(if is_writer { 1 } else { 10 }), ..*caller };
+    }
+    let mut world = World::with_plan(plan, Random(0), false);
+    let grants = world.run().unwrap_or_else(|violation| panic!("{violation}"));
+    let calls = world.oracle.script_calls as f64 / NODES as f64 / grants as f64;
+    assert!(grants == 601 && calls <= 9.0, "{grants} grants, {calls:.2} script calls");
 }

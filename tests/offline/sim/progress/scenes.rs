@@ -367,7 +367,8 @@ impl<'a> Stage<'a> {
         match self.random.pick(&kinds) {
             // With one key in play, a second slot would always be free.
             AnySlot if keys == 1 => Lock::on(AnySlot, k),
-            kind if kind.has_many_keys() => Lock::over(kind, k..k + 2),
+            AnySlot => Lock::over(AnySlot, 0..k + 2),
+            MultiResource => Lock::over(MultiResource, k..k + 2),
             kind => Lock::on(kind, k),
         }
     }

@@ -20,7 +20,7 @@ use quorlock::internal::kind::LockKind;
 use self::rates::Rates;
 use super::{
     caller::{Hold, State},
-    plan::{Fault, KEYS_MAX, Lock, MS, Patience, Plan},
+    plan::{Fault, KEYS_MAX, Lock, MS, Patience, Plan, index_of},
     process::Life,
     world::World,
 };
@@ -216,7 +216,7 @@ impl World {
             let words = value.split(u8::is_ascii_whitespace);
             let mut owners = words.filter_map(|it| self.oracle.owners.get(it.get(..TOKEN_LEN)?));
             if owners.any(|p| is_stopped(*p)) {
-                self.oracle.keys[usize::from(name[0] - b'a')].stranded_until = self.now + AUDIT;
+                self.oracle.keys[index_of(name).unwrap()].stranded_until = self.now + AUDIT;
             }
         }
     }

@@ -3,7 +3,7 @@
 use super::{AUDIT, BLOCK, Check};
 use crate::sim::progress::{
     caller::State,
-    plan::{MS, SECOND},
+    plan::{MS, SECOND, index_of},
     process::Life,
     world::{World, time},
 };
@@ -58,9 +58,10 @@ impl World {
             let is_killed = |l: &usize| {
                 matches!(self.processes[self.links[*l].process].life, Life::Killed { .. })
             };
-            let names = node.tracked.iter().filter(|it| !(has_filled && it.name.len() == 1));
+            let names =
+                node.tracked.iter().filter(|it| !(has_filled && index_of(&it.name).is_some()));
             // The same goes for a holder that has tracked the absent queue of a full node.
-            let may_be_absent = |name: &[u8]| name.len() == 1 || has_filled;
+            let may_be_absent = |name: &[u8]| index_of(name).is_some() || has_filled;
             let names =
                 names.filter(|it| !(may_be_absent(&it.name) && it.links.iter().all(is_killed)));
             let names = names.map(|tracked| ("tracked name", &tracked.name, now));

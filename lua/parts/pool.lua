@@ -1,0 +1,164 @@
+-- Lets a waiter for any of K slots join one queue instead of K. src/testing/model/queue/pool.rs has the same steps.
+--
+-- Such a waiter has an entry with the mode xK in the queue of the last slot, the line. The queues of the other slots
+-- have copies of the first few, so a waiter is called as if it had joined them all, even by an older script.
+-- luacheck: read globals find format_entry locate match parse_entry run_queue splice sub
+-- include parts/entries
+
+-- The number of waiters that are copied: one to call, and one to notice if the first does not respond.
+local COPIES = 2
+-- That number after a copy was dropped, because waiters often fail together.
+local COPIES_AFTER_DROP = 32
+-- The reservation of a free slot is renewed if it ends within this time.
+local RENEW_WITHIN = 150
+local SLOTS_MAX, QUEUE_TTL_MIN = 16, 750
+
+-- The keys of the other slots are derived, so in cluster mode they need a hash tag.
+local stem, own_slot = match(KEYS[1], '^(.*:)(%d+)$')
+-- For each K whose line has changed, the number of waiters to copy.
+local outdated = {}
+
+-- Runs "leave" for `slot`, and returns the entries for a choice of slots that it has affected.
+local function leave(slot, ticket)
+  local key = stem .. slot
+  local keys = {key, key .. ':wait-queue', KEYS[3] and key .. ':somebody-waits', KEYS[4] and key .. ':fencing-counter'}
+  local text = redis.pcall('GET', keys[2])
+  return type(text) == 'string' and select(2, run_queue(keys, {'leave', ticket, ARGV[3]}, text))
+end
+
+-- Handles the `entries` that a call has affected in the queue of `slot`. A dropped copy leaves its line too.
+local function record_changes(slot, entries)
+  for _, entry in ipairs(entries or {}) do
+    local last = entry.limit - 1
+    if slot == last then
+      outdated[entry.limit] = outdated[entry.limit] or COPIES
+    elseif slot < last and entry.is_dropped then
+      outdated[entry.limit] = COPIES_AFTER_DROP
+      record_changes(last, leave(last, entry.ticket))
+    end
+  end
+end
+
+-- Returns the keys and values of the queues of `count` slots, each followed by its lock. Returns nothing if one of
+-- the queues is not accessible.
+local function read_slots(count)
+  local keys = {}
+  for slot = 0, count - 1 do
+    local key = stem .. slot
+    keys[2 * slot + 1], keys[2 * slot + 2] = key .. ':wait-queue', key
+  end
+  local values = redis.pcall('MGET', unpack(keys))
+  for i = 1, #keys do
+    -- GET replaces MGET if the user lacks +mget, and reports a key of another type, which MGET hides.
+    local value = values[i] or redis.pcall('GET', keys[i])
+    if i % 2 == 1 and value and (type(value) ~= 'string' or not find(value, '^queue:1 %d')) then
+      return
+    end
+    values[i] = value
+  end
+  return keys, values
+end
+
+-- Returns copies of the first `count` entries of `line` that have `mode`.
+local function first_entries(line, mode, count)
+  local copies, at = {}, find(line, mode, 1, true)
+  while at and #copies < count do
+    local entry = parse_entry(line, at - 41)
+    if entry then
+      entry.state, entry.due = 'waits', 0
+      copies[#copies + 1] = format_entry(entry)
+    end
+    at = find(line, mode, at + 1, true)
+  end
+  return copies
+end
+
+-- Adds `copies` to the entries in `old`, and removes the copies with `mode` whose waiters have left `line`.
+-- Returns the new `text`, and whether it `has_new_front` and that entry `is_copy`.
+local function with_copies(old, copies, line, mode)
+  local queue = {text = old, at = 1}
+  if find(old, mode, 1, true) then
+    queue.text = string.gsub(old, '(\n%d+' .. mode .. ')[^\n]*', function(start)
+      return not find(line, start, 1, true) and ''
+    end)
+  end
+  for _, copy in ipairs(copies) do
+    local from, to = locate(queue, sub(copy, 2, 41))
+    splice(queue, from, from, from == to and copy or '')
+  end
+  queue.has_new_front = sub(queue.text, 1, 41) ~= sub(old, 1, 41)
+  queue.is_copy = sub(queue.text, 42, 41 + #mode) == mode
+  return queue
+end
+
+-- Updates the copies of the line for `count` slots, and serves the queues that have a new first waiter. Returns true
+-- if the line has copies.
+local function update_copies(count, copy_count)
+  local keys, values = read_slots(count)
+  if not keys then
+    return false
+  end
+  local line, mode = values[#keys - 1] or '', ' x' .. count .. ' '
+  local copies = first_entries(line, mode, copy_count)
+  local ttl = math.max(redis.call('PTTL', keys[#keys - 1]), QUEUE_TTL_MIN)
+  -- Most of the queues have the same entries, so each result is kept.
+  local results, has_called = {}, false
+  for slot = 0, count - 2 do
+    local key, text, lock = keys[2 * slot + 1], values[2 * slot + 1] or 'queue:1 0 - -', values[2 * slot + 2]
+    local at = find(text, '\n', 1, true) or #text + 1
+    local old = sub(text, at)
+    local new = results[old] or with_copies(old, copies, line, mode)
+    results[old] = new
+    if new.text ~= old then
+      local lifetime = string.format('%d', math.max(redis.call('PTTL', key), ttl))
+      redis.call('SET', key, sub(text, 1, at - 1) .. new.text, 'PX', lifetime)
+    end
+    if new.has_new_front and type(lock) ~= 'table' then
+      local has_turn = new.is_copy and (not lock or find(lock, '^%l+:1\nw [^\n]*$'))
+      -- One call is enough for a waiter, as long as the other free slots stay reserved.
+      if not new.is_copy or has_turn and not (has_called and redis.call('PTTL', keys[2 * slot + 2]) > RENEW_WITHIN) then
+        has_called = has_called or has_turn
+        record_changes(slot, leave(slot, '0'))
+      end
+    end
+    if outdated[count] then
+      break
+    end
+  end
+  return copies[1] ~= nil
+end
+
+-- Returns true if the caller has joined a line too far back for a copy, and the first waiter there also waits for
+-- slot 0. The line is then moved by every slot, and not only by the last.
+local function is_far_back(entries)
+  local line = redis.call('GET', KEYS[2]) or ''
+  local copies = first_entries(line, ' ' .. ARGV[4] .. ' ', COPIES)
+  if #entries > 1 or entries[1].is_dropped or find(table.concat(copies), ARGV[2], 1, true) then
+    return false
+  end
+  local other = redis.pcall('GET', stem .. '0:wait-queue')
+  return type(other) == 'string' and find(other, match(line, '\n%d+') or '?', 1, true)
+end
+
+-- Brings all affected slots up to date after a call has changed `entries`. Returns true if the caller has joined a
+-- line, and will be called for any slot.
+local function update_pools(entries)
+  if not stem or KEYS[2] ~= KEYS[1] .. ':wait-queue' then
+    return false
+  end
+  local own_count = ARGV[4] ~= 'x1' and ARGV[4] == 'x' .. own_slot + 1 and own_slot + 1
+  if own_count and is_far_back(entries) then
+    return true
+  end
+  record_changes(tonumber(own_slot), entries)
+  local count, is_relayed = 2, false
+  while count <= SLOTS_MAX do
+    local copy_count = outdated[count]
+    outdated[count] = nil
+    if copy_count then
+      is_relayed = update_copies(count, copy_count) and count == own_count or is_relayed
+    end
+    count = copy_count and 2 or count + 1
+  end
+  return is_relayed
+end
