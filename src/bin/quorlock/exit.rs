@@ -154,10 +154,11 @@ Nested locks:
 
 Signals:
   The command stays in quorlock's process group and receives terminal signals
-  directly. quorlock forwards other signals as --forward-signals specifies, even
-  if they were sent to the whole group. Ctrl-Z suspends the whole job. The lock
-  is not extended while quorlock is suspended or stopped. If it expires
-  meanwhile, quorlock applies --on-lost when the job resumes.
+  directly. quorlock forwards other signals as --forward-signals specifies. One
+  that was sent to the whole group normally reaches the job once. Ctrl-Z
+  suspends the whole job. The lock is not extended while quorlock is suspended
+  or stopped. If it expires meanwhile, quorlock applies --on-lost when the job
+  resumes.
 
   After a signal that can end a process, the lock is kept until the command and
   its descendants have exited. Further signals go to those that remain.
