@@ -18,6 +18,10 @@ use quorlock::{
 
 use super::{eventually, info};
 
+/// The values of `cluster-node-timeout`, in milliseconds.
+const SHORT_TIMEOUT: &str = "1000";
+const LONG_TIMEOUT: &str = "60000";
+
 pub struct Cluster {
     /// The masters, followed by the replicas.
     pub servers: Vec<Server>,
@@ -28,29 +32,41 @@ impl Cluster {
     /// Starts `masters` masters with equal shares of the slots. Each master whose index is in
     /// `replicated` gets a replica.
     pub fn start(masters: usize, replicated: &[usize]) -> Self {
-        Self::of(&Server::builder(), masters, replicated)
-    }
-
-    /// Starts a cluster like [`Self::start`], with `server` as the template for every member.
-    pub fn of(server: &ServerBuilder, masters: usize, replicated: &[usize]) -> Self {
         let slots = (0..masters).map(|index| share(index, masters).collect()).collect();
-        Self::with_slots(server, slots, replicated)
+        Self::with_slots(&Server::builder(), slots, replicated)
     }
 
     /// Starts one master for each list of slots.
     pub fn with_slots(server: &ServerBuilder, slots: Vec<Vec<u16>>, replicated: &[usize]) -> Self {
-        Self::form(&vec![server.clone(); slots.len() + replicated.len()], slots, replicated)
+        Self::form(
+            &vec![server.clone(); slots.len() + replicated.len()],
+            slots,
+            replicated,
+            SHORT_TIMEOUT,
+        )
     }
 
     /// Starts one master from each template, with equal shares of the slots.
     pub fn of_each(masters: &[ServerBuilder]) -> Self {
         let slots = (0..masters.len()).map(|index| share(index, masters.len()).collect());
-        Self::form(masters, slots.collect(), &[])
+        Self::form(masters, slots.collect(), &[], SHORT_TIMEOUT)
     }
 
-    fn form(members: &[ServerBuilder], slots: Vec<Vec<u16>>, replicated: &[usize]) -> Self {
+    /// Starts `masters` masters that neither abandon a handshake nor declare each other failed on a
+    /// busy machine. Redis 7.0 can crash if a peer abandons a handshake over TLS.
+    pub fn patient(server: &ServerBuilder, masters: usize) -> Self {
+        let slots = (0..masters).map(|index| share(index, masters).collect()).collect();
+        Self::form(&vec![server.clone(); masters], slots, &[], LONG_TIMEOUT)
+    }
+
+    fn form(
+        members: &[ServerBuilder],
+        slots: Vec<Vec<u16>>,
+        replicated: &[usize],
+        node_timeout: &str,
+    ) -> Self {
         let masters = slots.len();
-        let servers: Vec<_> = members.iter().cloned().map(member).collect();
+        let servers: Vec<_> = members.iter().map(|it| member(it.clone(), node_timeout)).collect();
         let ids = servers.iter().map(|server| text(server, &["CLUSTER", "MYID"])).collect();
         let cluster = Self { servers, ids };
         for (index, server) in cluster.servers.iter().enumerate() {
@@ -248,10 +264,10 @@ impl Cluster {
     }
 }
 
-fn member(server: ServerBuilder) -> Server {
+fn member(server: ServerBuilder, node_timeout: &str) -> Server {
     let config = [
         ("cluster-enabled", "yes"),
-        ("cluster-node-timeout", "1000"),
+        ("cluster-node-timeout", node_timeout),
         ("cluster-replica-validity-factor", "0"),
         ("repl-diskless-sync-delay", "0"),
     ];

@@ -1,11 +1,11 @@
 //! A cluster with TLS and ACL users.
 
-use quorlock::{Builder, testing::Server};
+use quorlock::testing::Server;
 use test_support::{
     authority::Authority,
     cluster::Cluster,
     features::{ACL, lacks},
-    secs,
+    unhurried,
 };
 
 #[test]
@@ -16,7 +16,7 @@ fn every_master_uses_tls_and_authentication() {
     }
     let authority = Authority::new();
     let server = authority.server(&authority.issue(&["127.0.0.1"])).config("tls-cluster", "yes");
-    let cluster = Cluster::of(&server, 3, &[]);
+    let cluster = Cluster::patient(&server, 3);
     let names: Vec<_> = (0..3).map(|master| cluster.name_at(master)).collect();
     for server in &cluster.servers {
         let ann = ["ACL", "SETUSER", "ann", "on", ">pw", "~*", "+@all"];
@@ -28,8 +28,7 @@ fn every_master_uses_tls_and_authentication() {
         let seed = cluster.servers[0].port();
         let ca = authority.ca();
         let url = format!("rediss+cluster://{login}127.0.0.1:{seed}?ca={}", ca.display());
-        let builder = Builder::new().node(url).connect_timeout(secs(10));
-        builder.node_timeout(secs(1)).connect_local()
+        unhurried().node(url).connect_local()
     };
     let locker = connect("ann:pw@").unwrap();
     for name in &names {

@@ -186,7 +186,7 @@ fn cluster_node_needs_a_pin_for_each_server() {
     let Some(openssl) = Openssl::new() else { return };
     let [seed, second] = renewals(&openssl);
     let server = openssl.server(&seed).config("tls-cluster", "yes");
-    let cluster = Cluster::of(&server, 2, &[]);
+    let cluster = Cluster::patient(&server, 2);
     present(&cluster.servers[1], &second);
     let url = format!("rediss+cluster://127.0.0.1:{}", cluster.servers[0].port());
     let locker = unhurried().node(&url).tls(pinning([&seed, &second])).connect_local().unwrap();
