@@ -4,8 +4,8 @@
 use std::{thread, time::Instant};
 
 use quorlock::{
-    Attempt, Builder, ConnectError, ExtendError, Fencing, LocalLocker, Locker, NodeError,
-    ReleaseError, Vote,
+    Attempt, Builder, ConnectError, ExtendError, Fencing, LocalLocker, NodeError, ReleaseError,
+    Vote,
     testing::{Answer, Server, Servers},
 };
 use test_support::{
@@ -26,7 +26,8 @@ fn s7_refused_login_costs_one_vote_and_backs_off() {
     let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
     let wrong = proxy.url().replace("redis://", "redis://:wr0ng@");
     let started = Instant::now();
-    let locker = Locker::connect([wrong, servers[1].tcp_url(), servers[2].tcp_url()]).unwrap();
+    let locker =
+        unhurried().nodes([wrong, servers[1].tcp_url(), servers[2].tcp_url()]).connect().unwrap();
     for _ in 0..50 {
         let guard = locker.lock("r").timeout(secs(10)).acquire().unwrap();
         let (_, vote) = guard.attempt().votes().next().unwrap();
