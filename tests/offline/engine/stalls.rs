@@ -6,7 +6,7 @@ use quorlock::{
     Fencing,
     internal::{engine::Event, request::Spec},
 };
-use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, spec, ttl};
+use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, spec, ttl, votes};
 
 fn with_defaults(nodes: usize) -> World {
     let mut world = World::new(nodes);
@@ -60,6 +60,27 @@ fn wait_is_limited_by_the_ttl_the_deadline_and_the_validity() {
         let mut world = with_defaults(1);
         world.acquire(spec);
         assert_eq!(wait(&mut world), expected);
+    }
+}
+
+#[test]
+fn t5_partial_progress_does_not_extend_the_deadline() {
+    for (mut world, timeout) in [(with_defaults(1), ms(500)), (World::new(1), NODE_TIMEOUT)] {
+        let deadline = world.now.after(timeout);
+        world.acquire(spec("r"));
+        world.serve(0);
+        // All but the last byte of the reply arrive in time.
+        while world.nodes[0].outbox.len() > 1 {
+            world.pass(timeout / 5);
+            let byte = world.nodes[0].outbox.remove(0);
+            world.feed(0, &[byte]);
+        }
+        wait(&mut world);
+        assert_eq!(world.now, deadline);
+        assert_eq!(votes(&world.no_quorum()), ["timed out after sending"]);
+        world.settle();
+        assert_eq!(world.holders("r"), [None]);
+        world.acquired("r");
     }
 }
 

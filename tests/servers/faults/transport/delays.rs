@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::{Builder, LocalLocker, Vote, testing::Servers};
+use quorlock::{Builder, Vote, testing::Servers};
 use test_support::{
     all_vote,
     asked::{RELEASE, SET, asked},
@@ -116,20 +116,6 @@ fn t5_locks_work_when_bytes_arrive_one_at_a_time() {
     guard.release().unwrap();
     assert_eq!(locker.flush(secs(60)), 0);
     assert_eq!(values(&servers, "r"), [None, None, None]);
-}
-
-#[test]
-fn t5_partial_progress_does_not_extend_the_deadline() {
-    let servers = Servers::start(1).unwrap();
-    let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
-    let locker = LocalLocker::connect([proxy.url()]).unwrap();
-    // The five bytes of the reply take longer than a stall may last.
-    proxy.set_live(Plan::down(Flow { trickle: Some(ms(400)), ..Flow::default() }));
-    let attempt = no_quorum(locker.lock("r").try_acquire().unwrap_err());
-    assert_eq!(said(&attempt), ["timed out after sending"]);
-    proxy.set_live(Plan::default());
-    comes_to_rest(&locker, &servers);
-    drop(locker.lock("r").timeout(secs(10)).acquire().unwrap());
 }
 
 // T6: a stall within a reply.
