@@ -150,6 +150,24 @@ fn use_lock(world: &mut World, resource: &str) -> bool {
     world.holders(resource).iter().all(Option::is_some)
 }
 
+#[test]
+fn cache_is_bounded_and_stops_without_locality() {
+    let mut world = World::with_settings(World::greetings(1), |it| it.max_handoffs = 7).connected();
+    let lock = |world: &mut World, resource: String| {
+        let lease = world.acquired_by(cached(watched(&resource))).lease;
+        world.release(lease);
+        world.settle();
+        world.events.clear();
+        // No other client changes a key, and the model compares every tracked key per command.
+        world.nodes[0].watched.clear();
+    };
+    (0..=1000).for_each(|index| lock(&mut world, format!("once/{index}")));
+    // The initial credit admits 16 leases. After that, one in 127 is a probe.
+    assert_eq!(world.engine.counts().cached, 16 + 985 / 127);
+    (0..3 * 1500).for_each(|index| lock(&mut world, format!("thrice/{}", index / 3)));
+    assert_eq!(world.engine.counts().cached, 1024);
+}
+
 /// Recalls the lock as a refused try of another client does.
 fn recall_as_try(world: &mut World) {
     let call = Call { key: KEY, ticket: Ticket::default(), operation: Operation::Leave };
