@@ -7,10 +7,14 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
     thread,
+    time::Duration,
 };
 
 use quorlock::testing::{Server, ServerBuilder, Servers};
-use test_support::{eventually, info};
+use test_support::{eventually, info, ms, on_all};
+
+/// The silence after which the sentinels fail a master over.
+pub(crate) const DOWN_AFTER: Duration = ms(500);
 
 /// A Sentinel service with a unique name, one master and one replica.
 pub(crate) struct Pair {
@@ -20,7 +24,7 @@ pub(crate) struct Pair {
 
 impl Pair {
     /// Starts the servers, with the first as master, and registers the service with every sentinel.
-    pub(crate) fn start() -> Self {
+    fn start(down_after: Duration) -> Self {
         static COUNT: AtomicUsize = AtomicUsize::new(0);
         let name = format!("svc-{}", COUNT.fetch_add(1, Ordering::Relaxed));
         let start = || Server::builder().config("repl-diskless-sync-delay", "0").start().unwrap();
@@ -33,21 +37,30 @@ impl Pair {
             sentinel
                 .command(&["SENTINEL", "MONITOR", &pair.name, "127.0.0.1", &port, "2"])
                 .unwrap();
-            for (setting, value) in
-                [("down-after-milliseconds", "500"), ("failover-timeout", "3000")]
-            {
-                sentinel.command(&["SENTINEL", "SET", &pair.name, setting, value]).unwrap();
-            }
         }
+        pair.configure("failover-timeout", ms(3000));
+        pair.configure("down-after-milliseconds", down_after);
         pair
     }
 
     /// Starts `count` pairs in parallel, because sentinels are slow to discover them.
     pub(crate) fn start_some(count: usize) -> Vec<Self> {
-        let begun: Vec<_> = (0..count).map(|_| thread::spawn(Self::start)).collect();
+        Self::start_some_with(count, DOWN_AFTER)
+    }
+
+    /// Starts `count` pairs whose masters count as failed after a silence of `down_after`.
+    pub(crate) fn start_some_with(count: usize, down_after: Duration) -> Vec<Self> {
+        let start = move || Self::start(down_after);
+        let begun: Vec<_> = (0..count).map(|_| thread::spawn(start)).collect();
         let pairs: Vec<_> = begun.into_iter().map(|pair| pair.join().unwrap()).collect();
         pairs.iter().for_each(Self::wait_until_known);
         pairs
+    }
+
+    /// Changes a setting of this service on every sentinel.
+    pub(crate) fn configure(&self, setting: &str, value: Duration) {
+        let millis = value.as_millis().to_string();
+        on_all(sentinels(), &["SENTINEL", "SET", &self.name, setting, &millis]);
     }
 
     pub(crate) fn wait_until_known(&self) {
