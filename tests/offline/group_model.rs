@@ -4,7 +4,7 @@
 //! Times are ticks from now, without drift. A command runs at once, or is delayed and runs at any
 //! later time or never. Final releases run at once, which is the worst case for safety.
 
-use std::collections::{HashSet, VecDeque};
+use crate::search::Search;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Flaw {
@@ -298,23 +298,22 @@ impl State {
 
 /// Returns the number of reachable states, or a violation and a shortest trace that leads to it.
 fn search(flaw: Flaw, calls_left: u32, delays_left: u32, ttl_max: u8) -> Result<usize, String> {
-    let start = State { calls_left, delays_left, ..State::default() };
-    let (mut seen, mut open) = (HashSet::new(), VecDeque::from([(start, Vec::new())]));
-    while let Some((state, trace)) = open.pop_front() {
+    let mut search = Search::new([State { calls_left, delays_left, ..State::default() }]);
+    let violation = search.run(|search, state| {
         if let Some(violation) = state.violation() {
-            return Err(format!("{violation}: {trace:?}"));
+            return Some(format!("{violation}: {:?}", search.steps(search.current)));
         }
         for step in state.steps(ttl_max, flaw) {
             let mut next = state.clone();
             next.apply(step, flaw);
             // The nodes are interchangeable, so their numbers in a trace can change at each step.
             next.nodes.sort_unstable();
-            if seen.insert(next.clone()) {
-                open.push_back((next, [&trace[..], &[step]].concat()));
-            }
+            search.add(step, next);
         }
-    }
-    Ok(seen.len())
+        None
+    });
+    println!("{flaw:?}: {search}");
+    violation.map_or(Ok(search.states.len()), Err)
 }
 
 #[test]

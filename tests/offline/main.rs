@@ -9,6 +9,7 @@ mod fencing_model;
 mod group_model;
 mod holders_model;
 mod queue_model;
+mod search;
 mod sim;
 mod tie_model;
 mod watch_model;

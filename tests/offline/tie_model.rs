@@ -4,7 +4,7 @@
 //! crate's own rule. The one assumption about time is that of the guarantee: a leader's last retry
 //! comes after the other clients have read their replies and released.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 
 use quorlock::internal::{
     nodes::{NodeId, NodeSet},
@@ -12,6 +12,8 @@ use quorlock::internal::{
     quorum::{Quorum, Tally, Verdict},
     tie::{Rivals, Role},
 };
+
+use crate::search::Search;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Rule {
@@ -63,18 +65,19 @@ impl Model {
         let link = Link { commands: [Command::Acquire].into(), ..Link::default() };
         let client = Client { links: vec![link; self.running], ..Client::default() };
         let start = State { keys: vec![None; self.running], clients: vec![client; self.clients] };
-        let (mut seen, mut open, mut outcomes) = (HashSet::new(), vec![start], Vec::new());
-        while let Some(state) = open.pop() {
-            let next = self.successors(&state);
+        let (mut search, mut outcomes) = (Search::new([start]), Vec::new());
+        search.run(|search, state| {
+            let next = self.successors(state);
             if next.is_empty() {
                 let has_won =
                     |c: u8| state.clients[usize::from(c)].has_won.expect("every try ends");
                 assert!(state.keys.iter().flatten().all(|c| has_won(*c)), "a loser leaves a key");
                 outcomes.push((0..self.clients as u8).filter(|c| has_won(*c)).count());
             }
-            open.extend(next.into_iter().filter(|state| seen.insert(state.clone())));
-        }
-        println!("{} states", seen.len());
+            search.add_all(next);
+            None::<()>
+        });
+        println!("{search}");
         outcomes.sort_unstable();
         outcomes.dedup();
         outcomes

@@ -1,9 +1,11 @@
 //! Checks the rule in `rules/watch.rs` in every order of events: a holder whose watch is confirmed,
 //! and that has no message in flight, has no waiter on a quorum of nodes.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 
 use quorlock::internal::{nodes::NodeId, quorum::Quorum, watch::Watch};
+
+use crate::search::Search;
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum Flaw {
@@ -102,18 +104,16 @@ impl State {
 /// Returns the number of reachable states, or `None` if one of them misses a waiter.
 fn search(flaw: Flaw) -> Option<usize> {
     use Step::*;
-    let (mut seen, mut open) = (HashSet::new(), vec![State::default()]);
-    while let Some(state) = open.pop() {
-        if state.misses_waiter() {
-            return None;
-        }
+    let mut search = Search::new([State::default()]);
+    let miss = search.run_depth_first(|search, state| {
         for id in NodeId::all(3).filter(|_| !state.watch.is_recalled()) {
             let steps = [Send, Execute, Receive, Join, Flush, Reconnect].into_iter();
-            let next = steps.filter_map(|step| state.after(id, step, flaw));
-            open.extend(next.filter(|state| seen.insert(state.clone())));
+            search.add_all(steps.filter_map(|step| state.after(id, step, flaw)));
         }
-    }
-    Some(seen.len())
+        state.misses_waiter().then_some(())
+    });
+    println!("{search}");
+    miss.is_none().then_some(search.states.len())
 }
 
 #[test]

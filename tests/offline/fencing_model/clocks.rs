@@ -7,7 +7,7 @@
 //! A grant takes one tick and adds one, which is the highest permitted rate. All values are relative
 //! to the current time, so the search covers runs of any length.
 
-use std::collections::{HashSet, VecDeque};
+use crate::search::Search;
 
 /// The settings and the environment. All durations are in ticks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -75,8 +75,8 @@ impl Rules {
         let node =
             |clock| Node { clock, has_stepped_back: false, counter: None, peak: past, outage: 0 };
         let first = State { nodes: [node(0), node(self.skew)], granted: past };
-        let (mut seen, mut open) = (HashSet::from([first]), VecDeque::from([first]));
-        while let Some(state) = open.pop_front() {
+        let mut search = Search::new([first]);
+        let decrease = search.run(|search, &state| {
             let mut found = vec![self.tick(state)];
             for (n, node) in state.nodes.into_iter().enumerate() {
                 let with = |node| {
@@ -86,7 +86,7 @@ impl Rules {
                 };
                 for counter in self.grants(node) {
                     if counter.count <= node.peak {
-                        return false;
+                        return Some(());
                     }
                     let granted = state.granted.max(counter.count);
                     found.push(self.tick(State { granted, ..with(node.store(counter)) }));
@@ -94,9 +94,11 @@ impl Rules {
                 found.extend(self.raises(node, state.granted).into_iter().map(with));
                 found.extend(self.faults(node).into_iter().map(with));
             }
-            open.extend(found.into_iter().filter(|next| seen.insert(*next)));
-        }
-        true
+            search.add_all(found);
+            None
+        });
+        println!("{self:?}: {search}");
+        decrease.is_none()
     }
 
     /// Returns the counters that a grant can write. A rejected proposal has the effect of none.

@@ -12,25 +12,63 @@ mod model;
 mod nodes;
 mod reduction;
 mod repair;
-mod search;
 mod state;
 
-use model::{Broken, Failure, Flaw, Model};
+use model::{Broken, Failure, Flaw, Model, Next, Step};
 use quorlock::Fencing::{self, Confirmed, OneRoundTrip};
-use search::{Trace, search};
+use state::{Packed, State};
+
+use crate::search::Search;
+
+/// Returns the number of states visited, and the shortest counterexample to `properties`.
+fn check(model: &Model, properties: Broken) -> (usize, Option<Vec<Step>>) {
+    let mut search = Search::new(model.initial().iter().map(State::canonical));
+    let mut found = Vec::new();
+    let violation = search.run(|search, state| {
+        model.successors(&State::unpack(*state), &mut found);
+        for next in &found {
+            if next.broken.intersects(properties) {
+                return Some(next.broken);
+            }
+            search.add((), next.state.canonical());
+        }
+        None
+    });
+    let steps = violation.map(|_| replay(model, &search.path(search.current), properties));
+    let result = violation.zip(steps.as_ref()).map_or_else(
+        || "holds".into(),
+        |(broken, steps)| format!("{broken:?} is broken in {} steps", steps.len()),
+    );
+    println!("{model:?}: {properties:?}: {result}; {search}");
+    (search.states.len(), steps)
+}
+
+/// Returns the steps along `path` and on to a violation of `properties`. Unlike the canonical states
+/// in `path`, they keep the initial numbering of nodes and attempts.
+fn replay(model: &Model, path: &[Packed], properties: Broken) -> Vec<Step> {
+    let (mut state, mut found) = (State::unpack(path[0]), Vec::new());
+    let step = |index| {
+        model.successors(&state, &mut found);
+        let is_next = |next: &&Next| match path.get(index) {
+            Some(to) => next.state.canonical() == *to,
+            None => next.broken.intersects(properties),
+        };
+        let next = found.iter().find(is_next).unwrap();
+        state = next.state;
+        next.step
+    };
+    (1..=path.len()).map(step).collect()
+}
 
 /// Asserts that no reachable state violates `properties`, and returns the number of states.
 fn holds(model: &Model, properties: Broken) -> usize {
-    let outcome = search(model, properties);
-    match outcome.trace {
-        None => outcome.states,
-        Some(trace) => panic!("{model:?}: {trace:#?}"),
-    }
+    let (states, steps) = check(model, properties);
+    assert!(steps.is_none(), "{model:?}: {steps:#?}");
+    states
 }
 
-fn is_broken(model: &Model, properties: Broken) -> Trace {
-    let trace = search(model, properties).trace;
-    trace.unwrap_or_else(|| panic!("{model:?} holds"))
+fn is_broken(model: &Model, properties: Broken) -> Vec<Step> {
+    check(model, properties).1.unwrap_or_else(|| panic!("{model:?} holds"))
 }
 
 /// All properties except [`Broken::INSTANTS`].
@@ -78,7 +116,7 @@ fn a_token_from_one_round_trip_is_not_in_the_order_of_holding() {
     for (attempts, leftover, steps) in [(2, 2, 13), (3, 0, 15)] {
         let model = Model { leftover, ..Model::new(OneRoundTrip, attempts) };
         let trace = is_broken(&model, Broken::INSTANTS);
-        assert_eq!(trace.steps.len() + trace.reads, steps, "{trace:#?}");
+        assert_eq!(trace.iter().map(|step| 1 + step.reads()).sum::<usize>(), steps, "{trace:#?}");
     }
 }
 
@@ -266,7 +304,7 @@ fn long_state_reduction_does_not_change_the_results() {
     for (model, property) in models {
         let steps = |forgets| {
             let model = Model { forgets, ..model.clone() };
-            search(&model, property).trace.map(|trace| trace.steps.len())
+            check(&model, property).1.map(|steps| steps.len())
         };
         assert_eq!(steps(true), steps(false), "{model:?}, {property:?}");
     }

@@ -9,10 +9,10 @@
 mod admission;
 mod model;
 mod moving_quorums;
-mod search;
 
-use model::{Flaw, Model, Want};
-use search::search;
+use model::{Flaw, Model, State, Want};
+
+use crate::search::Search;
 
 const WRITER: Want = Want::Alone(1);
 const READER: Want = Want::Read;
@@ -20,15 +20,33 @@ const A_B: Want = Want::Alone(0b011);
 const B_C: Want = Want::Alone(0b110);
 const A_C: Want = Want::Alone(0b101);
 
+/// Returns the states that lead to the first violation, and its last step.
+fn check(model: &Model) -> Option<(Vec<State>, String)> {
+    let (mut search, mut found) = (Search::new([model.begin()]), Vec::new());
+    let counterexample = search.run(|search, state| {
+        model.successors(state, &mut found);
+        found.drain(..).find_map(|(step, next)| {
+            let (index, is_new) = search.add((), next);
+            (is_new && model.is_broken(&next)).then(|| (search.path(index), step))
+        })
+    });
+    let result = counterexample.as_ref().map_or_else(
+        || "holds".into(),
+        |(path, _)| format!("is broken in {} steps", path.len() - 1),
+    );
+    println!("{model:?}: {result}; {search}");
+    counterexample
+}
+
 /// Asserts that no reachable state has conflicting holders.
 fn holds(model: &Model) {
-    if let Some(way) = search(model).way {
-        panic!("{model:?}: {way:#?}");
+    if let Some(counterexample) = check(model) {
+        panic!("{model:?}: {counterexample:#?}");
     }
 }
 
 fn is_broken(model: &Model) {
-    assert!(search(model).way.is_some(), "{model:?} holds");
+    assert!(check(model).is_some(), "{model:?} holds");
 }
 
 #[test]

@@ -6,9 +6,9 @@
 //! expires on a node as soon as its client no longer depends on it, and nodes accept any number of
 //! entries.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
-use crate::holders_model::admission::admits;
+use crate::{holders_model::admission::admits, search::Search};
 
 /// Which nodes a holder's extension counts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -75,21 +75,22 @@ fn steps(state: &State, c: usize, mut may_succeed: impl FnMut(Client) -> bool) -
 
 /// Searches every reachable state, and returns the greatest number of simultaneous holders.
 fn most_holders(rule: Rule) -> usize {
-    let (mut seen, mut open) = (HashSet::new(), vec![State::default()]);
+    let mut search = Search::new([State::default()]);
     let (mut verdicts, mut most) = (HashMap::new(), 0);
     let mut may_succeed =
         |client: Client| *verdicts.entry(client).or_insert_with(|| client.may_succeed(rule));
-    while let Some(state) = open.pop().filter(|_| most < 3) {
+    search.run_depth_first(|search, &state| {
         for c in 0..3 {
             for client in steps(&state, c, &mut may_succeed) {
                 let mut next = state;
                 next[c] = client;
                 most = most.max(next.iter().filter(|client| client.holds_on != 0).count());
-                open.extend(seen.insert(next).then_some(next));
+                search.add((), next);
             }
         }
-    }
-    println!("{rule:?}: {most} holders, {} states", seen.len());
+        (most == 3).then_some(())
+    });
+    println!("{rule:?}: {most} holders, {search}");
     most
 }
 

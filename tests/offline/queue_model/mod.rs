@@ -27,14 +27,18 @@ mod notices;
 mod offering;
 mod progress;
 mod properties;
-mod search;
 mod sharing;
 mod state;
 mod steps;
 
+use std::collections::VecDeque;
+
 use config::{Model, Role, Style};
 use properties::Violation;
-use search::search;
+use state::State;
+use steps::Step;
+
+use crate::search::Search;
 
 const WAITER: Role = Role::new(Style::Offers);
 const CLAIMER: Role = Role::new(Style::Claims);
@@ -45,20 +49,49 @@ const LEFT: Role = WAITER.without(2);
 /// A waiter that needs both nodes 1 and 2.
 const RIGHT: Role = WAITER.without(0);
 
+/// Returns the first violation and the steps that lead to it. Panics if there is none, but a client
+/// never gets the lock.
+#[track_caller]
+fn check(model: &Model) -> Option<(Violation, Vec<Step>)> {
+    // States are large, so the search stores fingerprints. `open` has the states in the same order.
+    let mut open = VecDeque::from([State::initial(model)]);
+    let mut search = Search::new([open[0].fingerprint(model)]);
+    let mut has_held = vec![false; model.clients.len()];
+    let counterexample = search.run(|search, _| {
+        let mut found = None;
+        model.successors(&open.pop_front().unwrap(), &mut |step, next| {
+            if found.is_none() && search.add(step, next.fingerprint(model)).1 {
+                found = model.check(next).map(|it| (it, search.steps(search.states.len() - 1)));
+                open.push_back(*next);
+                for (has_held, client) in has_held.iter_mut().zip(&next.clients) {
+                    *has_held |= client.is_holder();
+                }
+            }
+        });
+        found
+    });
+    let result = counterexample.as_ref().map_or_else(
+        || "holds".into(),
+        |(violation, steps)| format!("{violation:?} in {} steps", steps.len()),
+    );
+    let styles: Vec<_> = model.clients.iter().map(|role| role.style).collect();
+    println!("{styles:?} {:?}: {result}; {search}", model.flaws);
+    let is_starved = counterexample.is_none() && has_held.contains(&false);
+    assert!(!is_starved, "{model:?}: a client never gets the lock");
+    counterexample
+}
+
 /// Asserts that no reachable state violates a property, and that every client can get the lock.
 #[track_caller]
 fn holds(model: &Model) {
-    let outcome = search(model);
-    if let Some(counterexample) = outcome.counterexample {
+    if let Some(counterexample) = check(model) {
         panic!("{model:?}: {counterexample:#?}");
     }
-    assert!(!outcome.held.contains(&0), "{model:?}: a client never gets the lock");
 }
 
 /// Asserts that the shortest counterexample is a violation of the `expected` kind.
 #[track_caller]
 fn violates(model: &Model, expected: Violation) {
-    let (violation, steps) =
-        search(model).counterexample.unwrap_or_else(|| panic!("{model:?} holds"));
+    let (violation, steps) = check(model).unwrap_or_else(|| panic!("{model:?} holds"));
     assert_eq!(violation, expected, "{model:?}: {steps:#?}");
 }

@@ -7,10 +7,13 @@ use quorlock::internal::{
     quorum::Quorum,
 };
 
-use crate::queue_model::{
-    config::{Model, Others},
-    fifo::Fifo,
-    properties::Violation,
+use crate::{
+    queue_model::{
+        config::{Model, Others},
+        fifo::Fifo,
+        properties::Violation,
+    },
+    search::Fingerprint,
 };
 
 pub const NODES: usize = 3;
@@ -271,6 +274,16 @@ pub struct State {
 }
 
 impl State {
+    /// Returns a hash that is the same for states that differ only in the order of their nodes.
+    pub fn fingerprint(&self, model: &Model) -> u128 {
+        let clients = model.clients.len();
+        let mut sum = 0_u128;
+        for node in &self.nodes {
+            sum = sum.wrapping_add(Fingerprint::of(&(node.server, &node.links[..clients])));
+        }
+        sum ^ Fingerprint::of(&(&self.clients[..clients], self.faults, self.violation))
+    }
+
     pub fn initial(model: &Model) -> Self {
         let Model { disconnects, lapses, key_losses, .. } = *model;
         let can_restart = model.restart.is_some();

@@ -10,21 +10,21 @@
 mod config;
 mod exclusion;
 mod flaws;
+mod graph;
 mod node;
 mod order;
 mod progress;
 mod properties;
-mod search;
 mod state;
 mod steps;
 
 use std::{collections::HashMap, hash::BuildHasherDefault};
 
 use config::{Kind, Model, Passing, Role, Style};
+use graph::check;
 use properties::Violation;
-use search::search;
 
-use crate::queue_model::search::Fingerprint;
+use crate::search::Fingerprint;
 
 type Map<K, V> = HashMap<K, V, BuildHasherDefault<Fingerprint>>;
 
@@ -46,7 +46,7 @@ fn faulty(faults: u8, limit: u8, clients: &[Role]) -> Model {
 /// Asserts that no reachable state violates a property.
 #[track_caller]
 fn holds(model: &Model) {
-    if let Some(counterexample) = search(model) {
+    if let Some(counterexample) = check(model) {
         panic!("{model:?}: {counterexample:?}");
     }
 }
@@ -54,6 +54,6 @@ fn holds(model: &Model) {
 /// Asserts that the first counterexample is a violation of the `expected` kind.
 #[track_caller]
 fn violates(model: &Model, expected: Violation) {
-    let (violation, steps) = search(model).unwrap_or_else(|| panic!("{model:?} holds"));
+    let (violation, steps) = check(model).unwrap_or_else(|| panic!("{model:?} holds"));
     assert_eq!(violation, expected, "{model:?}: {steps:?}");
 }

@@ -1,37 +1,52 @@
 //! Builds the graph of all reachable states, and checks progress on it.
 
-use std::time::Instant;
-
-use crate::queue_model::sharing::{
-    Map,
-    config::{Model, Style},
-    node::Node,
-    properties::Violation,
-    state::{Phase, State, Step},
+use crate::{
+    queue_model::sharing::{
+        config::{Model, Style},
+        node::Node,
+        properties::Violation,
+        state::{Phase, State, Step},
+    },
+    search::Search,
 };
 
-/// The states in breadth-first order.
-struct Graph {
-    states: Vec<State>,
-    /// The predecessors of each state and the steps from them. The first is on a shortest path.
+struct Graph<'a> {
+    states: &'a [State],
+    /// The predecessors of each state and the steps from them.
     origins: Vec<Vec<(usize, Step)>>,
 }
 
 /// Returns the first violation and the steps that lead to it. Panics if there is none, but a client
 /// that is not paused never gets the lock.
-pub fn search(model: &Model) -> Option<(Violation, Vec<Step>)> {
-    let begun = Instant::now();
-    let graph = Graph::explore(model);
-    let last = graph.states.len() - 1;
-    let found = (graph.states[last].violation.map(|violation| (violation, last)))
+pub fn check(model: &Model) -> Option<(Violation, Vec<Step>)> {
+    let mut node = Node::new(model);
+    let (mut search, mut origins) = (Search::new([model.initial(&mut node)]), vec![Vec::new()]);
+    let violation = search.run(|search, state| {
+        for step in model.steps(state) {
+            let mut next = *state;
+            model.apply(&mut node, &mut next, step);
+            if next != *state {
+                let (index, is_new) = search.add(step, next);
+                if is_new {
+                    origins.push(Vec::new());
+                }
+                origins[index].push((search.current, step));
+                if let Some(violation) = next.violation {
+                    return Some((violation, index));
+                }
+            }
+        }
+        None
+    });
+    let graph = Graph { states: &search.states, origins };
+    let found = violation
         .or_else(|| graph.deadlock(model).map(|at| (Violation::Deadlock, at)))
         .or_else(|| graph.starvation().map(|at| (Violation::Starved, at)))
-        .map(|(violation, at)| (violation, graph.trace(at)));
+        .map(|(violation, at)| (violation, search.steps(at)));
     let result =
         found.as_ref().map_or_else(|| "holds".into(), |(it, steps)| format!("{it:?} {steps:?}"));
     let roles: Vec<_> = model.clients.iter().map(|role| (role.kind, role.style)).collect();
-    let (states, seconds) = (graph.states.len(), begun.elapsed().as_secs_f64());
-    println!("{roles:?} {:?}: {result}; {states} states, {seconds:.2} s", model.flaw);
+    println!("{roles:?} {:?}: {result}; {search}", model.flaw);
     for (c, role) in model.clients.iter().enumerate().filter(|_| found.is_none()) {
         let holds = graph.states.iter().any(|state| state.clients[c].is_holder());
         assert!(holds || role.style == Style::Pauses, "{model:?}: client {c} never holds the lock");
@@ -39,36 +54,7 @@ pub fn search(model: &Model) -> Option<(Violation, Vec<Step>)> {
     found
 }
 
-impl Graph {
-    /// Visits all states, or stops after the first that violates a property.
-    fn explore(model: &Model) -> Self {
-        let mut node = Node::new(model);
-        let initial = model.initial(&mut node);
-        let mut graph = Self { states: vec![initial], origins: vec![Vec::new()] };
-        let mut indices = Map::from_iter([(initial, 0)]);
-        let mut at = 0;
-        while let Some(&state) = graph.states.get(at) {
-            for step in model.steps(&state) {
-                let mut next = state;
-                model.apply(&mut node, &mut next, step);
-                if next == state {
-                    continue;
-                }
-                let index = *indices.entry(next).or_insert_with(|| {
-                    graph.states.push(next);
-                    graph.origins.push(Vec::new());
-                    graph.states.len() - 1
-                });
-                graph.origins[index].push((at, step));
-                if next.violation.is_some() {
-                    return graph;
-                }
-            }
-            at += 1;
-        }
-        graph
-    }
-
+impl Graph<'_> {
     /// Returns a state with a live waiter that no steps which are certain can lead to the lock.
     fn deadlock(&self, model: &Model) -> Option<usize> {
         (0..model.clients.len()).find_map(|c| {
@@ -111,17 +97,5 @@ impl Graph {
             }
         }
         is_ancestor
-    }
-
-    /// Returns the shortest sequence of steps that leads to the state `at`.
-    fn trace(&self, mut at: usize) -> Vec<Step> {
-        let mut steps = Vec::new();
-        while at > 0 {
-            let (from, step) = self.origins[at][0];
-            steps.push(step);
-            at = from;
-        }
-        steps.reverse();
-        steps
     }
 }
