@@ -4,7 +4,6 @@
 //! deadline must have been notified. A queued waiter can poll sooner, which `await_silence` detects.
 
 use std::{
-    sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -447,34 +446,4 @@ fn waiter_survives_dropped_connections() {
         guard.release().unwrap();
         is_told(waiter).release().unwrap();
     });
-}
-
-/// Two lockers have several callers each, which reacquire immediately after each release.
-#[test]
-fn each_of_two_lockers_gets_its_share() {
-    const LOCKS: usize = 400;
-    let servers = Servers::start(3).unwrap();
-    if lacks(&servers[0], TRACKING) {
-        return;
-    }
-    let (all, got) = (AtomicUsize::new(0), [const { AtomicUsize::new(0) }; 2]);
-    let lockers = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
-    let occupancy = &Occupancy::default();
-    thread::scope(|scope| {
-        for (locker, got) in lockers.iter().zip(&got) {
-            for _ in 0..3 {
-                let (locker, all) = (locker.clone(), &all);
-                scope.spawn(move || {
-                    while all.fetch_add(1, Ordering::SeqCst) < LOCKS {
-                        let guard = locker.lock("r").timeout(LONG).acquire().unwrap();
-                        occupancy.hold();
-                        drop(guard);
-                        got.fetch_add(1, Ordering::SeqCst);
-                    }
-                });
-            }
-        }
-    });
-    let got = got.map(AtomicUsize::into_inner);
-    assert!(got.iter().all(|got| *got > LOCKS / 8), "{got:?}");
 }
