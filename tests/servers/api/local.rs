@@ -12,7 +12,7 @@ use quorlock::{
 use test_support::{
     all_have, connected, connected_by, eventually, features, ms, proxies,
     proxy::{Plan, Proxy},
-    pttl, secs, unhurried, values,
+    secs, unhurried, values,
 };
 
 // Basic operations.
@@ -30,31 +30,6 @@ fn idle_connections_use_tcp_keepalive() {
         let row = rows.find(|row| row[2] == to_it && row[3] == "01").expect("a connection");
         assert!(row[5].starts_with("02:"), "a timer that keeps it alive: {row:?}");
     }
-}
-
-#[test]
-fn acquire_extend_release() {
-    let servers = Servers::start(5).unwrap();
-    let locker = connected(&servers);
-    let guard = locker.lock("orders/42").ttl(secs(50)).try_acquire().unwrap();
-    assert!(guard.is_valid());
-    assert!(guard.validity() <= secs(50) - ms(502) && guard.validity() > secs(40));
-    assert_eq!(guard.attempt().quorum(), 3);
-    assert!(guard.attempt().granted() >= 3);
-    let token = guard.token().to_string();
-    eventually("every node has it", || {
-        values(&servers, "orders/42") == vec![Some(token.clone()); 5]
-    });
-
-    let validity = guard.extend(secs(100)).unwrap();
-    assert!(validity > secs(90) && validity <= secs(100) - ms(1002));
-    eventually("every key lives longer", || {
-        servers.iter().all(|server| (50_001..=100_000).contains(&pttl(server, "orders/42")))
-    });
-
-    guard.release().unwrap();
-    assert_eq!(locker.flush(secs(60)), 0);
-    assert_eq!(values(&servers, "orders/42"), vec![None; 5]);
 }
 
 /// Covers fault I4.
@@ -109,17 +84,6 @@ fn second_locker_is_refused_until_the_release() {
     drop(guard);
 }
 
-/// The timeout limits only the wait for other holders.
-#[test]
-fn zero_timeout_makes_one_attempt() {
-    let servers = Servers::start(3).unwrap();
-    let locker = connected_by(unhurried(), &servers);
-    let request = locker.lock("r").ttl(secs(60)).timeout(Duration::ZERO);
-    let guard = request.clone().acquire().unwrap();
-    assert!(matches!(request.acquire(), Err(AcquireError::Contended(_))));
-    guard.release().unwrap();
-}
-
 #[test]
 fn guards_are_independent() {
     let servers = Servers::start(3).unwrap();
@@ -156,32 +120,6 @@ fn keys_are_prefixed_and_binary_safe() {
     assert!(locker.lock(&every_byte).try_acquire().unwrap_err().is_contended());
     guard.release().unwrap();
     assert!(locker.lock(&every_byte).try_acquire().is_ok());
-}
-
-// Dropping guards and lockers.
-
-#[test]
-fn a_drop_releases_without_waiting_for_replies() {
-    let servers = Servers::start(3).unwrap();
-    let locker = connected(&servers);
-    let guard = locker.lock("r").try_acquire().unwrap();
-    for server in servers.iter() {
-        server.pause().unwrap();
-    }
-    drop(guard); // Returns although no server can reply.
-    for server in servers.iter() {
-        server.resume().unwrap();
-    }
-    eventually("the release arrives", || values(&servers, "r") == [None, None, None]);
-}
-
-#[test]
-fn a_guard_outlives_its_locker() {
-    let servers = Servers::start(3).unwrap();
-    let guard = connected(&servers).lock("r").try_acquire().unwrap();
-    guard.extend(secs(5)).unwrap();
-    drop(guard);
-    eventually("the release arrives", || values(&servers, "r") == [None, None, None]);
 }
 
 // Requests that are rejected before any I/O.

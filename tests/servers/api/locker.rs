@@ -15,7 +15,7 @@ use quorlock::{
 use test_support::{
     block_on, eventually, ms, patient_shared, polled_once, proxies,
     proxy::{Plan, Proxy},
-    secs, size, unhurried, values,
+    secs, size, values,
 };
 
 fn connect(servers: &Servers) -> Locker {
@@ -36,15 +36,9 @@ fn handles_and_futures_are_send() {
 }
 
 #[test]
-fn acquire_extend_release_blocking_and_async() {
+fn acquire_extend_release_async() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
-    let guard = locker.lock("r").ttl(secs(50)).try_acquire().unwrap();
-    assert!(guard.validity() > secs(40));
-    assert!(locker.lock("r").try_acquire().unwrap_err().is_contended());
-    assert!(guard.extend(secs(100)).unwrap() > secs(90));
-    guard.release().unwrap();
-
     block_on(async {
         let guard = locker.lock("r").try_acquire_async().await.unwrap();
         let error = locker.lock("r").try_acquire_async().await.unwrap_err();
@@ -102,33 +96,6 @@ fn dropped_acquire_future_leaves_no_keys() {
     holder.release().unwrap();
     locker.close(secs(60)).unwrap();
     assert_eq!(values(&servers, "r"), [None, None, None]);
-}
-
-#[test]
-fn zero_timeout_makes_one_attempt() {
-    let servers = Servers::start(3).unwrap();
-    let locker = unhurried().nodes(servers.tcp_urls()).connect().unwrap();
-    let request = locker.lock("r").ttl(secs(60)).timeout(Duration::ZERO);
-    let guard = request.clone().acquire().unwrap();
-    assert!(matches!(request.acquire(), Err(AcquireError::Contended(_))));
-    guard.release().unwrap();
-}
-
-#[test]
-fn dropping_a_guard_releases_the_lock() {
-    let servers = Servers::start(3).unwrap();
-    let locker = connect(&servers);
-    drop(locker.lock("r").try_acquire().unwrap());
-    eventually("the release arrives", || values(&servers, "r") == [None, None, None]);
-}
-
-#[test]
-fn guard_outlives_its_locker() {
-    let servers = Servers::start(3).unwrap();
-    let guard = connect(&servers).lock("r").try_acquire().unwrap();
-    guard.extend(secs(5)).unwrap();
-    guard.release().unwrap();
-    assert_eq!(values(&servers, "r").iter().flatten().count(), 0);
 }
 
 /// Each of many simultaneous failures must reach its own request.

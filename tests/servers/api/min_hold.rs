@@ -5,40 +5,6 @@ use test_support::{
     connected, connected_by, eventually, ms, patient_shared, pttl, secs, unhurried, values,
 };
 
-/// Returns `true` if every key has more than the 10 s TTL and at most a minute left.
-fn stays(servers: &Servers) -> bool {
-    servers.iter().all(|server| (10_001..=60_000).contains(&pttl(server, "r")))
-}
-
-#[test]
-fn both_guard_types_keep_the_key_for_the_minimum_hold() {
-    let servers = Servers::start(3).unwrap();
-    let (local, shared) = (connected(&servers), patient_shared(servers.tcp_urls()));
-    for is_dropped in [true, false] {
-        let mut guard = local.lock("r").ttl(secs(10)).try_acquire().unwrap();
-        guard.at_least(secs(60)).unwrap();
-        if is_dropped {
-            drop(guard)
-        } else {
-            guard.release().unwrap()
-        }
-        assert_eq!(local.flush(secs(60)), 0);
-        assert!(stays(&servers));
-        servers.iter().for_each(|server| drop(server.command(&["DEL", "r"]).unwrap()));
-
-        let mut guard = shared.lock("r").ttl(secs(10)).try_acquire().unwrap();
-        guard.at_least(secs(60)).unwrap();
-        if is_dropped {
-            drop(guard)
-        } else {
-            guard.release().unwrap()
-        }
-        assert_eq!(shared.flush(secs(60)), 0);
-        assert!(stays(&servers));
-        servers.iter().for_each(|server| drop(server.command(&["DEL", "r"]).unwrap()));
-    }
-}
-
 /// The next local waiter must also wait for the hold to end, and gets no notification.
 #[test]
 fn minimum_hold_prevents_a_local_handoff() {

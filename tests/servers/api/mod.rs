@@ -1,6 +1,7 @@
 //! Tests of the public API, mostly on real servers.
 
 mod adopting;
+mod basics;
 mod batches;
 mod closing;
 mod costs;
