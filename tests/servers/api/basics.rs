@@ -59,15 +59,21 @@ for_both_lockers!(
         assert_eq!(values(&servers, "orders/42"), vec![None; 5]);
     }
 
-    /// The timeout limits only the wait for other holders.
+    /// Covers fault I4.
+    ///
+    /// A timeout limits only the wait for other holders, so zero allows one attempt.
     #[test]
-    fn zero_timeout_makes_one_attempt() {
-        let servers = Servers::start(3).unwrap();
-        let locker = connect(&servers);
-        let request = locker.lock("r").ttl(secs(60)).timeout(Duration::ZERO);
-        let guard = request.clone().acquire().unwrap();
-        assert!(matches!(request.acquire(), Err(AcquireError::Contended(_))));
-        guard.release().unwrap();
+    fn held_lock_refuses_a_single_attempt() {
+        for nodes in [1, 3] {
+            let servers = Servers::start(nodes).unwrap();
+            let locker = connect(&servers);
+            let request = locker.lock("r").ttl(secs(60)).timeout(Duration::ZERO);
+            let guard = request.clone().acquire().unwrap();
+            assert!(matches!(request.acquire(), Err(AcquireError::Contended(_))));
+            assert!(locker.lock("r").try_acquire().unwrap_err().is_contended());
+            guard.release().unwrap();
+            assert!(locker.lock("r").try_acquire().is_ok());
+        }
     }
 
     #[test]

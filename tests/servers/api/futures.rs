@@ -11,7 +11,9 @@ use std::{
     time::Duration,
 };
 
-use quorlock::{Acquire, AcquireError, KeepAlive, Locker, LostReason, testing::Servers};
+use quorlock::{
+    Acquire, AcquireError, InvalidRequest, KeepAlive, Locker, LostReason, testing::Servers,
+};
 use test_support::{eventually, ms, patient_shared, random::Random, secs, values};
 use tokio::time::{sleep, timeout};
 
@@ -27,7 +29,7 @@ fn acquire_extend_release() {
     on_each_runtime(|| async {
         let servers = Servers::start(3).unwrap();
         let locker = patient_shared(servers.tcp_urls());
-        let guard = locker.lock("r").ttl(secs(50)).acquire_async().await.unwrap();
+        let guard = locker.lock("r").ttl(secs(50)).try_acquire_async().await.unwrap();
         assert!(guard.extend_async(secs(100)).await.unwrap() > secs(90));
         assert!(locker.lock("r").try_acquire_async().await.unwrap_err().is_contended());
         let waiter = tokio::spawn(locker.lock("r").timeout(secs(60)).acquire_async());
@@ -36,6 +38,8 @@ fn acquire_extend_release() {
         }
         guard.release_async().await.unwrap();
         waiter.await.unwrap().unwrap().release_async().await.unwrap();
+        let invalid = locker.lock("").acquire_async().await.unwrap_err();
+        assert!(matches!(invalid, AcquireError::InvalidRequest(InvalidRequest::EmptyResource)));
         locker.close(secs(60)).unwrap();
         assert_eq!(values(&servers, "r"), [None, None, None]);
     });

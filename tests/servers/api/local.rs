@@ -32,17 +32,6 @@ fn idle_connections_use_tcp_keepalive() {
     }
 }
 
-/// Covers fault I4.
-#[test]
-fn single_node_lock_is_exclusive() {
-    let servers = Servers::start(1).unwrap();
-    let locker = connected(&servers);
-    let guard = locker.lock("r").try_acquire().unwrap();
-    assert!(locker.lock("r").try_acquire().unwrap_err().is_contended());
-    guard.release().unwrap();
-    assert!(locker.lock("r").try_acquire().is_ok());
-}
-
 #[test]
 fn connects_by_unix_socket_ipv6_and_host_name() {
     let servers = Servers::start(3).unwrap();

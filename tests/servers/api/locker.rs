@@ -36,23 +36,6 @@ fn handles_and_futures_are_send() {
 }
 
 #[test]
-fn acquire_extend_release_async() {
-    let servers = Servers::start(3).unwrap();
-    let locker = connect(&servers);
-    block_on(async {
-        let guard = locker.lock("r").try_acquire_async().await.unwrap();
-        let error = locker.lock("r").try_acquire_async().await.unwrap_err();
-        assert!(error.is_contended());
-        assert!(guard.extend_async(secs(100)).await.unwrap() > secs(90));
-        guard.release_async().await.unwrap();
-        let invalid = locker.lock("").acquire_async().await.unwrap_err();
-        assert!(matches!(invalid, AcquireError::InvalidRequest(InvalidRequest::EmptyResource)));
-    });
-    locker.close(secs(60)).unwrap();
-    assert_eq!(values(&servers, "r"), [None, None, None]);
-}
-
-#[test]
 fn lock_is_exclusive_across_threads() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
