@@ -144,7 +144,7 @@ fn grant_that_is_lost_with_its_connection_does_not_block_the_lock(nodes: &mut No
         network.cause(Fault::Refuse).unwrap();
         network.heal().unwrap();
         waiters.assert_served_in_order();
-        nodes.assert_abandoned_entries_go();
+        nodes.assert_keys(&[]);
     }
 }
 
