@@ -23,7 +23,7 @@
 -- The steps are at the end. src/testing/model/queue/script.rs has the same ones.
 -- luacheck: read globals stored find match sub format_entry locate next_line parse_entry replace_start splice
 -- luacheck: read globals RESERVATION count_holders open_list prune store_list
--- luacheck: read globals count is_connected notify open_tail run_of send_notices
+-- luacheck: read globals copy_successor count is_connected notify open_tail run_of send_notices
 local operation, ticket, run, mode, wake, entry_ttl, label, token, terms, is_new = unpack(ARGV)
 -- include parts/entries
 -- include parts/holders
@@ -88,6 +88,10 @@ local function record_choice(entry, is_dropped)
   if entry and entry.kind == 'x' and entry.limit > 1 then
     choices = choices or {}
     choices[#choices + 1], entry.is_dropped = entry, is_dropped
+    if is_dropped then
+      -- include parts/successor
+      copy_successor(queue, entry)
+    end
   end
 end
 
@@ -96,8 +100,9 @@ local function remove_entry()
   redis.call('PEXPIRE', KEYS[2], queue.ttl)
   if find(ticket, '[^0]') then
     local from, to = locate(queue, ticket)
-    record_choice(from < to and parse_entry(queue.text, from), true)
+    local entry = from < to and parse_entry(queue.text, from)
     splice(queue, from, to, '')
+    record_choice(entry, true)
     if tail then
       tail.take(ticket)
     end

@@ -17,6 +17,8 @@ local SLOTS_MAX, QUEUE_TTL_MIN = 16, 750
 local stem, own_slot = match(KEYS[1], '^(.*:)(%d+)$')
 -- For each K whose line has changed, the number of waiters to copy.
 local outdated = {}
+-- True if a copy has been dropped since the slots were read.
+local has_dropped
 
 -- Runs "leave" for `slot`, and returns the entries for a choice of slots that it has affected.
 local function leave(slot, ticket)
@@ -33,7 +35,7 @@ local function record_changes(slot, entries)
     if slot == last then
       outdated[entry.limit] = outdated[entry.limit] or COPIES
     elseif slot < last and entry.is_dropped then
-      outdated[entry.limit] = COPIES_AFTER_DROP
+      outdated[entry.limit], has_dropped = COPIES_AFTER_DROP, true
       record_changes(last, leave(last, entry.ticket))
     end
   end
@@ -103,6 +105,7 @@ local function update_copies(count, copy_count)
   local ttl = math.max(redis.call('PTTL', keys[#keys - 1]), QUEUE_TTL_MIN)
   -- Most of the queues have the same entries, so each result is kept.
   local results, has_called = {}, false
+  has_dropped = false
   for slot = 0, count - 2 do
     local key, text, lock = keys[2 * slot + 1], values[2 * slot + 1] or 'queue:1 0 - -', values[2 * slot + 2]
     local at = find(text, '\n', 1, true) or #text + 1
@@ -121,7 +124,8 @@ local function update_copies(count, copy_count)
         record_changes(slot, leave(slot, '0'))
       end
     end
-    if outdated[count] then
+    if has_dropped then
+      outdated[count] = outdated[count] or copy_count
       break
     end
   end

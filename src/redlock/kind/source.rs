@@ -33,7 +33,7 @@ macro_rules! parts {
 /// The line that includes each part, and the part's source.
 const PARTS: &[(&str, &str)] = parts!(
     "parts/count" "parts/entries" "parts/expiry" "parts/handoff" "parts/holders" "parts/list"
-    "parts/notices" "parts/pool" "parts/raise" "parts/run" "parts/tail" "parts/vacant"
+    "parts/notices" "parts/pool" "parts/raise" "parts/run" "parts/successor" "parts/tail" "parts/vacant"
 );
 
 /// Inserts the parts that `source` includes. Returns the first `N` bytes of the result, and its

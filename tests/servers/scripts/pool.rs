@@ -30,6 +30,13 @@ struct Pair {
 }
 
 impl Pair {
+    /// Returns `None` if the server cannot notify waiters.
+    fn start() -> Option<Self> {
+        let server = Some(Server::start().unwrap()).filter(|it| !lacks(it, TRACKING))?;
+        let (model, now) = (Model::new("run"), Time::from_nanos(START_MICROS * 1000));
+        Some(Self { server, model, now, subscribers: Default::default(), seen: [].into() })
+    }
+
     /// Applies one random operation to the server and the model, and compares their keys.
     fn step(&mut self, rng: &mut Random) {
         let (slot, waiter) = (rng.below(SLOTS), rng.below(WAITERS));
@@ -40,7 +47,7 @@ impl Pair {
             8..14 => self.write(&key(slot), Some((HOLDER, 2_000))),
             14..18 => self.write(&key(slot), None),
             18 => self.write(&queue_key(slot), Some(("another value", 100))),
-            19..25 => self.toggle_subscriber(1 + waiter as usize % 3, rng),
+            19..25 => self.set_subscribed(1 + waiter as usize % 3, rng.permille(700)),
             25..37 => {
                 self.write(&key(slot), Some((HOLDER, 2_000)));
                 self.run(&[Script::Batch.source(), "1", &key(slot), HOLDER]);
@@ -101,9 +108,8 @@ impl Pair {
             let [received, expected] = [exchange(stream, ""), String::from_utf8(expected).unwrap()]
                 .map(|it| it.replace(&probe, ""));
             assert_eq!(received, expected, "{:?}: locker {locker}", &words[2..]);
-            let call = format!("turn 0 300 1\n{}", key(0));
-            let is_relayed = words[3] != key(0) && received.replace(" 0\n", " 1\n").contains(&call);
-            self.seen.extend(is_relayed.then_some("call for another slot"));
+            let calls = received.matches(" turn ").count();
+            self.seen.extend((calls > 1).then_some("several calls"));
         }
         reply
     }
@@ -127,8 +133,8 @@ impl Pair {
         }
     }
 
-    fn toggle_subscriber(&mut self, locker: usize, rng: &mut Random) {
-        if let Some(mut stream) = self.subscribers[locker].take_if(|_| rng.permille(300)) {
+    fn set_subscribed(&mut self, locker: usize, is_subscribed: bool) {
+        if let Some(mut stream) = self.subscribers[locker].take_if(|_| !is_subscribed) {
             exchange(&mut stream, "UNSUBSCRIBE\r\n");
             return self.model.pubsub.disconnect(locker);
         }
@@ -152,22 +158,35 @@ fn channel(locker: usize) -> String {
 
 #[test]
 fn model_matches_the_script_for_a_choice_of_slots() {
-    let server = Server::start().unwrap();
-    if lacks(&server, TRACKING) {
-        return;
-    }
-    let (model, now) = (Model::new("run"), Time::from_nanos(START_MICROS * 1000));
-    let mut pair = Pair { server, model, now, subscribers: Default::default(), seen: [].into() };
+    let Some(mut pair) = Pair::start() else { return };
     let mut rng = Random(1);
-    for step in 0..1_500 {
-        if step == 1_000 {
+    for step in 0..2_000 {
+        if step == 1_500 {
             let reply = pair.server.command(&["ACL", "SETUSER", "default", "-mget"]).unwrap();
             assert!(!matches!(reply, Answer::Error(_)), "{reply:?}");
         }
         pair.step(&mut rng);
     }
-    let all = ["call for another slot", "many copies", "not relayed", "relayed", "two pools"];
+    let all = ["many copies", "not relayed", "relayed", "several calls", "two pools"];
     assert_eq!(pair.seen, all.into());
+}
+
+/// With 100 dead waiters, the live one is in the tail of the line.
+#[test]
+fn waiter_behind_dead_ones_is_called_before_a_later_waiter_for_one_slot() {
+    for dead in [1, 2, 5, 100] {
+        let Some(mut pair) = Pair::start() else { return };
+        (1..=2).for_each(|locker| pair.set_subscribed(locker, true));
+        (0..SLOTS).for_each(|slot| pair.write(&key(slot), Some((HOLDER, 2_000))));
+        let ticket = |index| Ticket::new(START_MICROS + index, if index < dead { 1 } else { 2 }, 0);
+        (0..=dead).for_each(|index| pair.call(SLOTS - 1, ticket(index), Some(("join", SLOTS))));
+        pair.call(0, ticket(dead + 1), Some(("join", 1)));
+        pair.set_subscribed(1, false);
+        pair.run(&[Script::Batch.source(), "1", &key(0), HOLDER]);
+        let (queue, _) = stored(&pair.server, &queue_key(0)).unwrap();
+        assert!(queue.contains(&format!("{} x4 push called", ticket(dead))), "{dead}: {queue}");
+        assert!(!pair.seen.contains("several calls"), "{dead}");
+    }
 }
 
 const SLOTS: u64 = 4;

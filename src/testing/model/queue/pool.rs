@@ -38,6 +38,8 @@ pub(super) struct Pools<'a> {
     own_slot: u64,
     /// For each number of slots whose line has changed, the number of waiters to copy.
     outdated: BTreeMap<u64, usize>,
+    /// Whether a copy has been dropped since the slots were read.
+    has_dropped: bool,
 }
 
 impl<'a> Pools<'a> {
@@ -45,7 +47,8 @@ impl<'a> Pools<'a> {
     pub(super) fn open(call: &'a QueueCall, now: Time, server: &'a mut Server) -> Option<Self> {
         let (stem, slot) = call.key.split_at(call.key.iter().rposition(|it| *it == b':')? + 1);
         let own_slot = std::str::from_utf8(slot).ok()?.parse().ok()?;
-        let pools = Self { call, server, now, stem, own_slot, outdated: BTreeMap::new() };
+        let (outdated, has_dropped) = (BTreeMap::new(), false);
+        let pools = Self { call, server, now, stem, own_slot, outdated, has_dropped };
         call.queue.ends_with(QUEUE_SUFFIX).then_some(pools)
     }
 
@@ -84,6 +87,7 @@ impl<'a> Pools<'a> {
                 self.outdated.entry(count).or_insert(COPIES);
             } else if slot < count - 1 && is_dropped {
                 self.outdated.insert(count, COPIES_AFTER_DROP);
+                self.has_dropped = true;
                 self.leave(count - 1, ticket);
             }
         }
@@ -110,6 +114,7 @@ impl<'a> Pools<'a> {
         let copies: Vec<_> = first_entries(&line, count, copy_count).collect();
         let until = self.expiry(count - 1).max(self.now.after(QUEUE_TTL_MIN));
         let mut has_called = false;
+        self.has_dropped = false;
         for slot in 0..count - 1 {
             let old = self.queue(slot);
             let new = with_copies(old.clone(), &copies, &line, count);
@@ -130,11 +135,22 @@ impl<'a> Pools<'a> {
                 has_called |= has_turn;
                 self.leave(slot, Ticket::NONE);
             }
-            if self.outdated.contains_key(&count) {
+            if self.has_dropped {
+                self.outdated.entry(count).or_insert(copy_count);
                 break;
             }
         }
         !copies.is_empty()
+    }
+
+    /// Returns a copy of the waiter behind the `dropped` copy, as `lua/parts/successor.lua` finds it.
+    pub(super) fn successor(&self, dropped: Choice) -> Option<Entry> {
+        let Choice { ticket, count, .. } = dropped;
+        let (line, _) = self.stored(count - 1).filter(|_| count - 1 != self.own_slot)?;
+        let [front, tail] = [&line.entries, &line.tail]
+            .map(|entries| &entries[entries.partition_point(|entry| entry.ticket <= ticket)..]);
+        let page = &tail[..tail.len().min(TAIL_PAGE_LEN)];
+        first_entries(front, count, 1).chain(first_entries(page, count, 1)).next()
     }
 
     fn key(&self, slot: u64) -> Vec<u8> {
@@ -171,15 +187,12 @@ fn with_copies(mut queue: Queue, copies: &[Entry], line: &[Entry], count: u64) -
     let is_in_line =
         |copy: &Entry| line.iter().any(|it| (it.ticket, it.mode) == (copy.ticket, mode));
     queue.entries.retain(|entry| entry.mode != mode || is_in_line(entry));
-    for copy in copies {
-        if let Err(index) = queue.locate(copy.ticket) {
-            queue.entries.insert(index, copy.clone());
-        }
-    }
+    copies.iter().for_each(|copy| queue.insert_if_absent(copy.clone()));
     queue
 }
 
 const COPIES: usize = 2;
 const COPIES_AFTER_DROP: usize = 32;
+const TAIL_PAGE_LEN: usize = 16;
 const RENEW_WITHIN: u64 = 150;
 const QUEUE_TTL_MIN: Duration = Duration::from_millis(750);

@@ -216,7 +216,14 @@ impl<'a> Run<'a> {
     }
 
     fn record_choice(&mut self, ticket: Ticket, mode: Mode, is_dropped: bool) {
-        self.choices.extend(mode.slots().map(|count| Choice { ticket, count, is_dropped }));
+        let Some(choice) = mode.slots().map(|count| Choice { ticket, count, is_dropped }) else {
+            return;
+        };
+        self.choices.push(choice);
+        let pools = Pools::open(self.call, self.time, self.server).filter(|_| is_dropped);
+        if let Some(copy) = pools.and_then(|pools| pools.successor(choice)) {
+            self.queue.insert_if_absent(copy);
+        }
     }
 
     fn remove_entry(&mut self) {

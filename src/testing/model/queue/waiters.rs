@@ -72,6 +72,13 @@ impl Queue {
         self.entries.binary_search_by_key(&ticket, |entry| entry.ticket)
     }
 
+    /// Adds `entry` to the string, unless that has an entry with the same ticket.
+    pub(super) fn insert_if_absent(&mut self, entry: Entry) {
+        if let Err(index) = self.locate(entry.ticket) {
+            self.entries.insert(index, entry);
+        }
+    }
+
     /// Returns the number of entries in the tail that rank before `ticket`.
     pub(super) fn count_before(&self, ticket: Ticket) -> usize {
         self.tail.partition_point(|entry| entry.ticket < ticket)
@@ -110,9 +117,7 @@ impl Queue {
             return;
         }
         for entry in self.tail.drain(..REFILL_LEN.min(self.tail.len())).collect::<Vec<_>>() {
-            if let Err(index) = self.locate(entry.ticket) {
-                self.entries.insert(index, entry);
-            }
+            self.insert_if_absent(entry);
         }
     }
 

@@ -32,6 +32,8 @@ fn plan(random: &mut Random) -> Plan {
     let stop = START + waiters * MS + 30 * reach;
     let (share_stopped, stopped) = (random.pick(&[0, 300, 1000]), random.below(waiters));
     let is_killed = random.coin();
+    // If no first holder releases early, only a waiter's own check finds an expired slot.
+    let holds = random.pick(&[[MS, MS, 20 * MS, 3 * SECOND], [3 * SECOND; 4]]);
     for p in 0..slots + waiters as usize {
         plan.processes.push(Host {
             delays: (0..nodes).map(|_| random.between(MS / 10, reach)).collect(),
@@ -44,7 +46,7 @@ fn plan(random: &mut Random) -> Plan {
         });
         let (lock, start, hold, stops) = match p.checked_sub(slots).map(|index| index as u64) {
             None => {
-                let hold = stop + random.pick(&[MS, MS, 20 * MS, 3 * SECOND]);
+                let hold = stop + random.pick(&holds);
                 (Lock::on(Exclusive, p), 0, hold, random.permille(100))
             }
             Some(index) => {
