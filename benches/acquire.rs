@@ -11,7 +11,7 @@ use std::{error::Error, time::Duration};
 use criterion::{BenchmarkId, Criterion};
 use quorlock::{LocalLocker, Locker, testing::Servers};
 use support::{
-    baseline::{Baseline, Variant},
+    baseline::Baseline,
     contenders::{Blocking, Contender, Future, Local},
 };
 
@@ -25,8 +25,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         for (transport, urls) in [("tcp", servers.tcp_urls()), ("unix", servers.unix_urls())] {
             let local = LocalLocker::connect(&urls)?; // Loads the baseline's release script.
             let contenders: [(&str, Box<dyn Contender>); 4] = [
-                ("baseline", Box::new(Baseline::connect(&urls, "floor", Variant::Plain)?)),
-                ("local", Box::new(Local::new(local))),
+                ("baseline", Box::new(Baseline::connect(&urls, "floor")?)),
+                ("local", Box::new(Local::new(local, |locker| locker.lock("local")))),
                 ("blocking", Box::new(Blocking::new(Locker::connect(&urls)?))),
                 ("future", Box::new(Future::new(Locker::connect(&urls)?))),
             ];

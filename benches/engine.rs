@@ -2,7 +2,6 @@
 //! encoding and queueing commands, decoding replies, counting votes, and updating timers.
 //!
 //! Run with `cargo bench --bench engine`.
-#![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
 
@@ -79,16 +78,12 @@ fn reply_from_all(world: &mut World, reply: &[u8]) {
 
 fn report() -> Result<(), Box<dyn Error>> {
     let mut section = Section::new("engine", "Protocol CPU time");
-    section.paragraph(format!(
-        "One pair in the protocol core, without I/O. Medians of {} criterion samples.",
-        estimates::samples("engine", "1")?
-    ));
+    section.paragraph("One pair in the protocol core, without I/O, measured by criterion.");
     let mut rows = Vec::new();
-    for nodes in NODES {
-        let nanos = estimates::median_nanos("engine", &nodes.to_string())?;
-        let per_reply = nanos / (2 * nodes) as f64;
-        rows.push(vec![nodes.to_string(), format!("{nanos:.0}"), format!("{per_reply:.0}")]);
+    for nodes in NODES.map(|nodes| nodes.to_string()) {
+        let nanos = estimates::format_median("engine", &nodes, 1)?;
+        rows.push(vec![nodes, nanos]);
     }
-    section.table(&["nodes", "per pair (ns)", "per reply (ns)"], &rows);
+    section.table(&["nodes", "pair (ns)"], &rows);
     section.finish()
 }

@@ -1,10 +1,8 @@
-//! Measures acquire/release pairs per second and client CPU per pair for many callers of one
-//! `Locker`, against the baseline in `support/pipelined.rs`.
+//! Measures the capacity of one `Locker`: its pairs per second and CPU time beside the baseline in
+//! `support/pipelined.rs`, and its memory per held lock.
 //!
-//! Run with `cargo bench --features tokio --bench throughput [SECONDS] [LEAST_CALLERS] [valkey]`;
-//! it starts five servers. The contenders alternate every half second, so background load affects
-//! all equally. With `valkey`, `QUORLOCK_SERVER` must be Valkey, and the results get their own
-//! section.
+//! Run with `cargo bench --features tokio --bench throughput`. The contenders alternate every half
+//! second, so background load affects all equally.
 #![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 
 mod support;
@@ -19,14 +17,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{
-    LocalLocker, Locker,
-    testing::{Answer, Server, Servers},
-};
+use quorlock::{LocalLocker, Locker, testing::Servers};
 use support::{
     pipelined::Pipelined,
     report::Section,
-    usage::{Pairs, process_cpu, server_cpu},
+    usage::{Pairs, info, process_cpu, resident, server_cpu},
 };
 use tokio::runtime::Runtime;
 
@@ -36,12 +31,21 @@ const SLICE: Duration = Duration::from_millis(500);
 const TTL: Duration = Duration::from_secs(30);
 
 fn main() -> Result<()> {
-    let seconds = support::numeric_arg(0, 10, 1);
-    let least = support::numeric_arg(1, 1, 1);
-    let mut section = start_section(2 * seconds)?;
+    let (slices, locks) = if support::is_test() { (1, 1000) } else { (5, 50_000) };
+    // This comes first, because memory that other measurements have freed would hide the growth.
+    let memory = memory_per_lock(locks)?;
+    let mut section = Section::new("throughput", "Capacity");
+    section.paragraph(format!(
+        "Tokio tasks or threads share one `Locker` and lock distinct resources. The \
+         `Builder::runtime` rows use tasks. The baseline pipelines as many locks in one loop. Each \
+         figure is the median of {slices} alternating runs of {} ms. CPU times are per pair and \
+         server. Size servers by the rows with many callers, because with few callers each command \
+         also wakes the server.",
+        SLICE.as_millis()
+    ));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let mut rows = Vec::new();
-    for callers in [1, 16, 64, 256].into_iter().filter(|callers| *callers >= least) {
+    for callers in [1, 16, 256] {
         let servers = Servers::start(5)?;
         let urls = servers.tcp_urls();
         // Loads the release script that the baseline needs.
@@ -51,7 +55,7 @@ fn main() -> Result<()> {
         let mut all =
             ["baseline", "tasks", "threads", "Builder::runtime"].map(|name| (name, Vec::new()));
         let inside = Locker::builder().nodes(&urls).runtime(runtime.handle().clone()).connect()?;
-        for _ in 0..2 * seconds {
+        for _ in 0..slices {
             all[0].1.push(measured(&servers, || baseline.run(SLICE))?);
             all[1].1.push(measured(&servers, || tasks(&runtime, &locker, callers))?);
             all[2].1.push(measured(&servers, || threads(&locker, callers))?);
@@ -71,30 +75,38 @@ fn main() -> Result<()> {
     }
     let columns = ["client", "callers", "pairs/s", "ratio", "client CPU (µs)", "server CPU (µs)"];
     section.table(&columns, &rows);
+    section.paragraph(format!(
+        "One `Locker` holds {locks} locks with names like `lock-12345` on one node. The figures are \
+         the growth of its resident memory, guards included, and of the server's `used_memory`."
+    ));
+    section.table(&["memory", "bytes per lock"], &memory);
     section.finish()
 }
 
-fn start_section(slices: usize) -> Result<Section> {
-    let method = format!(
-        "Each figure is the median of {slices} alternating runs of {} ms. CPU times are per pair.",
-        SLICE.as_millis()
-    );
-    if !std::env::args().any(|arg| arg == "valkey") {
-        let mut section = Section::new("throughput", "Throughput");
-        section.paragraph(format!(
-            "Tasks or threads share one `Locker` and lock distinct resources. The `Builder::runtime` \
-             rows use tasks. The baseline pipelines as many locks in one loop. {method}"
-        ));
-        return Ok(section);
-    }
-    let Answer::Text(info) = Server::start()?.command(&["INFO", "server"])? else {
-        return Err("INFO did not return text".into());
+/// Holds `locks` locks, and returns the table rows of the client and the server.
+fn memory_per_lock(locks: usize) -> Result<[Vec<String>; 2]> {
+    let servers = Servers::start(1)?;
+    let locker = Locker::connect(servers.tcp_urls())?;
+    let hold = |prefix: &str, count: usize| {
+        let acquire = |index| locker.lock(format!("{prefix}-{index}")).ttl(TTL).try_acquire();
+        (0..count).map(acquire).collect::<std::result::Result<Vec<_>, _>>()
     };
-    let version = info.lines().find_map(|line| line.strip_prefix("valkey_version:"));
-    let version = version.ok_or("QUORLOCK_SERVER is not Valkey")?;
-    let mut section = Section::new("throughput-valkey", "Throughput on Valkey");
-    section.paragraph(format!("The [same workload](#throughput) on Valkey {version}. {method}"));
-    Ok(section)
+    let usage = || -> Result<_> {
+        let [server] = info(&servers[0], "memory", ["used_memory:"])?;
+        Ok([resident()? as f64, server])
+    };
+    // The first locks also pay for one-time allocations.
+    let first = hold("first", 1000)?;
+    let before = usage()?;
+    let _guards = hold("lock", locks)?;
+    let after = usage()?;
+    if !first[0].is_valid() {
+        return Err("locks expired before their memory was measured".into());
+    }
+    let row = |name: &str, index: usize| {
+        vec![name.into(), format!("{:.0}", (after[index] - before[index]) / locks as f64)]
+    };
+    Ok([row("client", 0), row("server", 1)])
 }
 
 /// Runs one slice. Returns its pairs, and the microseconds of CPU that a server spent on each.

@@ -6,7 +6,6 @@ use std::{
     io::{self, Read, Write},
     net::TcpStream,
     os::unix::net::UnixStream,
-    time::Duration,
 };
 
 use mio::{Events, Interest, Poll, Token, event::Source};
@@ -19,20 +18,6 @@ pub struct Baseline {
     nodes: Vec<Node>,
     acquire: Vec<u8>,
     release: Vec<u8>,
-    variant: Variant,
-}
-
-/// An optional change to how the baseline waits for replies.
-#[derive(Clone, Copy, Eq, PartialEq)]
-pub enum Variant {
-    /// Blocks without a timeout.
-    Plain,
-    /// Sets `TCP_QUICKACK` after every read.
-    QuickAck,
-    /// Polls without blocking.
-    Spinning,
-    /// Blocks with a timeout, as a real client must.
-    Timed,
 }
 
 struct Node {
@@ -43,22 +28,9 @@ struct Node {
     awaits_reply: bool,
 }
 
-pub trait Stream: Read + Write + Source {
-    /// Sends the TCP acknowledgement now instead of with the next command.
-    fn acknowledge(&self) -> io::Result<()>;
-}
+trait Stream: Read + Write + Source {}
 
-impl Stream for mio::net::TcpStream {
-    fn acknowledge(&self) -> io::Result<()> {
-        Ok(rustix::net::sockopt::set_tcp_quickack(self, true)?)
-    }
-}
-
-impl Stream for mio::net::UnixStream {
-    fn acknowledge(&self) -> io::Result<()> {
-        Ok(())
-    }
-}
+impl<S: Read + Write + Source> Stream for S {}
 
 /// The reply to a successful acquire.
 pub const GRANTED: &[u8] = b"+OK\r\n";
@@ -67,19 +39,16 @@ pub const DELETED: &[u8] = b":1\r\n";
 
 impl Baseline {
     /// Connects to `urls`, each of the form `redis://host:port` or `unix:/path`.
-    pub fn connect(urls: &[String], resource: &str, variant: Variant) -> Result<Self> {
-        Self::on(urls.iter().map(|url| connect(url)).collect::<io::Result<_>>()?, resource, variant)
-    }
-
-    pub fn on(streams: Vec<Box<dyn Stream>>, resource: &str, variant: Variant) -> Result<Self> {
+    pub fn connect(urls: &[String], resource: &str) -> Result<Self> {
         let poll = Poll::new()?;
         let mut nodes = Vec::new();
-        for (i, mut stream) in streams.into_iter().enumerate() {
+        for (i, url) in urls.iter().enumerate() {
+            let mut stream = connect(url)?;
             poll.registry().register(&mut *stream, Token(i), Interest::READABLE)?;
             nodes.push(Node { stream, outstanding_bytes: 0, awaits_reply: false });
         }
         let [acquire, release] = Self::commands(resource);
-        Ok(Self { poll, events: Events::with_capacity(16), nodes, acquire, release, variant })
+        Ok(Self { poll, events: Events::with_capacity(16), nodes, acquire, release })
     }
 
     /// Returns the encoded acquire and release commands for `resource`.
@@ -112,20 +81,10 @@ impl Baseline {
     /// Reads until a majority has replied `wanted`. Late replies are consumed by the next call.
     fn majority(&mut self, wanted: &[u8]) -> io::Result<()> {
         let mut missing = self.nodes.len() / 2 + 1;
-        let timeout = match self.variant {
-            Variant::Plain | Variant::QuickAck => None,
-            Variant::Spinning => Some(Duration::ZERO),
-            Variant::Timed => Some(Duration::from_millis(50)),
-        };
         loop {
-            self.poll.poll(&mut self.events, timeout)?;
+            self.poll.poll(&mut self.events, None)?;
             for event in &self.events {
-                let node = &mut self.nodes[event.token().0];
-                let answered = node.receive(wanted)?;
-                if self.variant == Variant::QuickAck {
-                    node.stream.acknowledge()?;
-                }
-                if answered {
+                if self.nodes[event.token().0].receive(wanted)? {
                     missing -= 1;
                     if missing == 0 {
                         return Ok(());

@@ -8,7 +8,7 @@ use std::{
     thread::{self, Thread},
 };
 
-use quorlock::{Fencing, LocalGuard, LocalLocker, LockGuard, Locker};
+use quorlock::{LocalGuard, LocalLocker, LockGuard, LockRequest, Locker};
 
 use super::baseline::Baseline;
 
@@ -30,31 +30,24 @@ impl Contender for Baseline {
     }
 }
 
+/// A function that describes the lock to acquire.
+pub type Request = fn(&LocalLocker) -> LockRequest<'static, LocalLocker>;
+
 pub struct Local {
-    pub locker: LocalLocker,
-    fencing: Fencing,
+    locker: LocalLocker,
+    request: Request,
     guard: Option<LocalGuard>,
 }
 
 impl Local {
-    pub fn new(locker: LocalLocker) -> Self {
-        Self::fenced(locker, Fencing::Off)
-    }
-
-    pub fn fenced(locker: LocalLocker, fencing: Fencing) -> Self {
-        Self { locker, fencing, guard: None }
+    pub fn new(locker: LocalLocker, request: Request) -> Self {
+        Self { locker, request, guard: None }
     }
 }
 
 impl Contender for Local {
     fn acquire(&mut self) -> Result<()> {
-        // Use one resource per fencing mode, because these contenders run in the same rounds.
-        let resource = match self.fencing {
-            Fencing::Off => "local",
-            Fencing::OneRoundTrip => "once",
-            _ => "twice",
-        };
-        self.guard = Some(self.locker.lock(resource).fencing(self.fencing).try_acquire()?);
+        self.guard = Some((self.request)(&self.locker).try_acquire()?);
         Ok(())
     }
 
@@ -116,7 +109,7 @@ impl Wake for Unpark {
     }
 }
 
-pub fn block_on<T>(future: impl std::future::Future<Output = T>) -> T {
+fn block_on<T>(future: impl std::future::Future<Output = T>) -> T {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut context = Context::from_waker(&waker);
     let mut future = pin!(future);

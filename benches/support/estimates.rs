@@ -2,18 +2,20 @@
 
 use std::{error::Error, fs};
 
+use super::{
+    report::NO_FIGURE,
+    samples::{SAMPLES_MIN, format_figure},
+};
+
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Returns the median time of one iteration, in nanoseconds.
-pub fn median_nanos(group: &str, function: &str) -> Result<f64> {
+/// Formats the median nanoseconds per item, where one iteration handles `items`. Returns
+/// [`NO_FIGURE`] if criterion took too few samples.
+pub fn format_median(group: &str, function: &str, items: usize) -> Result<String> {
+    let samples = read(group, function, "sample")?["times"].as_array().map_or(0, Vec::len);
     let median = read(group, function, "estimates")?["median"]["point_estimate"].as_f64();
-    median.ok_or_else(|| format!("{group}/{function}: no median").into())
-}
-
-/// Returns the number of samples, each of which times many iterations.
-pub fn samples(group: &str, function: &str) -> Result<usize> {
-    let count = read(group, function, "sample")?["times"].as_array().map(Vec::len);
-    count.ok_or_else(|| format!("{group}/{function}: no samples").into())
+    let median = median.ok_or_else(|| format!("{group}/{function}: no median"))?;
+    Ok(if samples < SAMPLES_MIN { NO_FIGURE.into() } else { format_figure(median / items as f64) })
 }
 
 fn read(group: &str, function: &str, file: &str) -> Result<serde_json::Value> {

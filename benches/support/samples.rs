@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use super::report::{NO_FIGURE, format_ratio};
+use super::report::NO_FIGURE;
+
+/// The fewest samples from which a mean or a median is published.
+pub const SAMPLES_MIN: usize = 30;
+/// The fewest samples from which a p99 is published. Ten of them lie beyond it.
+pub const P99_SAMPLES_MIN: usize = 1000;
 
 /// The durations of repeated runs of one operation.
 #[derive(Clone, Debug, Default)]
@@ -23,22 +28,19 @@ impl Samples {
 
     pub fn sorted(mut self) -> Sorted {
         self.0.sort_unstable();
-        assert!(!self.0.is_empty(), "nothing was measured");
         Sorted(self.0)
     }
 }
 
-/// A non-empty list of samples in ascending order.
+/// Samples in ascending order.
+///
+/// Tables use the `format` methods, which return [`NO_FIGURE`] if there are too few samples.
 #[derive(Clone, Debug)]
 pub struct Sorted(Vec<Duration>);
 
 impl Sorted {
     pub fn len(&self) -> usize {
         self.0.len()
-    }
-
-    pub fn mean(&self) -> Duration {
-        self.0.iter().sum::<Duration>().div_f64(self.len() as f64)
     }
 
     pub fn median(&self) -> Duration {
@@ -49,22 +51,31 @@ impl Sorted {
         self.at(99.0)
     }
 
-    /// Formats the 99th percentile, unless there are too few samples to tell it from the maximum.
-    pub fn format_p99(&self, format: impl Fn(Duration) -> String) -> String {
-        if self.len() < 100 { NO_FIGURE.into() } else { format(self.p99()) }
+    pub fn format_mean(&self, unit: Unit) -> String {
+        let mean = || self.0.iter().sum::<Duration>().div_f64(self.len() as f64);
+        self.format(SAMPLES_MIN, || unit(mean()))
     }
 
-    pub fn at(&self, percent: f64) -> Duration {
-        let last = self.0.len() - 1;
+    pub fn format_median(&self, unit: Unit) -> String {
+        self.format(SAMPLES_MIN, || unit(self.median()))
+    }
+
+    pub fn format_p99(&self, unit: Unit) -> String {
+        self.format(P99_SAMPLES_MIN, || unit(self.p99()))
+    }
+
+    fn format(&self, samples_min: usize, figure: impl Fn() -> f64) -> String {
+        if self.len() < samples_min { NO_FIGURE.into() } else { format_figure(figure()) }
+    }
+
+    fn at(&self, percent: f64) -> Duration {
+        let last = self.len().checked_sub(1).expect("nothing was measured");
         self.0[(last as f64 * percent / 100.0).round() as usize]
     }
-
-    /// Returns the cumulative distribution as (milliseconds, percent) points for a plot.
-    pub fn curve(&self) -> Vec<(f64, f64)> {
-        let percents = (1..=99).map(f64::from).chain([99.5, 99.9]);
-        percents.map(|percent| (millis(self.at(percent)), percent)).collect()
-    }
 }
+
+/// A conversion to the unit in a table's header: [`micros`] or [`millis`].
+pub type Unit = fn(Duration) -> f64;
 
 pub fn micros(time: Duration) -> f64 {
     time.as_secs_f64() * 1e6
@@ -78,13 +89,21 @@ pub fn ratio(time: Duration, to: Duration) -> f64 {
     time.as_secs_f64() / to.as_secs_f64()
 }
 
-/// Formats `time` in microseconds without the unit, which belongs in the table's header.
-pub fn format_micros(time: Duration) -> String {
-    let micros = micros(time);
-    if micros < 100.0 { format!("{micros:.1}") } else { format!("{micros:.0}") }
+/// Formats `figure` with two decimals below 10, one below 100, and otherwise none.
+pub fn format_figure(figure: f64) -> String {
+    let decimals = usize::from(figure < 10.0) + usize::from(figure < 100.0);
+    format!("{figure:.decimals$}")
 }
 
-/// Formats `time` in microseconds with its ratio to `to`, for example `96.2 (1.04x)`.
-pub fn format_with_ratio(time: Duration, to: Duration) -> String {
-    format!("{} ({})", format_micros(time), format_ratio(ratio(time, to)))
+#[test]
+fn latency_from_too_few_samples_is_withheld() {
+    let figures = |count| {
+        let times = Samples(vec![Duration::from_millis(2); count]).sorted();
+        [times.format_mean(millis), times.format_median(millis), times.format_p99(millis)]
+    };
+    assert_eq!(figures(0), [NO_FIGURE; 3]);
+    assert_eq!(figures(29), [NO_FIGURE; 3]);
+    assert_eq!(figures(30), ["2.00", "2.00", NO_FIGURE]);
+    assert_eq!(figures(999), ["2.00", "2.00", NO_FIGURE]);
+    assert_eq!(figures(1000), ["2.00"; 3]);
 }

@@ -41,15 +41,26 @@ pub fn process_cpu() -> Duration {
 pub fn server_cpu(servers: &[Server]) -> Result<Duration, Box<dyn Error>> {
     let mut total = Duration::ZERO;
     for server in servers {
-        let Answer::Text(info) = server.command(&["INFO", "cpu"])? else {
-            return Err("INFO did not return text".into());
-        };
-        for field in ["used_cpu_sys:", "used_cpu_user:"] {
-            let seconds = info.lines().find_map(|line| line.strip_prefix(field));
-            total += Duration::from_secs_f64(seconds.ok_or(field)?.parse()?);
-        }
+        let [system, user] = info(server, "cpu", ["used_cpu_sys:", "used_cpu_user:"])?;
+        total += Duration::from_secs_f64(system + user);
     }
     Ok(total)
+}
+
+/// Returns the numbers that follow `prefixes` in a section of the server's `INFO`.
+pub fn info<const N: usize>(
+    server: &Server,
+    section: &str,
+    prefixes: [&str; N],
+) -> Result<[f64; N], Box<dyn Error>> {
+    let Answer::Text(info) = server.command(&["INFO", section])? else {
+        return Err("INFO did not return text".into());
+    };
+    let mut numbers = [0.0; N];
+    for (number, prefix) in numbers.iter_mut().zip(prefixes) {
+        *number = info.lines().find_map(|line| line.strip_prefix(prefix)).ok_or(prefix)?.parse()?;
+    }
+    Ok(numbers)
 }
 
 /// Returns the resident memory of this process, in bytes.

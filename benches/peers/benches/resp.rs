@@ -89,7 +89,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     commands(&mut criterion);
     criterion.final_summary();
-    report()
+    if support::is_test() { Ok(()) } else { report() }
 }
 
 fn ours(decoder: &mut Decoder, bytes: &[u8]) -> usize {
@@ -171,36 +171,24 @@ fn commands(criterion: &mut Criterion) {
 
 fn report() -> Result<(), Box<dyn Error>> {
     let mut section = Section::new("resp", "RESP parsing and encoding");
-    section.paragraph(format!(
-        "Nanoseconds per reply or command, compared with the redis and redis-protocol crates. \
-         Medians of {} criterion samples.",
-        estimates::samples("SET", "quorlock")?
-    ));
+    section.paragraph(
+        "Nanoseconds to parse a reply or encode a command, beside the redis and redis-protocol \
+         crates, measured by criterion.",
+    );
     let mut rows = Vec::new();
-    for Sample { name, replies, unknown_to, bytes } in samples() {
-        let nanos = |parser: &str| -> Result<f64, Box<dyn Error>> {
-            Ok(estimates::median_nanos(name, parser)? / replies as f64)
-        };
-        let ours = nanos("quorlock")?;
-        let rate = bytes.len() as f64 / replies as f64 / ours * 1e3;
-        let mut row = vec![name.to_string(), format!("{rate:.0}"), format!("{ours:.1}")];
-        for parser in &PARSERS[1..] {
-            row.push(if *parser == unknown_to {
+    for Sample { name, replies, unknown_to, .. } in samples() {
+        let mut row = vec![name.to_string()];
+        for parser in PARSERS {
+            row.push(if parser == unknown_to {
                 NO_FIGURE.into()
             } else {
-                let theirs = nanos(parser)?;
-                format!("{theirs:.1} ({:.1}x)", theirs / ours)
+                estimates::format_median(name, parser, replies)?
             });
         }
         rows.push(row);
     }
-    let columns = ["reply", "quorlock MB/s", PARSERS[0], PARSERS[1], PARSERS[2], PARSERS[3]];
-    section.table(&columns, &rows);
-    let (ours, theirs) =
-        (estimates::median_nanos("SET", "quorlock")?, estimates::median_nanos("SET", "redis")?);
-    section.table(
-        &["command", "quorlock", "redis"],
-        &[vec!["SET".into(), format!("{ours:.1}"), format!("{theirs:.1} ({:.1}x)", theirs / ours)]],
-    );
+    let encoding = |encoder| estimates::format_median("SET", encoder, 1);
+    rows.push(vec!["encoding `SET`".into(), encoding("quorlock")?, encoding("redis")?]);
+    section.table(&[&["message"][..], &PARSERS].concat(), &rows);
     section.finish()
 }

@@ -5,14 +5,11 @@ import redlock from "redlock";
 
 const Redlock = redlock.default ?? redlock;
 const TTL = 30_000;
-const HOLD = 5;
 const clients = process.argv[2].split(",").map((url) => new Redis(url));
 for (const client of clients) client.on("error", () => {});
 await Promise.all(clients.map((client) => client.ping()));
 const once = new Redlock(clients, { retryCount: 0 });
-// Its own delays, and no end.
-const patient = new Redlock(clients, { retryCount: -1 });
-for (const lock of [once, patient]) lock.on("error", () => {});
+once.on("error", () => {});
 
 const now = () => process.hrtime.bigint();
 
@@ -40,25 +37,11 @@ async function many(callers, millis) {
   return `ok ${pairs} ${now() - started} ${(user + system) * 1000}`;
 }
 
-async function turns(resource, millis) {
-  const end = Date.now() + Number(millis);
-  const holds = [];
-  while (Date.now() < end) {
-    const lock = await patient.acquire([resource], TTL);
-    const from = now();
-    await new Promise((resolve) => setTimeout(resolve, HOLD));
-    const to = now();
-    await lock.release();
-    holds.push(`${from} ${to}\n`);
-  }
-  return `${holds.join("")}ok`;
-}
-
 console.log("ready");
 for await (const line of createInterface({ input: process.stdin })) {
   const [verb, ...rest] = line.split(" ");
   try {
-    console.log(await { pair, many, turns }[verb](...rest));
+    console.log(await { pair, many }[verb](...rest));
   } catch (error) {
     console.log(`failed ${String(error).replaceAll("\n", " ")}`);
   }

@@ -8,7 +8,6 @@ import time
 from redis import Redis
 
 TTL = 30
-HOLD = 0.005
 
 
 class Pottery:
@@ -25,9 +24,9 @@ class Pottery:
             self.locks[resource] = Redlock(key=resource, masters=self.masters, auto_release_time=TTL)
         return self.locks[resource]
 
-    def acquire(self, resource, blocking=False):
+    def acquire(self, resource):
         lock = self.lock(resource)
-        if not lock.acquire(blocking=blocking):
+        if not lock.acquire(blocking=False):
             raise RuntimeError("not acquired")
         return lock.release
 
@@ -37,15 +36,12 @@ class RedlockPy:
         from redlock import Redlock
 
         self.once = Redlock(urls, retry_count=1, retry_delay=0.001)
-        # Its own delay, and no end.
-        self.patient = Redlock(urls, retry_count=1_000_000)
 
-    def acquire(self, resource, blocking=False):
-        manager = self.patient if blocking else self.once
-        lock = manager.lock(resource, TTL * 1000)
+    def acquire(self, resource):
+        lock = self.once.lock(resource, TTL * 1000)
         if not lock:
             raise RuntimeError("not acquired")
-        return lambda: manager.unlock(lock)
+        return lambda: self.once.unlock(lock)
 
 
 def pair(client, resource):
@@ -79,19 +75,6 @@ def many(client, callers, millis):
     return f"ok {sum(pairs)} {time.monotonic_ns() - started} {time.process_time_ns() - cpu}"
 
 
-def turns(client, resource, millis):
-    end = time.monotonic() + int(millis) / 1000
-    holds = []
-    while time.monotonic() < end:
-        release = client.acquire(resource, blocking=True)
-        start = time.monotonic_ns()
-        time.sleep(HOLD)
-        stop = time.monotonic_ns()
-        release()
-        holds.append(f"{start} {stop}\n")
-    return "".join(holds) + "ok"
-
-
 def main():
     kind, urls = sys.argv[1], sys.argv[2].split(",")
     client = {"pottery": Pottery, "redlock-py": RedlockPy}[kind](urls)
@@ -99,7 +82,7 @@ def main():
     for line in sys.stdin:
         verb, *rest = line.split()
         try:
-            answer = {"pair": pair, "many": many, "turns": turns}[verb](client, *rest)
+            answer = {"pair": pair, "many": many}[verb](client, *rest)
         except Exception as error:
             answer = f"failed {type(error).__name__}: {error}".replace("\n", " ")
         print(answer, flush=True)

@@ -1,29 +1,20 @@
-//! Compares quorlock with other lock libraries, using the same servers and workloads in interleaved
-//! rounds.
+//! Compares quorlock with other Redlock libraries, on the same servers and in alternating rounds.
 //!
-//! Run from the repository root:
-//!
-//! ```text
-//! cargo run --release --manifest-path benches/peers/Cargo.toml -- [PART]... [scale=N]
-//! ```
-//!
-//! A part is `latency`, `callers` or `hand-over`. `scale` is a percentage of the default duration,
-//! which is about five minutes.
+//! Run `scripts/bench.sh peers`. `--test` only checks that everything runs.
 //!
 //! Each library runs in its own process, which takes requests on stdin and times itself. That
 //! allows killing a library that hangs, measuring CPU per library, and including libraries in other
-//! languages. `scripts/peers.sh` installs those; missing ones are skipped and listed in the report.
+//! languages. `scripts/peers.sh` installs those, and missing ones get no row.
 
 mod callers;
 mod child;
 mod clients;
-mod hand_over;
 mod latency;
 mod peer;
 #[path = "../../support/mod.rs"]
 mod support;
 
-use support::{plot, report, samples, usage};
+use support::{report, samples, usage};
 
 pub type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -35,22 +26,13 @@ fn main() -> Result<()> {
         let urls: Vec<String> = urls.split(',').map(str::to_owned).collect();
         return child::serve(clients::connect(kind, &urls)?);
     }
-    let (mut parts, mut scale) = (Vec::new(), 100);
-    for arg in &args {
-        match arg.strip_prefix("scale=") {
-            Some(percent) => scale = percent.parse()?,
-            None => parts.push(arg.as_str()),
-        }
-    }
-    let runs = |part: &str| parts.is_empty() || parts.contains(&part);
-    if runs("latency") {
-        latency::measure(scale)?;
-    }
-    if runs("callers") {
-        callers::measure(scale)?;
-    }
-    if runs("hand-over") {
-        hand_over::measure(scale)?;
-    }
-    Ok(())
+    let mut section = report::Section::new("peers", "Redlock libraries");
+    section.paragraph(
+        "Each library runs in its own process and makes single attempts, otherwise with default \
+         settings. The libraries are rslock 0.10 on tokio, redlock-rs (the redlock crate, 2.0), \
+         node-redlock 5.0 beta on ioredis, Pottery 3.0 and redlock-py 1.0. quorlock uses a `Locker`.",
+    );
+    latency::measure(&mut section)?;
+    callers::measure(&mut section)?;
+    section.finish()
 }

@@ -14,8 +14,8 @@ use std::{
 use crate::{Result, usage::Pairs};
 
 /// A library under comparison, identified by how its process is started.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Kind {
+#[derive(Clone, Copy)]
+enum Kind {
     /// This executable, with the name of the client to run.
     Rust(&'static str),
     /// A Node.js script under `target/peers`.
@@ -23,23 +23,14 @@ pub enum Kind {
     Python(&'static str),
 }
 
-/// All libraries. `Locker` comes first, because the others are compared with it.
-pub const ALL: [(&str, Kind); 8] = [
-    ("quorlock Locker", Kind::Rust("quorlock")),
-    ("quorlock LocalLocker", Kind::Rust("quorlock-local")),
+const ALL: [(&str, Kind); 6] = [
+    ("quorlock", Kind::Rust("quorlock")),
     ("rslock", Kind::Rust("rslock")),
-    ("redis crate", Kind::Rust("hand")),
     ("redlock-rs", Kind::Rust("redlock-rs")),
     ("node-redlock", Kind::Node),
     ("Pottery", Kind::Python("pottery")),
     ("redlock-py", Kind::Python("redlock-py")),
 ];
-
-/// Returns `true` if the summary lists the client, which it does for other published libraries.
-pub fn is_in_summary(name: &str) -> bool {
-    let is_ours = |kind| matches!(kind, Kind::Rust("quorlock" | "quorlock-local" | "hand"));
-    ALL.iter().any(|entry| entry.0 == name && !is_ours(entry.1))
-}
 
 pub struct Peer {
     pub name: &'static str,
@@ -53,7 +44,9 @@ pub struct Peer {
 pub enum Failure {
     /// The child reported an error.
     Failed(String),
-    /// The child timed out, exited or sent a malformed response.
+    /// The child did not respond in time.
+    Hung,
+    /// The child exited or sent a malformed response.
     Gone(String),
 }
 
@@ -80,20 +73,24 @@ impl Kind {
         Ok(command)
     }
 
-    /// Returns the reason why this library cannot be measured on this machine, if there is one.
-    pub fn missing(self) -> Option<&'static str> {
-        let needed = match self {
-            Self::Rust(_) => return None,
-            Self::Node => "target/peers/node/node_modules/redlock",
-            Self::Python(_) => "target/peers/python/bin/python",
-        };
-        (!Path::new(needed).exists()).then_some("not installed by scripts/peers.sh")
+    fn is_installed(self) -> bool {
+        match self {
+            Self::Rust(_) => true,
+            Self::Node => Path::new("target/peers/node/node_modules/redlock").exists(),
+            Self::Python(_) => Path::new("target/peers/python/bin/python").exists(),
+        }
     }
 }
 
 impl Peer {
+    /// Starts every library that is installed.
+    pub fn start_all(urls: &[String]) -> Result<Vec<Self>> {
+        let installed = ALL.into_iter().filter(|(_, kind)| kind.is_installed());
+        installed.map(|(name, kind)| Self::start(name, kind, urls)).collect()
+    }
+
     /// Starts the child process, waits for it to connect, and warms it up.
-    pub fn start(name: &'static str, kind: Kind, urls: &[String]) -> Result<Self> {
+    fn start(name: &'static str, kind: Kind, urls: &[String]) -> Result<Self> {
         let mut child = kind.command()?.arg(urls.join(",")).spawn()?;
         let stdin = child.stdin.take().ok_or("no stdin")?;
         let stdout = BufReader::new(child.stdout.take().ok_or("no stdout")?);
@@ -148,26 +145,6 @@ impl Peer {
         }
     }
 
-    /// Makes the child compete for `resource` for `time`. Collect the result with [`Self::holds`].
-    pub fn take_turns(&mut self, resource: &str, time: Duration) {
-        self.send(&format!("turns {resource} {}", time.as_millis()));
-    }
-
-    /// Returns the start and end of each hold, in nanoseconds of the monotonic clock.
-    pub fn holds(&mut self, timeout: Duration) -> std::result::Result<Vec<(u64, u64)>, Failure> {
-        let mut holds = Vec::new();
-        loop {
-            let line = self.line(timeout)?;
-            if line == "ok" {
-                return Ok(holds);
-            }
-            match numbers(&format!("ok {line}")).as_deref() {
-                Ok([from, to]) => holds.push((*from, *to)),
-                _ => return Err(Failure::Failed(line)),
-            }
-        }
-    }
-
     fn send(&mut self, line: &str) {
         // If the child has exited, reading its response reports that.
         let _ = writeln!(self.stdin, "{line}");
@@ -175,9 +152,7 @@ impl Peer {
 
     fn line(&self, timeout: Duration) -> std::result::Result<String, Failure> {
         self.lines.recv_timeout(timeout).map_err(|error| match error {
-            RecvTimeoutError::Timeout => {
-                Failure::Gone(format!("no reply in {} s", timeout.as_secs()))
-            }
+            RecvTimeoutError::Timeout => Failure::Hung,
             RecvTimeoutError::Disconnected => Failure::Gone("process exited".into()),
         })
     }
@@ -205,6 +180,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Failed(reason) | Self::Gone(reason) => f.write_str(reason),
+            Self::Hung => f.write_str("no response in time"),
         }
     }
 }

@@ -1,7 +1,5 @@
 //! A common interface for the Rust lock libraries under comparison.
 
-mod hand;
-mod local;
 mod redlock_rs;
 mod rslock_rs;
 mod shared;
@@ -20,12 +18,9 @@ pub trait Client {
     /// Makes one attempt to acquire the lock.
     fn try_acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>>;
 
-    /// Acquires the lock, waiting with the library's own retry strategy.
-    fn acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>>;
-
     /// Runs `callers` concurrent callers for `time`, each on its own resource, and returns the
-    /// number of acquire/release pairs. Returns `None` if the library supports only one caller.
-    fn many(&self, callers: usize, time: Duration) -> Option<Result<u64>>;
+    /// number of acquire/release pairs.
+    fn many(&self, callers: usize, time: Duration) -> Result<u64>;
 }
 
 /// Returns the resource name for one of many callers. It includes the PID, so that keys left by one
@@ -36,11 +31,9 @@ fn many(caller: usize) -> String {
 
 pub fn connect(kind: &str, urls: &[String]) -> Result<Box<dyn Client>> {
     Ok(match kind {
-        "quorlock-local" => Box::new(local::Local::connect(urls)?),
         "quorlock" => Box::new(shared::Shared::connect(urls)?),
         "rslock" => Box::new(rslock_rs::Rslock::connect(urls)?),
         "redlock-rs" => Box::new(redlock_rs::Redlock::connect(urls)),
-        "hand" => Box::new(hand::Hand::connect(urls)?),
         _ => return Err(format!("what is {kind}?").into()),
     })
 }

@@ -13,15 +13,13 @@ use crate::Result;
 
 pub struct Redlock {
     once: RedLock,
-    retrying: RedLock,
 }
 
 impl Redlock {
     pub fn connect(urls: &[String]) -> Self {
-        let new = || RedLock::new(urls.iter().map(String::as_str).collect::<Vec<_>>());
-        let mut once = new();
+        let mut once = RedLock::new(urls.iter().map(String::as_str).collect::<Vec<_>>());
         once.set_retry(1, 0);
-        Self { once, retrying: new() }
+        Self { once }
     }
 }
 
@@ -35,15 +33,7 @@ impl Client for Redlock {
         }))
     }
 
-    fn acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>> {
-        let guard = self.retrying.acquire(resource.as_bytes(), TTL.as_millis() as usize)?;
-        Ok(Box::new(move || {
-            drop(guard);
-            Ok(())
-        }))
-    }
-
-    fn many(&self, callers: usize, time: Duration) -> Option<Result<u64>> {
+    fn many(&self, callers: usize, time: Duration) -> Result<u64> {
         let end = Instant::now() + time;
         let work = |caller: usize| {
             let (resource, mut pairs) = (many(caller), 0);
@@ -54,7 +44,7 @@ impl Client for Redlock {
             }
             Ok::<u64, String>(pairs)
         };
-        Some(thread::scope(|scope| {
+        thread::scope(|scope| {
             let work = &work;
             let threads: Vec<_> =
                 (0..callers).map(|caller| scope.spawn(move || work(caller))).collect();
@@ -62,6 +52,6 @@ impl Client for Redlock {
                 Ok(sum + thread.join().map_err(|_| "a caller panicked")??)
             };
             threads.into_iter().try_fold(0, sum)
-        }))
+        })
     }
 }

@@ -11,7 +11,6 @@ use crate::Result;
 
 pub struct Rslock {
     once: LockManager,
-    retrying: LockManager,
     runtime: Runtime,
 }
 
@@ -20,32 +19,21 @@ impl Rslock {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
         let mut once = LockManager::new(urls.to_vec());
         once.set_retry(1, Duration::ZERO);
-        let mut retrying = LockManager::new(urls.to_vec());
-        // The library's default delay, with unlimited retries.
-        retrying.set_retry(u32::MAX, Duration::from_millis(200));
-        Ok(Self { once, retrying, runtime })
-    }
-
-    fn lock<'a>(&'a self, manager: &'a LockManager, resource: &str) -> Result<Release<'a>> {
-        let lock = self.runtime.block_on(manager.lock(resource.as_bytes(), TTL));
-        let lock = lock.map_err(|error| format!("{error:?}"))?;
-        Ok(Box::new(move || {
-            self.runtime.block_on(manager.unlock(&lock));
-            Ok(())
-        }))
+        Ok(Self { once, runtime })
     }
 }
 
 impl Client for Rslock {
     fn try_acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>> {
-        self.lock(&self.once, resource)
+        let lock = self.runtime.block_on(self.once.lock(resource.as_bytes(), TTL));
+        let lock = lock.map_err(|error| format!("{error:?}"))?;
+        Ok(Box::new(move || {
+            self.runtime.block_on(self.once.unlock(&lock));
+            Ok(())
+        }))
     }
 
-    fn acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>> {
-        self.lock(&self.retrying, resource)
-    }
-
-    fn many(&self, callers: usize, time: Duration) -> Option<Result<u64>> {
+    fn many(&self, callers: usize, time: Duration) -> Result<u64> {
         let end = Instant::now() + time;
         let task = |caller: usize| {
             let manager = self.once.clone();
@@ -61,6 +49,6 @@ impl Client for Rslock {
         };
         let tasks: Vec<_> = (0..callers).map(task).collect();
         let sum = |sum: u64, task| -> Result<u64> { Ok(sum + self.runtime.block_on(task)??) };
-        Some(tasks.into_iter().try_fold(0, sum))
+        tasks.into_iter().try_fold(0, sum)
     }
 }

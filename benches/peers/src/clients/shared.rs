@@ -26,12 +26,7 @@ impl Client for Shared {
         Ok(Box::new(|| Ok(guard.release()?)))
     }
 
-    fn acquire<'a>(&'a self, resource: &str) -> Result<Release<'a>> {
-        let guard = self.locker.lock(resource).ttl(TTL).timeout(TTL).acquire()?;
-        Ok(Box::new(|| Ok(guard.release()?)))
-    }
-
-    fn many(&self, callers: usize, time: Duration) -> Option<Result<u64>> {
+    fn many(&self, callers: usize, time: Duration) -> Result<u64> {
         let end = Instant::now() + time;
         let task = |caller: usize| {
             let locker = self.locker.clone();
@@ -48,6 +43,6 @@ impl Client for Shared {
         };
         let tasks: Vec<_> = (0..callers).map(task).collect();
         let sum = |sum: u64, task| -> Result<u64> { Ok(sum + self.runtime.block_on(task)??) };
-        Some(tasks.into_iter().try_fold(0, sum))
+        tasks.into_iter().try_fold(0, sum)
     }
 }

@@ -1,20 +1,22 @@
 //! The locks under comparison, and the servers that each needs.
 
-use std::net::SocketAddr;
+use std::time::Duration;
 
-use quorlock::{Fencing, testing::Servers};
+use quorlock::{Fencing, Locker, testing::Servers};
 
 use crate::{
     Result,
-    load::Load,
+    cell::Cell,
     locks::{Baton, Etcd, Lock, Postgres, Quorlock, Rslock},
-    network::{NODES, Network, Topology},
+    network::{NODES, Network},
 };
 
 /// The variable with PostgreSQL's connection string.
 const POSTGRES: &str = "QUORLOCK_BENCH_POSTGRES";
 /// The variable with etcd's client address.
 const ETCD: &str = "QUORLOCK_BENCH_ETCD";
+/// The idle time of the lease cache.
+pub const IDLE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub enum Contender {
@@ -22,7 +24,13 @@ pub enum Contender {
     Postgres,
     Etcd,
     Rslock,
-    Quorlock { confirmed: bool, stopped: bool },
+    /// quorlock with default settings. The following variants each change one thing.
+    Plain,
+    Fenced,
+    Confirmed,
+    /// Two of the five nodes are stopped.
+    Stopped,
+    Cached,
 }
 
 /// A contender's connected workers, with its network and its Redis nodes, if it has any.
@@ -35,28 +43,18 @@ pub struct Deployment {
 }
 
 impl Contender {
-    pub const PLAIN: Self = Self::Quorlock { confirmed: false, stopped: false };
-    pub const CONFIRMED: Self = Self::Quorlock { confirmed: true, stopped: false };
-
     /// All contenders, with their names on the command line.
-    pub const ALL: [(&str, Self); 8] = [
+    pub const ALL: [(&str, Self); 9] = [
         ("ideal", Self::Ideal),
         ("postgres", Self::Postgres),
         ("etcd", Self::Etcd),
         ("rslock", Self::Rslock),
-        ("quorlock", Self::PLAIN),
-        ("confirmed", Self::CONFIRMED),
-        ("stopped", Self::PLAIN.with_stopped_nodes()),
-        ("confirmed-stopped", Self::CONFIRMED.with_stopped_nodes()),
+        ("quorlock", Self::Plain),
+        ("fenced", Self::Fenced),
+        ("confirmed", Self::Confirmed),
+        ("stopped", Self::Stopped),
+        ("cached", Self::Cached),
     ];
-
-    /// Returns the variant of a quorlock contender that has two of its five nodes stopped.
-    pub const fn with_stopped_nodes(self) -> Self {
-        match self {
-            Self::Quorlock { confirmed, .. } => Self::Quorlock { confirmed, stopped: true },
-            other => other,
-        }
-    }
 
     pub fn title(self) -> &'static str {
         match self {
@@ -64,10 +62,11 @@ impl Contender {
             Self::Postgres => "PostgreSQL",
             Self::Etcd => "etcd",
             Self::Rslock => "rslock",
-            Self::Quorlock { confirmed: false, stopped: false } => "quorlock",
-            Self::Quorlock { confirmed: true, stopped: false } => "quorlock, Confirmed",
-            Self::Quorlock { confirmed: false, stopped: true } => "quorlock, 2 stopped",
-            Self::Quorlock { confirmed: true, stopped: true } => "quorlock, Confirmed, 2 stopped",
+            Self::Plain => "quorlock",
+            Self::Fenced => "quorlock, fenced",
+            Self::Confirmed => "quorlock, `Confirmed`",
+            Self::Stopped => "quorlock, 2 stopped",
+            Self::Cached => "quorlock, cached",
         }
     }
 
@@ -80,28 +79,28 @@ impl Contender {
         }
     }
 
-    /// Starts new Redis nodes and a relay, and connects the clients of `load`.
-    pub fn deploy(self, load: Load, topology: Topology) -> Result<Deployment> {
+    /// Starts new Redis nodes and a relay, and connects the clients of `cell`.
+    pub fn deploy(self, cell: &Cell) -> Result<Deployment> {
         let servers = Servers::start(match self {
             Self::Postgres | Self::Etcd => 0,
             Self::Ideal => 1,
-            Self::Rslock | Self::Quorlock { .. } => NODES,
+            _ => NODES,
         })?;
         let network = match self {
-            Self::Postgres => Network::to_server(Postgres::address(&std::env::var(POSTGRES)?)?)?,
-            Self::Etcd => Network::to_server(std::env::var(ETCD)?.parse::<SocketAddr>()?)?,
-            Self::Ideal => Network::to_nodes(&servers, Topology::Uniform)?,
-            Self::Rslock | Self::Quorlock { .. } => Network::to_nodes(&servers, topology)?,
+            Self::Postgres => {
+                Network::to_server(Postgres::address(&std::env::var(POSTGRES)?)?, cell.topology)?
+            }
+            Self::Etcd => Network::to_server(std::env::var(ETCD)?.parse()?, cell.topology)?,
+            _ => Network::to_nodes(&servers, cell.topology)?,
         };
         let mut workers = Vec::new();
-        for client in 0..load.clients() {
-            workers.extend(self.connect(client, load.workers(), &network)?);
+        for client in 0..cell.clients {
+            workers.extend(self.connect(client, cell.workers, &network)?);
         }
         let mut running_nodes = servers.len();
         match self {
-            Self::Ideal => Baton::create(&servers[0], load.keys())?,
-            Self::Quorlock { stopped: true, .. } => {
-                // One node keeps running in each zone.
+            Self::Ideal => Baton::create(&servers[0], cell.keys)?,
+            Self::Stopped => {
                 running_nodes -= 2;
                 servers[running_nodes..].iter().try_for_each(|server| server.pause())?;
             }
@@ -126,8 +125,15 @@ impl Contender {
             }
             Self::Etcd => repeat(workers, || Etcd::connect(address)),
             Self::Rslock => repeat(workers, || Rslock::connect(urls.clone())),
-            Self::Quorlock { confirmed, .. } => {
-                let shared = Quorlock::connect(urls, confirmed.then_some(Fencing::Confirmed))?;
+            Self::Plain | Self::Fenced | Self::Confirmed | Self::Stopped | Self::Cached => {
+                let idle = if self == Self::Cached { IDLE } else { Duration::ZERO };
+                let locker = Locker::builder().nodes(urls).lease_cache(idle).connect()?;
+                let fencing = match self {
+                    Self::Fenced => Fencing::OneRoundTrip,
+                    Self::Confirmed => Fencing::Confirmed,
+                    _ => Fencing::Off,
+                };
+                let shared = Quorlock { locker, fencing };
                 repeat(workers, || Ok(shared.clone()))
             }
         }

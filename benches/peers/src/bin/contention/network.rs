@@ -15,7 +15,7 @@ use crate::{
 
 /// The number of nodes of a Redlock contender.
 pub const NODES: usize = 5;
-/// The round trip between zones, and to a single server.
+/// The round trip between zones.
 pub const FAR: Duration = Duration::from_millis(2);
 /// The round trip within a zone.
 pub const NEAR: Duration = Duration::from_micros(400);
@@ -23,15 +23,16 @@ pub const ZONES: usize = 3;
 
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub enum Topology {
-    /// Clients and nodes are assigned to the zones in rotation.
+    /// Clients and servers are assigned to the zones in rotation.
     Zones,
-    /// Every client is [`FAR`] from every node.
+    /// Every client is [`FAR`] from every server.
     Uniform,
 }
 
 impl Topology {
-    /// All topologies, with their names on the command line.
-    pub const ALL: [(&str, Self); 2] = [("zones", Self::Zones), ("uniform", Self::Uniform)];
+    fn round_trip(self, zone: usize, server: usize, far: Duration) -> Duration {
+        if self == Self::Zones && server % ZONES == zone { NEAR } else { far }
+    }
 }
 
 /// A relay with one route from each zone to each server.
@@ -45,29 +46,19 @@ impl Network {
     pub fn to_nodes(servers: &[Server], topology: Topology) -> Result<Self> {
         match topology {
             Topology::Zones => Self::to_zones(servers, FAR),
-            Topology::Uniform => Self::to_distant_nodes(servers, FAR),
+            Topology::Uniform => Self::start(&addresses(servers), true, |_, _| FAR),
         }
     }
 
-    /// Starts a network to Redis nodes in zones that are `round_trip` apart.
-    pub fn to_zones(servers: &[Server], round_trip: Duration) -> Result<Self> {
-        Self::start(
-            &addresses(servers),
-            true,
-            |zone, node| {
-                if node % ZONES == zone { NEAR } else { round_trip }
-            },
-        )
-    }
-
-    /// Starts a network in which every client is `round_trip` from every Redis node.
-    pub fn to_distant_nodes(servers: &[Server], round_trip: Duration) -> Result<Self> {
-        Self::start(&addresses(servers), true, |_, _| round_trip)
+    /// Starts a network to Redis nodes in zones that are `far` apart.
+    pub fn to_zones(servers: &[Server], far: Duration) -> Result<Self> {
+        let round_trip = |zone, node| Topology::Zones.round_trip(zone, node, far);
+        Self::start(&addresses(servers), true, round_trip)
     }
 
     /// Starts a network to a single server that does not use the Redis protocol.
-    pub fn to_server(server: SocketAddr) -> Result<Self> {
-        Self::start(&[server], false, |_, _| FAR)
+    pub fn to_server(server: SocketAddr, topology: Topology) -> Result<Self> {
+        Self::start(&[server], false, |zone, node| topology.round_trip(zone, node, FAR))
     }
 
     /// Starts the relay. `round_trip` takes the indices of a zone and of a server.
@@ -99,11 +90,6 @@ impl Network {
     pub fn commands_per_node(&self, nodes: usize) -> f64 {
         let routes = (0..ZONES * self.servers).filter(|route| route % self.servers < nodes);
         routes.map(|route| self.relay.commands(route)).sum::<u64>() as f64 / nodes.max(1) as f64
-    }
-
-    /// Stops forwarding for good, but keeps the connections open until the network is dropped.
-    pub fn freeze(&self) -> Result<()> {
-        Ok(self.relay.freeze()?)
     }
 
     /// Returns how late the relay forwarded each chunk since the previous call.

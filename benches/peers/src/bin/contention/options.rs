@@ -2,37 +2,38 @@
 
 use std::time::Duration;
 
-use crate::{Result, cell::Cell, contender::Contender, network::Topology};
+use crate::{Result, cell::Cell, contender::Contender};
 
 pub struct Options {
+    /// The selected cells, with their measured times.
     pub cells: Vec<Cell>,
+    /// The number of bursts per contender, which is zero if that cell is not selected.
+    pub bursts: usize,
     pub contenders: Vec<Contender>,
-    /// The measured time per cell and contender.
-    pub time: Duration,
-    pub topology: Topology,
 }
 
 impl Options {
     pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Self> {
-        let mut options = Self {
-            cells: Cell::ALL.map(|(_, cell)| cell).into(),
-            contenders: Contender::ALL.map(|(_, contender)| contender).into(),
-            time: Duration::from_secs(12),
-            topology: Topology::Zones,
-        };
+        let known = Cell::ALL.map(|cell| (cell.name, Some(cell)));
+        let known = [&known[..], &[("burst", None)]].concat();
+        let mut cells: Vec<_> = known.iter().map(|entry| entry.1).collect();
+        let mut contenders = Contender::ALL.map(|(_, contender)| contender).into();
+        let mut seconds = None;
         for argument in arguments {
             match argument.split_once('=') {
-                Some(("cells", names)) => options.cells = list(names, &Cell::ALL)?,
-                Some(("contenders", names)) => options.contenders = list(names, &Contender::ALL)?,
-                Some(("seconds", seconds)) => options.time = time(seconds)?,
-                Some(("topology", name)) => options.topology = named(name, &Topology::ALL)?,
+                Some(("cells", names)) => cells = list(names, &known)?,
+                Some(("contenders", names)) => contenders = list(names, &Contender::ALL)?,
+                Some(("seconds", text)) => seconds = Some(time(text)?),
                 _ => {
-                    let expected = "cells=, contenders=, seconds= or topology=";
+                    let expected = "cells=, contenders= or seconds=";
                     return Err(format!("unknown argument {argument}; expected {expected}").into());
                 }
             }
         }
-        Ok(options)
+        let runs = if seconds.is_some() { 1 } else { 3 };
+        let bursts = if cells.iter().any(Option::is_none) { runs } else { 0 };
+        let timed = |cell: Cell| Cell { time: seconds.unwrap_or(cell.time), ..cell };
+        Ok(Self { cells: cells.into_iter().flatten().map(timed).collect(), bursts, contenders })
     }
 }
 

@@ -11,9 +11,6 @@ use std::time::Duration;
 pub use self::{baton::Baton, etcd::Etcd, postgres::Postgres, quorlock::Quorlock, rslock::Rslock};
 use crate::Result;
 
-/// The name of the contended lock.
-pub const RESOURCE: &str = "contended";
-
 /// The wait after which an acquire fails, and with it the run.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -22,16 +19,11 @@ pub type Release<'a> = Box<dyn FnOnce() -> Result<()> + 'a>;
 
 /// One worker's access to the locks.
 pub trait Lock: Send {
-    /// Returns the key that this worker requests in place of the drawn `key`.
-    fn route(&self, key: usize, _random: &mut ::quorlock::testing::random::Random) -> usize {
-        key
-    }
-
     /// Blocks until the worker holds the lock with the index `key`.
     fn acquire(&mut self, key: usize) -> Result<Release<'_>>;
 }
 
 /// Returns the name in Redis of the lock with the index `key`.
 fn resource(key: usize) -> String {
-    format!("{RESOURCE}-{key}")
+    format!("contended-{key}")
 }

@@ -36,8 +36,7 @@ pub struct Relay {
     addresses: Vec<SocketAddr>,
     statistics: Arc<Statistics>,
     stop: Waker,
-    /// The thread returns its loop, so the sockets stay open until the thread is joined.
-    thread: Option<JoinHandle<EventLoop>>,
+    thread: Option<JoinHandle<()>>,
 }
 
 struct Statistics {
@@ -60,7 +59,6 @@ impl Relay {
                 eprintln!("the relay failed: {error}");
                 std::process::exit(1);
             }
-            event_loop
         });
         Ok(Self { addresses, statistics, stop, thread: Some(thread) })
     }
@@ -73,11 +71,6 @@ impl Relay {
     /// Returns the number of commands that clients have sent on `route`.
     pub fn commands(&self, route: usize) -> u64 {
         self.statistics.commands[route].load(Relaxed)
-    }
-
-    /// Stops forwarding for good, without closing a connection.
-    pub fn freeze(&self) -> io::Result<()> {
-        self.stop.wake()
     }
 
     /// Returns how late the relay forwarded each chunk since the previous call.
