@@ -50,17 +50,16 @@ matrix: setup-tests
 fuzz:
 	SECONDS_EACH=$(or $(SECONDS),60) TARGET="$(TARGET)" RECORD="$(RECORD)" scripts/fuzz.sh
 
-# Measures everything, beside a bare loop and beside other libraries, and writes BENCHMARKS.md. 45 minutes, on a
-# machine that has nothing else to do; `make bench MODE=quick` shows only that everything runs.
+# Runs every benchmark, and writes BENCHMARKS.md and the README's figures. It takes at most 22 minutes on an idle machine,
+# without building. `make bench MODE=quick` only shows that everything runs, and changes neither page.
 bench: setup
 	scripts/bench.sh $(MODE)
 
-# Measures the wait for a contended lock beside an ideal queue, PostgreSQL, etcd and rslock, and the other design targets, in about
-# twelve minutes. To run a part: CELLS=half,8,32,keys,crowd,burst,ties,frozen,cache,fencing,release CONTENDERS=ideal,quorlock SECONDS=4.
-# TOPOLOGY=uniform makes every round trip 2 ms.
+# Measures the wait for a contended lock beside an ideal queue, PostgreSQL, etcd and rslock, in about eight minutes.
+# To run a part: CELLS=half,32,keys,zones,random,sticky,burst CONTENDERS=ideal,quorlock SECONDS=9.
 bench-contention: setup
 	scripts/bench-contention.sh $(if $(CELLS),cells=$(CELLS)) $(if $(CONTENDERS),contenders=$(CONTENDERS)) \
-		$(if $(SECONDS),seconds=$(SECONDS)) $(if $(TOPOLOGY),topology=$(TOPOLOGY))
+		$(if $(SECONDS),seconds=$(SECONDS))
 
 # Checks every lock kind under load for collapse, recovery and cost beside the last release, in at most ten minutes.
 # ONLY=permits-10x50,zones selects rows by the words of their names, which `scripts/load.sh --list` prints.
@@ -69,7 +68,7 @@ load: setup
 
 # Whether every benchmark runs, each for a moment. Nothing is measured.
 bench-test: setup
-	cargo bench --benches -- --test
+	cargo bench --features tokio,tls-ring --benches -- --test
 
 # A million simulated schedules, or SCHEDULES=…; or SECONDS=…, a third of them simulated, the rest processes on real
 # servers. Then a hundred thousand timeouts and cancels on real servers, or TIMEOUTS=…, and two thousand commands.

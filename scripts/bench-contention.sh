@@ -1,25 +1,21 @@
 #!/usr/bin/env bash
 # Runs the contention benchmark, with PostgreSQL and etcd on loopback if they are among the contenders.
 #
-#   scripts/bench-contention.sh [cells=LIST] [contenders=LIST] [seconds=N] [topology=zones|uniform]
+#   scripts/bench-contention.sh [cells=LIST] [contenders=LIST] [seconds=N]
 #   scripts/bench-contention.sh build
 #
 # benches/peers/src/bin/contention/main.rs describes the arguments. The benchmark starts its own Redis nodes, because it
-# pauses some of them. If a server cannot be installed, its contender is skipped and the report lists it. So is the
-# `release` cell in a clone that lacks the release. `build` only builds, and QUORLOCK_BENCH_IS_BUILT=1 only runs.
+# pauses some of them. If a server cannot be installed, its contender is skipped and the report lists it.
+# `build` only builds, and QUORLOCK_BENCH_IS_BUILT=1 only runs.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 export QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server 2>/dev/null || true)}
-unset QUORLOCK_BENCH_POSTGRES QUORLOCK_BENCH_ETCD QUORLOCK_BENCH_RELEASE
+unset QUORLOCK_BENCH_POSTGRES QUORLOCK_BENCH_ETCD
 
-# The commit that the `release` cell compares the working tree with.
-release=50c4c6b6
 target=target/packages
 
-cells=release
 contenders=postgres,etcd
 for argument in "$@"; do
-    [[ $argument != cells=* ]] || cells=${argument#*=}
     [[ $argument != contenders=* ]] || contenders=${argument#*=}
 done
 
@@ -102,35 +98,8 @@ start_etcd() { # program
     export QUORLOCK_BENCH_ETCD=$address
 }
 
-build() { # package directory, cargo arguments...
-    cargo build --quiet --release --manifest-path "$1/Cargo.toml" --target-dir "$target" "${@:2}"
-}
-
-# Builds `uncontended` with the release from git history, as `uncontended-COMMIT`. Its package is a renamed copy of
-# benches/peers, so both programs have the same profile and dependencies, and these are compiled only once.
-build_release() {
-    local tree=$target/$release/source package=$target/$release/package
-    local rename="s/\"peers\"/\"uncontended-$release\"/"
-    if [ ! -d "$tree" ]; then
-        rm -rf "$tree.partial"
-        mkdir -p "$tree.partial"
-        git archive "$release" | tar -x -C "$tree.partial"
-        mv "$tree.partial" "$tree"
-    fi
-    mkdir -p "$package/src"
-    sed -e "$rename" -e 's|path = "\.\./\.\."|path = "../source"|' -e '/^\[\[bench\]\]/,$d' \
-        benches/peers/Cargo.toml >"$package/Cargo.toml"
-    sed "$rename" benches/peers/Cargo.lock >"$package/Cargo.lock"
-    cp -p benches/peers/src/bin/uncontended.rs "$package/src/main.rs"
-    build "$package"
-}
-
-if [[ ,$cells, =~ ,(cache|release), ]] && git cat-file -e "$release^{commit}" 2>/dev/null; then
-    export QUORLOCK_BENCH_RELEASE=$release
-fi
 if [ -z "${QUORLOCK_BENCH_IS_BUILT:-}" ]; then
-    build benches/peers --bin contention --bin uncontended
-    [ -z "${QUORLOCK_BENCH_RELEASE:-}" ] || build_release
+    cargo build --quiet --release --manifest-path benches/peers/Cargo.toml --target-dir "$target" --bin contention
 fi
 [ "$*" != build ] || exit 0
 

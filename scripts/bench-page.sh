@@ -1,127 +1,104 @@
 #!/usr/bin/env bash
-# Assembles BENCHMARKS.md from the results of the named benchmarks. `scripts/bench.sh page` calls it with all names.
+# Assembles BENCHMARKS.md and the README's figures from the sections that scripts/bench.sh has saved.
 #
-#   scripts/bench-page.sh NAME...
-#   scripts/bench-page.sh --replace NAME...
+#   scripts/bench-page.sh quick|full COMMIT NAME...
 #
-# `--replace` needs no full run. It replaces the named sections and their summary rows in the existing page.
-#
-# Each benchmark leaves these files in target/bench: NAME.md (its section), NAME.rows and NAME.plots (its part of the
-# summary), and NAME.commit (the commit and date of the run).
+# Writes nothing unless every section was measured on COMMIT. Fails after writing if a page exceeds its limits.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-results=target/bench
+export LC_ALL=C.UTF-8
+mode=$1 commit=$2
+shift 2
+results=target/bench/$mode
+pages=.
 
-# Prints the page with one benchmark's results in place of its earlier ones. Fails if the page has no such section.
-replaced() { # result
-    local heading
-    heading=$(head -n 1 "$1.md")
-    awk -v heading="$heading" -v result="$1" -v commit="$(cat "$1.commit")" '
-        BEGIN { link = tolower(substr(heading, 4)); gsub(/,/, "", link); gsub(/ /, "-", link); link = "](#" link ") |" }
-        /^## / { section = $0 }
-        section == "## Summary" && index($0, link) {
-            while ((getline line <(result ".rows")) > 0) print line
-            next
-        }
-        section == heading {
-            # The third line is the command of the section.
-            while ((getline line <(result ".md")) > 0) print line (++count == 3 ? " (commit " commit ")" : "")
-            next
-        }
-        { print }
-        END { exit !count }
-    ' BENCHMARKS.md
-}
+if [ "$mode" = quick ]; then
+    pages=$results
+    # A quick load check writes no section, so the published one stands in for it.
+    awk '/^## / { is_load = $0 == "## Load check" } is_load' BENCHMARKS.md >"$results/load.md"
+    echo "$commit" >"$results/load.commit"
+fi
 
-if [ "${1:-}" = --replace ]; then
-    for name in "${@:2}"; do
-        # A benchmark that failed or was skipped keeps its section.
-        [ -e "$results/$name.md" ] || continue
-        page=$(replaced "$results/$name") || { echo "BENCHMARKS.md has no section for $name; run make bench" >&2 && exit 1; }
-        printf '%s\n' "$page" >BENCHMARKS.md
-        echo "replaced the section of $name in BENCHMARKS.md" >&2
-    done
+sections=()
+missing=()
+for name in "$@"; do
+    sections+=("$results/$name.md")
+    [ -e "$results/$name.md" ] && grep -qsxF "$commit" "$results/$name.commit" || missing+=("$name")
+done
+if [ ${#missing[@]} != 0 ]; then
+    echo "no page was written; these have no result for $commit: ${missing[*]}" >&2
     exit
 fi
 
-if [ ! -e $results/full-run ]; then
-    echo "$results has no full run to assemble; run make bench" >&2
-    exit 1
-fi
+version() { # program
+    { "$1" --version 2>/dev/null || true; } | grep -m 1 -oE '[0-9]+(\.[0-9]+)+' || echo missing
+}
 
-measured=()
-missing=()
-for name in "$@"; do
-    if [ -e "$results/$name.md" ]; then measured+=("$results/$name"); else missing+=("$name"); fi
-done
-if [ ${#measured[@]} = 0 ]; then
-    echo "no benchmark produced a result" >&2
-    exit 1
-fi
-# The most common commit goes in the test setup. Sections from another one state theirs.
-commit=$(cat "${measured[@]/%/.commit}" | sort | uniq -c | sort -n | tail -n 1 | sed 's/^ *[0-9]* //')
-
-summary() {
+introduction() {
+    local processor memory server=${QUORLOCK_SERVER:-redis-server}
+    processor=$(sed -n '/^model name/ { s/^[^:]*: *//p; q }' /proc/cpuinfo)
+    memory=$(awk '/MemTotal/ { printf "%.0f GiB", $2 / 1048576 }' /proc/meminfo)
     cat <<TEXT
 # Benchmarks
 
 \`make bench\` generates this page. Each section starts with the command that repeats it.
 
-## Summary
-
-Each figure is another client's result divided by that of quorlock's \`Locker\`: for latency, more than 1x means that
-quorlock is faster, and less than 1x that the other client wins. "Failed" means that the client hung or returned errors. Clients and servers share $(nproc) cores
-([test setup](#test-setup)). The linked sections have the absolute figures and sample counts.
-
-| Measurement | Relative to quorlock |
-| --- | --- |
-$(cat "${measured[@]/%/.rows}")
-
-$(cat "${measured[@]/%/.plots}")
-
-TEXT
-}
-
-setup() {
-    local processor memory
-    processor=$(sed -n '/^model name/ { s/^[^:]*: *//p; q }' /proc/cpuinfo)
-    memory=$(awk '/MemTotal/ { printf "%.0f GiB", $2 / 1048576 }' /proc/meminfo)
-    cat <<TEXT
 ## Test setup
 
-| Item | Value |
-| --- | --- |
-| Machine | ${processor:-$(uname -m)}, $(nproc) cores, $memory |
-| System | $(uname -srm) |
-| Server | $("${QUORLOCK_SERVER:-redis-server}" --version | cut -d' ' -f1-3 | sed 's/server v=//'), without persistence |
-| Rust | $(rustc --version), release profile |
-| Commit | $commit |
+- **Machine:** ${processor:-$(uname -m)}, $(nproc) cores, $memory, $(uname -srm).
+- **Servers:** ${server##*/} $(version "$server") without persistence, PostgreSQL $(version "$(scripts/setup.sh postgres | cut -f2)"), etcd $(version "$(scripts/setup.sh etcd | cut -f2)").
+- **Library:** commit $commit, Rust $(version rustc), release profile, measured on $(date -u +%Y-%m-%d).
 
-Everything runs on this machine, so compare figures within a table, not between tables. Network delays are simulated.
-Real networks, several client machines, DNS lookups and other operating systems are not measured.
+Clients and servers share this machine, so compare figures within a table, not between tables. Network delays are simulated.
+Real networks and several client machines are not measured.
 
-- Benchmarks use five nodes over loopback TCP unless they state otherwise. \`scripts/bench.sh\` lists their features.
-- Latencies are medians unless labelled. A p99 column has the unit of the column before it.
-- Ratios in parentheses are to the first row unless stated otherwise. The rows of such a table are measured in
-  interleaved rounds, and a "repeat" row shows the noise.
+- Benchmarks use five nodes over loopback TCP unless they state otherwise. A distance is a round-trip time.
+- Times are medians unless labelled. A dash marks a figure that does not apply or has too few samples: 30 are required, and 1,000 for a p99.
 - The **baseline** is a minimal loop that writes pre-encoded commands to every node and reads until a quorum has replied.
-- A **pair** is one acquire and its release. A **handoff** is the time from the start of a release until the next
-  holder has the lock. Server CPU is per server.
+- A **pair** is one acquire and its release. **Fenced** means \`Fencing::OneRoundTrip\` unless a row names \`Confirmed\`.
 - A **stopped** node is paused with \`SIGSTOP\`. A node that is **down** refuses connections.
 
 TEXT
-    [ ${#missing[@]} = 0 ] || printf 'These benchmarks failed or were skipped: %s.\n\n' "${missing[*]}"
 }
 
-sections() {
-    local result own
-    for result in "${measured[@]}"; do
-        own=$(cat "$result.commit")
-        # The third line is the section's command.
-        if [ "$own" = "$commit" ]; then cat "$result.md"; else sed "3s/\$/ (commit $own)/" "$result.md"; fi
-    done
+# Prints some rows and columns of the table whose header starts with the title.
+excerpt() { # title, pattern for the rows' names, column numbers
+    awk -F'|' -v title="$1" -v rows="^($2|:?-+)\$" -v columns="$3" '
+        { name = $2; gsub(/^ +| +$/, "", name) }
+        name == title { is_inside = is_found = 1 }
+        !/^\|/ { is_inside = 0 }
+        is_inside && (name == title || name ~ rows) {
+            count = split(columns, column, " ")
+            for (i = 1; i <= count; i++) printf "|%s", $(column[i] + 1)
+            print "|"
+        }
+        END { print ""; exit !is_found }
+    ' "$pages/BENCHMARKS.md"
 }
 
-page=$(summary && setup && sections)
-printf '%s\n' "$page" >BENCHMARKS.md
-echo "wrote BENCHMARKS.md${missing[*]:+ without: ${missing[*]}}" >&2
+headlines() {
+    printf '\nClients and servers share %s cores. The median time to acquire a free lock on five nodes:\n\n' "$(nproc)"
+    excerpt 'acquire (ms)' 'quorlock|rslock|node-redlock|Pottery' '1 2 3 4'
+    printf '%s\n\n' "The same by lock type. Fenced locks use the recommended \`Fencing::OneRoundTrip\`:"
+    excerpt 'lock type' 'exclusive|fenced|read|semaphore.*' '1 5'
+    printf 'Sixteen clients share one lock, with every server 2 ms from every client:\n\n'
+    excerpt 'half load' 'PostgreSQL|rslock|quorlock|quorlock, fenced' '1 3 4'
+    printf 'A thousand clients ask at once on loopback. The ideal queue is a list on one Redis server:\n\n'
+    excerpt burst '.*' '1 3 4'
+}
+
+{ introduction && cat "${sections[@]}"; } | sed '${/^$/d}' >"$pages/BENCHMARKS.md"
+headlines >"$results/headlines"
+readme=$(sed -e '/^<!-- figures: /,/^<!-- end of figures/ { /^<!--/!d }' -e "/^<!-- figures: /r $results/headlines" README.md)
+printf '%s\n' "$readme" >"$pages/README.md"
+echo "wrote $pages/BENCHMARKS.md and $pages/README.md" >&2
+
+status=0
+at_most() { # what, count, limit
+    echo "$1: $2 (at most $3)" >&2
+    [ "$2" -le "$3" ] || status=1
+}
+at_most tables "$(grep -c '^| ---' "$pages/BENCHMARKS.md")" 20
+at_most words "$(wc -w <"$pages/BENCHMARKS.md")" 3500
+at_most 'words of README.md, speed.md and comparison.md' "$(cat "$pages/README.md" docs/{speed,comparison}.md | wc -w)" 1800
+exit $status
