@@ -31,7 +31,7 @@ if [ ${#missing[@]} != 0 ]; then
 fi
 
 version() { # program
-    { "$1" --version 2>/dev/null || true; } | grep -m 1 -oE '[0-9]+(\.[0-9]+)+' || echo missing
+    { "$1" --version 2>/dev/null || true; } | grep -oE '[0-9]+(\.[0-9]+)+' | sed -n 1p || echo missing
 }
 
 introduction() {
@@ -79,9 +79,9 @@ excerpt() { # title, pattern for the rows' names, column numbers
 headlines() {
     printf '\nClients and servers share %s cores. The median time to acquire a free lock on five nodes:\n\n' "$(nproc)"
     excerpt 'acquire (ms)' 'quorlock|rslock|node-redlock|Pottery' '1 2 3 4'
-    printf '%s\n\n' "The same by lock type. Fenced locks use the recommended \`Fencing::OneRoundTrip\`:"
+    printf '%s\n\n' "The same by lock type, on a \`LocalLocker\`. Fenced locks use the recommended \`Fencing::OneRoundTrip\`:"
     excerpt 'lock type' 'exclusive|fenced|read|semaphore.*' '1 5'
-    printf 'Sixteen clients share one lock, with every server 2 ms from every client:\n\n'
+    printf 'Sixteen clients share one lock at half load, with every server 2 ms from every client:\n\n'
     excerpt 'half load' 'PostgreSQL|rslock|quorlock|quorlock, fenced' '1 3 4'
     printf 'A thousand clients ask at once on loopback. The ideal queue is a list on one Redis server:\n\n'
     excerpt burst '.*' '1 3 4'
