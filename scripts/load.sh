@@ -59,7 +59,7 @@ MANIFEST
 
 if [ -z "${QUORLOCK_BENCH_IS_BUILT:-}" ]; then
     extract_release
-    build current "$PWD" main.rs "$(grep -E '^(plotters|serde_json = ")' Cargo.toml)" \
+    build current "$PWD" main.rs "$(grep '^serde_json = "' Cargo.toml)" \
         "test-support.path = \"$PWD/tests/support\""
     build "$release" "$work/$release/source" generator/mod.rs
 fi

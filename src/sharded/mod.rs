@@ -61,7 +61,7 @@ use crate::{
 ///
 /// - **Server CPU.** Each acquire and release pair costs every server in the group one `SET` and
 ///   one release command, and a server runs commands on one core. A group therefore handles at most
-///   1 / (server CPU time per pair) pairs per second, which `cargo bench --bench scale` measures.
+///   1 / (server CPU time per pair) pairs per second, which `make bench` measures.
 ///   Adding nodes to a group improves fault tolerance but not throughput.
 /// - **Client CPU.** Each process runs one thread per group and spends about 20 ns per lock on
 ///   choosing the group. A group's thread uses about as much CPU per pair as one server, in

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorlock::internal::{engine::Settings, kind::LockKind, names, request::Spec};
-use test_support::world::{TTL, World, ms, secs, watched};
+use test_support::world::{TTL, World, ms, queue_call, secs, watched};
 
 const SLOTS: usize = 16;
 
@@ -40,6 +40,39 @@ fn requests_that_meet_taken_slots_spread_over_the_free_ones() {
         world.events.clear();
     }
     assert_eq!(later_choices, (8..SLOTS).collect());
+}
+
+/// The waiter first joins only the last slot's queue, where nothing happens.
+#[test]
+fn relayed_waiter_gets_a_slot_that_expires() {
+    let (mut world, names) = (World::new(3), slot_names());
+    occupy(&mut world, 0..SLOTS);
+    let expiring = (b"theirs".to_vec(), world.now.after(secs(1)));
+    world
+        .nodes
+        .iter_mut()
+        .for_each(|node| drop(node.keys.insert("lock:3".into(), expiring.clone())));
+    world.acquire(Spec { deadline: Some(world.now.after(secs(60))), ..any_of(&names) });
+    world.live(ms(100));
+    let calls = world.take_logs().remove(0).iter().filter_map(queue_call).collect::<Vec<_>>();
+    assert_eq!(calls.iter().filter(|call| call.waiter().is_some()).count(), 1, "{calls:?}");
+    world.live(ms(910));
+    assert_eq!(world.granted().slot, Some(3));
+}
+
+#[test]
+fn new_waiter_does_not_try_the_slots_that_are_reserved_for_others() {
+    let (mut world, names) = (World::new(3), slot_names());
+    let until = world.now.after(ms(300));
+    let reserved = format!("shared:1\nw {} 1 {:040}", until.as_nanos() / 1_000_000, 0).into_bytes();
+    for key in (0..SLOTS).map(|slot| format!("lock:{slot}").into_bytes()) {
+        let value = (reserved.clone(), until);
+        world.nodes.iter_mut().for_each(|node| drop(node.keys.insert(key.clone(), value.clone())));
+    }
+    world.acquire(Spec { deadline: Some(world.now.after(secs(60))), ..any_of(&names) });
+    world.live(ms(1));
+    let tries = world.take_logs().remove(0).iter().filter(|it| it.sets_the_key()).count();
+    assert!((2..=3).contains(&tries), "{tries}");
 }
 
 #[test]
