@@ -71,7 +71,7 @@ fn new_waiter_does_not_try_the_slots_that_are_reserved_for_others() {
     }
     world.acquire(Spec { deadline: Some(world.now.after(secs(60))), ..any_of(&names) });
     world.live(ms(1));
-    let tries = world.take_logs().remove(0).iter().filter(|it| it.sets_the_key()).count();
+    let tries = world.take_logs().remove(0).iter().filter(|it| it[0] == b"SET").count();
     assert!((2..=3).contains(&tries), "{tries}");
 }
 
