@@ -198,7 +198,10 @@ fn waiters_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build;
 fn waiters_for_two_slots_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build; 2]) {
     let mut clients = [0, 1, 0, 1, 0].map(|version| Client::start(builds[version], deployment));
     let mut other = Probe::start(builds[0], &deployment.urls);
-    for kinds in [["exclusive", "slot", "slot", "slot", "slot"], ["shared", "slot", "exclusive", "slot", "slot"]] {
+    for kinds in [
+        ["exclusive", "slot", "slot", "slot", "slot"],
+        ["shared", "slot", "exclusive", "slot", "slot"],
+    ] {
         repeat_if_stalled(|| {
             let resource = resource(true);
             other.acquire(&lock("exclusive", &resource.replace(":0", ":1")));
