@@ -26,7 +26,12 @@ impl Waiting<'_> {
         let best = survey
             .and_then(|it| it.outlooks(self.quorum, &waiter.pace).min_by_key(|it| it.1.rank()));
         self.stats.told += u64::from(is_chance);
-        waiter.enter(State::Attempting(if is_chance { Cause::Chance } else { Cause::Schedule }));
+        let cause = match &waiter.state {
+            _ if !is_chance => Cause::Schedule,
+            State::Queued(it) if !it.survey.is_any_open(self.quorum) => Cause::Guess,
+            _ => Cause::Chance,
+        };
+        waiter.enter(State::Attempting(cause));
         best.map(|(index, _)| index)
     }
 
@@ -57,13 +62,17 @@ impl Waiting<'_> {
         let cause =
             if let State::Attempting(cause) = waiter.state { cause } else { Cause::Schedule };
         let (pace, is_miss) = (&mut waiter.pace, cause != Cause::Schedule);
-        pace.misses = match now.since(pace.missed_at) < MISSES_FORGOTTEN {
-            true => pace.misses + u32::from(is_miss),
-            // This is the first failure for a while. If no node granted the attempt, the holder may
-            // have extended the lock, so that does not count as a lost race.
-            false => u32::from(is_miss && attempt.granted() > 0),
-        };
-        (pace.missed_at, pace.round_trip) = (now, attempt.elapsed);
+        // A wrong guess is no lost race, and must not delay the claim when the waiter's turn comes.
+        if cause != Cause::Guess || attempt.granted() > 0 {
+            pace.misses = match now.since(pace.missed_at) < MISSES_FORGOTTEN {
+                true => pace.misses + u32::from(is_miss),
+                // This is the first failure for a while. If no node granted the attempt, the holder
+                // may have extended the lock, so that does not count as a lost race.
+                false => u32::from(is_miss && attempt.granted() > 0),
+            };
+            pace.missed_at = now;
+        }
+        pace.round_trip = attempt.elapsed;
         let entry = self.waiters.keys.open(request.kind(), request.key());
         entry.close_window();
         entry.limit_met = attempt.has_met_limit().then(|| Box::new(attempt.clone()));

@@ -43,8 +43,7 @@ impl Waiting<'_> {
             Some((due, delay)) if due <= now => timers.advance(Timer::Chance, now.after(delay)),
             later => timers.set(Timer::Chance, later.map(|(due, delay)| due.after(delay))),
         }
-        let is_called =
-            !is_polling && survey.outlooks(self.quorum, pace).any(|(_, key)| key.is_open);
+        let is_called = !is_polling && survey.is_any_open(self.quorum);
         let has_some = is_called && !outlook.is_open;
         timers.set(Timer::Renew, has_some.then(|| survey.sent_at.after(CALL / 3)));
         timers.set(Timer::Watch, survey.views().filter_map(View::watch_at).min());

@@ -130,6 +130,11 @@ impl Survey {
         taken.map_or(current, |offset| self.keys.start + offset)
     }
 
+    /// Returns `true` if a quorum of nodes would grant one of the checked keys.
+    pub(super) fn is_any_open(&self, quorum: Quorum) -> bool {
+        self.outlooks(quorum, &Pace::default()).any(|(_, key)| key.is_open)
+    }
+
     /// Iterates over the index and the outlook of each checked key.
     pub(super) fn outlooks(
         &self,

@@ -59,6 +59,9 @@ pub(super) enum Cause {
     Schedule,
     /// The nodes' reports suggested that the lock was free.
     Chance,
+    /// The request is first in the queues, and the key has changed or should have expired. The
+    /// holder may only have extended it.
+    Guess,
     /// A quorum has granted the offer.
     Offer,
 }

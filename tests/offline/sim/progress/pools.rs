@@ -14,6 +14,9 @@ use crate::sim::{fresh, number, random::Random};
 /// The time at which all slots are held and the first waiter arrives.
 const START: u64 = 100 * MS;
 
+/// A schedule in which the first waiters try the slots after each extension, before their turn.
+const HOLDERS_EXTEND: u64 = 1_798_682_663_575_702_521;
+
 /// Runs one schedule, and returns the number of locks that were granted.
 pub fn run(seed: u64, traced: bool) -> Result<u64, Violation> {
     let mut random = Random(seed);
@@ -82,7 +85,7 @@ fn assert_progress(seeds: impl Iterator<Item = u64>) {
 
 #[test]
 fn waiters_for_slots_make_progress() {
-    assert_progress(0..12);
+    assert_progress((0..12).chain([HOLDERS_EXTEND]));
 }
 
 #[test]
