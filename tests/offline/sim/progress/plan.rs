@@ -98,6 +98,21 @@ pub enum Fault {
     Patterns(usize),
 }
 
+impl Host {
+    /// Creates a long-lived process with a `Locker` that has default settings.
+    pub fn at(delays: Vec<u64>) -> Self {
+        Self {
+            delays,
+            has_channels: true,
+            is_adaptive: true,
+            is_short_lived: false,
+            is_local: false,
+            lease_cache: 0,
+            watches: false,
+        }
+    }
+}
+
 impl Plan {
     /// Returns the longest round trip between any process and any node.
     pub fn round_trip(&self) -> u64 {

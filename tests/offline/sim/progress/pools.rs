@@ -38,15 +38,7 @@ fn plan(random: &mut Random) -> Plan {
     // If no first holder releases early, only a waiter's own check finds an expired slot.
     let holds = random.pick(&[[MS, MS, 20 * MS, 3 * SECOND], [3 * SECOND; 4]]);
     for p in 0..slots + waiters as usize {
-        plan.processes.push(Host {
-            delays: (0..nodes).map(|_| random.between(MS / 10, reach)).collect(),
-            has_channels: true,
-            is_adaptive: true,
-            is_short_lived: false,
-            is_local: false,
-            lease_cache: 0,
-            watches: false,
-        });
+        plan.processes.push(Host::at((0..nodes).map(|_| random.between(MS / 10, reach)).collect()));
         let (lock, start, hold, stops) = match p.checked_sub(slots).map(|index| index as u64) {
             None => {
                 let hold = stop + random.pick(&holds);

@@ -21,14 +21,8 @@ const WRITE: u64 = 200 * MS;
 
 /// Returns a plan in which each caller takes `lock` twice. Each locker is near one node.
 fn plan(lock: Lock, places: u64) -> Plan {
-    let host = |p: usize| Host {
-        delays: (0..NODES).map(|n| if n == p % NODES { MS / 10 } else { MS }).collect(),
-        has_channels: true,
-        is_adaptive: true,
-        is_short_lived: false,
-        is_local: false,
-        lease_cache: 0,
-        watches: false,
+    let host = |p: usize| {
+        Host::at((0..NODES).map(|n| if n == p % NODES { MS / 10 } else { MS }).collect())
     };
     let caller = |c: u64| Habit {
         process: (c % LOCKERS) as usize,
@@ -99,7 +93,7 @@ fn slots_drain() {
 fn slots_drain_with_a_locker_for_each_caller() {
     let mut plan = plan(Lock::over(AnySlot, 0..16), 16);
     plan.callers.drain(..CALLERS as usize - 60);
-    plan.processes = vec![Host { delays: vec![MS / 10; NODES], ..plan.processes[0].clone() }; 61];
+    plan.processes = vec![Host::at(vec![MS / 10; NODES]); 61];
     for (process, caller) in plan.callers.iter_mut().enumerate() {
         let is_writer = caller.lock.kind != AnySlot;
         *caller = Habit { process, rounds: Some(if is_writer { 1 } else { 10 }), ..*caller };
