@@ -9,7 +9,7 @@ use super::{
     list::{List, millis},
     number,
     scripts::{Answer, Count, Counter, resume_from},
-    server::{RUN, Server},
+    server::Server,
     signed,
 };
 use crate::{
@@ -374,7 +374,8 @@ impl Call {
         let step = signed(self.holders());
         let mut count = 0;
         for name in &self.counters {
-            match server.counter(name).base(step, RUN, || resume_from(server.clock, self.start())) {
+            let resume = || resume_from(server.clock, self.start());
+            match server.counter(name).base(step, server.run, resume) {
                 Ok(base) => count = count.max(base + step),
                 Err(error) => return self.reply(error),
             }
@@ -391,11 +392,11 @@ impl Call {
         for name in &self.counters {
             match server.counter(name) {
                 Counter::WrongType => return self.reply(Answer::WrongType),
-                Counter::Hash { count: Count::Number(count), run: Some(RUN) } => {
-                    highest = highest.max(count);
+                Counter::Hash { run, .. } if run != Some(server.run) => {
+                    return self.reply(Answer::Gone);
                 }
-                Counter::Hash { run: Some(RUN), .. } => return self.reply(Answer::CounterError),
-                Counter::Hash { .. } => return self.reply(Answer::Gone),
+                Counter::Hash { count: Count::Number(count), .. } => highest = highest.max(count),
+                Counter::Hash { .. } => return self.reply(Answer::CounterError),
             }
         }
         for name in &self.counters {

@@ -199,8 +199,8 @@ impl Command {
             _ => false,
         };
         let (keys, counters) = keys.split_at(if is_fenced { keys.len() / 2 } else { keys.len() });
-        // The last argument of a fenced acquire or confirmation is the server's run ID, which never
-        // changes in the model.
+        // The last argument of a fenced acquire or confirmation is the server's run ID, which the
+        // model takes from `Server::run` instead.
         let has_run_id = is_fenced && !matches!(script, Script::Align | Script::Repair);
         let source = rest.get(2).filter(|_| script == Script::ExtendListed);
         let numbers = &rest[1..rest.len() - usize::from(has_run_id || source.is_some())];

@@ -24,6 +24,8 @@ pub struct Server {
     #[cfg(feature = "internals")]
     pub up: bool,
     pub run_id: String,
+    /// The run that scripts compare with a fencing counter's, and store in it.
+    pub run: u32,
     /// The value and expiry time of each lock key. Expired keys may remain in the map.
     pub keys: BTreeMap<Vec<u8>, (Vec<u8>, Time)>,
     /// The fencing counters by key.
@@ -56,6 +58,7 @@ impl Server {
             #[cfg(feature = "internals")]
             up: true,
             run_id: run_id.to_string(),
+            run: RUN,
             keys,
             counters,
             contention_markers,
@@ -84,7 +87,7 @@ impl Server {
 
     /// Sets a fencing counter and marks it as written by the current server process.
     pub fn set_counter(&mut self, counter: &[u8], count: i64) {
-        let count = Counter::Hash { count: Count::Number(count), run: Some(RUN) };
+        let count = Counter::Hash { count: Count::Number(count), run: Some(self.run) };
         self.counters.insert(counter.to_vec(), count);
     }
 
@@ -177,9 +180,10 @@ impl Server {
         let token = claim.token.as_slice();
         let answer = match command {
             Command::SetFenced { holders, start, .. } => {
-                slot.acquire_for(signed(*holders), token, RUN, || resume_from(self.clock, *start))
+                let resume = || resume_from(self.clock, *start);
+                slot.acquire_for(signed(*holders), token, self.run, resume)
             }
-            Command::Confirm { count, .. } => slot.confirm(token, RUN, signed(*count)),
+            Command::Confirm { count, .. } => slot.confirm(token, self.run, signed(*count)),
             Command::Extend { .. } => slot.extend(token),
             Command::Release { .. } => slot.release(token),
             Command::Repair { fence, .. } => {
@@ -253,7 +257,6 @@ impl Server {
     }
 }
 
-/// The run ID that the simulated server stores in its fencing counters. A real server's run ID
-/// changes on restart, but this one is constant. To model a restart, a test deletes the counters or
-/// changes the run ID that they store.
+/// The initial value of [`Server::run`]. To model a restart, a test changes that field, deletes the
+/// counters or changes the run that they store.
 pub const RUN: u32 = 1;

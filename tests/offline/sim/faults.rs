@@ -128,11 +128,13 @@ impl World {
     /// Does nothing while commands for that lock are in flight, because they could shorten the
     /// other keys.
     fn lose_key(&mut self) {
-        let slot = self.rng.below(u64::from(self.plan.resources)) as usize;
+        let key = self.rng.below(u64::from(self.plan.resources)) as u8;
         (0..self.plan.nodes).for_each(|n| self.expire(n));
-        let key =
-            |(n, node): (usize, &Node)| node.keys[slot].map(|key| (node.end_of(key), n, key.token));
-        let mut keys: Vec<_> = self.nodes.iter().enumerate().filter_map(key).collect();
+        let stored = |(n, node): (usize, &Node)| {
+            let holder = node.holder(self.now, key)?;
+            Some((node.end_of(holder.ends_ms), n, self.oracle.index_of(holder.token)?))
+        };
+        let mut keys: Vec<_> = self.nodes.iter().enumerate().filter_map(stored).collect();
         keys.sort_unstable();
         let is_spare = |(_, _, token): &&(At, usize, usize)| {
             let has = keys.iter().filter(|(_, _, other)| other == token);
@@ -146,22 +148,25 @@ impl World {
         let client = self.oracle.tokens[token].client;
         if !under_way && !self.clients[client].engine.is_sending() {
             self.tally.keys_lost += 1;
-            self.nodes[n].keys[slot] = None;
-            self.gone(n, token);
-            self.changed(n, slot as u8, None);
+            trace!(self, "n{n} loses t{token}");
+            self.nodes[n].server.write(name(key), None);
+            self.check_support(token);
+            self.changed(n, key, None);
         }
     }
 
     /// Deletes a key as an outside client would, on node `n` or on all nodes.
     fn delete(&mut self, n: usize) {
         let everywhere = self.rng.coin();
-        let key = self.rng.below(u64::from(self.plan.resources)) as usize;
+        let key = self.rng.below(u64::from(self.plan.resources)) as u8;
         for other in 0..self.plan.nodes {
             if everywhere || other == n {
-                if let Some(there) = self.nodes[other].keys[key].take() {
+                if let Some(holder) = self.nodes[other].holder(self.now, key) {
                     self.tally.deletions += 1;
-                    self.oracle.tokens[there.token].deleted = true;
-                    self.changed(other, key as u8, None);
+                    let t = self.oracle.find(holder.token);
+                    self.oracle.tokens[t].deleted = true;
+                    self.nodes[other].server.write(name(key), None);
+                    self.changed(other, key, None);
                 }
             }
         }

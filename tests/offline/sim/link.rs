@@ -81,8 +81,11 @@ pub struct Sent {
     pub token: usize,
     /// The nodes whose grants the client had read when it wrote the command, as a bit set.
     pub known: u8,
-    /// The index in [`World::calls`](crate::sim::world::World::calls), if the command is stored there.
+    /// The index in [`World::calls`](crate::sim::world::World::calls), unless the command is one of
+    /// [`Command::of_setup`].
     pub call: Option<usize>,
+    /// The server process that the command's run ID names, if it has one.
+    pub process: Option<u32>,
     /// The number of commands in the same batch, which is 1 without a batch.
     pub batch_len: usize,
 }

@@ -5,9 +5,9 @@ use quorlock::internal::time::Time;
 use crate::sim::{
     clock::{At, MS},
     link::{Link, Sent},
-    model::scripts::Counter,
+    model::command::{Command as Parsed, RawCommand},
     schedule::Mode,
-    wire::{Command, parse, split},
+    wire::{Command, process_of},
     world::{Event, World, trace},
 };
 
@@ -84,16 +84,9 @@ impl World {
     fn read_frames(&mut self, l: usize) {
         let frame = std::mem::take(&mut self.links[l].frame);
         let Link { client: c, written, .. } = self.links[l];
-        let start = written - frame.len() as u64;
-        let mut done = 0;
-        while let Some((len, members)) = split(&frame[done..]) {
-            let bytes = &frame[done..done + len];
-            done += len;
-            let end = start + done as u64;
-            if members.is_empty() {
-                self.queue_command(l, bytes, end, 1);
-            }
-            members.iter().for_each(|member| self.queue_command(l, member, end, members.len()));
+        let mut rest = &frame[..];
+        while let Some(words) = RawCommand::next(&mut rest) {
+            self.queue_command(l, &words, written - rest.len() as u64);
             let local = self.clients[c].clock.local(self.now);
             // `AUTH`, a role check and a permission test have the same timeout as a handshake.
             let (connecting, answering) = (self.plan.connect_timeout, self.plan.node_timeout);
@@ -107,21 +100,33 @@ impl World {
             let patience = if is_setup { connecting } else { connecting.max(answering) };
             self.links[l].asked.push_back(local + patience.as_nanos() as u64);
         }
-        let link = &mut self.links[l];
+        let (link, done) = (&mut self.links[l], frame.len() - rest.len());
         link.frame = frame;
         link.frame.drain(..done);
     }
 
-    fn queue_command(&mut self, l: usize, bytes: &[u8], end: u64, batch_len: usize) {
-        let command = parse(bytes);
-        let token = self.asked(l, command, end);
-        let known = self.oracle.known(token);
-        let is_modelled = matches!(command, Command::Align { .. } | Command::Queue { .. });
-        let call = (is_modelled || self.plan.company && command.is_about_a_key()).then(|| {
-            self.calls.push(bytes.to_vec());
-            self.calls.len() - 1
-        });
-        self.links[l].queue.push_back(Sent { end, command, token, known, call, batch_len });
+    /// Queues a command that ends at `end` in the stream, or the members of a batch.
+    fn queue_command(&mut self, l: usize, words: &[&[u8]], end: u64) {
+        let process = process_of(words);
+        let queue = |world: &mut Self, command, call, batch_len| {
+            let token = world.asked(l, command, end);
+            let known = world.oracle.known(token);
+            let sent = Sent { end, command, token, known, call, process, batch_len };
+            world.links[l].queue.push_back(sent);
+        };
+        if let Some(command) = Command::of_setup(words) {
+            return queue(self, command, None, 1);
+        }
+        let first = self.calls.len();
+        match Parsed::parse(words) {
+            Parsed::Batch(members) => self.calls.extend(members.into_iter().map(Into::into)),
+            parsed => self.calls.push(parsed.into()),
+        }
+        let calls = first..self.calls.len();
+        for call in calls.clone() {
+            let command = Command::of(&self.calls[call], words);
+            queue(self, command, Some(call), calls.len());
+        }
     }
 
     fn send_up(&mut self, l: usize, to: u64) {
@@ -279,20 +284,13 @@ impl World {
         self.nodes[n].started = Some(self.now);
         self.nodes[n].restart();
         self.expire(n);
-        if self.plan.company {
-            return self.restart_in_company(n);
-        }
         if !std::mem::take(&mut self.nodes[n].forgets) {
             return;
         }
-        self.nodes[n].counters.fill(Counter::NONE);
+        let is_empty = self.nodes[n].holders(self.now).is_empty();
+        assert!(is_empty || self.plan.mode != Mode::Sound, "a key outlived the longest life");
         self.nodes[n].server.wipe(0);
         self.nodes[n].marker = None;
-        for slot in 0..self.nodes[n].keys.len() {
-            if let Some(key) = self.nodes[n].keys[slot].take() {
-                assert_ne!(self.plan.mode, Mode::Sound, "a key outlived the longest life");
-                self.gone(n, key.token);
-            }
-        }
+        self.check_all_support();
     }
 }

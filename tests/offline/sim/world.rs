@@ -1,6 +1,6 @@
 //! The state of a simulation, and its event loop, which runs events in the order of true time.
 
-use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
+use std::{cmp::Reverse, collections::BinaryHeap, rc::Rc, time::Duration};
 
 use quorlock::internal::nodes::NodeId;
 use test_support::watchdog::watch;
@@ -9,6 +9,7 @@ use crate::sim::{
     client::Client,
     clock::{At, MS},
     link::Link,
+    model::command::Command,
     node::{Former, Node},
     oracle::{Check, Oracle, Violation},
     random::Random,
@@ -83,9 +84,8 @@ pub struct World {
     /// By client and node, the time until which commands (`[0]`) and replies (`[1]`) are blocked.
     pub blocked: [[[At; 2]; NODES_MAX]; crate::sim::schedule::CLIENTS_MAX],
     pub processes: u32,
-    /// The raw bytes of the commands that the model runs: calls of the wait queue, and all key
-    /// commands in schedules with all lock kinds.
-    pub calls: Vec<Vec<u8>>,
+    /// The commands that clients have written, as the model has parsed them.
+    pub calls: Vec<Rc<Command>>,
     pub steps: u32,
     /// Whether faults, delay spikes and random operations are switched off.
     pub calm: bool,

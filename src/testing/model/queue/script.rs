@@ -14,7 +14,7 @@ use crate::{
         bulk,
         command::number,
         list::{Line, millis},
-        server::{RUN, Server},
+        server::Server,
         signed,
     },
     types::{Time, Token},
@@ -326,7 +326,8 @@ impl<'a> Run<'a> {
     /// Adds `block` to the lock's fencing counter, and returns the result.
     fn advance_counter(&mut self, block: u64) -> Option<i64> {
         let (name, step) = (self.call.counter.as_ref()?, signed(block));
-        let count = self.server.counter(name).base(step, RUN, || self.server.clock).ok()? + step;
+        let Server { run, clock, .. } = *self.server;
+        let count = self.server.counter(name).base(step, run, || clock).ok()? + step;
         self.server.set_counter(name, count);
         Some(count)
     }

@@ -388,7 +388,6 @@ impl World {
         self.tally.count(lock);
         let token = self.oracle.find(token_of(grant.token.as_bytes()));
         self.oracle.tokens[token].keys = lock.keys;
-        self.oracle.tokens[token].text = Some(grant.token);
         self.check_grant(c, token, grant);
         self.check_fencing(token, lock, fencing, grant.fencing_token);
         self.use_store(lock, grant.fencing_token);

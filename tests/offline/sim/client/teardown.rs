@@ -140,7 +140,7 @@ impl World {
         let vote = extension.as_ref().and_then(|extension| extension.votes().nth(n));
         // A vote is still pending if the quorum was reached without it.
         let counts = matches!(vote, Some((_, Vote::Granted | Vote::Pending)));
-        counts && self.nodes[n].keys[usize::from(hold.lock.first())].is_some()
+        counts && self.nodes[n].holder(self.now, hold.lock.first()).is_some()
     }
 
     /// Extends a lock and waits for the result. Returns `true` on success.

@@ -1,39 +1,22 @@
 //! The wall clock that fencing counters resume from, and their alignment and expiry.
 
-use quorlock::internal::lease::COUNTER_SUFFIX;
+use std::{array, sync::LazyLock};
+
+use quorlock::internal::{lease::COUNTER_SUFFIX, script::Script};
 
 use super::{KEYS_MAX, Node, name};
 use crate::sim::{
     link::{Said, Sent},
-    model::{
-        bulk,
-        call::Call,
-        scripts::Counter,
-        server::{RUN, Server},
-    },
+    model::{bulk, call::Call, command::Command as Parsed},
     oracle::Check,
     wire::{Command, key_of},
     world::{World, trace},
 };
 
 impl Node {
-    /// Returns the count of `key` in either store, or 0.
+    /// Returns the count of `key`, or 0.
     fn count(&self, key: u8) -> i64 {
-        match self.counters[usize::from(key)] {
-            Counter::NONE => {
-                self.server.counters.get(&counter_name(key)).map_or(0, |it| it.number())
-            }
-            counter => counter.number(),
-        }
-    }
-
-    /// Returns a counter of `Node::counters` for the model, which calls the current `run` [`RUN`].
-    pub(super) fn counter_for_model(&self, slot: usize, run: u32) -> Counter {
-        let mut counter = self.counters[slot];
-        if let Counter::Hash { run: Some(stored), .. } = &mut counter {
-            *stored = if *stored == run { RUN } else { RUN + 1 };
-        }
-        counter
+        self.server.counters.get(counter_name(key)).map_or(0, |counter| counter.number())
     }
 }
 
@@ -51,12 +34,19 @@ impl World {
         self.links[l].say(&[b"*2\r\n", &parts.concat()[..]].concat(), Said::Courtesy);
     }
 
-    /// Records the reply of node `n` if it grants a fenced acquire.
-    pub(super) fn record_count(&mut self, n: usize, command: Command, said: Said) {
-        if let (Command::Run { key, start, count: step, .. }, Said::Counted(_, count)) =
-            (command, said)
-        {
-            self.tally.starts_accepted += u64::from(count == start + step.max(1));
+    /// Records what an acquire reserves, and the reply of node `n` if it grants a fenced lock.
+    pub(super) fn record_count(&mut self, n: usize, sent: Sent, call: &Parsed, said: Said) {
+        let Command::Run { script: Script::Acquire, key, .. } = sent.command else {
+            return;
+        };
+        let (step, start) = match call {
+            Parsed::SetFenced { holders, start, .. } => (*holders, Some(*start)),
+            Parsed::ScriptCall(call) if call.script == Script::Acquire => (call.holders(), None),
+            _ => (0, None),
+        };
+        self.oracle.tokens[sent.token].counted_for = step;
+        if let Said::Counted(_, count) = said {
+            self.tally.starts_accepted += u64::from(start == count.checked_sub(step));
             self.check_count_rises(n, key, count);
         }
     }
@@ -74,29 +64,11 @@ impl World {
     }
 
     /// Runs the model of `align.lua`.
-    pub(super) fn align(&mut self, l: usize, sent: Sent, call: &Call) {
+    pub(super) fn align(&mut self, l: usize, call: &Call) {
         let (n, key) = (self.links[l].node, key_of(&call.keys[0]));
-        let (node, slot) = (&mut self.nodes[n], usize::from(key));
-        let (now, before) = (node.time(self.now), node.count(key));
-        let reply = if self.plan.company {
-            call.run(now, &mut node.server)
-        } else {
-            let (mut server, counter) = (Server::new(node.process), &call.counters[0]);
-            if let Some(holder) = node.keys[slot] {
-                let value = if holder.token == sent.token { call.token.as_bytes() } else { b"0" };
-                server.hold(now, name(key), value, 1);
-            }
-            let current = node.run();
-            server.counters.insert(counter.clone(), node.counter_for_model(slot, current));
-            let reply = call.run(now, &mut server);
-            if let (Counter::Hash { count, run }, Counter::Hash { run: old, .. }) =
-                (server.counters[counter], node.counters[slot])
-            {
-                let run = if run == Some(RUN) { Some(current) } else { old };
-                node.counters[slot] = Counter::Hash { count, run };
-            }
-            reply
-        };
+        let node = &mut self.nodes[n];
+        let before = node.count(key);
+        let reply = call.run(node.time(self.now), &mut node.server);
         let after = node.count(key);
         trace!(self, "n{n} aligns counter {key} from {before} to {after}");
         self.tally.alignments += u64::from(after > before);
@@ -118,8 +90,7 @@ impl World {
                 (*known, *ends) = (count, clock.max(count) + counter_ttl.as_micros() as i64);
             } else if count > 0 && clock > *ends {
                 *known = 0;
-                node.counters[usize::from(key)] = Counter::NONE;
-                node.server.counters.remove(&counter_name(key));
+                node.server.counters.remove(counter_name(key));
                 self.tally.counters_expired += 1;
                 trace!(self, "n{n} expires counter {key} at {count}");
             }
@@ -127,8 +98,10 @@ impl World {
     }
 }
 
-fn counter_name(key: u8) -> Vec<u8> {
-    [name(key), COUNTER_SUFFIX].concat()
+pub(super) fn counter_name(key: u8) -> &'static [u8] {
+    static NAMES: LazyLock<[Vec<u8>; KEYS_MAX]> =
+        LazyLock::new(|| array::from_fn(|key| [name(key as u8), COUNTER_SUFFIX].concat()));
+    &NAMES[usize::from(key)]
 }
 
 /// The wall clock at the start of a schedule, in microseconds: a day in 2025.

@@ -13,7 +13,6 @@ use crate::sim::{
     client::Lock,
     clock::{At, MS},
     link::Link,
-    model::{scripts::Counter, server::RUN},
     schedule::CLIENTS_MAX,
     wire::Command,
     world::{Event, World, trace},
@@ -54,7 +53,7 @@ impl Node {
 
     /// Makes this server a replica with the current data of `primary`.
     fn copy(&mut self, primary: &Self) {
-        (self.keys, self.counters, self.marker) = (primary.keys, primary.counters, primary.marker);
+        self.marker = primary.marker;
         self.server.pubsub = mem::replace(&mut self.server, primary.server.clone()).pubsub;
         let id = primary.replication.id;
         self.replication = Replication { is_replica: true, id, previous_id: 0, ..self.replication };
@@ -64,11 +63,6 @@ impl Node {
     fn promote(&mut self, id: u32) {
         self.replication = Replication { previous_id: self.replication.id, ..Replication::new(id) };
         (self.refusing, self.is_heir) = (None, true);
-        for counter in self.server.counters.values_mut() {
-            if let Counter::Hash { run: Some(run), .. } = counter {
-                *run = RUN + 1;
-            }
-        }
     }
 }
 

@@ -4,11 +4,11 @@
 
 use std::mem;
 
-use super::Node;
+use super::{KEYS_MAX, Node, counters::counter_name, name};
 use crate::sim::{
     clock::At,
     link::Said,
-    model::{bulk, scripts::Counter},
+    model::bulk,
     schedule::{CLIENTS_MAX, Mode},
     world::{Event, World, trace},
 };
@@ -40,11 +40,15 @@ impl World {
         next.trackers.clear();
         next.stuck_until = 0;
         let is_copied = self.rng.coin();
-        for key in &mut next.keys {
-            *key = key.filter(|_| is_copied || self.rng.coin());
+        for key in 0..KEYS_MAX as u8 {
+            if next.holder(self.now, key).is_some() && !is_copied && !self.rng.coin() {
+                next.server.write(name(key), None);
+            }
         }
-        for counter in &mut next.counters {
-            *counter = if is_copied || self.rng.coin() { *counter } else { Counter::NONE };
+        for key in 0..KEYS_MAX as u8 {
+            if !is_copied && !self.rng.coin() {
+                next.server.counters.remove(counter_name(key));
+            }
         }
         for l in mem::take(&mut next.subscribers) {
             next.server.pubsub.disconnect(l);

@@ -1,16 +1,16 @@
 //! A simulated server with its own clock, which implements the commands that locks need.
 //!
-//! It shares the fencing scripts and the reply formats with `src/testing/model`. It has its own key
-//! store, which uses numbers for speed, expires keys by the node's clock and reports each change to
-//! the oracle. Like a real server, it expires keys in whole milliseconds and never before their
-//! TTL, and it runs commands that it received on a connection that has since closed.
+//! The model in `src/testing/model` stores the keys and runs the commands. The node adds faults, key
+//! tracking and failovers, and reports each change to the oracle. Like a real server, it expires keys
+//! in whole milliseconds and never before their TTL, and it runs commands that it received on a
+//! connection that has since closed.
 
 mod batches;
+mod commands;
 mod counters;
 mod endpoint;
 mod failover;
-mod lock_kinds;
-mod locks;
+mod holders;
 mod queue;
 mod refusals;
 mod tracking;
@@ -18,33 +18,28 @@ mod watch;
 
 pub use endpoint::Replication;
 pub use failover::{Former, Marker};
-pub use lock_kinds::{Holder, name};
+pub use holders::{Holder, name};
 pub use refusals::Refusal;
 
 use std::collections::HashMap;
 
-use quorlock::internal::{script::Script, time::Time};
+use quorlock::internal::time::Time;
 
 use crate::sim::{
     clock::{At, Clock, MS},
     link::{Said, Sent},
-    model::{HELLO, NO_SCRIPT, bulk, queue::waiters::Queue, scripts::Counter, server::Server},
-    wire::{Command, Step},
-    world::{World, trace},
+    model::{bulk, queue::waiters::Queue, server::Server},
+    wire::Command,
+    world::World,
 };
-use refusals::Does;
 
 #[derive(Clone, Debug)]
 pub struct Node {
     pub clock: Clock,
-    pub keys: [Option<Key>; KEYS_MAX],
-    pub counters: [Counter; KEYS_MAX],
     /// Each counter's latest count, and its expiry on the wall clock.
     counter_expiries: [(i64, i64); KEYS_MAX],
     /// The count of each key's latest fenced grant, which the oracle remembers through data loss.
     granted_counts: [u64; KEYS_MAX],
-    /// The store that replaces `keys` and `counters` in schedules with all lock kinds. It has the
-    /// wait queues in all schedules.
     pub server: Server,
     /// The wait queues before their latest grant, which a lagging replica may still have.
     lagging_queues: Option<HashMap<Vec<u8>, (Queue, Time)>>,
@@ -54,8 +49,6 @@ pub struct Node {
     /// The ID of the server process, which changes with each restart.
     pub process: u32,
     pub replication: Replication,
-    /// The run that the current script compares with a counter's.
-    script_run: u32,
     /// The time of the last restart, if there was one.
     pub started: Option<At>,
     pub up: bool,
@@ -80,21 +73,12 @@ pub struct Node {
     queue_trackers: Vec<(usize, u8, Vec<u8>)>,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Key {
-    pub token: usize,
-    /// The last millisecond in which the key exists, on the node's clock.
-    pub ends_ms: u64,
-}
-
 pub const KEYS_MAX: usize = 4;
 
 impl Node {
     pub fn new(clock: Clock, plain: bool, process: u32) -> Self {
         Self {
             clock,
-            keys: [None; KEYS_MAX],
-            counters: [Counter::NONE; KEYS_MAX],
             counter_expiries: Default::default(),
             granted_counts: [0; KEYS_MAX],
             server: Server::new(process),
@@ -103,7 +87,6 @@ impl Node {
             scripts: 0,
             process,
             replication: Replication::new(process),
-            script_run: process,
             started: None,
             is_heir: false,
             marker: None,
@@ -127,11 +110,6 @@ impl Node {
 
     pub fn now_ms(&self, now: At) -> u64 {
         self.clock.local(now) / MS
-    }
-
-    /// Returns the earliest true time at which the key has expired.
-    pub fn end_of(&self, key: Key) -> At {
-        if key.ends_ms == u64::MAX { At::MAX } else { self.clock.at((key.ends_ms + 1) * MS) }
     }
 
     /// Returns `true` if the node behaves like Redis 8, which sends the pushes that a command
@@ -237,92 +215,26 @@ impl World {
         }
     }
 
-    /// Replies with the value of `key`. A token's number stands for the token.
-    fn say_value(&mut self, l: usize, key: u8) {
-        let node = &self.nodes[self.links[l].node];
-        let held = node.keys[usize::from(key)].map(|found| found.token.to_string());
-        let listed = node.server.live(node.time(self.now), name(key));
-        let value = held.or_else(|| Some(String::from_utf8_lossy(&listed?.0).into()));
-        self.links[l].say(&bulk(&value.unwrap_or_default()), Said::Courtesy);
-    }
-
     fn execute(&mut self, l: usize, sent: Sent) {
         let n = self.links[l].node;
-        if let Some(call) = sent.call {
-            return self.run_call(l, sent, call);
-        }
-        match sent.command {
-            Command::Hello if self.nodes[n].plain => {
-                self.links[l].say(b"-ERR unknown command `HELLO`\r\n", Said::Courtesy);
-            }
-            Command::Hello => self.links[l].say(HELLO, Said::Courtesy),
-            Command::Auth | Command::Introduce => {
-                self.links[l].say(b"+OK\r\n", Said::Courtesy);
-            }
-            Command::Redirection => self.links[l].say(b":-1\r\n", Said::Courtesy),
-            Command::Track(told) => {
-                let answer = self.links[l].tracking.apply(told);
-                self.links[l].say(answer, Said::Courtesy);
-            }
-            Command::Unknown => self.links[l].say(b"-ERR unknown command\r\n", Said::Courtesy),
-            Command::Info => self.say_who(l),
-            Command::Time => self.say_time(l),
-            Command::Permission(reply) => self.links[l].say(reply.as_bytes(), Said::Courtesy),
-            Command::Mark => self.mark(l),
-            Command::Probe => self.links[l].say(b":1\r\n", Said::Courtesy),
+        let reply: &[u8] = match sent.command {
+            Command::Info => return self.say_who(l),
+            Command::Time => return self.say_time(l),
+            Command::Mark => return self.mark(l),
+            Command::Hello if self.nodes[n].plain => b"-ERR unknown command `HELLO`\r\n",
+            Command::Unknown => b"-ERR unknown command\r\n",
+            Command::Permission(reply) => reply.as_bytes(),
+            Command::Track(told) => self.links[l].tracking.apply(told),
             Command::Load(script) => {
                 self.nodes[n].scripts |= script.bit();
-                self.links[l].say(&bulk("sha"), Said::Courtesy);
+                b"$3\r\nsha\r\n"
             }
-            Command::Occupants { key } => self.say_value(l, key),
-            Command::Waiters { key } => {
-                let value = self.nodes[n].queue(key).map(Queue::to_string);
-                self.links[l].say(&bulk(&value.unwrap_or_default()), Said::Courtesy);
+            _ => {
+                let call = self.calls[sent.call.expect("the model has parsed it")].clone();
+                return self.run_call(l, sent, &call);
             }
-            Command::CreateQueue { key, ttl_ms } => self.create_queue(l, key, ttl_ms),
-            Command::Watch { key } => self.say_snapshot(l, key),
-            Command::Pttl { key } => self.say_remaining(l, key),
-            Command::Align { .. } | Command::Queue { .. } => unreachable!("the model runs it"),
-            Command::Subscribe(locker) => self.subscribe(l, locker),
-            Command::Set { key, nx, px, .. } => self.set(l, sent.token, key, nx, px),
-            Command::Run { script, by_source, key, ttl_ms, process, serves, .. } => {
-                let bit = if serves { Script::Batch.bit() } else { script.bit() };
-                if by_source {
-                    // Servers may evict scripts loaded by `EVAL`, so usually forget it at once.
-                    let keeps = self.rng.permille(200);
-                    self.nodes[n].scripts |= if keeps { bit } else { 0 };
-                    self.tally.by_source += 1;
-                } else if self.nodes[n].scripts & bit == 0 {
-                    trace!(self, "n{n} has no script for {script:?}");
-                    return self.links[l].say(NO_SCRIPT, Said::Courtesy);
-                }
-                self.check_process(n, process);
-                if matches!(script, Script::Extend | Script::Release) {
-                    self.script(l, script, sent, key, ttl_ms);
-                } else {
-                    self.fenced(l, sent);
-                }
-            }
-        }
-    }
-
-    /// Returns whether the command would write, without running it.
-    fn does(&self, n: usize, sent: Sent) -> Does {
-        if let Command::Queue { key, step, .. } = sent.command {
-            let is_idle = step == Step::Leave && self.nodes[n].queue(key).is_none();
-            return if is_idle { Does::Nothing } else { Does::Write };
-        }
-        let Command::Run { script, key, .. } = sent.command else {
-            return Does::Nothing;
         };
-        if let Some(call) = sent.call {
-            return self.call_does(n, call);
-        }
-        match (script, self.nodes[n].keys[usize::from(key)]) {
-            (Script::Acquire, None) if !self.nodes[n].is_reserved(key) => Does::Write,
-            (Script::Acquire, Some(_)) | (_, None) => Does::Nothing,
-            (_, Some(_)) => Does::Write,
-        }
+        self.links[l].say(reply, Said::Courtesy);
     }
 
     fn say_who(&mut self, l: usize) {

@@ -1,25 +1,14 @@
-//! The wait queue and pub/sub, for which all schedules use the model in `src/testing/model`.
-//!
-//! Schedules with only exclusive locks keep holders and counters in `Node::keys` and
-//! `Node::counters`. They are copied to the model for each call, and a grant is copied back. The
-//! queue's reservation stays in the model.
+//! The wait queue and pub/sub.
 //!
 //! A message travels in its subscriber's reply stream, so it is delayed and lost as replies are.
 
-use quorlock::{
-    Token,
-    internal::{queue::CHANNEL_PREFIX, time::Time},
-};
-
-use super::{Key, Node, lock_kinds::name};
+use super::{Node, name};
 use crate::sim::{
-    clock::MS,
     link::{Said, Sent},
     model::{
         bulk, command,
         list::List,
         queue::{QueueCall, waiters::Queue},
-        scripts::{Count, Counter},
     },
     oracle::Check,
     wire::{Command, Step, key_of, token_of},
@@ -53,9 +42,9 @@ impl Node {
 }
 
 impl World {
-    pub(super) fn subscribe(&mut self, l: usize, locker: u64) {
+    pub(super) fn subscribe(&mut self, l: usize, channel: &str) {
         let node = &mut self.nodes[self.links[l].node];
-        let reply = node.server.pubsub.subscribe(l, &format!("{CHANNEL_PREFIX}{locker:018}"));
+        let reply = node.server.pubsub.subscribe(l, channel);
         node.subscribers.push(l);
         self.links[l].say(&reply, Said::Courtesy);
         if node.plain {
@@ -66,19 +55,13 @@ impl World {
     /// Runs a client's call of the queue script, and sends the reply.
     pub(super) fn run_queue(&mut self, l: usize, sent: Sent, call: &QueueCall) {
         let n = self.links[l].node;
-        if let Some(token) = call.waiter().and_then(|waiter| waiter.token) {
-            let t = self.oracle.find(token_of(token.as_bytes()));
-            self.oracle.tokens[t].text = Some(token);
-        }
         if let Some(offer) = call.waiter().and_then(|waiter| waiter.offer) {
             self.oracle.tokens[sent.token].counted_for = offer.block;
         }
-        if let Command::Queue { key, step: Step::Offer { token, .. }, .. } = sent.command {
+        if let Command::Queue { step: Step::Offer { token, .. }, .. } = sent.command {
             // If a fault has taken the granted key, a refresh that crossed the grant joins anew.
             let is_granted = self.oracle.tokens[sent.token].admitted & (1 << n) != 0;
-            let node = &self.nodes[n];
-            let is_kept = node.keys[usize::from(key)].is_some_and(|it| it.token == sent.token)
-                || node.holders(self.now).iter().any(|holder| holder.token == token);
+            let is_kept = self.nodes[n].holders(self.now).iter().any(|it| it.token == token);
             self.links[l].has_queue_failed |= is_granted && !is_kept;
         }
         let reply = self.call_queue(l, call);
@@ -87,17 +70,12 @@ impl World {
         self.links[l].say(&reply, said);
     }
 
-    /// Replies to a release that has found its token, after serving the queue if its script does.
-    pub(super) fn finish_release(&mut self, l: usize, sent: Sent) {
-        let mut reply = b":1\r\n";
-        if let Command::Run { key, serves: true, .. } = sent.command {
-            let grants = self.tally.queue_grants;
-            if self.call_queue(l, &QueueCall::serving(name(key))).ends_with(b" wanted\r\n") {
-                reply = b":5\r\n";
-            }
-            self.tally.release_grants += self.tally.queue_grants - grants;
-        }
-        self.links[l].say(reply, Said::Deleted(sent.token));
+    /// Serves the queue after a release that has found its token, and replies to that release.
+    pub(super) fn serve_queue(&mut self, l: usize, sent: Sent, key: &[u8]) {
+        let grants = self.tally.queue_grants;
+        let is_wanted = self.call_queue(l, &QueueCall::serving(key)).ends_with(b" wanted\r\n");
+        self.tally.release_grants += self.tally.queue_grants - grants;
+        self.links[l].say(if is_wanted { b":5\r\n" } else { b":1\r\n" }, Said::Deleted(sent.token));
     }
 
     /// Runs the queue script for link `l`, sends its messages, and passes the changes to the
@@ -105,7 +83,6 @@ impl World {
     fn call_queue(&mut self, l: usize, call: &QueueCall) -> Vec<u8> {
         let n = self.links[l].node;
         self.drop_closed_subscribers(n);
-        self.copy_to_model(n, call);
         let node = &self.nodes[n];
         let (value, holders) = (node.server.keys.get(&call.key).cloned(), node.holders(self.now));
         let (now, queues) = (node.time(self.now), node.server.queues.clone());
@@ -124,7 +101,6 @@ impl World {
         grants.dedup_by_key(|grant| grant.token);
         grants.sort_by_key(|grant| grant.count);
         self.check_queue_call(n, &holders, grants.len());
-        self.copy_from_model(n, call, grants.first().copied());
         for grant in grants {
             self.nodes[n].lagging_queues = Some(queues.clone());
             self.check_count_rises(n, key_of(&call.key), grant.count);
@@ -176,40 +152,5 @@ impl World {
         let mut words = notice.split_whitespace();
         let token = self.oracle.index_of(token_of(words.next()?.as_bytes()))?;
         Some(Grant { token, count: command::number(words.nth(1)?.as_bytes()) })
-    }
-
-    fn copy_to_model(&mut self, n: usize, call: &QueueCall) {
-        if self.plan.company {
-            return;
-        }
-        let (node, slot) = (&mut self.nodes[n], usize::from(key_of(&call.key)));
-        if let Some(key) = node.keys[slot] {
-            // The queue compares the value only with tokens that were sent to it.
-            let text = self.oracle.tokens[key.token].text.unwrap_or(Token::NONE);
-            let until = Time::from_nanos(key.ends_ms.saturating_mul(MS));
-            node.server.write(&call.key, Some((text.as_bytes().into(), until)));
-        }
-        let counter = node.counter_for_model(slot, node.script_run);
-        node.server.counters.extend(call.counter.clone().map(|name| (name, counter)));
-    }
-
-    fn copy_from_model(&mut self, n: usize, call: &QueueCall, grant: Option<Grant>) {
-        if self.plan.company {
-            return;
-        }
-        let (node, key) = (&mut self.nodes[n], key_of(&call.key));
-        let slot = usize::from(key);
-        if node.keys[slot].is_none() && grant.is_none() {
-            return;
-        }
-        let (_, until) = node.server.keys.remove(&call.key).expect("the lock should have a holder");
-        let Some(Grant { token, count }) = grant else {
-            return;
-        };
-        node.keys[slot] = Some(Key { token, ends_ms: until.as_nanos() / MS });
-        if count > 0 {
-            let count = Count::Number(count as i64);
-            node.counters[slot] = Counter::Hash { count, run: Some(node.script_run) };
-        }
     }
 }

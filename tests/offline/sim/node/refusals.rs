@@ -60,20 +60,20 @@ impl Refusal {
         use Command as C;
         match command {
             C::Hello | C::Auth => self == Self::NoAuth,
-            C::Introduce | C::Redirection | C::Subscribe(_) | C::Time | C::Track(_) => {
+            C::Connection | C::Time | C::Track(_) => {
                 matches!(self, Self::NoAuth | Self::Busy)
             }
             C::Info => matches!(self, Self::NoAuth | Self::Busy | Self::MasterDown),
             C::Permission(_) | C::Probe | C::Unknown | C::Load(_) => {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
-            C::Occupants { .. } | C::Waiters { .. } | C::Pttl { .. } | C::Watch { .. } => {
+            C::Read | C::Pttl { .. } | C::Watch { .. } => {
                 !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly)
             }
             // A `leave` begins with a write that a full server accepts.
             C::Queue { step: Step::Leave, .. } if self == Self::Oom => false,
             C::Queue { .. } if self == Self::ReadOnly => does != Does::Nothing,
-            C::Mark | C::CreateQueue { .. } | C::Queue { .. } | C::Set { .. } => true,
+            C::Mark | C::CreateQueue | C::Queue { .. } | C::Set { .. } => true,
             C::Align { .. } | C::Run { script: Script::Repair, .. } => true,
             // A read-only replica rejects a script only when it reaches a write.
             C::Run { .. } if self == Self::ReadOnly => does != Does::Nothing,

@@ -1,23 +1,15 @@
 //! Key expiry, and invalidation notifications for tracked keys.
 
-use super::{KEYS_MAX, lock_kinds::name};
+use super::name;
 use crate::sim::{
-    clock::{At, MS},
+    clock::MS,
     link::Said,
     model::invalidation,
+    wire::key_of,
     world::{Event, World},
 };
 
 impl World {
-    pub(super) fn say_remaining(&mut self, l: usize, key: u8) {
-        let n = self.links[l].node;
-        let now_ms = self.nodes[n].now_ms(self.now);
-        let held = self.nodes[n].keys[usize::from(key)].map(|found| found.ends_ms);
-        let reserved = self.nodes[n].server.keys.get(name(key)).map(|(_, it)| it.as_nanos() / MS);
-        let left = held.or(reserved).map_or(-2, |ends_ms| ends_ms.saturating_sub(now_ms) as i64);
-        self.links[l].say(format!(":{left}\r\n").as_bytes(), Said::Courtesy);
-    }
-
     /// Starts tracking `key` for link `l`, and schedules the key's expiry so that it is notified.
     pub(super) fn remember(&mut self, l: usize, key: u8) {
         let n = self.links[l].node;
@@ -25,38 +17,19 @@ impl World {
             return;
         }
         self.nodes[n].trackers.push((l, key));
-        let end = self.end_of_key(n, key);
-        if end < At::MAX {
-            let seen = end + self.rng.below(2 * MS);
+        if let Some((_, until)) = self.nodes[n].server.keys.get(name(key)) {
+            let seen = self.nodes[n].end_of(until.as_nanos() / MS) + self.rng.below(2 * MS);
             self.push(seen, Event::Expire(n));
         }
     }
 
-    fn end_of_key(&self, n: usize, key: u8) -> At {
-        let node = &self.nodes[n];
-        if self.plan.company || node.is_reserved(key) {
-            let until = node.server.keys.get(name(key)).map(|(_, until)| until.as_nanos() / MS);
-            return until.map_or(At::MAX, |until| node.clock.at((until + 1) * MS));
-        }
-        node.keys[usize::from(key)].map_or(At::MAX, |found| node.end_of(found))
-    }
-
     /// Removes the expired keys of node `n`.
     pub fn expire(&mut self, n: usize) {
-        let now_ms = self.nodes[n].now_ms(self.now);
-        let in_model = if self.nodes[n].server.keys.is_empty() { 0 } else { KEYS_MAX as u8 };
-        for key in 0..in_model {
-            let is_in_model = self.nodes[n].server.keys.contains_key(name(key));
-            if is_in_model && self.end_of_key(n, key) <= self.now {
-                self.nodes[n].server.write(name(key), None);
-                self.changed(n, key, None);
-            }
-        }
-        for slot in 0..KEYS_MAX {
-            if self.nodes[n].keys[slot].is_some_and(|key| now_ms > key.ends_ms) {
-                self.nodes[n].keys[slot] = None;
-                self.changed(n, slot as u8, None);
-            }
+        let now = self.nodes[n].time(self.now);
+        while let Some((expired, _)) = self.nodes[n].server.keys.iter().find(|(_, it)| it.1 < now) {
+            let key = key_of(expired);
+            self.nodes[n].server.write(name(key), None);
+            self.changed(n, key, None);
         }
     }
 

@@ -4,7 +4,7 @@ use super::{Check, Token};
 use crate::sim::{
     client::Hold,
     node::{Holder, Node},
-    world::{World, trace},
+    world::World,
 };
 
 impl World {
@@ -19,14 +19,8 @@ impl World {
         if token.deleted {
             return;
         }
-        let is_kept = |node: &Node, t: usize| match self.plan.company {
-            true => {
-                node.keeps_until(self.now, self.oracle.tokens[t].id, hold.lock.keys) >= Some(end)
-            }
-            false => {
-                let key = node.keys[usize::from(hold.lock.first())];
-                key.is_some_and(|key| key.token == t && node.end_of(key) >= end)
-            }
+        let is_kept = |node: &Node, t: usize| {
+            node.keeps_until(self.now, self.oracle.tokens[t].id, hold.lock.keys) >= Some(end)
         };
         let count = |t| self.nodes.iter().filter(|node| is_kept(node, t)).count();
         let keeps = self.entries_of(t).map(count).max().unwrap_or(0);
@@ -36,21 +30,15 @@ impl World {
         }
     }
 
-    /// Checks the lock of token `t` after node `n` has lost its key before expiry.
-    pub fn gone(&mut self, n: usize, t: usize) {
-        trace!(self, "n{n} has lost t{t}");
-        self.check_support(t);
-    }
-
     /// Returns `true` if nothing prevents a prompt repair on node `n`: the node runs, no other
     /// holder has the key, and the link is fast, intact and the same as at the acquire.
     pub fn can_be_put_back(&self, c: usize, n: usize, hold: Hold) -> bool {
-        let there = self.nodes[n].keys[usize::from(hold.lock.first())];
+        let there = self.nodes[n].holder(self.now, hold.lock.first());
         let Some(l) = self.clients[c].links[n] else {
             return false;
         };
         self.nodes[n].runs(self.now)
-            && there.is_none_or(|there| there.token == hold.token)
+            && there.is_none_or(|there| there.token == self.oracle.tokens[hold.token].id)
             && self.oracle.tokens[hold.token].links[n] == Some(l)
             && self.links[l].passes_all_by(self.now + 4 * self.plan.latency)
     }
@@ -86,10 +74,6 @@ impl World {
             self.expire(n);
             if let Some(Holder { token, .. }) = self.nodes[n].holders(self.now).first() {
                 let what = format!("n{n} has t{} {when}", self.oracle.find(*token));
-                self.violated(Check::Leftover, what);
-            }
-            if let Some(key) = self.nodes[n].keys.iter().flatten().next() {
-                let what = format!("n{n} has a key of t{} {when}", key.token);
                 self.violated(Check::Leftover, what);
             }
         }

@@ -4,11 +4,11 @@
 //! the protocol rules that they rest on. This file has the recorded state, and the submodules have
 //! the checks.
 
+mod effects;
 mod grants;
 mod groups;
 mod holds;
 mod keys;
-mod lock_kinds;
 mod queue;
 mod traffic;
 
@@ -19,7 +19,6 @@ use quorlock::internal::queue::Ticket;
 use crate::sim::{
     client::Lock,
     clock::At,
-    model::command::ID_LEN,
     node::KEYS_MAX,
     schedule::{CLIENTS_MAX, NODES_MAX},
     world::{World, trace},
@@ -35,10 +34,8 @@ pub enum Check {
     Support,
     /// Each reported vote matches that node's actual reply for that token.
     Credit,
-    /// No command deletes or shortens another holder's key.
+    /// No command deletes, replaces or shortens another holder's key.
     ForeignDelete,
-    /// A `SET` never replaces an existing key.
-    Overwrite,
     /// Every key is eventually released by its client, or expires after a TTL that was requested.
     /// A request that ends leaves the wait queues.
     Leftover,
@@ -117,8 +114,6 @@ pub struct Token {
     /// The nodes on which that entry was repaired after their latest refusal.
     pub host_repaired: u8,
     pub id: u128,
-    /// The whole token, if a wait queue has received it in an offer or a claim.
-    pub text: Option<quorlock::Token>,
     pub client: usize,
     /// Whether its client has crashed or detached the lock, so that no release is expected.
     pub orphan: bool,
@@ -211,7 +206,7 @@ impl Token {
     pub fn pass_to(&mut self, client: usize) {
         let Self { id, orphan, deleted, written, granted, late, let_go, kept, .. } = *self;
         let adopted = Self { client, adopted: true, ..Self::default() };
-        let adopted = Self { text: self.text, admitted: self.admitted, ..adopted };
+        let adopted = Self { admitted: self.admitted, ..adopted };
         *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
     }
 
@@ -269,11 +264,6 @@ impl Token {
             let not_before = nodes.clone().filter(|n| known & !self.known_before[*n] == 0);
             not_before.filter(|n| known & (1 << n) != 0).count() as u32 >= quorum
         })
-    }
-
-    /// Returns the token prefix that a fenced reply echoes.
-    pub fn repeated(&self) -> [u8; ID_LEN] {
-        *self.id.to_le_bytes().first_chunk().expect("more digits")
     }
 }
 

@@ -1,10 +1,11 @@
-//! Checks on node state in schedules with shared, multi-resource and semaphore locks.
+//! Checks on what a command has done to the holders on a node.
 
 use quorlock::internal::script::Script;
 
 use super::Check;
 use crate::sim::{
     link::{Said, Sent},
+    model::command::Command as Parsed,
     node::Holder,
     wire::Command,
     world::World,
@@ -13,20 +14,37 @@ use crate::sim::{
 impl World {
     /// Checks the effects of a command that a node has run. `before` are the node's previous
     /// holders.
-    pub fn check_command(&mut self, l: usize, sent: Sent, said: Said, before: &[Holder]) {
+    pub fn check_command(
+        &mut self,
+        l: usize,
+        sent: Sent,
+        call: &Parsed,
+        said: Said,
+        before: &[Holder],
+    ) {
         let Some(token) = sent.command.token() else {
             return;
         };
-        let after = self.nodes[self.links[l].node].holders(self.now);
+        let (n, t) = (self.links[l].node, sent.token);
+        let (bit, after) = (1 << n, self.nodes[n].holders(self.now));
         self.tally.repairs += u64::from(matches!(said, Said::Repaired(_)));
         let has = |holders: &[Holder]| holders.iter().any(|holder| holder.token == token);
-        if let Command::Run { script: Script::Release, ttl_ms, .. } = sent.command {
-            let bit = 1 << self.links[l].node;
-            let facts = &mut self.oracle.tokens[sent.token];
+        let facts = &mut self.oracle.tokens[t];
+        if let Command::Run { script: Script::Release, .. } = sent.command {
             facts.let_go |= bit;
-            facts.kept |= if ttl_ms > 0 { bit } else { 0 };
+            facts.kept |= if has_minimum_hold(call) { bit } else { 0 };
         } else if has(&after) && !has(before) {
-            self.comes_to(l, sent.token);
+            self.comes_to(l, t);
+            if let Parsed::Extend { .. } = call {
+                self.violated(Check::Extension, format!("n{n}: t{t} comes back to life"));
+            }
+        }
+        let is_acquire = matches!(said, Said::Granted(_) | Said::Counted(..) | Said::Refused(_));
+        if is_acquire && self.oracle.tokens[t].not_sent & bit != 0 {
+            self.violated(
+                Check::Credit,
+                format!("n{n} runs an acquire that was said to be unsent"),
+            );
         }
         if after != before {
             self.check_others(l, sent, token, before, &after);
@@ -36,12 +54,14 @@ impl World {
 
     /// Records that token `t` has been added to the node of link `l`.
     fn comes_to(&mut self, l: usize, t: usize) {
-        let (bit, late) = (1 << self.links[l].node, !self.links[l].client_open);
+        let n = self.links[l].node;
+        let (bit, late) = (1 << n, !self.links[l].client_open);
         let facts = &mut self.oracle.tokens[t];
         facts.granted |= bit;
         facts.let_go &= !bit;
         facts.late |= if late { bit } else { 0 };
         self.tally.late_sets += u64::from(late);
+        self.tally.heirs_votes += u64::from(self.nodes[n].is_heir && !self.is_at_former);
     }
 
     /// Checks that a command neither removed nor shortened another holder's entry, and that no
@@ -87,5 +107,13 @@ impl World {
                 self.violated(Check::Leftover, format!("t{t} is not released on n{n}"));
             }
         }
+    }
+}
+
+/// Returns `true` if a release only shortens the TTL.
+fn has_minimum_hold(release: &Parsed) -> bool {
+    match release {
+        Parsed::ScriptCall(call) => call.rest.first().is_some_and(|ttl_ms| *ttl_ms > 0),
+        _ => matches!(release, Parsed::Release { stay_ms: Some(1..), .. }),
     }
 }

@@ -1,0 +1,78 @@
+//! The holders that a node's keys store, as the oracle and the faults see them.
+
+use quorlock::internal::time::Time;
+
+use super::{KEYS_MAX, Node};
+use crate::sim::{
+    clock::{At, MS},
+    model::command,
+    wire::{key_of, token_of},
+};
+
+/// One holder of a key on a node, and the last millisecond of its entry on the node's clock.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Holder {
+    pub key: u8,
+    pub token: u128,
+    pub ends_ms: u64,
+}
+
+impl Node {
+    /// Returns the node's time, truncated to milliseconds as on a real server.
+    pub(super) fn time(&self, now: At) -> Time {
+        Time::from_nanos(self.now_ms(now) * MS)
+    }
+
+    /// Returns the earliest true time after the millisecond `ends_ms` on the node's clock.
+    pub fn end_of(&self, ends_ms: u64) -> At {
+        self.clock.at((ends_ms + 1) * MS)
+    }
+
+    /// Returns the unexpired holders of all keys on this node.
+    pub fn holders(&self, now: At) -> Vec<Holder> {
+        let keys = self.server.keys.keys().map(|name| key_of(name));
+        keys.flat_map(|key| self.holders_of(now, key)).collect()
+    }
+
+    /// Returns the first unexpired holder of `key`, which for an exclusive lock is the only one.
+    pub fn holder(&self, now: At, key: u8) -> Option<Holder> {
+        self.holders_of(now, key).next()
+    }
+
+    /// Returns the true time at which `token` first loses one of `keys`, or `None` if it lacks one
+    /// now.
+    pub fn keeps_until(&self, now: At, token: u128, keys: u8) -> Option<At> {
+        let end = |key| self.holders_of(now, key).find(|it| it.token == token).map(|it| it.ends_ms);
+        let ends = (0..KEYS_MAX as u8).filter(|key| keys & (1 << key) != 0).map(end);
+        ends.min()?.map(|ends_ms| self.end_of(ends_ms))
+    }
+
+    // The oracle reads every list after every command, so this avoids `List`'s allocations.
+    fn holders_of(&self, now: At, key: u8) -> impl Iterator<Item = Holder> {
+        let now = self.time(now);
+        let (value, key_ends_ms) = match self.server.live(now, name(key)) {
+            Some((value, until)) => (&value[..], until.as_nanos() / MS),
+            None => (&[][..], 0),
+        };
+        let is_exclusive = value.first().is_some_and(u8::is_ascii_hexdigit);
+        let sole = is_exclusive.then(|| (token_of(value), key_ends_ms));
+        let list = if is_exclusive { &[] } else { value };
+        let lines = list.split(|byte| *byte == b'\n').skip(1).filter(|line| line[0] != b'w');
+        let entries = lines.map(move |line| {
+            let mut fields = line[2..].splitn(3, |byte| *byte == b' ');
+            let ends_ms = match command::number(fields.next().unwrap()) {
+                0 => key_ends_ms,
+                own => own.min(key_ends_ms),
+            };
+            (token_of(&fields.nth(1).unwrap()[..40]), ends_ms)
+        });
+        let live = entries.filter(move |(_, ends_ms)| *ends_ms >= now.as_nanos() / MS);
+        sole.into_iter().chain(live).map(move |(token, ends_ms)| Holder { key, token, ends_ms })
+    }
+}
+
+/// Returns the name of the key with this index.
+pub fn name(key: u8) -> &'static [u8] {
+    const NAMES: [&[u8]; KEYS_MAX] = [b"k:a", b"k:b", b"k:c", b"k:d"];
+    NAMES[usize::from(key)]
+}
