@@ -93,6 +93,9 @@ struct NodeHistory {
     joined_at: Option<Time>,
     /// Whether the node has replied that it does not hold the token.
     denied: bool,
+    /// Whether a repair has followed a denial, and no extension is known to have begun and succeeded
+    /// since. Until then, the node cannot vote and its denial counts towards a loss.
+    has_repaired_denial: bool,
     /// Whether the node has refused the latest acquire, and whether an acquire has been repeated.
     may_retry: bool,
     is_retried: bool,
@@ -316,6 +319,7 @@ impl Ledger {
                     if !on.holds_lock() {
                         on.repaired = true;
                         on.joined_at = Some(now);
+                        on.has_repaired_denial |= on.has_denied();
                         (on.denied, on.disputed) = (false, false);
                     }
                 }
@@ -393,6 +397,7 @@ impl Ledger {
         }
         let claim = self.by_key.get_mut(key).expect("a lock that nodes were asked for");
         claim.extended_at = claim.extended_at.max(last);
+        claim.on.iter_mut().for_each(|on| on.has_repaired_denial &= first <= on.joined_at);
     }
 
     /// Asserts that the grants and refusals in `attempt` match the replies to some attempt on
@@ -409,7 +414,7 @@ impl Ledger {
     /// Asserts that a quorum of nodes has denied holding the lock or disputed its fencing token.
     pub fn assert_denied(&self, key: &KeyAndToken) {
         let claim = self.get(key);
-        let denied = claim.on.iter().filter(|on| on.has_denied()).count();
+        let denied = claim.on.iter().filter(|on| on.has_denied() || on.has_repaired_denial).count();
         assert!(denied >= self.quorum(), "{denied} nodes deny {claim:#?}");
     }
 

@@ -54,7 +54,10 @@ pub fn meaning(call: &Call, reply: ReplyKind<'_>, checks_token_ids: bool) -> Opt
         ReplyKind::Integer(1) if releases(call) => Some(Meaning::Granted),
         ReplyKind::Integer(0 | -1) if releases(call) => Some(Meaning::Refused),
         ReplyKind::Bulk(text) if !is_extension && !is_repair && !releases(call) => {
-            let words: Vec<_> = std::str::from_utf8(text).ok()?.split(' ').collect();
+            // A token ID may be any bytes, so each one that is not ASCII keeps its place.
+            let ascii = |byte: &u8| if byte.is_ascii() { char::from(*byte) } else { '?' };
+            let text: String = text.iter().map(ascii).collect();
+            let words: Vec<_> = text.split(' ').collect();
             text_meaning(call, &words, checks_token_ids)
         }
         _ => None,
@@ -66,6 +69,7 @@ fn text_meaning(call: &Call, words: &[&str], checks_token_ids: bool) -> Option<M
     let is_id = |id: &str| id.len() == ID_LEN && (!checks_token_ids || call.token.starts_with(id));
     // A lock without a fencing counter reports the count 0.
     let counts = u64::from(!call.counters.is_empty())..1 << 53;
+    let counted = |word: &str| count(word).filter(|it| counts.contains(it)).map(Meaning::Counted);
     match (call.script, words) {
         (ExtendPermit | Permit, ["in", round, id, others @ ..]) if is_id(id) => {
             // The entries may be preceded by another client's number of permits.
@@ -78,16 +82,12 @@ fn text_meaning(call: &Call, words: &[&str], checks_token_ids: bool) -> Option<M
             are_valid.then_some(Meaning::Entered(round, others.len()))
         }
         (Permit, ["set" | "count", ..]) => None,
-        (Confirm | ConfirmShared, ["count", count, id]) if is_id(id) => {
-            Some(Meaning::Counted(number(count).filter(|count| counts.contains(count))?))
-        }
+        (Confirm | ConfirmShared, ["count", count, id]) if is_id(id) => counted(count),
         (Confirm | ConfirmShared | ExtendPermit, ["gone", id, what @ ..]) if is_id(id) => {
             refused(what)
         }
         (Confirm | ConfirmShared | ExtendPermit, _) => None,
-        (_, ["set", count, id]) if is_id(id) => {
-            Some(Meaning::Counted(number(count).filter(|count| counts.contains(count))?))
-        }
+        (_, ["set", count, id]) if is_id(id) => counted(count),
         (_, ["taken", id, what @ ..]) if is_id(id) => refused(what),
         _ => None,
     }
@@ -105,6 +105,12 @@ fn is_other_entry(word: &str) -> bool {
     word.split_once(':').is_some_and(|(waited, token)| {
         number(waited).is_some() && token.len() == 40 && token.bytes().all(is_digit)
     })
+}
+
+/// Parses a fencing count, which is a number or the sum of two.
+pub fn count(word: &str) -> Option<u64> {
+    let (old, step) = word.split_once('+').unwrap_or((word, "0"));
+    number(old)?.checked_add(number(step)?)
 }
 
 fn number(digits: &str) -> Option<u64> {

@@ -335,8 +335,7 @@ fn counted(
     let words: Vec<_> = text.split(|byte| *byte == b' ').collect();
     let (meaning, id) = match *words {
         [word, count, id] if word == granted => {
-            let digits = count.iter().all(u8::is_ascii_digit).then_some(count)?;
-            let count = std::str::from_utf8(digits).ok()?.parse().ok()?;
+            let count = lock_kinds::count(std::str::from_utf8(count).ok()?)?;
             let count = Some(count).filter(|count| (1..1 << 53).contains(count))?;
             (Meaning::Counted(count), id)
         }
