@@ -38,9 +38,7 @@ event must not exceed the arrivals of 0.1 s, and ten tries of unrelated locks mu
 Errors are the failed acquires in this phase, which the callers repeat.
 3. **No regression.** The CPU time of all servers per grant, and the bytes of the remaining keys, must \
 be at most 1.25 times those of the last release. The versions take turns at half the peak rate, at \
-most 2,000/s. Parentheses give the median CPU ratio of 5 to 21 rounds, and the release's bytes.
-
-`benches/load/targets.rs` describes the `target` rows. Their p99 limit is 1.5 times the release's.";
+most 2,000/s. Parentheses give the median CPU ratio of 5 to 21 rounds, and the release's bytes.";
 
 /// The steal time from which a row counts as disturbed. It comes in bursts, so a low mean can hide
 /// the loss of most of one window.
@@ -121,16 +119,18 @@ impl Row {
     }
 }
 
-/// Prints the table. A complete run also prints the method, and saves both for BENCHMARKS.md.
-pub fn print(rows: &[Row], is_complete: bool) -> Result<()> {
-    let rows: Vec<_> = rows.iter().map(Row::texts).collect();
+/// Prints the tables. A complete run also prints the method, and saves it with the cells for
+/// BENCHMARKS.md. The targets are internal, so they are not saved.
+pub fn print(targets: &[Row], cells: &[Row], is_complete: bool) -> Result<()> {
+    let texts = |rows: &[Row]| rows.iter().map(Row::texts).collect::<Vec<_>>();
     if !is_complete {
-        Section::default().table(&HEADINGS, &rows);
+        Section::default().table(&HEADINGS, &[texts(targets), texts(cells)].concat());
         return Ok(());
     }
+    Section::default().table(&HEADINGS, &texts(targets));
     let mut section = Section::new("load", "Load check");
     section.paragraph(METHOD);
-    section.table(&HEADINGS, &rows);
+    section.table(&HEADINGS, &texts(cells));
     section.finish()
 }
 
