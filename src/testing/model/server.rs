@@ -257,6 +257,6 @@ impl Server {
     }
 }
 
-/// The initial value of [`Server::run`]. To model a restart, a test changes that field, deletes the
+/// The initial value of `Server::run`. To model a restart, a test changes that field, deletes the
 /// counters or changes the run that they store.
 pub const RUN: u32 = 1;
