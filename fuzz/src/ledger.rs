@@ -460,6 +460,11 @@ impl TokenHistory {
         self.on.iter().any(|on| on.offered.is_some())
     }
 
+    /// Returns `true` if the acquire was repeated on a node that had refused it.
+    pub fn is_retried(&self) -> bool {
+        self.on.iter().any(|on| on.is_retried)
+    }
+
     /// Returns the TTL in milliseconds of the node's latest grant, if it granted the acquire.
     pub fn granted_ms(&self, node: usize) -> Option<u64> {
         let on = &self.on[node];

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use quorlock::{
-    AcquireError, ExtendError, Fencing, LostReason, Vote,
+    AcquireError, ExtendError, Fencing, LostReason, NodeError, Vote,
     internal::{
         engine::{Event, Grant},
         ids::{LeaseId, RequestId},
@@ -230,7 +230,10 @@ impl Client {
             let revoked = fenced && granted.is_none() && !matches!(vote, Vote::Pending);
             // The grant of an offer does not count if it names an old round.
             let ignored = granted.is_none() && claim.is_offer();
-            assert!(revoked || ignored || granted == claim.granted_ms(node), "node {node}: {vote}");
+            // A tie lets an attempt outlast a node's timeout, and a late grant leaves that vote alone.
+            let is_late = matches!(vote, Vote::Unknown(NodeError::Timeout)) && claim.is_retried();
+            let is_exempt = revoked || ignored || is_late;
+            assert!(is_exempt || granted == claim.granted_ms(node), "node {node}: {vote}");
             assert!(claim.has_voted(node, vote), "node {node}: {vote}");
         }
         assert!(attempt.granted() >= self.ledger.quorum(), "{attempt}");
