@@ -4,7 +4,7 @@
 #
 #   scripts/release.sh [STEP …]
 #
-# Steps: msrv minimal features docs package install macos freebsd deny repeat. What they build is in target/release-check.
+# Steps: msrv minimal features docs package install macos freebsd aarch64 deny repeat. What they build is in target/release-check.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR=$PWD/target/release-check
@@ -83,6 +83,18 @@ macos() {
 
 freebsd() { standard_library x86_64-unknown-freebsd && check_for x86_64-unknown-freebsd; }
 
+# The tests' dependencies need a newer compiler than the library does.
+aarch64() {
+    local version=1.94 target=aarch64-unknown-linux-gnu
+    local home=$PWD/.tools/conda/rust-$version-$target
+    scripts/setup.sh cross || { why='no qemu-aarch64 or aarch64-linux-gnu-gcc' && return 75; }
+    if forged "$home" "rust=$version" "rust-std-$target=$version"; then
+        PATH=$home/bin:$PATH scripts/aarch64.sh
+    else
+        standard_library "$target" && scripts/aarch64.sh
+    fi
+}
+
 standard_library() { # target
     timeout 120 rustup target add "$1" >/dev/null 2>&1 || { why="no std for $1" && return 75; }
 }
@@ -114,7 +126,7 @@ forged() { # directory, packages
         micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}"; } >&2
 }
 
-[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd deny repeat
+[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd aarch64 deny repeat
 for step in "$@"; do
     printf '\n== %s\n' "$step"
     begun=$SECONDS
