@@ -2,6 +2,7 @@
 # Checks the working tree against the releases in tests/compat/releases.txt.
 #
 #   scripts/compat.sh [TEST FILTER]...
+#   scripts/compat.sh build
 #
 # Builds each release from git history, then runs the tests in tests/compat. They find these files in
 # target/compat/builds/COMMIT and target/compat/builds/current:
@@ -165,4 +166,4 @@ done
 required_step document "${commits[${#commits[@]} - 1]}"
 required_step document current
 required_step build_tests
-required_step run_tests "$@"
+[ "$*" = build ] || required_step run_tests "$@"
