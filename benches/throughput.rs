@@ -36,11 +36,12 @@ fn main() -> Result<()> {
     let memory = memory_per_lock(locks)?;
     let mut section = Section::new("throughput", "Capacity");
     section.paragraph(format!(
-        "Tokio tasks or threads share one `Locker` and lock distinct resources. The \
-         `Builder::runtime` rows use tasks. The baseline pipelines as many locks in one loop. Each \
-         figure is the median of {slices} alternating runs of {} ms. CPU times are per pair and \
-         server. Size servers by the rows with many callers, because with few callers each command \
-         also wakes the server.",
+        "Tokio tasks or threads share one `Locker` and take plain locks on distinct resources. \
+         The `Builder::runtime` rows use tasks. The baseline pipelines as many locks in one loop. \
+         Each figure is the median of {slices} alternating runs of {} ms, including the ratio of \
+         a run's rate to the baseline's. CPU times are per pair and server. They are lowest with \
+         many callers, whose commands wake a server together. Other lock kinds, lower rates and \
+         separate lockers cost more; see the [load check](#load-check).",
         SLICE.as_millis()
     ));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;

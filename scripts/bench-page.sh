@@ -84,7 +84,7 @@ headlines() {
     printf 'Sixteen clients share one lock at half load, with every server 2 ms from every client:\n\n'
     excerpt 'half load' 'PostgreSQL|rslock|quorlock|quorlock, fenced' '1 3 4'
     printf 'A thousand clients ask at once on loopback. The ideal queue is a list on one Redis server:\n\n'
-    excerpt burst '.*' '1 3 4'
+    excerpt burst '.*' '1 3 4 5'
 }
 
 { introduction && cat "${sections[@]}"; } | sed '${/^$/d}' >"$pages/BENCHMARKS.md"

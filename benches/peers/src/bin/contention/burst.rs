@@ -44,7 +44,7 @@ pub fn measure(contenders: &[Contender], runs: usize) -> Result<Vec<Tally>> {
 /// Runs one burst and adds it to `tally`. The clients stay connected until the last one is served.
 ///
 /// So many threads can starve the servers until requests time out. A failed acquire is therefore
-/// counted and repeated.
+/// printed, counted and repeated.
 fn run<L: Lock>(connect: impl Fn() -> Result<L>, tally: &mut Tally) -> Result<()> {
     let mut clients = (0..CLIENTS).map(|_| connect()).collect::<Result<Vec<_>>>()?;
     let (barrier, exclusion) = (Barrier::new(CLIENTS + 1), Exclusion::default());
@@ -58,10 +58,14 @@ fn run<L: Lock>(connect: impl Fn() -> Result<L>, tally: &mut Tally) -> Result<()
                     exclusion.enter();
                     thread::sleep(HOLD);
                     exclusion.leave();
-                    return Ok((acquired, errors + usize::from(release().is_err())));
+                    let released = release().inspect_err(|error| eprintln!("release: {error}"));
+                    return Ok((acquired, errors + usize::from(released.is_err())));
                 }
                 Err(error) if requested.elapsed() > TIMEOUT => return Err(error),
-                Err(_) => errors += 1,
+                Err(error) => {
+                    eprintln!("acquire: {error}");
+                    errors += 1;
+                }
             }
         }
     };
