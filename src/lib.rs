@@ -64,8 +64,8 @@
 //!
 //! # Further reading
 //!
-//! - [`manual::faq`] answers common questions about drops, node failures, paused processes and the
-//!   number of nodes.
+//! - [`manual::faq`] answers common questions about drops, retries, lost locks and the number of
+//!   nodes.
 //! - [`manual::lock_types`], [`manual::fencing`], [`manual::waiting`], [`manual::lease_cache`],
 //!   [`manual::leader_election`] and [`manual::testing`] each explain one topic.
 //! - [`manual::howto`] has recipes for scheduled jobs, cache fills, fast takeover and shutdown.

@@ -336,7 +336,7 @@ impl Builder {
     }
 }
 
-/// # Safety
+/// # Restarts and clocks
 impl Builder {
     /// Sets the policy for nodes that have restarted and may have lost their locks.
     ///

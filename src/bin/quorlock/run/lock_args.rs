@@ -74,7 +74,8 @@ pub(crate) struct LockArgs {
 
     /// Get a fencing token: a number higher than any earlier holder's, with which a store can
     /// reject stale writes. `run` exports it as QUORLOCK_FENCING_TOKEN; `acquire` and `hold` print
-    /// it. It costs a second round trip, and all clients of the resource must use it.
+    /// it. All clients of the resource must use one. On several nodes it costs a second round trip,
+    /// which QUORLOCK_FENCING=one-round-trip in place of this flag usually avoids.
     #[arg(long, env = "QUORLOCK_FENCING", hide_env = true, value_parser = fencing_parser())]
     pub(crate) fencing: bool,
 
