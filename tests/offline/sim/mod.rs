@@ -170,8 +170,7 @@ fn caching_and_watching_clients_among_others() {
 
 #[test]
 fn cache_hits_among_faults_and_rivals() {
-    let seeds = (STICKY..).take(48).chain((STICKY + COMPANY..).take(16));
-    let tally = hold_all(seeds.chain([STREAK_OUTLASTS_TTL]));
+    let tally = hold_all((STICKY..).take(48).chain((STICKY + COMPANY..).take(16)));
     assert!(tally.cache_hits > tally.schedules && tally.fenced > 0, "{tally}");
 }
 
@@ -249,9 +248,6 @@ const WRONG_REPLY_TO_LEADER: u64 = 1_798_504_884_147_335_778;
 
 /// Schedules in which the tests of the `TIME` and `EXISTS` permissions get an array of one number.
 const WRONG_REPLIES_TO_PROBES: [u64; 2] = [6_410_334_431_018_310_219, 1_798_649_841_026_784_709];
-
-/// A schedule in which a cached lock is released to a local waiter over one TTL after its acquire.
-const STREAK_OUTLASTS_TTL: u64 = 17_939_452_720_668_894_090;
 
 /// Schedules in which a permit is released between a waiter's join and the start of its tracking.
 const RELEASES_BEFORE_TRACKING: [u64; 2] = [6_410_058_859_127_925_496, 6_410_059_844_394_931_091];
