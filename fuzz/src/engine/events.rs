@@ -230,7 +230,7 @@ impl Client {
             let revoked = fenced && granted.is_none() && !matches!(vote, Vote::Pending);
             // The grant of an offer does not count if it names an old round.
             let ignored = granted.is_none() && claim.is_offer();
-            // A tie lets an attempt outlast a node's timeout, and a late grant leaves that vote alone.
+            // In a tie, an attempt can outlast a node's timeout. A late grant keeps that vote.
             let is_late = matches!(vote, Vote::Unknown(NodeError::Timeout)) && claim.is_retried();
             let is_exempt = revoked || ignored || is_late;
             assert!(is_exempt || granted == claim.granted_ms(node), "node {node}: {vote}");

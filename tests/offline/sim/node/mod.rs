@@ -1,9 +1,9 @@
 //! A simulated server with its own clock, which implements the commands that locks need.
 //!
-//! The model in `src/testing/model` stores the keys and runs the commands. The node adds faults, key
-//! tracking and failovers, and reports each change to the oracle. Like a real server, it expires keys
-//! in whole milliseconds and never before their TTL, and it runs commands that it received on a
-//! connection that has since closed.
+//! The model in `src/testing/model` stores the keys and runs the commands. The node adds faults,
+//! key tracking and failovers, and reports each change to the oracle. Like a real server, it
+//! expires keys in whole milliseconds and never before their TTL, and it runs commands that it
+//! received on a connection that has since closed.
 
 mod batches;
 mod commands;

@@ -71,8 +71,8 @@ impl Report {
     pub fn burst(&mut self, contenders: &[Contender], tallies: Vec<Tally>) {
         self.0.paragraph(format!(
             "{} connected clients ask for one lock at the same moment, over loopback. Each holds it \
-             once, for {} ms. Errors count failed requests. A failed acquire is repeated. While all clients join \
-             the queue, the shared cores can delay a release beyond its timeout.",
+             once, for {} ms. Errors count failed requests. A failed acquire is repeated. While \
+             all clients join the queue, the shared cores can delay a release beyond its timeout.",
             burst::CLIENTS,
             millis(burst::HOLD)
         ));
