@@ -237,6 +237,7 @@ impl Nodes {
     /// Without pub/sub, a node finds out that such a waiter is gone only when it is served after the
     /// waiter's call has lapsed. The last holder may not have needed that node, so use the lock again.
     #[track_caller]
+    #[cfg(feature = "cli")]
     pub(crate) fn assert_abandoned_entries_go(&self) {
         if !self.servers().iter().all(|server| can(server, TRACKING)) {
             let locker = self.builder().connect().unwrap();
