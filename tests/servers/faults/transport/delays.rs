@@ -101,14 +101,15 @@ fn t4_release_follows_the_set_on_a_slow_node_without_waiting() {
 #[test]
 fn t5_locks_work_when_bytes_arrive_one_at_a_time() {
     let servers = Servers::start(3).unwrap();
-    let slow = Flow { trickle: Some(Duration::from_micros(100)), ..Flow::default() };
+    let trickle = |pause| Flow { trickle: Some(pause), ..Flow::default() };
     let proxies = proxies(&servers);
     for proxy in proxies.iter() {
-        proxy.set(Plan { up: slow.clone(), down: slow.clone(), ..Plan::default() });
+        // A pause takes milliseconds on a busy machine, and the commands carry many kilobytes of
+        // scripts. Only the replies need pauses, so that the client reads them in pieces.
+        let (up, down) = (trickle(Duration::ZERO), trickle(Duration::from_micros(100)));
+        proxy.set(Plan { up, down, ..Plan::default() });
     }
     let builder = Builder::new().nodes(proxies.iter().map(Proxy::url));
-    // The handshake carries several kilobytes of scripts, and Redis 5 receives it twice. The
-    // first release carries more than that.
     let builder = builder.connect_timeout(secs(60)).node_timeout(secs(60));
     let locker = builder.connect_local().unwrap();
     let guard = locker.lock("r").ttl(secs(600)).try_acquire().unwrap();
