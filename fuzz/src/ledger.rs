@@ -40,6 +40,8 @@ pub struct Ledger {
     pub offers: Vec<OfferRound>,
     /// When a node last refused an acquire.
     pub refused_at: Option<Time>,
+    /// For each node, whether it has restarted since the handshake of the current connection.
+    has_old_connection: [bool; NODES_MAX],
     /// The fencing tokens issued so far, shared by all clients.
     fencing_history: Rc<RefCell<FencingHistory>>,
 }
@@ -135,6 +137,7 @@ impl Ledger {
             by_key: HashMap::new(),
             offers: Vec::new(),
             refused_at: None,
+            has_old_connection: [false; NODES_MAX],
             fencing_history,
         }
     }
@@ -340,11 +343,16 @@ impl Ledger {
             claim.on[node].setting = false;
             claim.on[node].release_lost |= claim.on[node].releasing || has_unwritten;
         }
+        if self.has_old_connection[node] {
+            self.restarted(node, false);
+        }
     }
 
     /// Records that `node` restarted and kept its keys. Extensions lost with earlier connections
-    /// can no longer run.
-    pub fn restarted(&mut self, node: usize) {
+    /// can no longer run. If the client `is_connected`, that connection belongs to the old process,
+    /// so the same applies to the extensions that it will lose.
+    pub fn restarted(&mut self, node: usize, is_connected: bool) {
+        self.has_old_connection[node] = is_connected;
         self.by_key.values_mut().for_each(|claim| claim.on[node].unanswered.clear());
     }
 

@@ -299,7 +299,9 @@ impl World {
         let run_id = run_id.to_string();
         if self.servers[node].run_id != run_id {
             self.servers[node].run_id = run_id;
-            self.clients.iter_mut().for_each(|client| client.ledger.restarted(node));
+            for client in &mut self.clients {
+                client.ledger.restarted(node, client.nodes[node].ready);
+            }
         }
     }
 
