@@ -3,7 +3,9 @@
 //! In a summary, keys and tokens are numbers, and the scripts of all lock kinds are named by their
 //! role.
 
-use quorlock::internal::{failover::marker::MARKER_SCRIPT, queue::Ticket, script::Script};
+use quorlock::internal::{
+    failover::marker::MARKER_SCRIPT, lease::COUNTER_SUFFIX, queue::Ticket, script::Script,
+};
 
 use crate::sim::model::{
     call::Call,
@@ -81,6 +83,9 @@ pub enum Step {
 impl Command {
     /// Summarizes a command, or one member of a batch. `words` are the command's arguments.
     pub fn of(parsed: &Parsed, words: &[&[u8]]) -> Self {
+        if let (Some(key), Some(counter)) = (parsed.key(), parsed.counter()) {
+            assert_eq!(counter.strip_prefix(key), Some(COUNTER_SUFFIX));
+        }
         let run = |script, claim: &KeyAndToken, by_source: &bool| Self::Run {
             script,
             by_source: *by_source,
