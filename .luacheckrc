@@ -8,21 +8,12 @@ files["lua/parts"] = { ignore = { "211" } }
 
 -- These files predate luacheck. Do not add to the list.
 exclude_files = {
-  "lua/batch.lua",
-  "lua/extend.lua",
-  "lua/extend_all.lua",
-  "lua/extend_listed.lua",
-  "lua/extend_permit.lua",
   "lua/mark.lua",
   "lua/parts/entered.lua",
   "lua/parts/list.lua",
   "lua/parts/vacant.lua",
   "lua/permit.lua",
   "lua/permit_among.lua",
-  "lua/release.lua",
-  "lua/release_all.lua",
   "lua/release_any.lua",
-  "lua/release_listed.lua",
-  "lua/release_listed_among.lua",
   "lua/repair_listed.lua",
 }

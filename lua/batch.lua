@@ -1,42 +1,51 @@
--- Extends or releases several exclusive locks, each as extend.lua or release.lua would.
--- KEYS: the locks, all different. ARGV: a token for each lock, a TTL for each of the first locks, and the server's run ID.
--- A lock with a TTL gets that TTL. Any other is deleted, and its wait queue is served.
--- Replies 6 if every key held its token. Otherwise replies "batch " and one character per lock:
--- 1: done; 0: the key is missing or holds another value; ?: the key could not be read.
--- If a queue could not be served, the reply always has that form, and ends in a space and the error.
+-- Extends or releases several exclusive locks, and serves the wait queues of the released ones.
+--
+-- KEYS: the locks to extend, then those to release. All are different.
+-- ARGV: a token for each lock, a TTL for each lock to extend, and the server's run.
+-- Reply: 6 if every key held its token. Otherwise "batch " and one mark for each lock: 1 if it is done, 0 if the key
+--   is missing or has another holder, and ? if the key could not be read.
+--   If a queue could not be served, the reply always has the second form, followed by a space and the error.
+-- luacheck: read globals extend_key failure serve_batch
 local keys, args = KEYS, ARGV
-local count = #keys
+local locks = #keys
+local extensions = #args - locks - 1
+
+-- `marks` stays nil while every key holds its token.
 local values, marks = redis.pcall('MGET', unpack(keys)), nil
-for i = 1, count do
-  if values[i] ~= args[i] then
+for i = 1, locks do
+  local token = args[i]
+  if values[i] ~= token then
     -- GET replaces MGET if the user lacks +mget, and reports a key of another type, which MGET hides.
     local value = values[i] or redis.pcall('GET', keys[i])
-    if type(value) ~= 'string' or value ~= args[i] and string.sub(value, 1, 41) ~= args[i] .. ' ' then
+    if type(value) ~= 'string' or value ~= token and string.sub(value, 1, 41) ~= token .. ' ' then
       marks = marks or {}
       marks[i] = type(value) == 'table' and '?' or '0'
     end
+    values[i] = value
   end
 end
-local extended = #args - count - 1
-if not marks then
-  for i = 1, extended do
-    redis.call('PEXPIRE', keys[i], args[count + i])
-  end
-  if extended < count then
-    redis.call('DEL', unpack(keys, extended + 1))
-  end
-  serve_batch(extended)
-  return failure and 'batch ' .. string.rep('1', count) .. ' ' .. failure or 6
-end
-for i = 1, count do
-  if not marks[i] then
-    marks[i] = '1'
-    if i <= extended then
-      redis.call('PEXPIRE', keys[i], args[count + i])
-    else
-      redis.call('DEL', keys[i])
+
+if extensions > 0 then
+  -- include parts/extend_key
+  for i = 1, extensions do
+    if not (marks and marks[i]) then
+      extend_key(keys[i], values[i], args[i], args[locks + i])
     end
   end
 end
-serve_batch(extended, marks)
+
+if not marks then
+  if extensions < locks then
+    redis.call('DEL', unpack(keys, extensions + 1))
+  end
+  serve_batch(extensions)
+  return failure and 'batch ' .. string.rep('1', locks) .. ' ' .. failure or 6
+end
+for i = 1, locks do
+  if i > extensions and not marks[i] then
+    redis.call('DEL', keys[i])
+  end
+  marks[i] = marks[i] or '1'
+end
+serve_batch(extensions, marks)
 return 'batch ' .. table.concat(marks) .. (failure and ' ' .. failure or '')

@@ -1,11 +1,24 @@
--- Sets the key's remaining time if it still holds our token, alone or with a label behind it; never creates the key.
--- Replies 2: set; -2: no such key; -3: another token holds it. (Other numbers than release.lua's, so that
--- a reply to the one can never be taken for a reply to the other.)
+-- Extends an exclusive lock if the client still holds it. Never creates the key.
+--
+-- KEYS: the lock.
+-- ARGV: token
+--       ttl            in milliseconds
+--   and if the expiry may be lowered (see parts/stamp):
+--       step           "prepare" or "commit"
+--       stamp          a random number
+-- Reply: 2 if the lock lasts for at least ttl, "stamped STAMP" if it awaits a commit, -2 if the key is missing, or
+--   -3 if it has another holder. No reply of a release has these numbers.
+-- luacheck: read globals extend_key
+local token, ttl, step, stamp = unpack(ARGV)
 local value = redis.call('GET', KEYS[1])
-if value == ARGV[1] or value and string.sub(value, 1, 41) == ARGV[1] .. ' ' then
-  redis.call('PEXPIRE', KEYS[1], ARGV[2])
-  return 2
-elseif value then
+if not value then
+  return -2
+elseif value ~= token and string.sub(value, 1, 41) ~= token .. ' ' then
   return -3
 end
-return -2
+
+-- include parts/extend_key
+if extend_key(KEYS[1], value, token, ttl, step, stamp) then
+  return 'stamped ' .. stamp
+end
+return 2

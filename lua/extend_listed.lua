@@ -1,40 +1,53 @@
--- Sets the remaining time of a reader's entry. A writer's lock becomes a reader's entry.
--- KEYS: lock. ARGV: token, ttl, and optionally the token of an entry to copy if the reader has none. A call with
--- that token never shortens the reader's entry.
--- Replies as extend.lua does.
+-- Extends a reader's entry. If the client holds the lock exclusively, it becomes the only reader.
+--
+-- KEYS: the lock.
+-- ARGV: token
+--       ttl            in milliseconds
+--   and optionally:
+--       step           "prepare" or "commit" (see parts/stamp), or "copy"
+--       argument       the stamp, or the token whose entry is copied if the client has none
+-- The reply is that of extend.lua.
+-- luacheck: read globals add clock extend_holder now overwrite read write
+local token, ttl, step, argument = unpack(ARGV)
+local source = step == 'copy' and argument
 local value = redis.call('GET', KEYS[1])
 if not value then
   return -2
 end
-if string.sub(value, 1, 40) == ARGV[1] then
-  local list = read('', '')
-  add(list, 'r', ARGV[2], string.format('%.0f %s', now, value))
-  write('shared:1', list, overwrite)
-  return 2
-end
--- Parsing a long list is slow. An entry that does not get shorter is written without that.
-local own = string.find(value, ARGV[1], 1, true)
-local at = own or ARGV[3] and string.find(value, ARGV[3], 1, true)
-if at and at > 31 and string.sub(value, 1, 9) == 'shared:1\n' and string.sub(value, 11, 13) ~= ' 0 ' then
-  local ends, since, start, token, label, stop = string.match(value, '^\nr (%d+) (%d+) ()(%x+)([^\n]*)()', at - 31)
-  local left = redis.call('PTTL', KEYS[1])
-  if start == at and #token == 40 and left > 0 and now <= tonumber(ends) and (not own or ends - now <= tonumber(ARGV[2]))
-    and not string.find(value, token, stop, true) then
-    local others = own and string.sub(value, 1, at - 32) .. string.sub(value, stop) or value
-    overwrite(others .. string.format('\nr %.0f %s ', now + ARGV[2], since) .. ARGV[1] .. label, math.max(left, ARGV[2] + 1))
+-- include parts/list
+
+-- Parsing a long list is slow, so an entry without a stamp is raised or copied directly.
+local BEFORE_TOKEN = 31 -- The length of "\nr END SINCE ".
+local own = string.find(value, token, 1, true)
+local at = own or source and string.find(value, source, 1, true)
+if at and at > BEFORE_TOKEN and string.sub(value, 1, 9) == 'shared:1\n' and string.sub(value, 11, 13) ~= ' 0 ' then
+  local line = at - BEFORE_TOKEN
+  local ends, since, start, holder, label, stop = string.match(value, '^\nr (%d+) (%d+) ()(%x+)([^\n]*)()', line)
+  local key_ttl = redis.call('PTTL', KEYS[1])
+  local is_live = start == at and #holder == 40 and key_ttl > 0 and now <= tonumber(ends)
+  local is_simple = is_live and not string.find(value, holder, stop, true) and not string.find(label, '^ stamp %d')
+  if is_simple and (not own or ends - now <= tonumber(ttl)) then
+    local others = own and string.sub(value, 1, line - 1) .. string.sub(value, stop) or value
+    overwrite(others .. string.format('\nr %.0f %s ', now + ttl, since) .. token .. label, math.max(key_ttl, ttl + 1))
     return 2
   end
 end
-local list, ttl = read(value, ARGV[1]), ARGV[2]
-if list.own and ARGV[3] then
-  ttl = math.max(ttl, list.own.ends - now)
-elseif ARGV[3] then
-  local source = read(value, ARGV[3]).own
-  list.own = source and {kind = source.kind, rest = string.gsub(source.rest, ARGV[3], ARGV[1], 1)}
+
+local list, heading = read(value, token), string.match(value, '^[^\n]*')
+local entry = list.own
+if string.sub(value, 1, 40) == token then
+  local key_ttl = redis.call('PTTL', KEYS[1])
+  heading, entry = 'shared:1', {kind = 'r', ends = clock() + key_ttl, rest = string.format('%.0f %s', now, value)}
+elseif source and not entry then
+  local original = read(value, source).own
+  entry = original and {kind = original.kind, ends = now, rest = (string.gsub(original.rest, source, token, 1))}
 end
-if not list.own or list.own.kind ~= 'r' then
+if not entry or entry.kind ~= 'r' then
   return -3
 end
-add(list, list.own.kind, ttl, list.own.rest)
-write(string.match(value, '^[^\n]*'), list, overwrite)
-return 2
+
+-- include parts/stamp
+local rest, left, is_stamped = extend_holder(entry.rest, entry.ends - now, token, ttl, step, argument)
+add(list, 'r', left, rest)
+write(heading, list, overwrite)
+return is_stamped and 'stamped ' .. argument or 2

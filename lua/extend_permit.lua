@@ -1,13 +1,29 @@
--- Sets the remaining time of a permit's entry and names the other entries. Never creates the entry.
--- KEYS: lock. ARGV: token, ttl, round. Replies "in ..." as permit.lua does, or "gone ID".
--- If the entry records its number of permits, that number follows ID.
-local id = string.sub(ARGV[1], 1, 8)
-local list = read(redis.call('GET', KEYS[1]) or '', ARGV[1])
-if not list.own or list.own.kind ~= 'p' then
+-- Extends a permit's entry and lists the other entries. Never creates the entry.
+--
+-- KEYS: the semaphore.
+-- ARGV: token
+--       ttl            in milliseconds
+--       round          a number that the reply repeats
+--   and if the expiry may be lowered (see parts/stamp):
+--       step           "prepare" or "commit"
+--       stamp          a random number
+-- Reply: "in ROUND ID ..." as from permit.lua, "stamped STAMP" if the entry awaits a commit, or "gone ID".
+--   ID is the start of the token. After "in", the entry's number of permits follows it, if it has one.
+-- luacheck: read globals add entered extend_holder now overwrite read write
+local token, ttl, round, step, stamp = unpack(ARGV)
+local id = string.sub(token, 1, 8)
+-- include parts/list
+local list = read(redis.call('GET', KEYS[1]) or '', token)
+local entry = list.own
+if not entry or entry.kind ~= 'p' then
   return 'gone ' .. id
 end
-local limit = string.match(list.own.rest, ' limit ([1-9]%d?%d?)$', -10)
-local reply = entered(ARGV[3], limit and id .. ' ' .. limit or id, list)
-add(list, 'p', ARGV[2], list.own.rest)
+
+-- include parts/entered
+-- include parts/stamp
+local rest, left, is_stamped = extend_holder(entry.rest, entry.ends - now, token, ttl, step, stamp)
+local limit = string.match(rest, ' limit ([1-9]%d?%d?)$', -10)
+local reply = is_stamped and 'stamped ' .. stamp or entered(round, limit and id .. ' ' .. limit or id, list)
+add(list, 'p', left, rest)
 write('permits:1', list, overwrite)
 return reply

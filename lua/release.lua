@@ -1,13 +1,20 @@
--- Deletes the key if it still holds our token, alone or with a label behind it. Or leaves it there for so many
--- milliseconds, if some are given.
--- Replies 1: done; 0: no such key; -1: another token holds it.
+-- Releases an exclusive lock if the client still holds it.
+--
+-- KEYS: the lock.
+-- ARGV: token
+--       hold           optional: the rest of the minimum hold time, for which the key stays, in milliseconds
+-- Reply: 1 if the lock is released, 0 if the key is missing, or -1 if it has another holder.
+-- luacheck: read globals remove_stamp update_key
+local token, hold = ARGV[1], ARGV[2]
 local value = redis.call('GET', KEYS[1])
-if value == ARGV[1] or value and string.sub(value, 1, 41) == ARGV[1] .. ' ' then
-  if ARGV[2] then
-    return redis.call('PEXPIRE', KEYS[1], ARGV[2])
-  end
-  return redis.call('DEL', KEYS[1])
-elseif value then
+if not value then
+  return 0
+elseif value ~= token and string.sub(value, 1, 41) ~= token .. ' ' then
   return -1
+elseif not hold then
+  return redis.call('DEL', KEYS[1])
 end
-return 0
+
+-- include parts/stamp
+update_key(KEYS[1], value, remove_stamp(value), hold)
+return 1

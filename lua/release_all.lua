@@ -1,29 +1,25 @@
--- Deletes those of the locks that still hold our token, alone or with a label behind it. Or leaves them there for so many
--- milliseconds, if some are given. KEYS: locks. ARGV: token, and the milliseconds.
--- Replies as release.lua does: 1 if all of them were ours.
-local values, ours, done = redis.pcall('MGET', unpack(KEYS)), {}, 1
--- Falls back to GET if the user lacks +mget. As with MGET, a key of another type counts as missing.
-if values.err then
-  for i = 1, #KEYS do
-    local value = redis.pcall('GET', KEYS[i])
-    if type(value) == 'table' and not string.find(value.err, 'WRONGTYPE', 1, true) then
-      value = redis.call('GET', KEYS[i]) -- Raises the error.
-    end
-    values[i] = type(value) == 'string' and value
-  end
-end
+-- Releases those keys of a multi-resource lock that the client still holds.
+--
+-- KEYS: the locks.
+-- ARGV and the reply are those of release.lua. The reply is 1 only if the client held every key.
+-- luacheck: read globals read_values remove_stamp update_key
+local token, hold = ARGV[1], ARGV[2]
+-- include parts/values
+-- include parts/stamp
+local values, to_delete, reply = read_values(), {}, 1
 for i = 1, #KEYS do
-  if values[i] and string.sub(values[i], 1, 40) == ARGV[1] then
-    ours[#ours + 1] = KEYS[i]
+  local value = values[i]
+  if not value then
+    reply = math.min(reply, 0)
+  elseif string.sub(value, 1, 40) ~= token then
+    reply = -1
+  elseif hold then
+    update_key(KEYS[i], value, remove_stamp(value), hold)
   else
-    done = values[i] and -1 or math.min(done, 0)
+    to_delete[#to_delete + 1] = KEYS[i]
   end
 end
-if ARGV[2] then
-  for i = 1, #ours do
-    redis.call('PEXPIRE', ours[i], ARGV[2])
-  end
-elseif #ours > 0 then
-  redis.call('DEL', unpack(ours))
+if #to_delete > 0 then
+  redis.call('DEL', unpack(to_delete))
 end
-return done
+return reply

@@ -1,12 +1,50 @@
--- Undoes whatever the token has here: a place in the list, or the lock for writing. KEYS: lock. ARGV: token, and if something is
--- to stay there for how many milliseconds he does.
--- Replies as release.lua does.
+-- Releases a reader's or a permit's entry, or the exclusive lock of a writer whose downgrade has not run.
+--
+-- KEYS: the lock.
+-- ARGV and the reply are those of release.lua.
+-- luacheck: read globals add now overwrite read remove_stamp update_key write
+local token, hold = ARGV[1], ARGV[2]
 local value = redis.call('GET', KEYS[1])
 if not value then
   return 0
 end
--- Whoever is there alone, be it past his end.
-local alone = string.match(value, '^%l+:1\n%l %d+ %d+ (%x+)') or string.sub(value, 1, 40)
-if alone == ARGV[1] and not ARGV[2] and not string.find(value, '\n', 11, true) then
+
+-- The only holder deletes the key, even if its entry has expired.
+local first = string.match(value, '^%l+:1\n%l %d+ %d+ (%x+)') or string.sub(value, 1, 40)
+if first == token and not hold and not string.find(value, '\n', 11, true) then
   return redis.call('DEL', KEYS[1])
 end
+local at = string.find(value, token, 1, true)
+if not at then
+  return -1
+end
+-- include parts/list
+
+-- Parsing a long list is slow. If the next entry ends no sooner, the key's TTL stays and the line is cut out.
+local BEFORE_TOKEN = 31 -- The length of "\nr END SINCE ".
+local line, stop = at - BEFORE_TOKEN, string.find(value, '\n', at, true)
+local ends, start = string.match(value, '^\n%l (%d+) %d+ ()', line)
+local next_ends = stop and string.match(value, '^[pr] (%d+) %d+ %x', stop + 1)
+local is_outlasted = start == at and next_ends and now <= tonumber(ends) and tonumber(ends) <= tonumber(next_ends)
+if is_outlasted and not hold and not string.find(value, token, at + 40, true) then
+  local key_ttl = redis.call('PTTL', KEYS[1])
+  if key_ttl > 0 then
+    overwrite(string.sub(value, 1, line - 1) .. string.sub(value, stop), key_ttl)
+    return 1
+  end
+end
+
+local list, is_writer = read(value, token), at == 1
+if not is_writer and not list.own then
+  return -1
+end
+if hold then
+  -- include parts/stamp
+  if is_writer then
+    update_key(KEYS[1], value, remove_stamp(value), hold)
+    return 1
+  end
+  add(list, list.own.kind, hold, (remove_stamp(list.own.rest)))
+end
+write(string.match(value, '^([^\n]*)\n') or 'shared:1', list, overwrite)
+return 1

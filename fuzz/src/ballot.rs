@@ -14,7 +14,7 @@ use quorlock::{
     internal::{
         ballot::{Ballot, ballot, strip_grant},
         batch::{ALL_DONE, LEN_MAX, Outcome, Results},
-        command::Invocation,
+        command::{ExtendStep, Invocation},
         kind::{LockKind, Verb},
         resp::decode::{Decoder, Limits, Reply, ReplyKind},
     },
@@ -105,7 +105,11 @@ fn check_batch(reply: Reply<'_>) {
     };
     for len in (implied.saturating_sub(1)..=implied + 1).filter(|len| (2..=LEN_MAX).contains(len)) {
         let claim = KeyAndToken { key: Vec::new(), token: Vec::new() };
-        let members = vec![Command::Extend { claim, ttl_ms: 1, by_source: false }; len];
+        let members =
+            vec![
+                Command::Extend { claim, ttl_ms: 1, step: ExtendStep::Raise, by_source: false };
+                len
+            ];
         let meanings = Results::parse(reply, len).ok().map(|results| {
             let meaning = |index| match results.outcome(index) {
                 Outcome::Done => Meaning::Granted,
@@ -125,6 +129,7 @@ enum Parsed {
     Granted,
     Wanted,
     Refused,
+    Stamped(u64),
     Counted { count: u64, id: Vec<u8> },
     Listed { round: u32, id: Vec<u8>, detail: u16, others: Vec<(u64, String)> },
     RefusedByScript { id: Vec<u8>, detail: u16 },
@@ -142,6 +147,7 @@ fn summarize(ballot: &Ballot) -> Parsed {
         Ballot::Granted => Parsed::Granted,
         Ballot::Wanted => Parsed::Wanted,
         Ballot::Refused => Parsed::Refused,
+        Ballot::Stamped(stamp) => Parsed::Stamped(stamp),
         Ballot::Counted { count, id } => Parsed::Counted { count, id: id.into() },
         Ballot::Listed { id, ref entry, detail } => {
             let others = entry.others.iter().map(|it| (it.waited, it.token.to_string())).collect();
@@ -167,6 +173,9 @@ fn reference(kind: LockKind, verb: Verb, reply: ReplyKind<'_>) -> Option<Parsed>
             Some(Parsed::Refused)
         }
         (Release | Repair, _) => None,
+        (Adopt | Extend, ReplyKind::Bulk(text)) if text.starts_with(b"stamped ") => {
+            number(&text[8..]).map(Parsed::Stamped)
+        }
         (_, ReplyKind::Bulk(text)) if !is_set => reference_text(kind, verb, text),
         _ => None,
     }
@@ -258,4 +267,5 @@ const FIRST_WORDS: &[&str] = &[
     "restarted",
     "timeout",
     "\u{1b}[2J",
+    "stamped",
 ];

@@ -6,6 +6,7 @@ use std::{cell::RefCell, collections::HashMap, rc::Rc, time::Duration};
 use quorlock::{
     Attempt, Fencing, Vote,
     internal::{
+        command::ExtendStep,
         queue::{Answer, Notice, Ticket},
         time::Time,
         token::Token,
@@ -40,8 +41,6 @@ pub struct Ledger {
     pub offers: Vec<OfferRound>,
     /// When a node last refused an acquire.
     pub refused_at: Option<Time>,
-    /// For each node, whether it has restarted since the handshake of the current connection.
-    has_old_connection: [bool; NODES_MAX],
     /// The fencing tokens issued so far, shared by all clients.
     fencing_history: Rc<RefCell<FencingHistory>>,
 }
@@ -119,7 +118,7 @@ struct NodeHistory {
     release_lost: bool,
     /// The send time and TTL in milliseconds of the last command that the node granted.
     held: Option<(Time, u64)>,
-    /// The TTLs of extensions that were sent and got no reply. They may have run or may still run.
+    /// The TTLs of the unanswered commits since the last granted extension. They may still run.
     unanswered: Vec<u64>,
 }
 
@@ -137,7 +136,6 @@ impl Ledger {
             by_key: HashMap::new(),
             offers: Vec::new(),
             refused_at: None,
-            has_old_connection: [false; NODES_MAX],
             fencing_history,
         }
     }
@@ -167,9 +165,11 @@ impl Ledger {
                 );
                 assert!(on.counts.iter().min() <= Some(count), "{count} is proposed to {on:?}");
             }
-            Command::Extend { claim, ttl_ms, .. } => {
+            Command::Extend { claim, ttl_ms, step, .. } => {
                 let on = self.active_history(node, claim);
-                on.unanswered.push(*ttl_ms);
+                if let ExtendStep::Commit(_) = step {
+                    on.unanswered.push(*ttl_ms);
+                }
                 let asked = on.set_at.is_some() || on.repair_sent || on.may_have_lost_offer;
                 assert!(asked, "a node is asked to extend what it never had");
             }
@@ -308,8 +308,13 @@ impl Ledger {
                 Meaning::Refused => on.denied = true,
                 _ => {}
             },
-            Command::Extend { ttl_ms, .. } => {
-                on.answered(*ttl_ms);
+            Command::Extend { ttl_ms, step, .. } => {
+                match (step, meaning) {
+                    // The extension has removed the stamp that the earlier commits need.
+                    (_, Meaning::Granted) => on.unanswered.clear(),
+                    (ExtendStep::Commit(_), _) => on.answered(*ttl_ms),
+                    _ => {}
+                }
                 match meaning {
                     Meaning::Granted if on.holds_lock() => on.hold(sent.at, *ttl_ms),
                     Meaning::Granted | Meaning::Refused => on.denied = true,
@@ -343,17 +348,6 @@ impl Ledger {
             claim.on[node].setting = false;
             claim.on[node].release_lost |= claim.on[node].releasing || has_unwritten;
         }
-        if self.has_old_connection[node] {
-            self.restarted(node, false);
-        }
-    }
-
-    /// Records that `node` restarted and kept its keys. Extensions lost with earlier connections
-    /// can no longer run. If the client `is_connected`, that connection belongs to the old process,
-    /// so the same applies to the extensions that it will lose.
-    pub fn restarted(&mut self, node: usize, is_connected: bool) {
-        self.has_old_connection[node] = is_connected;
-        self.by_key.values_mut().for_each(|claim| claim.on[node].unanswered.clear());
     }
 
     pub fn knows(&self, key: &KeyAndToken) -> bool {
@@ -544,15 +538,15 @@ impl NodeHistory {
     }
 
     /// Returns the [grant](Self::grant) with the TTL that can be relied on. An unacknowledged
-    /// extension with a shorter TTL may have run, or may still run.
+    /// commit with a shorter TTL may have run, or may still run.
     fn assured(&self) -> Option<(Time, u64)> {
         let (at, ttl_ms) = self.grant()?;
         Some((at, self.unanswered.iter().fold(ttl_ms, |least, ttl_ms| least.min(*ttl_ms))))
     }
 
-    /// Records the reply to an extension with this TTL.
+    /// Records the reply to a commit with this TTL.
     fn answered(&mut self, ttl_ms: u64) {
-        // The entry is missing if a restart cleared the list.
+        // The entry is missing if a grant cleared the list.
         if let Some(place) = self.unanswered.iter().position(|other| *other == ttl_ms) {
             self.unanswered.remove(place);
         }

@@ -53,7 +53,8 @@ pub fn meaning(call: &Call, reply: ReplyKind<'_>, checks_token_ids: bool) -> Opt
         ReplyKind::Integer(-2 | -3) if is_extension => Some(Meaning::Refused),
         ReplyKind::Integer(1) if releases(call) => Some(Meaning::Granted),
         ReplyKind::Integer(0 | -1) if releases(call) => Some(Meaning::Refused),
-        ReplyKind::Bulk(text) if !is_extension && !is_repair && !releases(call) => {
+        ReplyKind::Bulk(text) if is_extension => stamped(text),
+        ReplyKind::Bulk(text) if !is_repair && !releases(call) => {
             // A token ID may be any bytes, so each one that is not ASCII keeps its place.
             let ascii = |byte: &u8| if byte.is_ascii() { char::from(*byte) } else { '?' };
             let text: String = text.iter().map(ascii).collect();
@@ -62,6 +63,11 @@ pub fn meaning(call: &Call, reply: ReplyKind<'_>, checks_token_ids: bool) -> Opt
         }
         _ => None,
     }
+}
+
+/// Parses `stamped STAMP`.
+pub fn stamped(text: &[u8]) -> Option<Meaning> {
+    number(std::str::from_utf8(text).ok()?.strip_prefix("stamped ")?).map(Meaning::Stamped)
 }
 
 fn text_meaning(call: &Call, words: &[&str], checks_token_ids: bool) -> Option<Meaning> {
@@ -81,6 +87,7 @@ fn text_meaning(call: &Call, words: &[&str], checks_token_ids: bool) -> Option<M
             let round = number(round)?.try_into().ok()?;
             are_valid.then_some(Meaning::Entered(round, others.len()))
         }
+        (ExtendPermit, ["stamped", stamp]) => number(stamp).map(Meaning::Stamped),
         (Permit, ["set" | "count", ..]) => None,
         (Confirm | ConfirmShared, ["count", count, id]) if is_id(id) => counted(count),
         (Confirm | ConfirmShared | ExtendPermit, ["gone", id, what @ ..]) if is_id(id) => {

@@ -352,6 +352,7 @@ impl Model {
 fn ballot_matches(ballot: &Ballot, by_source: bool, meaning: Meaning) -> bool {
     match (ballot, meaning) {
         (Ballot::Counted { count, .. }, Meaning::Counted(counted)) => *count == counted,
+        (Ballot::Stamped(stamp), Meaning::Stamped(stamped)) => *stamp == stamped,
         (Ballot::Listed { entry, .. }, Meaning::Entered(round, others)) => {
             (entry.round, entry.others.len()) == (round, others)
         }

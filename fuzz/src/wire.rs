@@ -89,6 +89,8 @@ pub enum Meaning {
     /// A release failed temporarily or as a member of a batch, and must be retried.
     Deferred,
     Refused,
+    /// An extension has written this stamp.
+    Stamped(u64),
     /// A valid reply to a command other than a lock command.
     Other,
 }
@@ -235,6 +237,7 @@ fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<
         }
         (Command::ScriptCall(call), kind) => lock_kinds::meaning(call, kind, checks_token_ids),
         (Command::Queue(_), ReplyKind::Bulk(text)) => notices::answer(text).map(Meaning::Queued),
+        (Command::Extend { .. }, ReplyKind::Bulk(text)) => lock_kinds::stamped(text),
         (Command::SetFenced { claim, .. }, ReplyKind::Bulk(text)) => {
             counted(text, b"set", b"taken", checks_token_ids.then_some(&claim.token))
         }

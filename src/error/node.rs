@@ -42,11 +42,8 @@ pub enum NodeError {
     /// For a semaphore permit, this error can also mean that too many other clients hold or want a
     /// permit, according to the nodes.
     Joining,
-    /// The node cannot count towards the quorum of this operation, for one of two reasons:
-    ///
-    /// - The node did not grant the lock in time.
-    /// - An earlier extension with a shorter TTL may still be on its way to the node. It could make
-    ///   the key expire too soon.
+    /// The node cannot count towards the quorum of this operation, because it did not grant the lock
+    /// in time.
     LeftOut,
     /// The node is quarantined, because its server restarted and may have lost its locks.
     ///

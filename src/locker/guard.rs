@@ -146,7 +146,8 @@ impl LockGuard {
     ///
     /// Blocks for one round trip to the fastest quorum, at most for the node timeout or the
     /// remaining validity. The extension first waits for any earlier extension of this lock, and
-    /// for any backlog of unanswered commands to shrink.
+    /// for any backlog of unanswered commands to shrink. Shortening the lock takes a second round
+    /// trip, with its own node timeout.
     #[doc(alias("renew", "refresh"))]
     pub fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError> {
         self.begin_extension(ttl, false, CallerKind::Blocking).wait()
@@ -298,10 +299,12 @@ impl LockGuard {
     ///
     /// This method blocks only when [`token`](Self::token) does.
     ///
-    /// Commands that are already in flight still take effect. A slow
-    /// node can still grant the lock, and a pending extension can still set its TTL, even if that
-    /// overwrites a longer TTL set by the new holder. [`Locker::flush`](crate::Locker::flush) waits
-    /// for both kinds of command, and so does dropping the last reference to the locker.
+    /// The token can be adopted at once, because no command in flight can shorten the new holder's
+    /// lock. A slow node can still grant the lock. [`Locker::flush`](crate::Locker::flush) waits
+    /// for that, and so does dropping the last reference to the locker.
+    ///
+    /// If you have just shortened the lock, call `flush` first. A slow minority of the nodes
+    /// otherwise keeps the longer TTL.
     ///
     /// # Examples
     ///

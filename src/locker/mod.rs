@@ -303,8 +303,8 @@ impl Locker {
     /// remain unacknowledged.
     ///
     /// This covers all releases so far, including those of guards dropped on other threads and of
-    /// cancelled acquisitions. It also empties the [lease cache](Builder::lease_cache). The locker
-    /// stays open.
+    /// cancelled acquisitions. It also empties the [lease cache](Builder::lease_cache), and waits
+    /// for slow nodes to apply a shorter TTL to a held lock. The locker stays open.
     ///
     /// Call this before the process exits if the locker is never dropped, for example because it is
     /// in a `static`. Returns 0 if the locker is closed, because [`close`](Self::close) has already

@@ -142,8 +142,8 @@ impl LockRequest<'_, Locker> {
     /// Takes over a lock that another process acquired and passed on with
     /// [`LockGuard::into_token`].
     ///
-    /// If the lock with this `token` is still held, its TTL is reset to this request's TTL in one
-    /// round trip, and an ordinary guard is returned.
+    /// If the lock with this `token` is still held, its TTL is reset to this request's TTL, and an
+    /// ordinary guard is returned. That takes one round trip, or two if it shortens the lock.
     ///
     /// Only the lock token has to match; the processes may have different
     /// [labels](crate::Builder::label). The request must be for the same kind of lock. The [fencing

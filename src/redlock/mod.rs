@@ -62,6 +62,7 @@
 //!
 //! - **Repair**: writing a held lock to a node that lacks it. That node votes only after a later
 //!   extension has succeeded.
+//! - **Stamp**: a random number in a lock's value, without which no extension lowers the expiry.
 //! - **Watch**: a holder's tracking of its lock and the lock's wait queues, to learn of waiters.
 //! - **Handoff**: passing a held lock to a local waiter without contacting any node. The lease
 //!   keeps its lock token and gets a new ID.

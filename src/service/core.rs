@@ -106,7 +106,8 @@ struct PendingAcquire {
 }
 
 impl Core {
-    pub(super) fn new(driver: Driver, release_timeout: Duration) -> Self {
+    pub(super) fn new(mut driver: Driver, release_timeout: Duration) -> Self {
+        driver.engine().postpone_commits();
         Self {
             driver,
             messages: VecDeque::new(),
@@ -159,6 +160,7 @@ impl Core {
             self.handle_io(&is_done);
             self.driver.flush();
         }
+        self.queue_commits(inbox);
         let may_sleep = iteration != Iteration::Single && !is_done() && self.messages.is_empty();
         if may_sleep && iteration != Iteration::InRuntime {
             self.driver.spin(self.flushes.deadline(), || !inbox.is_empty());
@@ -263,6 +265,18 @@ impl Core {
         }
     }
 
+    /// Queues the commits for the replies that were read, after all messages so far. One of those
+    /// may report that a guard has already passed its lock on.
+    fn queue_commits(&mut self, inbox: &Inbox) {
+        let stamped = self.driver.engine().take_stamped();
+        if !stamped.is_empty() {
+            let mut earlier = VecDeque::new();
+            inbox.take_messages(&mut earlier);
+            self.messages.append(&mut earlier);
+            self.messages.extend(stamped.into_iter().map(Message::Commit));
+        }
+    }
+
     /// Wakes the callers whose flush, or wait for a connected quorum, has finished or timed out.
     ///
     /// Returns `true` if the locker was closing and no flush remains, so that it is now closed.
@@ -299,6 +313,7 @@ impl Core {
             }
             Message::Withdraw { caller } => self.withdraw(now, caller),
             Message::Cancel { acquisition } => self.cancel(now, &acquisition),
+            Message::Commit(stamped) => self.driver.engine().commit(now, stamped),
             Message::Credentials { node, credentials } => {
                 self.driver.set_credentials(node, &credentials);
             }
@@ -706,6 +721,38 @@ mod tests {
         core.handle_messages(&inbox);
         core.try_inline(&inbox, &mut message);
         assert!(message.is_none(), "the inbox is empty, so it should be handled inline");
+    }
+
+    /// The loop reads a stamp while the message of `into_token` is still in the inbox.
+    #[test]
+    fn commit_does_not_overtake_a_queued_detach() {
+        let servers = Servers::start(1).unwrap();
+        let mut core = connect(&servers, Builder::new());
+        let inbox = inbox(&core);
+        let (message, acquired) = acquire(None);
+        core.handle_message(message);
+        run_while(&mut core, |_| !acquired.answer().is_done());
+        let lease = acquired.answer().wait().unwrap().unwrap().grant.lease;
+        let (answer, _extended) = Promise::new();
+        let ttl = Ttl::round_up(TTL / 10);
+        core.handle_message(Message::Extend {
+            lease,
+            ttl,
+            node_timeout: TTL,
+            downgrade: false,
+            answer,
+        });
+        core.dispatch_events();
+        core.driver.flush();
+        while !servers[0].get("r").unwrap().unwrap().contains(" stamp ") {
+            std::thread::yield_now();
+        }
+        inbox.send(Message::Detach { lease });
+        while !inbox.is_empty() || core.driver.engine().releasing() > 0 {
+            core.iterate(&inbox, Iteration::InRuntime, || false).unwrap();
+        }
+        let left = servers[0].command(&["TTL", "r"]).unwrap();
+        assert!(matches!(left, crate::testing::Answer::Integer(3000..)), "{left:?}");
     }
 
     /// An acquire future is dropped, but the nodes grant the lock before the future's `Cancel`

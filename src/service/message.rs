@@ -16,7 +16,7 @@ use crate::{
     driver::connect::{ConnectResult, QuorumWait},
     error::{AcquireError, ExtendError},
     redlock::{
-        engine::{Grant, Question},
+        engine::{Grant, Question, Stamped},
         kind::LockKind,
         request::Spec,
         util::{LeaseId, RequestId},
@@ -52,6 +52,8 @@ pub(crate) enum Message {
     Cancel {
         acquisition: Arc<Acquisition>,
     },
+    /// Completes an extension that lowers an expiry. Only the event loop sends this message.
+    Commit(Stamped),
     /// Sets the credentials of the node at the given index, or of all nodes if `node` is `None`.
     Credentials {
         node: Option<usize>,

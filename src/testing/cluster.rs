@@ -356,6 +356,9 @@ impl State {
                 keys.remove(key);
                 self.server.queues.remove(&call.queue);
             }
+            (Outcome::Granted, Command::Extend { claim, .. }) => {
+                keys.insert(key.into(), (claim.token.clone(), now));
+            }
             (Outcome::Granted, _) => {
                 let token = command.claim().map(|claim| claim.token.clone());
                 keys.extend(token.map(|token| (key.to_vec(), (token, now.after(LONG_TTL)))));

@@ -19,8 +19,8 @@ enum Flaw {
     ShortensMemberLate,
     /// The same for a host, which a reader may join meanwhile.
     ShortensHostLate,
-    /// A separation ignores the unanswered commands of an earlier one that failed.
-    ForgetsStrays,
+    /// A delayed extension shortens an entry that a later round has extended.
+    ShortensWhenLate,
     /// A failed separation releases the member's token, which the next one uses again.
     UndoesFailedSeparation,
     /// The host extends a separating member beyond the TTL of its own entry.
@@ -36,6 +36,7 @@ struct Command {
     host: usize,
     ttl: u8,
     is_awaited: bool,
+    is_overtaken: bool,
 }
 
 #[derive(Clone, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -88,16 +89,18 @@ enum Step {
 }
 
 impl Node {
-    /// Runs `command`. Its grant does not count if a stray could shorten it, as in `lease/stray.rs`.
-    fn run(&mut self, Command { token, host, ttl, is_awaited }: Command, flaw: Flaw) {
+    /// Runs `command`. An extension that a later one has overtaken does not shorten the entry, as
+    /// in `kind/stamp.rs`.
+    fn run(&mut self, command: Command, flaw: Flaw) {
+        let Command { token, host, ttl, is_awaited, is_overtaken } = command;
         if self.entries[token] == 0 && self.entries[host] == 0 {
             return;
         }
-        self.entries[token] = ttl;
+        let only_raises = ttl > 0 && is_overtaken && flaw != Flaw::ShortensWhenLate;
+        self.entries[token] = if only_raises { ttl.max(self.entries[token]) } else { ttl };
         if is_awaited {
-            let is_known = flaw != Flaw::ForgetsStrays || token == host;
-            let mut strays = self.delayed.iter().filter(|it| it.token == token && it.ttl > 0);
-            self.grants[token] = !is_known || strays.all(|it| it.ttl >= ttl);
+            self.grants[token] = true;
+            self.delayed.iter_mut().for_each(|it| it.is_overtaken |= it.token == token);
         }
     }
 }
@@ -168,7 +171,13 @@ impl State {
                 self.end_round(token);
                 if flaw == Flaw::UndoesFailedSeparation && self.leases[token].host != token {
                     self.send(
-                        Command { token, host: token, ttl: 0, is_awaited: false },
+                        Command {
+                            token,
+                            host: token,
+                            ttl: 0,
+                            is_awaited: false,
+                            is_overtaken: false,
+                        },
                         slow,
                         flaw,
                     );
@@ -222,7 +231,7 @@ impl State {
             lease.validity = lease.validity.min(ttl);
         }
         let host = lease.host;
-        self.send(Command { token, host, ttl, is_awaited: true }, slow, flaw);
+        self.send(Command { token, host, ttl, is_awaited: true, is_overtaken: false }, slow, flaw);
     }
 
     fn send(&mut self, command: Command, slow: u8, flaw: Flaw) {
@@ -339,7 +348,7 @@ fn each_part_of_the_design_is_needed() {
         (ExtendsUncapped, 3, 0, "unprotected"),
         (ShortensMemberLate, 2, 0, "unprotected"),
         (ShortensHostLate, 3, 0, "unprotected"),
-        (ForgetsStrays, 3, 1, "unprotected"),
+        (ShortensWhenLate, 3, 1, "unprotected"),
         (UndoesFailedSeparation, 3, 1, "unprotected"),
         (ExtendsWhileSeparating, 3, 0, "unprotected"),
         (KeepsPartialEntry, 2, 0, "leaked"),

@@ -296,13 +296,7 @@ impl World {
 
     /// Sets the run ID of `node`. A new ID simulates a restart that keeps the keys.
     fn set_run_id(&mut self, node: usize, run_id: usize) {
-        let run_id = run_id.to_string();
-        if self.servers[node].run_id != run_id {
-            self.servers[node].run_id = run_id;
-            for client in &mut self.clients {
-                client.ledger.restarted(node, client.nodes[node].ready);
-            }
-        }
+        self.servers[node].run_id = run_id.to_string();
     }
 
     fn node(&self, bytes: &mut Bytes<'_>) -> usize {

@@ -146,12 +146,14 @@ impl<'a> ParsedCommand<'a> {
     }
 }
 
-/// Returns `true` if the encoded reply is an error, or reports that the lock is taken or gone. Such
-/// a reply cannot give a lock a second holder.
+/// Returns `true` if the encoded reply is an error, or reports that the lock is taken, gone or only
+/// stamped. Such a reply cannot give a lock a second holder.
 pub(super) fn is_refusal(reply: &[u8]) -> bool {
     match reply {
         [b'-' | b'_', ..] | [b':' | b'$', b'-', ..] => true,
-        _ => payload(reply).is_some_and(|it| it.starts_with(b"taken ") || it.starts_with(b"gone ")),
+        _ => payload(reply).is_some_and(|it| {
+            it.starts_with(b"taken ") || it.starts_with(b"gone ") || it.starts_with(b"stamped ")
+        }),
     }
 }
 

@@ -361,7 +361,9 @@ impl Engine {
         loop {
             match self.session(node).next(now)? {
                 None => return Ok(()),
-                Some(Output::Resend { command, by }) => self.send_again(now, node, command, by),
+                Some(Output::Resend { command, by }) => {
+                    self.send_again(now, node, command, by, None)
+                }
                 Some(Output::Reply { command, by, ballot }) => {
                     self.handle_reply(now, node, command, by, ballot)?;
                 }

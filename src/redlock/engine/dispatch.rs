@@ -1,11 +1,11 @@
 //! Sends lease commands to the nodes, and turns each reply or failure into a vote.
 
-use super::Engine;
+use super::{Engine, Stamped};
 use crate::{
     error::{NodeError, ProtocolError, Vote},
     redlock::{
         connection::session::{Command, Delivery},
-        kind::{Verb, exclusive, script::Script},
+        kind::{Verb, exclusive, script::Script, stamp::ExtendStep},
         lease::{Lease, Phase},
         util::{LeaseId, NodeId, NodeSet},
         wire::{
@@ -82,17 +82,18 @@ impl Engine {
             let counter =
                 has_counter.then(|| (session.identity().is_cluster_mode, session.lacks_hincrby()));
             let names_run = by == Invocation::Serving && !session.marked_run().is_empty();
-            let form = (by, counter, checks_key, names_run.then_some(node));
+            let step = lease.first_step(command, session, &mut self.random);
+            let form = (by, step, counter, checks_key, names_run.then_some(node));
             if encoded.replace(form) != Some(form) {
-                lease.encode(&mut self.scratch, now, command, by, session, &self.settings);
+                lease.encode(&mut self.scratch, now, command, (by, step), session, &self.settings);
             } else if has_run_id {
                 replace_last_word(&mut self.scratch, run_id_len, session.run().as_bytes());
             }
             if has_run_id {
                 run_id_len = session.run().len();
             }
-            // A batch always serves the queues.
-            let may_batch = may_serve && batchable.contains(node);
+            // A batch always serves the queues, and lowers no expiry.
+            let may_batch = may_serve && step == ExtendStep::Raise && batchable.contains(node);
             let delivery = session.deliver(now, &self.scratch, command, by, may_batch, overdue);
             if !matches!(delivery, Delivery::Sent) {
                 sent.remove(node);
@@ -146,9 +147,16 @@ impl Engine {
         is_wanted
     }
 
-    /// Resends a script call after the node replied `NOSCRIPT` or its batch failed, if the call is
-    /// still needed. The deadline for the node's vote stays that of the original call.
-    pub(super) fn send_again(&mut self, now: Time, node: NodeId, command: Command, by: Invocation) {
+    /// Resends a script call that is still needed, after the node replied `NOSCRIPT`, its batch
+    /// failed or it reported a `stamp`. The node's vote belongs to the original call.
+    pub(super) fn send_again(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        command: Command,
+        by: Invocation,
+        stamp: Option<u64>,
+    ) {
         let command = self.current(command);
         let mut lease = self.leases.get_mut(command.lease);
         if let Some(lease) = &mut lease {
@@ -159,7 +167,11 @@ impl Engine {
             return self.settle(now, command.lease);
         };
         let session = &mut self.sessions[node.index()];
-        lease.encode(&mut self.scratch, now, command, by, session, &self.settings);
+        let step = match stamp {
+            Some(stamp) => lease.second_step(command, stamp),
+            None => lease.first_step(command, session, &mut self.random),
+        };
+        lease.encode(&mut self.scratch, now, command, (by, step), session, &self.settings);
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         session.check_role(now);
         match session.send(&self.scratch, command, by, false, overdue) {
@@ -296,7 +308,11 @@ impl Engine {
                 Vote::Failed(NodeError::Server("NOSCRIPT, although the script was sent".into()))
             }
             Ballot::NoScript => {
-                self.send_again(now, node, command, Invocation::Source);
+                self.send_again(now, node, command, Invocation::Source, None);
+                return Ok(());
+            }
+            Ballot::Stamped(stamp) => {
+                self.handle_stamp(now, Stamped { node, command, by, stamp });
                 return Ok(());
             }
             Ballot::RefusedByScript { detail, .. } => {
@@ -334,7 +350,7 @@ impl Engine {
     /// once.
     ///
     /// An extension is sent again. An acquire may already have run, so its request makes another
-    /// attempt with a new token if this one finds no quorum.
+    /// attempt with a new token if this one finds no quorum. An adoption is repeated in that case too.
     pub(super) fn command_interrupted(
         &mut self,
         now: Time,
@@ -344,15 +360,12 @@ impl Engine {
     ) {
         let command = self.current(command);
         if let Some(lease) = self.leases.get_mut(command.lease) {
-            if lease.retract_extension(node, command, matches!(vote, Vote::Unknown(_))) {
+            if lease.retract_extension(node, command) {
                 record_delivery(lease, node, command, self.sessions[node.index()].park(command));
                 return self.settle(now, command.lease);
             }
             if let Phase::Claiming { request } | Phase::Confirming { request } = lease.phase() {
-                // A second adoption would not know that the first can still shorten the lock.
-                if let Some(request) =
-                    self.requests.get_mut(request).filter(|_| !lease.is_adopted())
-                {
+                if let Some(request) = self.requests.get_mut(request) {
                     request.record_interruption(lease.claim_deadline());
                 }
             }

@@ -119,7 +119,7 @@ impl Engine {
         }
         let (lease, drift) = (self.leases.get_mut(id), self.settings.drift);
         let Some(Extension { targets, shortened_to, is_early }) =
-            lease.and_then(|it| it.begin_extension(now, self.quorum, drift))
+            lease.and_then(|it| it.begin_extension(now, drift))
         else {
             return;
         };

@@ -3,7 +3,8 @@
 //! A release is *confirmed* once the nodes that have not acknowledged it are too few to keep the
 //! resource from the next holder, or once its keys have expired. The wait then goes on for the other
 //! nodes, because a server may discard commands that it has not read when the connection closes. It
-//! does so only while they show signs of life.
+//! does so only while they show signs of life. A flush waits in the same way for the nodes that have
+//! yet to shorten a held lock, which they cannot do once the lock is passed on.
 
 use std::time::Duration;
 
@@ -52,7 +53,8 @@ impl ReleaseWait {
         // Two connect timeouts are enough to detect a dead connection and to replace it.
         let longest = engine.settings.connect_timeout.saturating_mul(2);
         let patience = (timeout / PATIENCE_DIVISOR).min(longest).max(PATIENCE_MIN);
-        Self { deadline, unconfirmed, lagging: Releases::new(), confirmed_at: None, patience }
+        let lagging = engine.select_leases(|lease| !lease.unshortened().is_empty()).collect();
+        Self { deadline, unconfirmed, lagging, confirmed_at: None, patience }
     }
 
     /// Starts to wait until every node that is connected or connecting has acknowledged the
@@ -80,7 +82,9 @@ impl ReleaseWait {
             unconfirmed_until(now, **id, engine).is_some()
                 || self.awaited_until(now, **id, engine).is_some()
         };
-        self.unconfirmed.iter().chain(&self.lagging).filter(is_pending).count()
+        let is_release =
+            |id: &&LeaseId| engine.leases.get(**id).is_some_and(|it| it.phase().is_given_up());
+        self.unconfirmed.iter().chain(&self.lagging).filter(is_release).filter(is_pending).count()
     }
 
     /// Drops the releases that are done. Returns when the next one will be done without any input.
@@ -104,7 +108,7 @@ impl ReleaseWait {
     fn awaited_until(&self, now: Time, id: LeaseId, engine: &Engine) -> Option<Time> {
         let lease = engine.leases.get(id)?;
         let patience = match lease.phase() {
-            // A late extension on any node would overwrite the TTL that the next owner sets.
+            // A late acquire or repair could restore the key after the next owner has released it.
             Phase::Detached => Duration::MAX,
             _ => self.patience.max(lease.node_timeout()),
         };
@@ -113,7 +117,7 @@ impl ReleaseWait {
             session if session.is_disconnected() && !session.is_due(now) => None,
             session => Some(session.silent_since().unwrap_or(confirmed_at)),
         };
-        let latest = lease.pending_nodes().filter_map(waits_since).max()?;
+        let latest = (lease.pending_nodes() | lease.unshortened()).filter_map(waits_since).max()?;
         // Wait at least `self.patience` after the confirmation. If the quorum was slow too, a node
         // that has been silent for just as long may be about to reply.
         let until = latest.after(patience).max(confirmed_at.after(self.patience));

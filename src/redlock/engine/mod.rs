@@ -34,6 +34,7 @@ mod release;
 mod reuse;
 mod settle;
 mod sharing;
+mod shorten;
 mod slots;
 mod tie;
 mod timeout;
@@ -53,6 +54,7 @@ pub use self::{
     event::{Event, Grant},
     flush::ReleaseWait,
     inquiry::{Inquiring, Question},
+    shorten::Stamped,
 };
 pub use super::settings::{SendWindow, Settings};
 use crate::{
@@ -122,6 +124,8 @@ struct Output {
     /// `true` if the engine emits [`Event::Attempted`] when an attempt fails and its request waits
     /// to retry, and [`Event::Queued`] when a request joins the wait queues.
     includes_attempts: bool,
+    /// The stamps that await their commits, or `None` if the engine commits at once.
+    stamped: Option<Vec<Stamped>>,
 }
 
 impl Engine {

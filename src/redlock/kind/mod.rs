@@ -12,6 +12,7 @@ pub mod script;
 pub mod semaphore;
 pub mod slots;
 mod source;
+pub mod stamp;
 mod state;
 mod verb;
 

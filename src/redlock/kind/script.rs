@@ -80,12 +80,6 @@ impl Script {
         1 << self as u32
     }
 
-    /// Returns `true` if the script is an extension, which resets the expiry of a lock that the
-    /// node already has.
-    pub fn resets_expiry(self) -> bool {
-        matches!(self, Self::Extend | Self::ExtendAll | Self::ExtendListed | Self::ExtendPermit)
-    }
-
     /// Returns `true` if the script's `KEYS` include the fencing counters of a lock that uses
     /// fencing.
     pub fn takes_counter_keys(self) -> bool {
@@ -107,16 +101,16 @@ impl Script {
             Self::Batch => BATCH,
             Self::Confirm => assembled!(lua!("confirm")),
             Self::ConfirmShared => assembled!(lua!("confirm_shared")),
-            Self::Extend => lua!("extend"),
-            Self::ExtendAll => lua!("extend_all"),
-            Self::ExtendListed => lua!("parts/list" "extend_listed"),
-            Self::ExtendPermit => lua!("parts/list" "parts/entered" "extend_permit"),
+            Self::Extend => assembled!(lua!("extend")),
+            Self::ExtendAll => assembled!(lua!("extend_all")),
+            Self::ExtendListed => assembled!(lua!("extend_listed")),
+            Self::ExtendPermit => assembled!(lua!("extend_permit")),
             Self::Permit => lua!("permit" "parts/list" "parts/entered" "permit_among"),
             Self::Queue => QUEUE,
-            Self::Release => lua!("release"),
-            Self::ReleaseAll => lua!("release_all"),
+            Self::Release => assembled!(lua!("release")),
+            Self::ReleaseAll => assembled!(lua!("release_all")),
             Self::ReleaseAny => lua!("release_any"),
-            Self::ReleaseListed => lua!("release_listed" "parts/list" "release_listed_among"),
+            Self::ReleaseListed => assembled!(lua!("release_listed")),
             Self::Repair => assembled!(lua!("repair")),
             Self::RepairListed => lua!("parts/list" "parts/vacant" "repair_listed"),
         }

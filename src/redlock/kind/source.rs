@@ -32,8 +32,9 @@ macro_rules! parts {
 
 /// The line that includes each part, and the part's source.
 const PARTS: &[(&str, &str)] = parts!(
-    "parts/count" "parts/entries" "parts/expiry" "parts/handoff" "parts/holders" "parts/list"
-    "parts/notices" "parts/pool" "parts/raise" "parts/run" "parts/successor" "parts/tail" "parts/vacant"
+    "parts/count" "parts/entered" "parts/entries" "parts/expiry" "parts/extend_key" "parts/handoff"
+    "parts/holders" "parts/list" "parts/notices" "parts/pool" "parts/raise" "parts/run" "parts/stamp"
+    "parts/successor" "parts/tail" "parts/vacant" "parts/values"
 );
 
 /// Inserts the parts that `source` includes. Returns the first `N` bytes of the result, and its

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{
     LockKind, rwlock,
     semaphore::{self, Admission, Listing},
+    stamp::ExtendStep,
 };
 use crate::{
     error::Ending,
@@ -66,6 +67,8 @@ pub struct ScriptArgs {
     pub checks_key: bool,
     /// The token of the entry that an extension copies if the reader has none of its own.
     pub source: Option<Token>,
+    /// Ignored if there is a `source`, because a copy never lowers an expiry.
+    pub step: ExtendStep,
 }
 
 impl KindState {
@@ -143,6 +146,7 @@ impl KindState {
             lacks_hincrby: false,
             checks_key: false,
             source: None,
+            step: ExtendStep::Raise,
         }
     }
 

@@ -9,7 +9,7 @@ use crate::{
     error::{NodeError, Vote},
     redlock::{
         connection::session::{Command, Session},
-        kind::{ScriptArgs, Verb, script::Script, semaphore::Listing},
+        kind::{ScriptArgs, Verb, semaphore::Listing, stamp::ExtendStep},
         quorum::{Quorum, Verdict},
         settings::Settings,
         util::{LeaseId, NodeId, NodeSet, hash_slot::sibling_key, names},
@@ -52,7 +52,7 @@ impl Lease {
         out: &mut Vec<u8>,
         now: Time,
         command: Command,
-        by: Invocation,
+        (by, step): (Invocation, ExtendStep),
         session: &Session,
         settings: &Settings,
     ) {
@@ -87,6 +87,7 @@ impl Lease {
                 lacks_hincrby: session.lacks_hincrby(),
                 checks_key: session.identity().replaces_other_types,
                 source: self.source(),
+                step,
                 ..self.kind.script_args(
                     now,
                     command.round,
@@ -117,10 +118,12 @@ impl Lease {
     }
 
     /// Returns `true` if a release may use a native compare-and-delete command. Such a command
-    /// needs the key's exact value, so this engine must have generated the lock token. There must
-    /// also be no minimum hold time that still requires the key to stay.
+    /// needs the key's exact value, so this engine must have generated the lock token and sent no
+    /// stamp. There must also be no minimum hold time that still requires the key to stay.
     pub fn knows_value(&self, now: Time) -> bool {
-        self.owner.origin == Origin::Acquired && self.keep_for(now).is_zero()
+        self.owner.origin == Origin::Acquired
+            && self.keep_for(now).is_zero()
+            && !self.shortening.read(|it| it.may_be_stamped)
     }
 
     /// Returns the reply deadline for a command that is sent at `now`. If a node has not answered
@@ -177,7 +180,9 @@ impl Lease {
             // Send it even if the other nodes have decided the extension. Otherwise the key would
             // expire on the slowest node.
             Verb::Extend => {
-                self.phase.is_held() && command.round == self.round && self.change.is_pending(node)
+                (self.phase.is_held() || self.phase == Phase::Detached)
+                    && command.round == self.round
+                    && self.change.is_pending(node)
             }
         }
     }
@@ -218,11 +223,6 @@ impl Lease {
         quarantine: Option<NodeError>,
     ) {
         self.command_settled(node, command);
-        let resets_expiry =
-            || Script::of(command.kind, command.verb).is_some_and(Script::resets_expiry);
-        if matches!(vote, Vote::Unknown(_)) && resets_expiry() {
-            self.strays.force().insert(node, command.round, self.ttl);
-        }
         match command.verb {
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => self.record_claim(node, vote),
             Verb::Confirm => self.record_confirmation(node, command.round, vote),
@@ -285,7 +285,7 @@ impl Lease {
             _ => return,
         };
         if self.kind().has_admission_rule() {
-            let until = valid_until(started, self.assured_ttl(node, round), drift);
+            let until = valid_until(started, self.ttl_of(round), drift);
             self.kind.admission().record_entry(now, node, until);
         }
     }
@@ -305,10 +305,9 @@ impl Lease {
         }
     }
 
-    /// Records that the server of `node` has restarted, so extensions that it never answered can no
-    /// longer run there. The restart may also have lost the lock before its release.
+    /// Records that the server of `node` has restarted, which may have lost the lock before its
+    /// release.
     pub fn record_restart(&mut self, node: NodeId) {
-        self.strays.get_mut().into_iter().for_each(|strays| strays.remove(node));
         if let Some(delays) = self.delays.get_mut() {
             delays.maybe_released.remove(node);
         }

@@ -27,12 +27,10 @@ pub(super) struct Extensions {
     /// `true` if the holder requested the current extension, `false` if it is an automatic
     /// (keep-alive) one.
     is_requested: bool,
-    /// `true` if the current extension counts a node's grant even if the key's TTL may still be cut
-    /// short on that node. That can happen if an earlier extension with a shorter TTL was never
-    /// answered and runs late.
-    accepts_shorter: bool,
-    /// The nodes that have granted the current extension, but assure only a shorter TTL.
-    shorter: NodeSet,
+    /// The shortest TTL of the acquire and the extensions, or `None` before the first extension.
+    shortest_ttl: Option<Ttl>,
+    /// The latest expiry that any of them has requested, or `None` before the first extension.
+    latest_expiry: Option<Time>,
     /// `true` if the latest finished extension found no quorum.
     has_failed: bool,
     /// `true` if the current extension only gives a member its own entry.
@@ -46,6 +44,7 @@ pub(super) struct Extensions {
 impl Extensions {
     pub(super) fn begin(&mut self) {
         self.queue.clear();
+        (self.shortest_ttl, self.latest_expiry) = (None, None);
         (self.has_failed, self.source, self.detaches) = (false, None, false);
     }
 
@@ -143,12 +142,7 @@ impl Lease {
     /// Automatic extensions use shorter TTLs as the lock nears the maximum hold time that its
     /// holder configured. Once the next one would shorten the lock, this method stops them and
     /// returns `None`.
-    pub fn begin_extension(
-        &mut self,
-        now: Time,
-        quorum: Quorum,
-        drift: Drift,
-    ) -> Option<Extension> {
+    pub fn begin_extension(&mut self, now: Time, drift: Drift) -> Option<Extension> {
         let (node_timeout, is_requested) = self.due_extension(now)?;
         let is_host = self.is_host();
         let keeps_expiry =
@@ -167,17 +161,17 @@ impl Lease {
         let until = if keeps_expiry { self.valid_until } else { valid_until(now, ttl, drift) };
         let shortened_to = (until < self.valid_until).then_some(until);
         self.valid_until = shortened_to.unwrap_or(self.valid_until);
-        if ttl != self.ttl {
-            self.strays.force().change_ttl(self.round + 1, self.ttl.min(ttl));
+        extensions.shortest_ttl = Some(extensions.shortest_ttl.unwrap_or(self.ttl).min(ttl));
+        let first_expiry = self.claim.started().after(self.ttl.duration());
+        let (expiry, latest) =
+            (now.after(ttl.duration()), extensions.latest_expiry.unwrap_or(first_expiry));
+        extensions.latest_expiry = Some(latest.max(expiry));
+        if is_requested && !keeps_expiry && expiry < latest {
+            self.shortening.force().requested_in = Some(self.round + 1);
         }
         (self.phase, self.ttl) = (Phase::Extending { until }, ttl);
         self.kind.begin_round(until);
-        // If the last extension found no quorum for its whole TTL, keep-alive takes shorter steps.
-        let fully_extended = self.nodes.take_fully_extended();
-        extensions.accepts_shorter =
-            (is_host || !is_requested) && !quorum.is_met_by(fully_extended);
-        extensions.keeps_expiry = keeps_expiry;
-        (extensions.is_requested, extensions.shorter) = (is_requested, NodeSet::default());
+        (extensions.is_requested, extensions.keeps_expiry) = (is_requested, keeps_expiry);
         let is_early = extensions.schedule.as_mut().is_some_and(Schedule::take_early);
         if is_requested && !is_host && !keeps_expiry {
             self.node_timeout = node_timeout;
@@ -202,17 +196,7 @@ impl Lease {
             let may_be_unknown = self.is_adopted() || self.is_offer();
             vote = self.nodes.count_grant(node, quarantine, may_be_unknown);
         }
-        let is_shorter = self.assured_ttl(node, round) < self.ttl;
-        if is_shorter && matches!(vote, Vote::Granted) && self.is_extending(round) {
-            self.extensions.force().shorter.insert(node);
-        }
         match vote {
-            Vote::Granted if is_shorter && !self.extensions.read(|it| it.accepts_shorter) => {
-                vote = Vote::Failed(NodeError::LeftOut);
-            }
-            Vote::Granted if round == self.round && !is_shorter => {
-                self.nodes.extended_fully(node);
-            }
             Vote::Refused => self.deny(node),
             // The node is unreachable, so expect no reply to a later round either.
             Vote::Unknown(_) => self.nodes.command_settled(node.into(), Verb::Extend, true),
@@ -220,46 +204,34 @@ impl Lease {
         }
         if self.is_extending(round) {
             self.change.cast(node, vote);
-            self.leave_time_for_shorter_step();
         }
     }
 
     /// Returns `true` if late nodes are worth waiting for, because a caller has requested the
-    /// current extension and no retry with a shorter TTL will follow it.
+    /// current extension.
     pub(super) fn awaits_extension(&self) -> bool {
-        self.extensions.read(|it| it.is_requested && (it.shorter.is_empty() || !self.is_host()))
+        self.extensions.read(|it| it.is_requested)
     }
 
     /// Records that a connection has closed before `node` replied to `command`. Returns `true` if
     /// that is the current extension, so that it can be sent again.
     ///
     /// A node whose grant of the lock was lost too cannot vote, so it gets no second extension.
-    pub fn retract_extension(&mut self, node: NodeId, command: Command, was_sent: bool) -> bool {
+    pub fn retract_extension(&mut self, node: NodeId, command: Command) -> bool {
         let is_current = command.verb == Verb::Extend
             && self.is_extending(command.round)
             && self.nodes.holders().without(self.nodes.refused()).contains(node);
         if is_current {
             self.command_settled(node, command);
-            if was_sent {
-                self.strays.force().insert(node, self.round, self.ttl);
-            }
         }
         is_current
     }
 
-    /// Ends a keep-alive extension by the middle of the remaining validity if a retry could succeed
-    /// with a shorter TTL. A silent node could otherwise use up that validity.
-    fn leave_time_for_shorter_step(&mut self) {
-        let Some(extensions) = self.extensions.get().filter(|it| !it.shorter.is_empty()) else {
-            return;
-        };
-        let quorum = Quorum::of(self.nodes.all().len().try_into().unwrap_or(u8::MAX));
-        if (self.is_host() || !extensions.is_requested)
-            && quorum.is_met_by(extensions.shorter | self.change.granted())
-        {
-            let started = self.change.started();
-            let middle = started.after(self.valid_until.since(started) / 2);
-            self.change.reschedule(started, self.change.deadline().min(middle));
+    /// Returns a lower bound on the TTL that a node has after it ran the command of `round`.
+    pub(super) fn ttl_of(&self, round: u32) -> Ttl {
+        match self.extensions.read(|it| it.shortest_ttl) {
+            Some(shortest) if round < self.round => shortest,
+            _ => self.ttl,
         }
     }
 
@@ -279,12 +251,6 @@ impl Lease {
         self.change.revoke_unadmitted(&self.kind);
         // A member gets no more than its host has.
         let is_whole = mem::replace(&mut self.phase, Phase::Held) == Phase::Extending { until };
-        // A stray extension can reduce what a node assures to less than the TTL that was sent.
-        let assured = self.change.granted().map(|node| self.assured_ttl(node, self.round));
-        let shorter = assured.min().filter(|ttl| *ttl < self.ttl);
-        let until = shorter.map_or(until, |ttl| {
-            valid_until(self.change.started(), ttl, settings.drift).max(self.valid_until)
-        });
         let attempt = || Box::new(self.change.record(now, 1, &settings.names));
         let result = if self.valid_until <= now {
             // The votes no longer matter, because another client may have held the lock since.
@@ -308,8 +274,8 @@ impl Lease {
             if *is_requested && result.is_ok() {
                 schedule.set_ttl(self.ttl, settings.drift);
             }
-            match (&result, shorter) {
-                (Ok(_), None) if is_whole => schedule.extended(self.change.started()),
+            match result {
+                Ok(_) if is_whole => schedule.extended(self.change.started()),
                 _ => schedule.failed(now, self.valid_until.since(now)),
             }
         }

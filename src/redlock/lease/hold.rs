@@ -253,8 +253,7 @@ impl Lease {
     /// Returns the nodes whose replies are still awaited after the lease was given up.
     ///
     /// A detached lock waits for the replies to its acquire, repairs and last extension, and for
-    /// the withdrawal of its offer, because any of these could still change the key. A late
-    /// extension would overwrite the TTL that the other process sets.
+    /// the withdrawal of its offer, because any of these could still change the key.
     pub fn pending_nodes(&self) -> NodeSet {
         match (self.phase, self.deferred()) {
             (Phase::Detached, _) => {

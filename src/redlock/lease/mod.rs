@@ -24,8 +24,8 @@ mod offer;
 mod repair;
 mod reuse;
 mod round;
+mod shorten;
 mod stall;
-mod stray;
 mod tie;
 
 use std::{mem, time::Duration};
@@ -35,7 +35,7 @@ use smallvec::SmallVec;
 pub(crate) use self::reuse::{Reuse, ReuseFacts};
 use self::{
     acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, offer::Offered,
-    repair::Repairs, round::Round, stray::Strays, tie::Tie,
+    repair::Repairs, round::Round, shorten::Shortening, tie::Tie,
 };
 pub use self::{extend::Extension, hold::Ownership, nodes::Membership, tie::TieStep};
 pub use super::kind::COUNTER_SUFFIX;
@@ -73,7 +73,7 @@ pub struct Lease {
     /// The end of the lock's validity. Only an extension that a quorum granted moves it forward.
     valid_until: Time,
     nodes: NodeStates,
-    strays: Lazy<Strays>,
+    shortening: Lazy<Shortening>,
     /// The nodes' votes on the first command: the acquire or adoption.
     claim: Round,
     /// The nodes' votes on the latest command after the first: the confirmation round, an extension
@@ -230,7 +230,7 @@ impl Lease {
         if let Some(fencing) = self.fencing.get_mut_if(spec.fencing != Fencing::Off) {
             fencing.begin(request, settings);
         }
-        self.strays.get_mut().map(mem::take);
+        self.shortening.get_mut().map(mem::take);
         self.delays.get_mut().map(mem::take);
         self.extensions.get_mut().into_iter().for_each(Extensions::begin);
         self.repairs.get_mut().into_iter().for_each(Repairs::reset_backoff);

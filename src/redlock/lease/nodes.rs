@@ -77,9 +77,6 @@ pub(super) struct NodeStates {
     /// The nodes that have not answered the latest command that acts on the existing key. Such a
     /// command confirms, extends or releases the lock.
     changing: NodeSet,
-    /// The nodes that granted the latest extension, even after its deadline, and are sure to keep
-    /// the key for its whole TTL. Excludes a node on which a delayed command could shorten it.
-    fully_extended: NodeSet,
     /// The nodes that were sent a repair.
     repaired: NodeSet,
     /// The nodes that were repaired during their quarantine. Before its restart, such a node may
@@ -297,17 +294,6 @@ impl NodeStates {
             // The node has denied an earlier extension whose reply came late.
             Membership::Absent | Membership::Denied => Vote::Refused,
         }
-    }
-
-    /// Records that `node` has granted the latest extension and is sure to keep the key for that
-    /// extension's whole TTL.
-    pub(super) fn extended_fully(&mut self, node: NodeId) {
-        self.fully_extended.insert(node);
-    }
-
-    /// Returns and forgets the nodes that were passed to [`extended_fully`](Self::extended_fully).
-    pub(super) fn take_fully_extended(&mut self) -> NodeSet {
-        mem::take(&mut self.fully_extended)
     }
 
     /// Lets the `Joining` nodes vote from now on. Called when an extension succeeds.

@@ -134,7 +134,7 @@ impl Lease {
     ) {
         let started = self.offering().and_then(Offering::started);
         if let Some(started) = started.filter(|_| self.kind().has_admission_rule()) {
-            let until = valid_until(started, self.assured_ttl(node, 0), settings.drift);
+            let until = valid_until(started, self.ttl_of(0), settings.drift);
             self.kind.admission().record_entry(now, node, until);
             if !grant.has_rivals || settings.names.len() == 1 {
                 self.record_holders(node, Listing::default(), quorum);

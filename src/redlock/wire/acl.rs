@@ -85,6 +85,14 @@ const MULTI_RESOURCE: Feature = Feature {
     without: "Multi-resource locks are refused.",
 };
 
+/// The permission with which an extension finds out that it does not lower the expiry.
+pub const FAST_EXTENSION: Feature = Feature {
+    name: "faster extensions",
+    scope: Scope::All,
+    needs: &[P::Pttl],
+    without: "Extensions are not batched, and take two round trips before Redis 7.",
+};
+
 /// The permissions without which a locker does not call the wait queue script.
 pub const WAIT_QUEUE: Feature = Feature {
     name: "wait queue and writer priority",
@@ -189,6 +197,7 @@ pub const FEATURES: &[Feature] = &[
     FAST_HANDOFF,
     FENCED_HANDOFF,
     WATCHING,
+    FAST_EXTENSION,
     Feature {
         name: "faster fencing",
         scope: Scope::All,

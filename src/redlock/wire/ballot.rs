@@ -64,6 +64,8 @@ pub enum Ballot {
         /// none. See [`record_conflict`](crate::redlock::kind::KindState::record_conflict).
         detail: u16,
     },
+    /// The node has written this stamp, and lowers the lock's expiry only after a commit.
+    Stamped(u64),
     /// This crate's Redis Cluster routing code could not deliver the command to a server that would
     /// run it. That code also reports a timed-out release as `Unsent`, so that the release is
     /// retried.
@@ -140,6 +142,7 @@ fn parse_words(kind: Lock, verb: Verb, text: &[u8]) -> Option<Ballot> {
         (Verb::Acquire | Verb::AcquireFenced, b"taken") | (Verb::Confirm, b"gone") => {
             words.refused(kind)?
         }
+        (Verb::Adopt | Verb::Extend, b"stamped") => Ballot::Stamped(words.number()?),
         (Verb::Adopt | Verb::Extend, b"gone") if kind == Lock::Permit => words.refused(kind)?,
         (Verb::Acquire | Verb::AcquireFenced, b"set") | (Verb::Confirm, b"count")
             if kind != Lock::Permit =>

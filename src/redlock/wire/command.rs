@@ -6,7 +6,7 @@ use bytes::BufMut;
 use smallvec::SmallVec;
 
 use super::resp::encode::{self, Decimal, command, command_from_parts};
-pub use crate::redlock::kind::{ScriptArgs, Verb};
+pub use crate::redlock::kind::{ScriptArgs, Verb, stamp::ExtendStep};
 use crate::{
     redlock::kind::{
         LockKind,
@@ -125,11 +125,12 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
         Script::Confirm | Script::ConfirmShared => {
             run_with(&[value, count().as_bytes(), counter_ttl().as_bytes(), run])
         }
-        Script::Extend | Script::ExtendAll | Script::ExtendListed => match script_args.source {
-            None => run_with(&[token, ttl().as_bytes()]),
-            Some(source) => run_with(&[token, ttl().as_bytes(), source.as_bytes()]),
-        },
-        Script::ExtendPermit => run_with(&[token, ttl().as_bytes(), number(round).as_bytes()]),
+        Script::Extend | Script::ExtendAll | Script::ExtendListed => {
+            with_step(&[token, ttl().as_bytes()], script_args, run_with);
+        }
+        Script::ExtendPermit => {
+            with_step(&[token, ttl().as_bytes(), number(round).as_bytes()], script_args, run_with);
+        }
         Script::RepairListed => {
             let len = 2 + usize::from(kind.has_admission_rule());
             run_with(&[value, ttl().as_bytes(), number(max_holders).as_bytes()][..len]);
@@ -144,6 +145,19 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             let (ttl, count, counter_ttl) = (ttl(), count(), counter_ttl());
             run_with(&[value, ttl.as_bytes(), count.as_bytes(), counter_ttl.as_bytes()]);
         }
+    }
+}
+
+/// Calls `run` with the `leading` arguments of an extension, followed by those of its step.
+fn with_step(leading: &[&[u8]], args: ScriptArgs, mut run: impl FnMut(&[&[u8]])) {
+    let mut run_with = |step: &[&[u8]]| {
+        run(&leading.iter().chain(step).copied().collect::<SmallVec<[&[u8]; 5]>>());
+    };
+    match (args.source, args.step) {
+        (Some(source), _) => run_with(&[b"copy", source.as_bytes()]),
+        (None, ExtendStep::Raise) => run_with(&[]),
+        (None, ExtendStep::Prepare(stamp)) => run_with(&[b"prepare", number(stamp).as_bytes()]),
+        (None, ExtendStep::Commit(stamp)) => run_with(&[b"commit", number(stamp).as_bytes()]),
     }
 }
 
@@ -431,6 +445,7 @@ mod tests {
                 lacks_hincrby: false,
                 checks_key: false,
                 source: None,
+                step: ExtendStep::Raise,
             },
         }
     }

@@ -4,6 +4,7 @@ use super::{
     bulk,
     command::{Command, KeyAndToken, number},
 };
+use crate::redlock::kind::stamp::ExtendStep;
 
 /// Parses the keys and arguments of a batch into the commands that it replaces.
 pub fn members(keys: &[&[u8]], args: &[&[u8]]) -> Vec<Command> {
@@ -14,7 +15,9 @@ pub fn members(keys: &[&[u8]], args: &[&[u8]]) -> Vec<Command> {
         assert!(!keys[..index].contains(key), "the keys of a batch should differ");
         let (claim, by_source) = (KeyAndToken::new(key, tokens[index]), false);
         match ttls.get(index) {
-            Some(ttl) => Command::Extend { claim, ttl_ms: number(ttl), by_source },
+            Some(ttl) => {
+                Command::Extend { claim, ttl_ms: number(ttl), step: ExtendStep::Raise, by_source }
+            }
             None => Command::Release { claim, stay_ms: None, serves: true, by_source },
         }
     };

@@ -5,17 +5,19 @@
 
 use super::{
     bulk,
-    command::ID_LEN,
+    command::{ID_LEN, KeyAndToken},
     list::{List, millis},
     number,
     scripts::{Answer, Count, Counter, resume_from},
     server::Server,
     signed,
+    stamps::Extended,
 };
 use crate::{
     redlock::kind::{
         script::Script,
         semaphore::{LIMIT_PREFIX, split_limit},
+        stamp::ExtendStep,
     },
     types::Time,
 };
@@ -36,6 +38,7 @@ pub struct Call {
     pub rest: Vec<u64>,
     /// The token of the reader's entry that an extension may copy.
     pub source: Option<String>,
+    pub step: ExtendStep,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
     pub by_source: bool,
 }
@@ -45,7 +48,7 @@ impl Call {
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
         match self.script {
             Script::Acquire => self.acquire_all(now, server),
-            Script::Confirm if self.keys.iter().any(|key| !self.holds(now, server, key)) => {
+            Script::Confirm if self.keys.iter().any(|key| !self.is_unchanged(now, server, key)) => {
                 self.reply(Answer::Gone)
             }
             Script::Confirm => self.raise(server),
@@ -95,10 +98,14 @@ impl Call {
         if let Some(key) = lost {
             return number(if server.live(now, key).is_some() { -3 } else { -2 });
         }
+        let mut answer = Answer::Number(2);
         for key in &self.keys {
-            server.hold(now, key, self.token.as_bytes(), self.rest[0]);
+            let extended = server.extend_key(now, &self.holder(key), self.rest[0], self.step);
+            if let Extended::Stamped(stamp) = extended {
+                answer = Answer::Stamped(stamp);
+            }
         }
-        number(2)
+        self.reply(answer)
     }
 
     fn repair_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
@@ -123,6 +130,7 @@ impl Call {
             if !self.holds(now, server, key) {
                 done = if server.live(now, key).is_some() { -1 } else { done.min(0) };
             } else if let Some(hold_ms) = self.rest.first() {
+                server.remove_stamp(&self.holder(key));
                 server.hold(now, key, self.token.as_bytes(), *hold_ms);
             } else {
                 server.keys.remove(key);
@@ -197,9 +205,20 @@ impl Call {
         let (_, limit) = split_limit(own.rest.as_bytes());
         let id = limit.map_or_else(|| self.id().into(), |limit| format!("{} {limit}", self.id()));
         let reply = Self::permit_reply(now, self.rest[1], &id, &list);
-        list.add(now, 'p', self.rest[0], &own.rest);
+        let (ttl, reply) = self.extend_entry(server, own.ends - millis(now), reply);
+        list.add(now, 'p', ttl, &own.rest);
         server.write(&self.keys[0], list.written(PERMITS));
         reply
+    }
+
+    /// Returns the new TTL of the caller's entry, which expires in `left` milliseconds, and the
+    /// script's reply. That is `granted` unless the entry awaits a commit.
+    fn extend_entry(&self, server: &mut Server, left: u64, granted: Vec<u8>) -> (u64, Vec<u8>) {
+        match server.extend_holder(&self.holder(&self.keys[0]), left, self.rest[0], self.step) {
+            Extended::Reset => (self.rest[0], granted),
+            Extended::Kept => (left, granted),
+            Extended::Stamped(stamp) => (left, self.reply(Answer::Stamped(stamp))),
+        }
     }
 
     /// Returns the reply to a successful semaphore acquire or extension. The reply lists the other
@@ -235,7 +254,7 @@ impl Call {
 
     fn extend_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
         let key = &self.keys[0];
-        let Some(value) = server.live(now, key).map(|(value, _)| value.clone()) else {
+        let Some((value, until)) = server.live(now, key).cloned() else {
             return number(-2);
         };
         let mut list = self.list(now, server);
@@ -249,11 +268,15 @@ impl Call {
             }
             _ => return number(-3),
         };
-        let kept = list.own.as_ref().filter(|_| self.source.is_some());
-        let ttl = kept.map_or(0, |own| own.ends - millis(now)).max(self.rest[0]);
+        let ends = match &list.own {
+            Some(own) => own.ends,
+            None if value == self.token.as_bytes() => millis(until),
+            None => millis(now),
+        };
+        let (ttl, reply) = self.extend_entry(server, ends - millis(now), number(2));
         list.add(now, kind, ttl, &rest);
         server.write(key, list.written(&heading));
-        number(2)
+        reply
     }
 
     fn release_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
@@ -268,6 +291,7 @@ impl Call {
             server.keys.remove(key);
             return number(1);
         }
+        server.remove_stamp(&self.holder(key));
         match list.own.clone() {
             _ if is_exclusive && hold_ms > 0 => {
                 server.hold(now, key, &value, hold_ms);
@@ -288,6 +312,10 @@ impl Call {
     /// so that the client can match a reply to its call.
     fn id(&self) -> &str {
         &self.token[..ID_LEN]
+    }
+
+    fn holder(&self, key: &[u8]) -> KeyAndToken {
+        KeyAndToken::new(key, self.token.as_bytes())
     }
 
     fn reply(&self, answer: Answer) -> Vec<u8> {
@@ -318,6 +346,11 @@ impl Call {
     /// Returns `true` if `key` is an exclusive lock that stores this call's lock token.
     fn holds(&self, now: Time, server: &Server, key: &[u8]) -> bool {
         server.live(now, key).is_some_and(|(value, _)| value == self.token.as_bytes())
+    }
+
+    /// Returns `true` if `key` has the exact value that this call's client acquired it with.
+    fn is_unchanged(&self, now: Time, server: &Server, key: &[u8]) -> bool {
+        self.holds(now, server, key) && !server.stamps.contains_key(&self.holder(key))
     }
 
     /// Returns `true` if the lock's key is absent or stores a holder list whose first line is

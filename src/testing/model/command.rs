@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::{batch, call::Call, queue::QueueCall, tracking::Track};
 use crate::{
     redlock::{
-        kind::{script::Script, semaphore::split_limit},
+        kind::{script::Script, semaphore::split_limit, stamp::ExtendStep},
         wire::snapshot::EMPTY_QUEUE,
     },
     types::Token,
@@ -34,6 +34,7 @@ pub enum Command {
     Extend {
         claim: KeyAndToken,
         ttl_ms: u64,
+        step: ExtendStep,
         by_source: bool,
     },
     Hello,
@@ -202,9 +203,7 @@ impl Command {
         // The last argument of a fenced acquire or confirmation is the server's run ID, which the
         // model takes from `Server::run` instead.
         let has_run_id = is_fenced && !matches!(script, Script::Align | Script::Repair);
-        let source = rest.get(2).filter(|_| script == Script::ExtendListed);
-        let numbers = &rest[1..rest.len() - usize::from(has_run_id || source.is_some())];
-        let numbers: Vec<_> = numbers.iter().map(|arg| number(arg)).collect();
+        let (numbers, step, source) = split_step(&rest[1..rest.len() - usize::from(has_run_id)]);
         if !is_one_lock {
             let owned = |keys: &[&[u8]]| keys.iter().map(|key| key.to_vec()).collect();
             return Self::ScriptCall(Call {
@@ -214,7 +213,8 @@ impl Command {
                 token: String::from_utf8_lossy(&rest[0][..Token::LEN]).into(),
                 limit: split_limit(rest[0]).1,
                 rest: numbers,
-                source: source.map(|token| String::from_utf8_lossy(token).into()),
+                source,
+                step,
                 by_source,
             });
         }
@@ -228,7 +228,7 @@ impl Command {
             (Script::Confirm, Some(counter), &[count, _]) => {
                 Self::Confirm { claim, counter, count, by_source }
             }
-            (Script::Extend, None, &[ttl_ms]) => Self::Extend { claim, ttl_ms, by_source },
+            (Script::Extend, None, &[ttl_ms]) => Self::Extend { claim, ttl_ms, step, by_source },
             (Script::Release, None, stay_ms @ ([] | [_])) => {
                 Self::Release { claim, stay_ms: stay_ms.first().copied(), serves: false, by_source }
             }
@@ -340,6 +340,19 @@ impl<'a> Deref for RawCommand<'a> {
     fn deref(&self) -> &Self::Target {
         &self.args
     }
+}
+
+/// Splits the arguments after a lock token into numbers, an extension's step and the token to copy.
+fn split_step(args: &[&[u8]]) -> (Vec<u64>, ExtendStep, Option<String>) {
+    let (numbers, step, source) = match args {
+        [rest @ .., b"prepare", stamp] => (rest, ExtendStep::Prepare(number(stamp)), None),
+        [rest @ .., b"commit", stamp] => (rest, ExtendStep::Commit(number(stamp)), None),
+        [rest @ .., b"copy", token] => {
+            (rest, ExtendStep::Raise, Some(String::from_utf8_lossy(token).into()))
+        }
+        _ => (args, ExtendStep::Raise, None),
+    };
+    (numbers.iter().map(|arg| number(arg)).collect(), step, source)
 }
 
 /// Parses a RESP length line that starts with `sign`.

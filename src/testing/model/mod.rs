@@ -13,6 +13,7 @@ pub mod pubsub;
 pub mod queue;
 pub mod scripts;
 pub mod server;
+pub mod stamps;
 pub mod tracking;
 
 /// Encodes `text` as a RESP bulk string.

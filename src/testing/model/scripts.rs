@@ -51,6 +51,8 @@ pub enum Answer {
     Gone,
     /// The status code of `extend.lua`, `release.lua` or `repair.lua`.
     Number(i64),
+    /// An extension has written this stamp.
+    Stamped(u64),
     /// The fencing counter is not a number or cannot be advanced.
     CounterError,
     WrongType,
@@ -67,6 +69,7 @@ impl Answer {
             Self::Count(count) => bulk(&format!("count {count} {id}")),
             Self::Gone => bulk(&format!("gone {id}")),
             Self::Number(code) => number(code),
+            Self::Stamped(stamp) => bulk(&format!("stamped {stamp}")),
             Self::CounterError => b"-FENCING the counter of this lock can go up no more\r\n".into(),
             Self::WrongType => b"-WRONGTYPE Operation against another kind of value\r\n".into(),
         }

@@ -14,6 +14,7 @@ use super::{
     queue::{QueueCall, waiters::Queue},
     scripts::{Answer, Count, Counter, Slot, resume_from},
     signed,
+    stamps::Extended,
 };
 use crate::types::Time;
 
@@ -28,6 +29,8 @@ pub struct Server {
     pub run: u32,
     /// The value and expiry time of each lock key. Expired keys may remain in the map.
     pub keys: BTreeMap<Vec<u8>, (Vec<u8>, Time)>,
+    /// The stamp of each holder that awaits a commit.
+    pub stamps: HashMap<KeyAndToken, u64>,
     /// The fencing counters by key.
     pub counters: HashMap<Vec<u8>, Counter>,
     /// The keys of the locks whose contention marker was set by a client that does not know the
@@ -60,6 +63,7 @@ impl Server {
             run_id: run_id.to_string(),
             run: RUN,
             keys,
+            stamps: HashMap::new(),
             counters,
             contention_markers,
             queue_markers: HashMap::new(),
@@ -104,13 +108,15 @@ impl Server {
 
     /// Executes `command` and returns the encoded reply. `SUBSCRIBE` subscribes connection 0.
     pub fn execute(&mut self, now: Time, command: &Command) -> Vec<u8> {
+        self.prune_stamps(now);
         match command {
             Command::DeleteIf(_) if !self.has_compare_commands => {
                 b"-ERR unknown command\r\n".into()
             }
             Command::DeleteIf(claim) => {
                 let is_owner =
-                    self.live(now, &claim.key).is_some_and(|(token, _)| *token == claim.token);
+                    self.live(now, &claim.key).is_some_and(|(token, _)| *token == claim.token)
+                        && !self.stamps.contains_key(claim);
                 self.write(&claim.key, self.live(now, &claim.key).filter(|_| !is_owner).cloned());
                 number(is_owner.into())
             }
@@ -183,6 +189,8 @@ impl Server {
                 let resume = || resume_from(self.clock, *start);
                 slot.acquire_for(signed(*holders), token, self.run, resume)
             }
+            // The script compares the whole value.
+            Command::Confirm { .. } if self.stamps.contains_key(claim) => Answer::Gone,
             Command::Confirm { count, .. } => slot.confirm(token, self.run, signed(*count)),
             Command::Extend { .. } => slot.extend(token),
             Command::Release { .. } => slot.release(token),
@@ -197,12 +205,17 @@ impl Server {
         }
         match command {
             Command::Repair { .. } if key.is_some() || !is_held => {}
+            Command::Extend { ttl_ms, step, .. } if answer == Answer::Number(2) => {
+                if let Extended::Stamped(stamp) = self.extend_key(now, claim, *ttl_ms, *step) {
+                    return Answer::Stamped(stamp);
+                }
+            }
             Command::SetFenced { ttl_ms, .. }
-            | Command::Extend { ttl_ms, .. }
             | Command::Repair { ttl_ms, .. }
             | Command::Release { stay_ms: Some(ttl_ms), .. }
-                if matches!(answer, Answer::Set(_) | Answer::Number(1 | 2 | 4)) =>
+                if matches!(answer, Answer::Set(_) | Answer::Number(1 | 4)) =>
             {
+                self.remove_stamp(claim);
                 self.hold(now, &claim.key, &claim.token, *ttl_ms);
             }
             _ if !is_held => drop(self.keys.remove(&claim.key)),

@@ -58,7 +58,6 @@ fn detached_lock_still_reaches_late_nodes() {
     assert_eq!(world.holders("r"), vec![Some(grant.token.to_string()); 3]);
 }
 
-/// A late extension could shorten the lock after an adopter has given it a longer TTL.
 #[test]
 fn flush_waits_for_an_extension_in_flight_after_detach() {
     let mut world = World::new(3);
@@ -251,13 +250,12 @@ fn extension_that_overtakes_the_adoption_is_no_denial() {
     world.extended_by(grant.lease, &[1, 2]).unwrap();
 }
 
-/// The first command could still arrive, and shorten the lock after the adopter has extended it.
 #[test]
-fn interrupted_adoption_is_not_repeated() {
+fn interrupted_adoption_is_repeated() {
     let (mut world, token) = left();
     adopt(&mut world, token, watched("r"));
     (0..3).for_each(|node| world.cut(node));
     world.live(ms(1));
-    world.no_quorum();
+    assert_eq!(world.granted().token, token);
     assert_eq!(world.holders("r"), vec![Some(token.to_string()); 3]);
 }

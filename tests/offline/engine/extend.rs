@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::ExtendError;
-use test_support::world::{CONNECT_TIMEOUT, NODE_TIMEOUT, TTL, World, ms, votes};
+use test_support::world::{NODE_TIMEOUT, TTL, World, ms};
 
 #[test]
 fn an_extension_by_a_quorum_moves_the_deadline() {
@@ -145,43 +145,6 @@ fn an_extension_never_creates_the_key_again() {
     world.nodes[0].keys.clear();
     world.extended_by_all(grant.lease).unwrap();
     assert_eq!(world.holders("r")[0], None);
-}
-
-#[test]
-fn node_with_a_shorter_stray_extension_is_not_counted() {
-    let mut world = World::new(3);
-    let grant = world.acquired("r");
-    // This shorter extension is lost with its connection, and may still run at any time.
-    world.extend(grant.lease, TTL / 2).unwrap();
-    world.cut(0);
-    world.live(ms(500));
-    world.extend(grant.lease, TTL).unwrap();
-    world.settle();
-    let (_, extension) = world.engine.votes(world.now, grant.lease).unwrap();
-    assert_eq!(
-        votes(&extension.unwrap()),
-        ["cannot count towards this quorum", "granted", "granted"]
-    );
-}
-
-#[test]
-fn stray_extension_limits_the_ttl_that_its_node_can_confirm() {
-    let mut world = World::new(1);
-    let grant = world.acquired("r");
-    world.extend(grant.lease, Duration::from_secs(4)).unwrap();
-    // The extension is in flight when the connection times out, so it may still run at any time.
-    world.nodes[0].inbox.clear();
-    world.pass(CONNECT_TIMEOUT);
-    world.live(ms(100));
-    assert_eq!(world.ready(), 1);
-    world.events.clear();
-    // The node cannot count for a longer extension, but it can for one of the same length.
-    world.extend(grant.lease, Duration::from_secs(60)).unwrap();
-    world.settle();
-    assert!(matches!(world.extended(), Err(ExtendError::NoQuorum { .. })));
-    world.extend(grant.lease, Duration::from_secs(4)).unwrap();
-    world.settle();
-    world.extended().unwrap();
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod groups;
 mod handoff;
 mod handshake;
 mod keep_alive;
+mod late;
 mod load;
 mod min_hold;
 mod permits;

@@ -130,9 +130,9 @@ fn operations_survive_closed_connections() {
     }
 }
 
-/// The first copy could still arrive, and reset the key to its shorter TTL.
+/// The first copy can still arrive, but only raises the expiry.
 #[test]
-fn repeated_extension_limits_a_longer_one() {
+fn repeated_extension_does_not_limit_a_longer_one() {
     let mut world = World::new(1);
     let lease = world.acquired("r").lease;
     world.extend(lease, TTL).unwrap();
@@ -141,6 +141,6 @@ fn repeated_extension_limits_a_longer_one() {
     world.extended().unwrap();
     world.extend(lease, TTL * 3).unwrap();
     world.settle();
-    world.extended().unwrap_err();
-    assert!(world.engine.valid_until(lease).since(world.now) < TTL);
+    world.extended().unwrap();
+    assert!(world.engine.valid_until(lease).since(world.now) > TTL * 2);
 }

@@ -14,7 +14,7 @@ use test_support::world::{TTL, World, kept, ms, secs, spec, ttl, votes};
 use super::fencing::commands;
 
 /// Runs `test` on three fresh nodes for every kind of kept-alive lock on "r".
-fn for_each_kind(test: impl Fn(&mut World, Spec<'_>)) {
+pub fn for_each_kind(test: impl Fn(&mut World, Spec<'_>)) {
     let mut two = Vec::new();
     [b"r", b"s"].iter().for_each(|name| names::push(&mut two, &[*name]));
     let plain = kept("r", None);
@@ -151,53 +151,19 @@ fn stray_extension_of_the_current_ttl_costs_no_vote() {
     world.extended_by(grant.lease, &[1, 2]).unwrap();
 }
 
-/// Acquires a lock, and loses an extension by a tenth of the TTL on its way to node 2.
-fn acquired_with_shorter_stray(world: &mut World, spec: Spec<'_>) -> Grant {
-    let grant = world.acquired_by(spec);
-    world.live(ms(1));
-    world.extend(grant.lease, TTL / 10).unwrap();
-    cut_off(world, 2);
-    world.live(ms(100));
-    grant
-}
-
 #[test]
-fn keep_alive_takes_shorter_steps_if_it_needs_a_node_with_a_shorter_stray() {
+fn node_that_missed_a_shorter_extension_counts_for_the_whole_ttl() {
     for_each_kind(|world, spec| {
-        let grant = acquired_with_shorter_stray(world, spec);
+        let grant = world.acquired_by(spec);
+        world.live(ms(1));
+        world.extend(grant.lease, TTL / 10).unwrap();
+        cut_off(world, 2);
+        world.live(ms(100));
         world.extend(grant.lease, TTL).unwrap();
         world.live(ms(100));
         assert_survives_first_node(world, &grant);
-        assert!(world.engine.valid_until(grant.lease).since(world.now) < TTL / 10);
+        assert!(world.engine.valid_until(grant.lease).since(world.now) > TTL / 2);
     });
-}
-
-/// Waiting out a long node timeout would leave no validity for them.
-#[test]
-fn silent_node_does_not_prevent_the_shorter_steps() {
-    for node_timeout in [ms(50), TTL / 2, TTL] {
-        for_each_kind(|world, spec| {
-            let grant = acquired_with_shorter_stray(world, spec);
-            world.engine.extend(world.now, grant.lease, ttl(TTL), node_timeout).unwrap();
-            world.carry();
-            world.live(ms(100));
-            assert!(world.engine.valid_until(grant.lease).since(world.now) > TTL / 2);
-            (0..20).for_each(|_| world.live_on(&[1, 2], TTL / 10));
-            assert_eq!(world.lost(grant.lease), None, "{node_timeout:?}");
-        });
-    }
-}
-
-#[test]
-fn stray_extension_is_forgotten_when_its_server_restarts() {
-    let mut world = repairing(3);
-    let grant = world.acquired("r");
-    world.extend(grant.lease, TTL / 2).unwrap();
-    cut_off(&mut world, 2);
-    world.nodes[2].run_id = "another".into();
-    world.live(ms(500));
-    world.extended().unwrap();
-    world.extended_by(grant.lease, &[1, 2]).unwrap();
 }
 
 /// Another client may still count a grant that the node has forgotten.
@@ -302,14 +268,14 @@ fn node_that_missed_the_acquisition_is_repaired_when_it_reconnects() {
 }
 
 #[test]
-fn extension_abandoned_by_a_cluster_router_is_a_stray() {
+fn extension_abandoned_by_a_cluster_router_does_not_limit_the_next() {
     let mut world = repairing(1);
     let grant = world.acquired("r");
     world.extend(grant.lease, TTL / 10).unwrap();
     world.nodes[0].inbox.clear();
     world.feed(0, b"-DONE timeout -\r\n");
     world.extended().unwrap_err();
-    world.extended_by_all(grant.lease).unwrap_err();
+    world.extended_by_all(grant.lease).unwrap();
 }
 
 #[test]

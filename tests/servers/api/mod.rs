@@ -27,6 +27,7 @@ mod queue_status;
 #[cfg(feature = "tokio")]
 mod runtime;
 mod sharded;
+mod shortening;
 mod shutdown;
 mod startup;
 mod testing;

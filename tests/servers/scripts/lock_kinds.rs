@@ -13,7 +13,7 @@ use std::{
 use quorlock::{
     Drift,
     internal::{
-        command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
+        command::{CommandArgs, ExtendStep, Invocation, ScriptArgs, Verb, encode},
         kind::LockKind,
         lease::COUNTER_SUFFIX,
         names,
@@ -25,7 +25,7 @@ use quorlock::{
 };
 use test_support::{
     model::{
-        command::{Command, RawCommand},
+        command::{Command, KeyAndToken, RawCommand},
         list::List,
         scripts::Counter,
         server::Server as Model,
@@ -104,6 +104,7 @@ impl Pair {
                 let left = until.since(self.now()).as_millis() + SPARE_MS;
                 self.server.command(&["SET", key, &value, "PX", &left.to_string()]).unwrap();
                 self.model.write(key.as_bytes(), Some((value.clone().into(), until)));
+                self.forget_stamps(key);
                 format!("somebody writes {value:?} to {key}")
             }
             8 => self.reserve(rng),
@@ -129,7 +130,24 @@ impl Pair {
         self.server.command(&["SET", key, &text, "PX", &(left + SPARE_MS).to_string()]).unwrap();
         let description = format!("a waiter writes {text:?} to {key}");
         self.model.write(key.as_bytes(), Some((value, until)));
+        self.forget_stamps(key);
         description
+    }
+
+    fn forget_stamps(&mut self, key: &str) {
+        self.model.stamps.retain(|holder, _| holder.key != key.as_bytes());
+    }
+
+    /// Asserts that the live holders in the `value` of `key` have the model's stamps.
+    fn assert_stamps(&mut self, key: &str, value: &str, until: Time) {
+        // Any command makes the model drop the stamps of expired holders.
+        self.model.execute(self.now(), &Command::Probe);
+        let live = self.meaning(value, until);
+        for token in TOKENS {
+            let holder = KeyAndToken { key: key.into(), token: token.into() };
+            let is_stamped = live.contains(&format!("{token}{STAMP}"));
+            assert_eq!(is_stamped, self.model.stamps.contains_key(&holder), "{key}: {value}");
+        }
     }
 
     /// Advances the test's time by `time` milliseconds, and adjusts the server's expiries to match.
@@ -159,6 +177,7 @@ impl Pair {
         let words = RawCommand::next(&mut &*wire).unwrap();
         let (asked, asked_in) = (Command::parse(&words), words[1]);
         let left = self.left(std::str::from_utf8(words[3]).unwrap()).unwrap_or(0);
+        let lefts = KEYS.map(|key| format!("{key}={}", self.left(key).unwrap_or(0))).join(",");
         self.model.clock = i64::try_from(self.now_ms * 1000).unwrap();
         let expected = self.model.execute(self.now(), &asked);
         let (seconds, micros) = (self.now_ms / 1000, self.now_ms % 1000 * 1000);
@@ -166,7 +185,12 @@ impl Pair {
         let edits = [
             ("redis.call('TIME')", time),
             ("redis.call('PTTL', KEYS[1])", left.to_string()),
-            ("stop), left)", format!("stop), '{}')", left + SPARE_MS)),
+            ("redis.pcall('PTTL', key)", format!("({{{lefts}}})[key]")),
+            (
+                "function update_key(key,old,new,ttl)",
+                format!("function update_key(key,old,new,ttl) ttl=('%.0f'):format(ttl+{SPARE_MS})"),
+            ),
+            ("stop), key_ttl)", format!("stop), '{}')", left + SPARE_MS)),
             ("ends - now + 1", format!("ends - now + 1 + {SPARE_MS}")),
         ];
         // Some scripts are sent without needless spaces.
@@ -189,6 +213,8 @@ impl Pair {
             let expected = self.model.live(self.now(), key.as_bytes());
             let until = expected.map_or_else(|| self.now(), |(_, until)| *until);
             let expected = expected.map(|(value, _)| String::from_utf8_lossy(value).into_owned());
+            self.assert_stamps(key, value.as_deref().unwrap_or_default(), until);
+            let value = value.map(|value| value.replace(STAMP, ""));
             let meant = |value: Option<String>| value.map(|value| self.meaning(&value, until));
             assert_eq!(meant(value.clone()), meant(expected), "{key}");
             // The model drops expired entries earlier, and the release of one shows whether it is
@@ -259,10 +285,10 @@ impl Lock {
 /// Encodes a random command that an engine could send for `lock`.
 fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
     let &Lock { kind, ref key, token } = lock;
-    let verb = match rng.below(10) {
+    let verb = match rng.below(14) {
         0..3 => rng.pick(&[Verb::Acquire, Verb::AcquireFenced]),
         3..5 => Verb::Confirm,
-        5..7 => Verb::Extend,
+        5..7 | 10.. => Verb::Extend,
         7 => Verb::Repair,
         _ => Verb::Release,
     };
@@ -288,6 +314,7 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
             checks_key: false,
             source: (kind == LockKind::Shared && rng.coin())
                 .then(|| rng.pick(&TOKENS).parse().unwrap()),
+            step: rng.pick(&STEPS),
             fencing_block_len: rng.pick(&[1, 1, 8]),
             max_holders: rng.pick(&[1, 2, 3, 100]),
             stores_limit: kind == LockKind::Permit && rng.permille(800),
@@ -417,9 +444,9 @@ const REPLIES: [(&str, &[&str]); 13] = [
     ("AcquireShared ", &["set", "taken"]),
     ("Confirm ", &["count", "gone"]),
     ("ConfirmShared ", &["count", "gone"]),
-    ("ExtendAll ", &["2", "-2", "-3"]),
-    ("ExtendListed ", &["2", "-2", "-3"]),
-    ("ExtendPermit ", &["in", "gone"]),
+    ("ExtendAll ", &["2", "-2", "-3", "stamped"]),
+    ("ExtendListed ", &["2", "-2", "-3", "stamped"]),
+    ("ExtendPermit ", &["in", "gone", "stamped"]),
     ("Repair ", &["4", "-4"]),
     ("RepairListed ", &["4", "-4"]),
     ("Permit ", &["in", "taken"]),
@@ -428,7 +455,12 @@ const REPLIES: [(&str, &[&str]); 13] = [
     ("", &["FENCING"]),
 ];
 
+const STEPS: [ExtendStep; 5] = {
+    use ExtendStep::{Commit, Prepare, Raise};
+    [Raise, Prepare(1), Prepare(1), Commit(1), Commit(2)]
+};
 const KEYS: [&str; 3] = ["a", "b", "c"];
+const STAMP: &str = " stamp 1";
 const LABEL: &str = " me@here:1";
 const TOKENS: [&str; 3] = [
     "a000000000000000000000000000000000000000",

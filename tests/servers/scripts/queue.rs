@@ -712,7 +712,10 @@ const COVERED: &[&str] = &[
 /// Replaces the server's clock with `NOW`, and keeps the expiry time of a key under `until:KEY`.
 const PRELUDE: &str = "
 local real = redis
-local redis = {pcall = real.pcall, error_reply = real.error_reply}
+local redis = {error_reply = real.error_reply}
+function redis.pcall(name, ...)
+  return (name == 'PTTL' and (... == 'lock' or ... == 'second') and redis.call or real.pcall)(name, ...)
+end
 function redis.call(name, key, ...)
   if name == 'TIME' then
     return {tostring(math.floor(NOW / 1000)), tostring(NOW % 1000 * 1000)}

@@ -67,6 +67,8 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
     if options.json {
         print_handle(&guard, target, ttl, true)?;
     }
+    // A node shortens the lock only while this process has its guard.
+    locker.flush(CLOSE_TIMEOUT);
     guard.into_token();
     // Let the nodes outside the quorum finish the extension too.
     let _ = locker.close(CLOSE_TIMEOUT);

@@ -15,7 +15,13 @@ use crate::{
     error::NodeError,
     redlock::{
         kind::{LockKind, Verb, script::Script},
-        wire::{acl::Permission, cluster::CLAIM, command::Invocation, occupants, resp::encode},
+        wire::{
+            acl::{FAST_EXTENSION, Permission},
+            cluster::CLAIM,
+            command::Invocation,
+            occupants,
+            resp::encode,
+        },
     },
     types::Time,
 };
@@ -313,6 +319,11 @@ impl Session {
     /// Returns `true` if the user is known to lack the permission for `HINCRBY`.
     pub fn lacks_hincrby(&self) -> bool {
         self.connection.capabilities().denied.contains(Permission::Hincrby)
+    }
+
+    /// Returns `true` if scripts are known to be unable to call `PTTL`.
+    pub fn lacks_pttl(&self) -> bool {
+        !self.connection.capabilities().denied.allows(&FAST_EXTENSION)
     }
 
     /// Repeats the tests of the ACL permissions that only some kinds of lock need. Does nothing if

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::{
-    redlock::kind::semaphore::split_limit,
+    redlock::kind::{semaphore::split_limit, stamp::strip_stamp},
     text::ascii,
     types::{Holder, KeyState},
 };
@@ -104,7 +104,7 @@ impl Entry {
         let (expires_at, since) = (number(fields.next()?)?, number(fields.next()?)?);
         let token = fields.next().filter(|token| !token.is_empty())?;
         let token = token.escape_ascii().to_string().into();
-        let label = fields.next().map(|label| ascii(label).into());
+        let label = fields.next().and_then(strip_stamp).map(|label| ascii(label).into());
         Some(Self { is_waiter: kind == b"w", expires_at, since, token, label, permits })
     }
 }

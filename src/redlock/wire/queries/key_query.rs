@@ -7,13 +7,16 @@ use bytes::BufMut;
 use super::key_list::HolderList;
 use crate::{
     error::{NodeError, ProtocolError},
-    redlock::wire::{
-        cluster::router_error,
-        resp::{
-            decode::{Reply, ReplyKind},
-            encode::command,
+    redlock::{
+        kind::stamp::strip_stamp,
+        wire::{
+            cluster::router_error,
+            resp::{
+                decode::{Reply, ReplyKind},
+                encode::command,
+            },
+            server_error::{ServerError, sanitize},
         },
-        server_error::{ServerError, sanitize},
     },
     text::ascii,
     types::{Holder, KeyState, Token, Waiter},
@@ -159,7 +162,9 @@ fn state(value: Value, pttl: i64) -> KeyState {
 /// token in quorlock's format is treated as a token without a label.
 fn split_label(value: &[u8]) -> (&[u8], Option<&[u8]>) {
     match value.split_at_checked(Token::LEN) {
-        Some((token, [b' ', label @ ..])) if is_quorlock_token(token) => (token, Some(label)),
+        Some((token, [b' ', label @ ..])) if is_quorlock_token(token) => {
+            (token, strip_stamp(label))
+        }
         _ => (value, None),
     }
 }

@@ -192,6 +192,7 @@ impl Model {
         };
         command::Command::ScriptCall(Call {
             source: None,
+            step: Default::default(),
             script,
             keys: vec![KEY.into()],
             counters: Vec::new(),

@@ -234,6 +234,7 @@ impl World {
             watched,
             kept_alive,
             waits,
+            adopts: spec.token.is_some(),
             may_tie,
             may_repeat: false,
             settled_by: now,

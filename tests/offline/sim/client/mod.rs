@@ -82,6 +82,7 @@ pub struct Pending {
     kept_alive: bool,
     /// Whether the request retries until a deadline.
     waits: bool,
+    adopts: bool,
     may_tie: bool,
     /// Whether a connection has closed during the request, which allows a try a second attempt.
     may_repeat: bool,
@@ -98,7 +99,8 @@ impl Pending {
     fn timeouts(&self) -> u32 {
         let attempt =
             2 - u32::from(self.has_one_round()) + if self.may_tie { Self::TIE_TIMEOUTS } else { 0 };
-        attempt * (1 + u32::from(self.may_repeat))
+        // An adoption that shortens its lock also needs a commit.
+        (attempt + u32::from(self.adopts)) * (1 + u32::from(self.may_repeat))
     }
 
     fn has_one_round(&self) -> bool {

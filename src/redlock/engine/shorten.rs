@@ -1,0 +1,54 @@
+//! Sends the second command of an extension that lowers an expiry. See `kind/stamp.rs`.
+
+use super::Engine;
+use crate::{
+    error::{NodeError, Vote},
+    redlock::{connection::session::Command, util::NodeId, wire::command::Invocation},
+    types::Time,
+};
+
+/// A node's report that it has stamped a lock, and awaits the commit.
+#[derive(Clone, Copy, Debug)]
+pub struct Stamped {
+    pub(super) node: NodeId,
+    pub(super) command: Command,
+    pub(super) by: Invocation,
+    pub(super) stamp: u64,
+}
+
+impl Engine {
+    /// From now on, leaves it to the caller to pass each result of
+    /// [`take_stamped`](Self::take_stamped) to [`commit`](Self::commit).
+    ///
+    /// A caller that queues its calls to the engine must first make those that are queued. One of
+    /// them may detach a lock whose token another process is already using.
+    pub fn postpone_commits(&mut self) {
+        self.output.stamped = Some(Vec::new());
+    }
+
+    /// Removes and returns the reports whose commits are [postponed](Self::postpone_commits).
+    #[inline]
+    pub fn take_stamped(&mut self) -> Vec<Stamped> {
+        self.output.stamped.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Completes the extension or adoption that a node has answered with a stamp.
+    pub fn commit(&mut self, now: Time, Stamped { node, command, by, stamp }: Stamped) {
+        if self.sessions[node.index()].is_ready() {
+            self.send_again(now, node, command, by, Some(stamp));
+        } else {
+            self.command_interrupted(now, node, command, Vote::Unknown(NodeError::Closed));
+        }
+    }
+
+    pub(super) fn handle_stamp(&mut self, now: Time, stamped: Stamped) {
+        if let Some(lease) = self.leases.get_mut(stamped.command.lease) {
+            lease.record_stamp(now, stamped.command);
+            self.rearm(stamped.command.lease);
+        }
+        match &mut self.output.stamped {
+            Some(postponed) => postponed.push(stamped),
+            None => self.commit(now, stamped),
+        }
+    }
+}

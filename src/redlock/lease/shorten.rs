@@ -1,0 +1,83 @@
+//! Decides which commands of a lease may lower its expiry, by the rule in `kind/stamp.rs`.
+
+use super::{Lease, Phase};
+use crate::{
+    redlock::{
+        connection::session::{Command, Session},
+        kind::{Verb, stamp::ExtendStep},
+        util::{NodeSet, TokenSource},
+    },
+    types::Time,
+};
+
+/// The state of a lease's attempts to lower its expiry.
+#[derive(Debug, Default)]
+pub(super) struct Shortening {
+    /// The latest round in which the holder requested an earlier expiry than a node may have.
+    pub(super) requested_in: Option<u32>,
+    /// The latest round in which a node has reported a stamp.
+    stamped_in: Option<u32>,
+    /// `true` if a prepare was sent, so that a node's value may contain a stamp.
+    pub(super) may_be_stamped: bool,
+}
+
+impl Lease {
+    /// Returns the step with which `command` starts on the node of `session`.
+    #[inline]
+    pub fn first_step(
+        &mut self,
+        command: Command,
+        session: &Session,
+        random: &mut TokenSource,
+    ) -> ExtendStep {
+        let prepares = match command.verb {
+            Verb::Adopt => true,
+            Verb::Extend => {
+                // A script that cannot read the expiry must assume that it lowers it.
+                self.shortening.read(|it| it.requested_in) == Some(command.round)
+                    || session.lacks_pttl()
+            }
+            _ => false,
+        };
+        if !prepares || !self.may_shorten(command) {
+            return ExtendStep::Raise;
+        }
+        self.shortening.force().may_be_stamped = true;
+        ExtendStep::Prepare(random.id())
+    }
+
+    /// Returns the step that follows a node's report of `stamp`. If it is too late for a commit, that
+    /// step only removes the stamp.
+    pub fn second_step(&self, command: Command, stamp: u64) -> ExtendStep {
+        if self.may_shorten(command) { ExtendStep::Commit(stamp) } else { ExtendStep::Raise }
+    }
+
+    /// Returns `true` if no later round or holder can rely on a longer TTL than that of `command`.
+    fn may_shorten(&self, command: Command) -> bool {
+        command.round == self.round && !self.phase.is_given_up()
+    }
+
+    /// Records that a node has answered `command` with a stamp, and allows a second node timeout
+    /// for the commit.
+    pub fn record_stamp(&mut self, now: Time, command: Command) {
+        if !self.may_shorten(command) {
+            return;
+        }
+        self.shortening.force().stamped_in = Some(self.round);
+        let round = if command.verb == Verb::Adopt { &mut self.claim } else { &mut self.change };
+        let replied_at = now.min(round.started().after(self.node_timeout));
+        let deadline = replied_at.after(self.node_timeout).min(self.valid_until);
+        round.reschedule(round.started(), deadline.max(round.deadline()));
+    }
+
+    /// Returns the nodes that have yet to shorten this held lock, as a quorum has done.
+    pub fn unshortened(&self) -> NodeSet {
+        match self.shortening.read(|it| it.stamped_in) {
+            Some(round) if round == self.round && self.phase == Phase::Held => match round {
+                0 => self.claim.pending(),
+                _ => self.nodes.changing(),
+            },
+            _ => NodeSet::default(),
+        }
+    }
+}
