@@ -4,7 +4,6 @@ use quorlock::internal::{kind::LockKind, request::Spec};
 
 use super::{Hold, Lock};
 use crate::sim::{
-    link::Link,
     schedule::Mode,
     world::{World, trace},
 };
@@ -19,7 +18,7 @@ impl World {
         if self.separate(c, 0) {
             return true;
         }
-        let Some(to) = self.recipient(c, hold) else {
+        let Some(to) = self.recipient(c) else {
             return false;
         };
         trace!(self, "c{c} passes t{} to c{to}", hold.token);
@@ -28,34 +27,24 @@ impl World {
         self.clients[c].engine.detach(now, hold.lease);
         self.carry(c);
         self.oracle.tokens[hold.token].orphan = true;
-        if self.clients[c].engine.pending_nodes(hold.lease).is_empty() {
+        // The oracle tells owners apart by their clients, so a client that keeps the token flushes.
+        if to != c || self.clients[c].engine.pending_nodes(hold.lease).is_empty() {
             self.adopt(to, hold);
         }
         true
     }
 
-    /// Draws the client that gets the token of `hold` from client `c`, or `None` if it is too early.
-    pub(super) fn recipient(&mut self, c: usize, hold: Hold) -> Option<usize> {
+    /// Draws the client that gets a token from client `c`, or `None` if that client is suspended.
+    pub(super) fn recipient(&mut self, c: usize) -> Option<usize> {
         let to = match self.plan.mode {
             Mode::Deleted => c,
             _ => self.rng.below(self.plan.clients as u64) as usize,
         };
-        // The manual requires a flush before a token is passed on.
-        let is_busy = |link: &Link| {
-            link.client == c && link.client_open && !link.asked.is_empty()
-                || link.to_come(hold.token).next().is_some()
-        };
-        let engine = &self.clients[c].engine;
-        let is_early = engine.is_sending()
-            || engine.is_connecting()
-            || engine.releasing() > 0
-            || self.links[..self.links_used].iter().any(is_busy)
-            || self.clients[to].sleeps(self.now);
-        (!is_early).then_some(to)
+        (!self.clients[to].sleeps(self.now)).then_some(to)
     }
 
     pub(super) fn adopt(&mut self, to: usize, hold: Hold) {
-        self.oracle.tokens[hold.token].pass_to(to);
+        self.record_adoption(hold.token, to);
         let kind = if hold.lock.kind.is_plain() { LockKind::Exclusive } else { hold.lock.kind };
         let (lock, resource, ttl) = (Lock { kind, ..hold.lock }, hold.lock.names(), self.ttl());
         let care = self.care(ttl);

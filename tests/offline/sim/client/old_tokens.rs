@@ -20,7 +20,8 @@ impl World {
         let Some(&hold) = self.clients[c].old_holds.last() else {
             return;
         };
-        let Some(to) = self.recipient(c, hold) else {
+        let is_flushed = self.clients[c].engine.releasing() == 0;
+        let Some(to) = self.recipient(c).filter(|_| is_flushed) else {
             return;
         };
         self.clients[c].old_holds.pop();

@@ -32,12 +32,19 @@ impl World {
         let facts = &mut self.oracle.tokens[t];
         if let Command::Run { script: Script::Release, .. } = sent.command {
             facts.let_go |= bit;
-            facts.kept |= if has_minimum_hold(call) { bit } else { 0 };
+            if has_minimum_hold(call) {
+                facts.kept |= bit;
+                facts.min_hold |= if facts.release_written != 0 { bit } else { 0 };
+            }
         } else if has(&after) && !has(before) {
             self.comes_to(l, t);
             if let Parsed::Extend { .. } = call {
                 self.violated(Check::Extension, format!("n{n}: t{t} comes back to life"));
             }
+        } else if facts.min_hold & bit != 0
+            && before.iter().any(|it| it.token == token && !goes_on(it, &after))
+        {
+            self.violated(Check::Support, format!("n{n}: the minimum hold of t{t} is cut short"));
         }
         let is_acquire = matches!(said, Said::Granted(_) | Said::Counted(..) | Said::Refused(_));
         if is_acquire && self.oracle.tokens[t].not_sent & bit != 0 {
@@ -55,7 +62,8 @@ impl World {
     /// Records that token `t` has been added to the node of link `l`.
     fn comes_to(&mut self, l: usize, t: usize) {
         let n = self.links[l].node;
-        let (bit, late) = (1 << n, !self.links[l].client_open);
+        let (bit, link) = (1 << n, &self.links[l]);
+        let late = !link.client_open || self.has_passed_on(link.client, t);
         let facts = &mut self.oracle.tokens[t];
         facts.granted |= bit;
         facts.let_go &= !bit;
@@ -75,11 +83,7 @@ impl World {
         after: &[Holder],
     ) {
         let n = self.links[l].node;
-        let goes_on = |holder: &Holder| {
-            let is_same = |other: &&Holder| (other.token, other.key) == (holder.token, holder.key);
-            after.iter().find(is_same).is_some_and(|other| other.ends_ms >= holder.ends_ms)
-        };
-        let ended = before.iter().find(|holder| holder.token != token && !goes_on(holder));
+        let ended = before.iter().find(|holder| holder.token != token && !goes_on(holder, after));
         if let Some(ended) = ended {
             let t = self.oracle.find(ended.token);
             self.violated(Check::ForeignDelete, format!("n{n}: {:?} ends t{t}", sent.command));
@@ -108,6 +112,12 @@ impl World {
             }
         }
     }
+}
+
+/// Returns `true` if `holder` is among the holders `after` a command, and ends no sooner.
+fn goes_on(holder: &Holder, after: &[Holder]) -> bool {
+    let is_same = |other: &&Holder| (other.token, other.key) == (holder.token, holder.key);
+    after.iter().find(is_same).is_some_and(|other| other.ends_ms >= holder.ends_ms)
 }
 
 /// Returns `true` if a release only shortens the TTL.

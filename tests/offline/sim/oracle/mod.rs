@@ -4,6 +4,7 @@
 //! the protocol rules that they rest on. This file has the recorded state, and the submodules have
 //! the checks.
 
+mod adoption;
 mod effects;
 mod grants;
 mod groups;
@@ -30,7 +31,7 @@ pub enum Check {
     /// No two callers believe at the same time that they hold conflicting locks.
     Exclusion,
     /// A quorum of nodes keeps a lock's key for as long as its caller believes that it holds the
-    /// lock.
+    /// lock. No extension shortens a minimum hold.
     Support,
     /// Each reported vote matches that node's actual reply for that token.
     Credit,
@@ -132,7 +133,7 @@ pub struct Token {
     pub since: At,
     /// Whether it was released with a minimum hold time that has not passed.
     pub stays: bool,
-    /// The client's links when the first acquire was written.
+    /// The client's links when the first acquire was written, or the adoption began.
     links: [Option<usize>; NODES_MAX],
     /// The link on which the client has read each node's latest grant or extension.
     granted_on: [Option<usize>; NODES_MAX],
@@ -159,6 +160,8 @@ pub struct Token {
     /// The nodes that may keep the key, because they rejected the release or it had a minimum hold
     /// time.
     pub kept: u8,
+    /// The nodes that have run the current owner's release with a minimum hold time.
+    min_hold: u8,
     /// The nodes whose votes the engine reported as not sent.
     pub not_sent: u8,
     /// The nodes whose grant the client has read. The other `heard_` sets are for other kinds of

@@ -28,6 +28,9 @@ impl World {
         };
         self.links[l].ready = true;
         let t = self.oracle.find(id);
+        if self.is_from_previous_owner(c, t, command) {
+            return t;
+        }
         let bit = 1 << n;
         let token = &mut self.oracle.tokens[t];
         token.client = c;
@@ -54,7 +57,7 @@ impl World {
                     & bit
                     != 0;
                 let may_come = |link: &Link| {
-                    link.node == n
+                    (link.client, link.node) == (c, n)
                         && link.client_open
                         && link.to_come(t).any(|command| command.sets())
                 };
@@ -103,6 +106,11 @@ impl World {
 
     fn check_extension(&mut self, l: usize, t: usize, was_decided_earlier: bool) {
         let Link { client: c, node: n, excused, .. } = self.links[l];
+        // An adoption that a closed connection has interrupted asks every node again.
+        let token = &mut self.oracle.tokens[t];
+        if token.adopted && token.holders == 0 && token.links != self.clients[c].links {
+            token.heard_denied &= !(1 << n);
+        }
         if excused {
             return; // A full socket may have delayed the command.
         }
@@ -130,10 +138,11 @@ impl World {
     pub fn heard(&mut self, l: usize, end: usize) -> bool {
         let (n, quorum) = (self.links[l].node, self.quorum());
         let bit = 1 << n;
-        while let Some(reply) = self.links[l].replies.front().copied() {
+        while let Some(mut reply) = self.links[l].replies.front().copied() {
             if reply.end > end {
                 break;
             }
+            reply.said = self.for_current_owner(self.links[l].client, reply.said);
             let link = &mut self.links[l];
             link.replies.pop_front();
             if let Said::Refused(t) | Said::SetFailed(t) | Said::Denied(t) = reply.said {

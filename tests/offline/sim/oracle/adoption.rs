@@ -1,0 +1,52 @@
+//! Separates the traffic of a token's previous owners from that of the client that has adopted it.
+
+use quorlock::internal::script::Script;
+
+use crate::sim::{link::Said, wire::Command, world::World};
+
+impl World {
+    /// Records that client `c` begins to adopt token `t`.
+    pub fn record_adoption(&mut self, t: usize, c: usize) {
+        let links = &self.links[..self.links_used];
+        let token = &mut self.oracle.tokens[t];
+        // A caller that adopts a released token has no guarantee, because the release can still run.
+        let is_released = token.release_written != 0;
+        token.deleted |= is_released && links.iter().flat_map(|it| it.to_come(t)).any(is_release);
+        token.pass_to(c);
+        token.links = self.clients[c].links;
+    }
+
+    /// Returns `true` if `command` of client `c` dates from before it passed token `t` on.
+    pub(super) fn is_from_previous_owner(&self, c: usize, t: usize, command: Command) -> bool {
+        self.has_passed_on(c, t) && !is_release(command)
+    }
+
+    /// Returns what the reply `said` to client `c` means for the current owner of its token.
+    pub(super) fn for_current_owner(&self, c: usize, said: Said) -> Said {
+        match said {
+            Said::Admitted(t, _)
+            | Said::Confirmed(t, ..)
+            | Said::Counted(t, _)
+            | Said::Denied(t)
+            | Said::Extended(t)
+            | Said::Granted(t)
+            | Said::Refused(t)
+            | Said::Repaired(t)
+            | Said::SetFailed(t)
+                if self.has_passed_on(c, t) =>
+            {
+                Said::Courtesy
+            }
+            _ => said,
+        }
+    }
+
+    /// Returns `true` if a client other than `c` has adopted token `t`.
+    pub(super) fn has_passed_on(&self, c: usize, t: usize) -> bool {
+        self.oracle.tokens[t].adopted && self.oracle.tokens[t].client != c
+    }
+}
+
+fn is_release(command: Command) -> bool {
+    matches!(command, Command::Run { script: Script::Release, .. })
+}
