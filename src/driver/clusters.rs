@@ -15,6 +15,7 @@ use crate::{
     error::NodeError,
     redlock::{
         cluster::{Cluster, Endpoint, Event, IoAction, ServerId},
+        connection::Closing,
         engine::Engine,
         util::NodeId,
     },
@@ -138,7 +139,8 @@ impl ClusterNode {
         while let Some(action) = self.router.poll_action() {
             match action {
                 IoAction::Close(server) => {
-                    network.close(self.links[server.index()]);
+                    let closing = self.router.last_closing(server);
+                    network.close(self.links[server.index()], closing);
                 }
                 IoAction::Open(server, endpoint) => self.open(server, &endpoint, network),
             }
@@ -175,6 +177,13 @@ impl ClusterNode {
         self.link_config.password_file = None;
         self.links.iter().for_each(|link| network.forget_password_file(*link));
         self.router.set_credentials(credentials);
+    }
+
+    /// Sets how each server's connection will be closed. None discards more than `limit`.
+    pub(super) fn set_closings(&self, network: &mut Network, limit: Closing) {
+        for (server, link) in self.router.servers().zip(&self.links) {
+            network.set_closing(*link, self.router.closing(server).min(limit));
+        }
     }
 
     /// Closes all connections to the cluster. Returns an error naming the servers that were still

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     config::{Address, Host},
     error::NodeError,
-    redlock::util::NodeId,
+    redlock::{connection::Closing, util::NodeId},
     types::Time,
 };
 
@@ -82,6 +82,8 @@ pub(super) enum State {
     /// Connected, with the TLS handshake in progress.
     Handshaking(Transport),
     Open(Transport),
+    /// No longer usable. The socket stays open until the link's owner has chosen how to close it.
+    Failed(Transport),
 }
 
 impl Link {
@@ -177,7 +179,8 @@ impl Link {
     #[inline]
     pub(super) fn untrusted_master_error(&self) -> Option<NodeError> {
         let is_trusted = self.master.as_ref()?.is_trusted();
-        (!is_trusted && !matches!(self.state, State::Closed)).then(|| self.no_master_error())
+        (!is_trusted && !matches!(self.state, State::Closed | State::Failed(_)))
+            .then(|| self.no_master_error())
     }
 
     /// Returns an error that explains why the server at `self.address` cannot be used as the
@@ -331,6 +334,24 @@ impl Link {
         }
     }
 
+    /// Sets how the established connection, if there is one, will be closed.
+    pub(super) fn set_closing(&mut self, closing: Closing) {
+        if let State::Open(transport) | State::Failed(transport) = &mut self.state {
+            transport.socket.set_closing(closing);
+        }
+    }
+
+    /// Stops using the connection, or ends the attempt to establish it.
+    pub(super) fn fail(&mut self, registry: &Registry) {
+        match mem::replace(&mut self.state, State::Closed) {
+            State::Open(transport) => self.state = State::Failed(transport),
+            state => {
+                self.state = state;
+                self.close(registry);
+            }
+        }
+    }
+
     /// Closes the connection.
     ///
     /// If the connection attempt was stalled, returns an error that names the cause, for use in
@@ -351,7 +372,7 @@ impl Link {
                 transport.socket.close(registry);
                 return transport.tls.and_then(|tls| tls.timeout_error());
             }
-            State::Open(transport) => {
+            State::Open(transport) | State::Failed(transport) => {
                 self.failures += usize::from(!transport.has_received);
                 transport.socket.close(registry);
             }

@@ -46,6 +46,7 @@ use crate::{
     config::Credentials,
     error::{AcquireError, NodeError},
     redlock::{
+        connection::Closing,
         engine::{Engine, Event},
         kind::LockKind,
         util::NodeId,
@@ -124,6 +125,22 @@ impl Driver {
         for node in self.engine.nodes().filter(|node| !self.engine.has_claim(*node)) {
             if let Some(cluster) = self.clusters.get_mut(node) {
                 cluster.router.replace_if_idle(now, deadline);
+            }
+        }
+    }
+
+    /// Keeps unanswered commands from running after an outage, in case the process exits or drops
+    /// the driver now. No connection is reset, because nothing would be sent again.
+    pub(crate) fn prepare_exit(&mut self) {
+        for node in self.engine.nodes() {
+            let closing = self.engine.closing(node).min(Closing::BestEffort);
+            match self.clusters.get(node) {
+                None => self.network.set_closing(node, closing),
+                // Only the engine knows which locks are meant to stay.
+                Some(cluster) if self.engine.leaves_lock_on(node) => {
+                    cluster.set_closings(&mut self.network, closing);
+                }
+                Some(cluster) => cluster.set_closings(&mut self.network, Closing::BestEffort),
             }
         }
     }
@@ -337,7 +354,7 @@ impl Driver {
     fn close(&mut self, node: NodeId) {
         let why = match self.clusters.get_mut(node) {
             Some(cluster) => cluster.close(clock::now(), &mut self.network),
-            None => self.network.close(node),
+            None => self.network.close(node, self.engine.last_closing(node)),
         };
         if let Some(why) = why {
             self.engine.explain_silence(node, why);
@@ -399,7 +416,10 @@ impl Driver {
                 self.engine.handle_connected(now, node);
             }
             IoEvent::Input(len) => self.handle_input(now, node, len),
-            IoEvent::Disconnected(error) => self.engine.handle_disconnected(now, node, error),
+            IoEvent::Disconnected(error) => {
+                self.network.close_failed(node, self.engine.closing(node));
+                self.engine.handle_disconnected(now, node, error);
+            }
             IoEvent::RouterOutput => {}
         }
     }
@@ -472,6 +492,15 @@ impl Driver {
         let end = self.due().into_iter().chain(until).fold(spin_end, Time::min);
         while !self.network.has_pending() && !should_stop() && clock::now() < end {
             self.poll_now();
+        }
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        // A forked child shares the options of its parent's sockets.
+        if !self.is_inherited() {
+            self.prepare_exit();
         }
     }
 }

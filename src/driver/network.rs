@@ -20,7 +20,7 @@ use super::{
 use crate::{
     config::{Address, Credentials, Host},
     error::{NodeError, ProtocolError},
-    redlock::util::NodeId,
+    redlock::{connection::Closing, util::NodeId},
     types::Time,
 };
 
@@ -73,7 +73,7 @@ pub(super) enum IoEvent {
     /// has no socket of its own. Its output comes from the in-process router that talks to the
     /// cluster's servers.
     RouterOutput,
-    /// The connection was closed or could not be established.
+    /// The connection has failed or could not be established. The receiver must close it.
     Disconnected(NodeError),
 }
 
@@ -227,9 +227,24 @@ impl Network {
     /// Closes the connection to `node` and discards its queued events, except for `MasterChanged`.
     /// If the connection was stuck in a known step, such as reading its password file, returns an
     /// error that is more specific than a timeout.
-    pub(super) fn close(&mut self, node: NodeId) -> Option<NodeError> {
+    pub(super) fn close(&mut self, node: NodeId, closing: Closing) -> Option<NodeError> {
         self.queue.retain(|(id, event)| *id != node || matches!(event, IoEvent::MasterChanged(_)));
+        self.set_closing(node, closing);
         self.links[node.index()].close(self.poll.registry())
+    }
+
+    /// Closes the connection to `node` after [`IoEvent::Disconnected`], and keeps its later events.
+    pub(super) fn close_failed(&mut self, node: NodeId, closing: Closing) {
+        let link = &mut self.links[node.index()];
+        if let State::Failed(_) = link.state {
+            link.set_closing(closing);
+            link.close(self.poll.registry());
+        }
+    }
+
+    /// Sets how the connection to `node` is closed if that happens before its next input.
+    pub(super) fn set_closing(&mut self, node: NodeId, closing: Closing) {
+        self.links[node.index()].set_closing(closing);
     }
 
     /// Stops using the password file of `node`, and discards any credentials that were read from
@@ -467,7 +482,7 @@ impl Network {
             let link = &self.links[index];
             let node = link.node;
             match (&link.state, link.master_status()) {
-                (_, None) | (State::Closed | State::ReadingFiles, _) => {}
+                (_, None) | (State::Closed | State::Failed(_) | State::ReadingFiles, _) => {}
                 (State::AwaitingMaster, Some(MasterStatus::Pending(_))) => {}
                 (State::AwaitingMaster, Some(MasterStatus::Unavailable(error))) => {
                     self.disconnected(node, error)
@@ -593,10 +608,10 @@ impl Network {
         }
     }
 
-    /// Closes the connection to `node` and queues a `Disconnected` event with `error`.
+    /// Stops using the connection to `node` and queues a `Disconnected` event with `error`.
     #[cold]
     pub(super) fn disconnected(&mut self, node: NodeId, error: NodeError) {
-        self.links[node.index()].close(self.poll.registry());
+        self.links[node.index()].fail(self.poll.registry());
         self.queue.push_back((node, IoEvent::Disconnected(error)));
     }
 }

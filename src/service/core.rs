@@ -291,7 +291,7 @@ impl Core {
             // locker.
             inbox.close();
         }
-        ended.into_iter().for_each(|pending| pending.end(now, self.driver.engine()));
+        ended.into_iter().for_each(|pending| pending.end(now, &mut self.driver));
         is_closed
     }
 

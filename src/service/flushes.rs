@@ -81,7 +81,12 @@ impl Flushes {
 
 impl ActiveFlush {
     /// Ends the wait, and sends the caller its result.
-    pub(super) fn end(self, now: Time, engine: &Engine) {
+    pub(super) fn end(self, now: Time, driver: &mut Driver) {
+        // The caller may exit as soon as it has the result, without dropping the driver.
+        if self.flush.close || self.flush.wait_for == WaitFor::Connected {
+            driver.prepare_exit();
+        }
+        let engine = driver.engine();
         self.flush.answer.complete(match self.flush.close {
             true => self.wait.unconfirmed(now, engine),
             false => self.wait.pending(now, engine),

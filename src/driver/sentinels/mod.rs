@@ -25,6 +25,7 @@ use crate::{
     config::{Address, NodeConfig},
     error::{NodeError, ProtocolError},
     redlock::{
+        connection::Closing,
         rules::{MasterReports, STALE_MASTER_WINDOW},
         util::NodeId,
         wire::failover::sentinel::{Details, HostPort, Sentinel, SentinelMessage},
@@ -207,7 +208,7 @@ impl SentinelMonitor {
     fn expire_queries(&mut self, now: Time) {
         for peer in &mut self.peers {
             if let Some(deadline) = peer.deadline.filter(|deadline| *deadline <= now) {
-                let why = self.network.close(peer.node);
+                let why = self.network.close(peer.node, Closing::Graceful);
                 // If this process was frozen, the sentinel is not at fault.
                 if peer.details.is_some() && deadline.grace_deadline(now, self.timeout).is_some() {
                     self.next_at = now;
@@ -236,11 +237,12 @@ impl SentinelMonitor {
             }
             IoEvent::Input(len) => {
                 if let Err(error) = self.handle_input(now, node, len) {
-                    self.network.close(node);
+                    self.network.close(node, Closing::Graceful);
                     self.peers[node.index()].failed(error);
                 }
             }
             IoEvent::Disconnected(error) => {
+                self.network.close_failed(node, Closing::Graceful);
                 // A connection that has worked may have been closed while it was idle.
                 if peer.details.is_some() && peer.deadline.is_some() {
                     self.next_at = now;

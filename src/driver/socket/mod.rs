@@ -17,6 +17,7 @@ use rustix::net::{RecvFlags, SendFlags, recv, send, sockopt};
 
 #[cfg(feature = "testing")]
 use self::in_process::UnixStream;
+use crate::redlock::connection::Closing;
 
 /// The address of a TCP or Unix socket.
 #[derive(Clone, Debug)]
@@ -35,6 +36,7 @@ pub(crate) struct Socket {
     stream: Stream,
     token: Token,
     state: State,
+    closing: Closing,
 }
 
 #[derive(Debug)]
@@ -66,7 +68,7 @@ impl Socket {
             Target::Unix(path) => Stream::Unix(UnixStream::connect(path)?),
         };
         registry.register(stream.source(), token, Interest::WRITABLE)?;
-        Ok(Self { stream, token, state: State::Connecting })
+        Ok(Self { stream, token, state: State::Connecting, closing: Closing::Graceful })
     }
 
     pub(crate) fn token(&self) -> Token {
@@ -108,6 +110,9 @@ impl Socket {
 
     #[inline]
     pub(crate) fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        if self.closing != Closing::Graceful {
+            self.set_closing(Closing::Graceful);
+        }
         match &mut self.stream {
             Stream::Tcp(stream) => stream.try_io(|| Ok(recv(&*stream, buf, RecvFlags::empty())?.0)),
             Stream::Unix(stream) => stream.read(buf),
@@ -140,6 +145,29 @@ impl Socket {
     #[cfg(feature = "testing")]
     pub(crate) fn has_replies(&self) -> bool {
         matches!(&self.stream, Stream::Unix(stream) if stream.has_replies())
+    }
+
+    /// Sets what the kernel does with undelivered bytes when the socket is closed or the process
+    /// exits. The next read restores the default, because the connection is then still in use.
+    #[cold]
+    pub(crate) fn set_closing(&mut self, closing: Closing) {
+        // A write to a Unix socket is delivered at once.
+        let Stream::Tcp(stream) = &self.stream else {
+            return;
+        };
+        if closing == self.closing {
+            return;
+        }
+        self.closing = closing;
+        // A reset needs the limit too, because a forked child may keep the socket open.
+        let is_limited = limit_retransmissions(stream, closing).is_ok();
+        let linger = match closing {
+            Closing::Graceful => None,
+            Closing::BestEffort if is_limited => None,
+            Closing::BestEffort | Closing::Reset => Some(Duration::ZERO),
+        };
+        // Some systems reject options on a connection that has already ended.
+        let _ = sockopt::set_socket_linger(stream, linger);
     }
 
     pub(crate) fn close(mut self, registry: &Registry) {
@@ -176,6 +204,21 @@ fn keep_alive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepidle(stream, KEEP_ALIVE_AFTER)?;
     sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE_EVERY)?;
     Ok(sockopt::set_tcp_keepcnt(stream, KEEP_ALIVE_MISSES)?)
+}
+
+/// Makes the kernel drop the connection instead of repeating a retransmission, unless `closing` is
+/// graceful.
+#[cfg(any(target_os = "android", target_os = "linux"))]
+fn limit_retransmissions(stream: &TcpStream, closing: Closing) -> io::Result<()> {
+    // Zero selects the default. The kernel checks the limit only after a retransmission has timed
+    // out, so the shortest value suits a peer at any distance.
+    let millis = if closing == Closing::Graceful { 0 } else { 1 };
+    Ok(sockopt::set_tcp_user_timeout(stream, millis)?)
+}
+
+#[cfg(not(any(target_os = "android", target_os = "linux")))]
+fn limit_retransmissions(_: &TcpStream, _: Closing) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// The flags that keep a write to a closed connection from raising `SIGPIPE`. On Apple's systems,

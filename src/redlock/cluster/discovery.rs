@@ -77,10 +77,12 @@ impl Cluster {
                 marker: None,
                 ..self.settings.handshake.clone()
             };
-            let server = Server::new(endpoint.clone(), Handshake::new(config));
+            let mut server = Server::new(endpoint.clone(), Handshake::new(config));
             match self.servers.get_mut(index) {
                 Some(unused) => {
                     self.restarts += unused.history.restarts;
+                    // The driver may have yet to close the previous server's connection.
+                    server.last_closing = unused.last_closing;
                     *unused = server;
                 }
                 None => self.servers.push(server),

@@ -44,7 +44,7 @@ use crate::{
     config::{Credentials, RestartGuard},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Input, State},
+        connection::{Closing, Input, State},
         rules::{MinHolds, QuarantinePolicy},
         wire::{
             cluster::{map::parse_shards, probe::Step},
@@ -316,6 +316,16 @@ impl Cluster {
     /// Takes the next I/O action. The driver must perform the actions in order.
     pub fn poll_action(&mut self) -> Option<IoAction> {
         self.actions.pop_front()
+    }
+
+    /// Returns how to close the current connection to `server`.
+    pub(crate) fn closing(&self, server: ServerId) -> Closing {
+        self.servers[server.index()].closing()
+    }
+
+    /// Returns how to carry out an [`IoAction::Close`] for `server`.
+    pub(crate) fn last_closing(&self, server: ServerId) -> Closing {
+        self.servers[server.index()].last_closing
     }
 
     /// Returns the IDs of all known servers.

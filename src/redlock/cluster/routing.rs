@@ -15,7 +15,7 @@ use super::{
 use crate::{
     error::NodeError,
     redlock::{
-        connection::State,
+        connection::{LateEffect, State},
         wire::{
             cluster::{
                 endpoint::{Endpoint, Redirection},
@@ -164,6 +164,11 @@ impl Cluster {
             Some(channel) => self.send_join(now, to, number, channel),
             None => server.send_encoded(now, Purpose::Command(number), self.commands.bytes(number)),
         }
+        let late_effect = match (effect, self.commands.get(number).joiner) {
+            (Effect::None, None) => LateEffect::Wanted,
+            _ => LateEffect::Harmful,
+        };
+        self.servers[to.index()].set_late_effect(late_effect);
         self.commands.get(number).status = Status::Sent(route);
     }
 

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     error::NodeError,
     redlock::{
-        connection::{Connection, Patience, Pending, State},
+        connection::{Closing, Connection, LateEffect, Patience, Pending, State},
         util::hash_slot::key_in_slots,
         wire::{
             cluster::{
@@ -43,6 +43,8 @@ pub(super) struct Server {
     pub(super) patience: Patience,
     /// When the last connection ended.
     pub(super) disconnected_at: Time,
+    /// How the driver must close the connection that has ended last.
+    pub(super) last_closing: Closing,
     /// When another server last confirmed that this one is a master. This is the send time of the
     /// request, not the arrival time of the reply. A cluster's only master may confirm itself.
     pub(super) witnessed_at: Option<Time>,
@@ -115,6 +117,8 @@ pub(super) enum Purpose {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected {
     pub(super) purpose: Purpose,
+    /// Unlike `purpose`, this does not change when the command is abandoned.
+    late_effect: LateEffect,
     /// The offset in the outgoing stream at which the command ends.
     end: u64,
 }
@@ -133,6 +137,7 @@ impl Server {
             connection: Connection::new(handshake, LIMITS, Time::from_nanos(0)),
             patience: Patience::default(),
             disconnected_at: Time::from_nanos(0),
+            last_closing: Closing::Graceful,
             witnessed_at: None,
             has_master_handshake: false,
             error: None,
@@ -293,11 +298,24 @@ impl Server {
 
     fn expect(&mut self, now: Time, purpose: Purpose, encode: impl FnOnce(&mut BytesMut)) {
         let was_idle = self.is_idle();
-        let end = self.connection.send(encode, |offsets| Expected { purpose, end: offsets.end });
+        let entry = |Range { end, .. }| Expected { purpose, late_effect: LateEffect::None, end };
+        let end = self.connection.send(encode, entry);
         if was_idle {
             self.active_at = now;
             self.connection.timer_mut().start(now, end);
         }
+    }
+
+    /// Sets the effect that the command just queued has if it runs late.
+    pub(super) fn set_late_effect(&mut self, effect: LateEffect) {
+        if let Some(newest) = self.connection.pending_mut().next_back() {
+            newest.late_effect = effect;
+        }
+    }
+
+    /// Returns how to close the current connection.
+    pub(super) fn closing(&self) -> Closing {
+        Closing::of(self.connection.pending().iter().map(|expected| expected.late_effect))
     }
 
     /// Removes the oldest command from the queue after its reply has arrived.
@@ -332,6 +350,7 @@ impl Server {
     /// failure.
     pub(super) fn reset(&mut self, now: Time) {
         let delay = self.connection.backoff_mut().jittered_delay(now);
+        self.last_closing = self.closing();
         self.connection.close(now.after(delay));
         (self.disconnected_at, self.channel) = (now, Channel::None);
         (self.has_master_handshake, self.is_stalled) = (false, false);

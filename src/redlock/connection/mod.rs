@@ -10,6 +10,7 @@
 //! server of a cluster, and the blocking connections that inspect nodes.
 
 mod backoff;
+mod closing;
 mod outbox;
 mod patience;
 mod round_trip;
@@ -19,8 +20,11 @@ use std::{collections::VecDeque, convert::Infallible, ops::Range};
 
 use bytes::BytesMut;
 
-pub(crate) use self::patience::Patience;
 use self::{backoff::Backoff, outbox::Outbox, round_trip::RoundTripTimer};
+pub(crate) use self::{
+    closing::{Closing, LateEffect},
+    patience::Patience,
+};
 use crate::{
     error::NodeError,
     redlock::wire::{
@@ -327,7 +331,7 @@ impl<E: Pending> Connection<E> {
         &self.pending
     }
 
-    pub(crate) fn pending_mut(&mut self) -> impl Iterator<Item = &mut E> {
+    pub(crate) fn pending_mut(&mut self) -> impl DoubleEndedIterator<Item = &mut E> {
         self.pending.iter_mut()
     }
 

@@ -7,7 +7,8 @@ use crate::{
     config::Credentials,
     error::{Attempt, NodeError, Vote},
     redlock::{
-        connection::session::{Caller, Output, Purpose, Reading},
+        connection::session::{Caller, Closing, Output, Purpose, Reading},
+        lease::Phase,
         quorum::{Tally, Verdict},
         rules::QuarantinePolicy,
         util::{LeaseId, NodeId, NodeSet},
@@ -146,6 +147,7 @@ impl Engine {
         // A server may close a connection while this process is idle or frozen.
         let is_closed = matches!(error, NodeError::Closed | NodeError::Io(_));
         let may_repeat = was_ready && is_closed && retry_at <= now;
+        self.session(node).last_closing = self.closing(node);
         let (unanswered, written) = self.session(node).fail(error.clone(), retry_at);
         // Reconnecting does not cure a permanent error, so waiters must not rely on it.
         let is_hopeless = error.is_permanent() && self.connections().0 == Verdict::NoQuorum;
@@ -175,6 +177,30 @@ impl Engine {
             self.inquiries.disconnected(now, node);
         }
         self.drain_backlog(now);
+    }
+
+    /// Returns how to close the current connection to `node`.
+    pub fn closing(&self, node: NodeId) -> Closing {
+        self.sessions[node.index()].closing(|id| self.stays_on_nodes(id))
+    }
+
+    /// Returns how to close the connection to `node` that has ended last.
+    pub fn last_closing(&self, node: NodeId) -> Closing {
+        self.sessions[node.index()].last_closing
+    }
+
+    /// Returns `true` if `node` has yet to answer for a lock that is meant to stay on it.
+    pub(crate) fn leaves_lock_on(&self, node: NodeId) -> bool {
+        self.releases().any(|id| self.stays_on_nodes(id) && self.pending_nodes(id).contains(node))
+    }
+
+    /// Returns `true` if a lock was detached, or released with a minimum hold time that outlasts
+    /// its TTL.
+    fn stays_on_nodes(&self, id: LeaseId) -> bool {
+        let Some(lease) = self.leases.latest(id).and_then(|id| self.leases.get(id)) else {
+            return false;
+        };
+        lease.phase() == Phase::Detached || lease.keep_until() > lease.valid_until()
     }
 
     /// Reports that a server of `node` may have been restarted or replaced. Its earlier grants then

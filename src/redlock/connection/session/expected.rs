@@ -9,7 +9,7 @@ use super::{batching::Role, watch::Reading};
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::Pending,
+        connection::{LateEffect, Pending},
         kind::{LockKind, Verb},
         util::{InquiryId, LeaseId, RequestId},
         wire::{
@@ -151,6 +151,18 @@ impl Expected {
             // A truncated release has not run, so it cannot explain a missing key.
             Purpose::Command(Command { verb: Verb::Release, .. }) => self.end <= written,
             _ => self.start < written,
+        }
+    }
+
+    /// Returns the effect on a lock if this command runs late. `stays` selects the locks that are
+    /// meant to stay on the node.
+    pub(super) fn late_effect(&self, stays: impl Fn(LeaseId) -> bool) -> LateEffect {
+        match self.purpose {
+            Purpose::Command(it) if it.verb == Verb::Release || stays(it.lease) => {
+                LateEffect::Wanted
+            }
+            Purpose::Command(_) => LateEffect::Harmful,
+            _ => LateEffect::None,
         }
     }
 

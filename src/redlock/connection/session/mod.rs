@@ -35,11 +35,13 @@ pub use self::{
     parked::Delivery,
     watch::{ReadKind, Reading, Watcher},
 };
-use super::{Connection, Input, Patience, State};
+pub use super::closing::Closing;
+use super::{Connection, Input, LateEffect, Patience, State};
 use crate::{
     error::NodeError,
     redlock::{
         kind::{Verb, script::Script},
+        util::LeaseId,
         wire::{
             ballot::{Ballot, strip_grant},
             batch::Results,
@@ -75,6 +77,8 @@ pub struct Session {
     last_error: NodeError,
     /// Whether any connection or connection attempt has ended.
     has_disconnected: bool,
+    /// How the driver must close the connection that has ended last.
+    pub(crate) last_closing: Closing,
     /// Whether the credentials changed during the handshake, so that `AUTH` must follow it.
     needs_login: bool,
     login_error: Option<NodeError>,
@@ -138,6 +142,7 @@ impl Session {
             silent_since: now,
             last_error: NodeError::Timeout,
             has_disconnected: false,
+            last_closing: Closing::Graceful,
             needs_login: false,
             login_error: None,
             is_cluster: false,
@@ -472,6 +477,22 @@ impl Session {
         self.connection.handshake_mut().set_capabilities(capabilities);
         self.connection.skip_handshake(now);
         (self.is_cluster, self.login_error) = (true, None);
+    }
+
+    /// Returns how to close the current connection. `stays` selects the locks that are meant to
+    /// stay on the node.
+    pub(crate) fn closing(&self, stays: impl Fn(LeaseId) -> bool) -> Closing {
+        let unanswered = self.connection.pending().iter().chain(&self.current.postponed);
+        let effects = unanswered.clone().map(|expected| expected.late_effect(&stays));
+        let offer = self.current.queue.has_offer().then_some(LateEffect::Harmful);
+        let closing = Closing::of(effects.clone().chain(offer));
+        // A queue call without an offer cannot take a lock, so it must not cost a release its
+        // delivery. Otherwise it is discarded too, because it may add a waiter that has given up.
+        let has_queue_call = unanswered.clone().any(|it| it.purpose == Purpose::Queue);
+        if has_queue_call && effects.clone().all(|effect| effect != LateEffect::Wanted) {
+            return closing.max(Closing::BestEffort);
+        }
+        closing
     }
 
     /// Resets the session after its connection has closed or an attempt has failed.
