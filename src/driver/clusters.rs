@@ -69,6 +69,7 @@ impl Clusters {
             for (server, link) in cluster.router.servers().zip(&cluster.links) {
                 cluster.router.set_pending_lookup(server, network.pending_lookup(*link));
             }
+            cluster.router.set_urgency(network.urgency);
             cluster.router.handle_timeout(now);
             cluster.apply_actions(network);
             cluster.write(network);

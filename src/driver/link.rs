@@ -16,7 +16,10 @@ use super::{
 use crate::{
     config::{Address, Host},
     error::NodeError,
-    redlock::{connection::Closing, util::NodeId},
+    redlock::{
+        connection::{Closing, Urgency},
+        util::NodeId,
+    },
     types::Time,
 };
 
@@ -59,6 +62,8 @@ pub(super) struct Link {
     /// count rotates the order in which a host's addresses are tried, so that an address that
     /// accepts connections but never replies cannot shut out the others.
     failures: usize,
+    /// `true` if the last attempt to open a socket has failed or timed out.
+    is_unreachable: bool,
     /// The address to which the host name led in the last successful connection attempt.
     last_target: Option<Target>,
     /// Set if the current connection goes to `last_target`, because the lookup has failed or hangs.
@@ -104,6 +109,7 @@ impl Link {
             node,
             sockets: 0,
             failures: 0,
+            is_unreachable: false,
             last_target: None,
             lookup_error: None,
         }
@@ -159,11 +165,11 @@ impl Link {
     ///
     /// Returns `Some(true)` if the address changed, and `Some(false)` if it did not or the node has
     /// no sentinels. Returns `None` if no master has been confirmed recently.
-    pub(super) fn follow_master(&mut self) -> Result<Option<bool>, NodeError> {
+    pub(super) fn follow_master(&mut self, urgency: Urgency) -> Result<Option<bool>, NodeError> {
         let Some(master_state) = &self.master_state else {
             return Ok(Some(false));
         };
-        let Some(master) = master_state.refresh() else {
+        let Some(master) = master_state.refresh(urgency) else {
             return Ok(None);
         };
         let is_same = self.address == master.address;
@@ -253,11 +259,16 @@ impl Link {
         self.state = State::Connecting(Race::new(&self.address, targets, now, timeout));
     }
 
-    /// Returns the time at which the connection attempt tries the host's next address, if any is
-    /// left.
-    pub(super) fn next_at(&self) -> Option<Time> {
+    /// Returns the urgency of the current attempt. The first after a working connection is urgent
+    /// for every client, because a single lost packet must not fail it.
+    fn attempt_urgency(&self, client: Urgency) -> Urgency {
+        if self.is_unreachable { client } else { Urgency::High }
+    }
+
+    /// Returns the time at which the connection attempt opens another socket, if it will.
+    pub(super) fn next_at(&self, urgency: Urgency) -> Option<Time> {
         match &self.state {
-            State::Connecting(race) => race.next_at(),
+            State::Connecting(race) => race.next_at(self.attempt_urgency(urgency)),
             State::Resolving { fallback_at } => self.last_target.is_some().then_some(*fallback_at),
             _ => None,
         }
@@ -265,7 +276,12 @@ impl Link {
 
     /// Opens sockets to those of the host's addresses that are due to be tried. Fails if every
     /// address has failed.
-    pub(super) fn connect(&mut self, now: Time, registry: &Registry) -> Result<(), NodeError> {
+    pub(super) fn connect(
+        &mut self,
+        now: Time,
+        urgency: Urgency,
+        registry: &Registry,
+    ) -> Result<(), NodeError> {
         if let (State::Resolving { fallback_at }, Address::Tcp { host: Host::Name(name), .. }) =
             (&self.state, &self.address)
         {
@@ -273,10 +289,11 @@ impl Link {
                 self.fall_back(timeout_error(name), now)?;
             }
         }
+        let urgency = self.attempt_urgency(urgency);
         let State::Connecting(race) = &mut self.state else {
             return Ok(());
         };
-        let result = race.connect(now, |target| {
+        let result = race.connect(now, urgency, |target| {
             self.sockets += 1;
             let token = Token((self.sockets << NODE_BITS) | self.node.index());
             Socket::connect(target, registry, token)
@@ -294,6 +311,7 @@ impl Link {
             return false;
         };
         self.close(registry);
+        self.is_unreachable = false;
         self.last_target = Some(target);
         let transport = Transport::new(socket);
         self.state =
@@ -364,6 +382,7 @@ impl Link {
             State::AwaitingMaster => return Some(self.no_master_error()),
             State::ReadingFiles => return Some(read_timeout_error()),
             State::Connecting(race) => {
+                self.is_unreachable = true;
                 race.close(registry);
                 return self.lookup_error.clone();
             }

@@ -316,6 +316,7 @@ impl Driver {
                 self.nodes.queue_failed(clock::now(), node.index(), stats, error);
             }
         }
+        self.network.urgency = self.engine.urgency();
         while let Some(node) = self.engine.poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),

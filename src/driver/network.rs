@@ -20,7 +20,10 @@ use super::{
 use crate::{
     config::{Address, Credentials, Host},
     error::{NodeError, ProtocolError},
-    redlock::{connection::Closing, util::NodeId},
+    redlock::{
+        connection::{Closing, Urgency},
+        util::NodeId,
+    },
     types::Time,
 };
 
@@ -39,6 +42,8 @@ pub(super) struct Network {
     waker: Arc<Waker>,
     links: Vec<Link>,
     connect_timeout: Duration,
+    /// Selects whether unanswered connects to an unreachable server are repeated.
+    pub(super) urgency: Urgency,
     /// Socket readiness that has been polled but not yet handled.
     ready: VecDeque<Readiness>,
     /// Readiness of sockets in a TLS handshake. Handshakes are CPU-intensive, so they are handled
@@ -111,6 +116,7 @@ impl Network {
             resolver: Resolver::new(waker.clone()),
             waker,
             connect_timeout,
+            urgency: Urgency::Low,
             ready: VecDeque::with_capacity(EVENTS_PER_POLL),
             handshakes: VecDeque::new(),
             handshake_budget: 0,
@@ -161,10 +167,10 @@ impl Network {
         !has_read_all || !self.is_drained || !self.handshakes.is_empty()
     }
 
-    /// Returns the time at which [`connect_due`](Self::connect_due) should next be called, to try
-    /// another address of a host.
+    /// Returns the time at which [`connect_due`](Self::connect_due) should next be called, to open
+    /// another socket.
     pub(super) fn timeout(&self) -> Option<Time> {
-        self.links.iter().filter_map(Link::next_at).min()
+        self.links.iter().filter_map(|link| link.next_at(self.urgency)).min()
     }
 
     /// Polls the sockets, blocking for at most `timeout`. [`next`](Self::next) returns the
@@ -297,7 +303,7 @@ impl Network {
     fn continue_connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         link.lookup_error = None;
-        match link.follow_master() {
+        match link.follow_master(self.urgency) {
             Ok(Some(false)) => {}
             Ok(Some(true)) => {
                 let master = link.address.to_string().into();
@@ -330,12 +336,11 @@ impl Network {
         self.connect(node);
     }
 
-    /// Tries the next address of each host whose earlier addresses have not accepted a connection
-    /// in time.
+    /// Opens another socket to each host that has not accepted a connection in time.
     pub(super) fn connect_due(&mut self) {
         for index in 0..self.links.len() {
             let link = &self.links[index];
-            if link.next_at().is_some_and(|at| at <= clock::now()) {
+            if link.next_at(self.urgency).is_some_and(|at| at <= clock::now()) {
                 self.connect(link.node);
             }
         }
@@ -603,7 +608,7 @@ impl Network {
     /// is in progress.
     fn connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
-        if let Err(error) = link.connect(clock::now(), self.poll.registry()) {
+        if let Err(error) = link.connect(clock::now(), self.urgency, self.poll.registry()) {
             self.disconnected(node, error);
         }
     }

@@ -1,7 +1,9 @@
-//! Connects to a node that has several addresses and keeps the first socket that connects.
+//! Makes several connection attempts to a node and keeps the first socket that connects.
 //!
-//! The attempts are staggered as in Happy Eyeballs (RFC 8305): the next one starts when an earlier
-//! one fails or after a short delay.
+//! The attempts are staggered as in Happy Eyeballs (RFC 8305): the next address is tried when an
+//! earlier one fails or after a short delay. Unanswered addresses are then tried a few more times,
+//! because the kernel resends a lost SYN only after a second, which is the default connect timeout.
+//! Earlier attempts stay open, so a distant server accepts only the first.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -10,6 +12,7 @@ use mio::{Registry, Token};
 use super::socket::{Socket, Target};
 use crate::{
     config::{Address, Host},
+    redlock::connection::Urgency,
     types::Time,
 };
 
@@ -18,12 +21,17 @@ use crate::{
 pub(super) struct Race {
     /// The addresses not yet tried, in reverse order.
     waiting: Vec<Target>,
-    /// The attempts in progress.
+    /// The attempts in progress, oldest first.
     in_progress: Vec<(Target, Socket)>,
     /// When to try the next address even if earlier attempts are still in progress.
     next_at: Time,
     /// The delay between the starts of two attempts. A failed attempt cuts it short.
     delay: Duration,
+    /// The number of rounds in which the unanswered addresses have been tried again.
+    repeats: u32,
+    /// When the next such round is due.
+    repeat_at: Time,
+    repeat_delay: Duration,
     /// Whether the addresses were resolved from a host name. Only then does an error need to name
     /// the address that failed.
     by_name: bool,
@@ -41,19 +49,25 @@ impl Race {
     ) -> Self {
         targets.reverse();
         let shares = u32::try_from(targets.len() + 1).unwrap_or(u32::MAX);
+        // A longer timeout indicates a more distant server.
+        let repeat_delay = (timeout / (REPEATS_MAX + 1)).max(DELAY_MAX);
         Self {
             waiting: targets,
             in_progress: Vec::new(),
             next_at: now,
             delay: (timeout / shares).min(DELAY_MAX),
+            repeats: 0,
+            repeat_at: now.after(repeat_delay),
+            repeat_delay,
             by_name: matches!(node, Address::Tcp { host: Host::Name(_), .. }),
             error: None,
         }
     }
 
-    /// Returns when to try the next address, or `None` if all have been tried.
-    pub(super) fn next_at(&self) -> Option<Time> {
-        (!self.waiting.is_empty()).then_some(self.next_at)
+    /// Returns when to start another attempt, or `None` if there will be none.
+    pub(super) fn next_at(&self, urgency: Urgency) -> Option<Time> {
+        let next_address = (!self.waiting.is_empty()).then_some(self.next_at);
+        Time::earliest(next_address, self.next_repeat(urgency))
     }
 
     /// Starts the connection attempts that are due. Fails if every address has been tried and has
@@ -61,8 +75,12 @@ impl Race {
     pub(super) fn connect(
         &mut self,
         now: Time,
+        urgency: Urgency,
         mut socket: impl FnMut(&Target) -> io::Result<Socket>,
     ) -> io::Result<()> {
+        if self.next_repeat(urgency).is_some_and(|at| at <= now) {
+            self.repeat(now, &mut socket);
+        }
         while self.in_progress.is_empty() || self.next_at <= now {
             let Some(target) = self.waiting.pop() else {
                 break;
@@ -86,12 +104,15 @@ impl Race {
     pub(super) fn finish(&mut self, token: Token, registry: &Registry) -> Option<(Target, Socket)> {
         // An event may outlive its socket (RUSTSEC-2024-0019).
         let index = self.in_progress.iter().position(|(_, socket)| socket.token() == token)?;
-        let (target, mut socket) = self.in_progress.swap_remove(index);
-        match socket.finish_connect(registry) {
-            Ok(true) => return Some((target, socket)),
-            Ok(false) => self.in_progress.push((target, socket)),
+        match self.in_progress[index].1.finish_connect(registry) {
+            Ok(true) => return Some(self.in_progress.remove(index)),
+            Ok(false) => {}
             Err(error) => {
-                socket.close(registry);
+                // The answer applies to every attempt to this address.
+                let target = self.in_progress[index].0.clone();
+                while let Some(index) = self.first_attempt_to(&target) {
+                    self.in_progress.remove(index).1.close(registry);
+                }
                 self.failed(&target, error);
             }
         }
@@ -101,6 +122,29 @@ impl Race {
     /// Closes the sockets of all attempts in progress.
     pub(super) fn close(self, registry: &Registry) {
         self.in_progress.into_iter().for_each(|(_, socket)| socket.close(registry));
+    }
+
+    fn next_repeat(&self, urgency: Urgency) -> Option<Time> {
+        (urgency == Urgency::High && self.repeats < REPEATS_MAX).then_some(self.repeat_at)
+    }
+
+    /// Starts one more attempt to each address that has not answered.
+    fn repeat(&mut self, now: Time, mut socket: impl FnMut(&Target) -> io::Result<Socket>) {
+        self.repeats += 1;
+        self.repeat_at = now.after(self.repeat_delay);
+        for index in 0..self.in_progress.len() {
+            let target = self.in_progress[index].0.clone();
+            if self.first_attempt_to(&target) == Some(index) {
+                // After an error, such as a lack of ports, the first attempt may still succeed.
+                if let Ok(socket) = socket(&target) {
+                    self.in_progress.push((target, socket));
+                }
+            }
+        }
+    }
+
+    fn first_attempt_to(&self, target: &Target) -> Option<usize> {
+        self.in_progress.iter().position(|(other, _)| other == target)
     }
 
     fn failed(&mut self, target: &Target, error: io::Error) {
@@ -114,19 +158,19 @@ impl Race {
 }
 
 /// Returns an error that lists the `earlier` failures followed by the `error` for `address`.
-pub(super) fn by_address(
-    earlier: Option<io::Error>,
-    address: SocketAddr,
-    error: &io::Error,
-) -> io::Error {
+fn by_address(earlier: Option<io::Error>, address: SocketAddr, error: &io::Error) -> io::Error {
     let earlier = earlier.map_or_else(String::new, |earlier| format!("{earlier}, "));
     io::Error::new(error.kind(), format!("{earlier}{address}: {error}"))
 }
 
 /// Returns the error for a host name that resolves to no address.
-pub(super) fn no_address() -> io::Error {
+fn no_address() -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, "the host name resolves to no address")
 }
+
+/// The most extra attempts to one address. They divide the default connect timeout into intervals
+/// of [`DELAY_MAX`].
+const REPEATS_MAX: u32 = 3;
 
 /// The longest delay between connection attempts to two addresses of a host, as recommended by RFC
 /// 8305.

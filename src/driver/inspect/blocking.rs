@@ -11,19 +11,22 @@ use std::{
 };
 
 use bytes::BytesMut;
+use mio::{Events, Poll, Token};
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 
 use crate::{
     config::{Address, Config, Host, NodeConfig},
     driver::{
+        clock,
         files::credentials,
-        race::{by_address, no_address},
+        race::Race,
         resolve::resolve_within,
+        socket::{Socket, Target},
         tls::{Client, encryption, explained},
     },
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Input, Untracked},
+        connection::{Input, Untracked, Urgency},
         wire::{
             cluster::map::LIMITS,
             handshake::{Handshake, HandshakeConfig, Progress},
@@ -330,14 +333,12 @@ fn socket(node: &NodeConfig, deadline: Deadline) -> Result<Box<dyn Stream>, Node
             return Ok(Box::new(Timed { socket, deadline }));
         }
         Address::Tcp { host: Host::Ip(ip), port } => {
-            let address = (*ip, *port).into();
-            TcpStream::connect_timeout(&address, time_left_or_timeout(until)?)
-                .map_err(node_error)?
+            connect(node.address(), &[(*ip, *port).into()], until)?
         }
         Address::Tcp { host: Host::Name(name), port } => {
             let mut addresses = resolve_within(time_left_or_timeout(until)?, name)?;
             addresses.iter_mut().for_each(|address| address.set_port(*port));
-            connect(&addresses, until)?
+            connect(node.address(), &addresses, until)?
         }
         // The caller must resolve a cluster or sentinel service to one server first.
         Address::Cluster(_) | Address::Service(_) => return Err(NodeError::Connecting),
@@ -345,18 +346,36 @@ fn socket(node: &NodeConfig, deadline: Deadline) -> Result<Box<dyn Stream>, Node
     Ok(Box::new(Timed { socket, deadline }))
 }
 
-/// Tries `addresses` in order. Each gets an equal share of the remaining time, so that an
-/// unresponsive address cannot use all of it.
-fn connect(addresses: &[SocketAddr], deadline: Instant) -> Result<TcpStream, NodeError> {
-    let mut error = None;
-    for (address, untried) in addresses.iter().zip((1..=addresses.len()).rev()) {
-        let share = time_left_or_timeout(deadline)? / u32::try_from(untried).unwrap_or(u32::MAX);
-        match TcpStream::connect_timeout(address, share.max(SHARE_MIN)) {
-            Ok(stream) => return Ok(stream),
-            Err(failed) => error = Some(by_address(error, *address, &failed)),
+/// Blocks until one of the `addresses` of `node` has accepted a connection.
+fn connect(
+    node: &Address,
+    addresses: &[SocketAddr],
+    deadline: Instant,
+) -> Result<TcpStream, NodeError> {
+    let targets = addresses.iter().copied().map(Target::Tcp).collect();
+    let mut race = Race::new(node, targets, clock::now(), time_left_or_timeout(deadline)?);
+    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(addresses.len()));
+    let mut sockets = 0;
+    loop {
+        let open = |target: &Target| {
+            sockets += 1;
+            Socket::connect(target, poll.registry(), Token(sockets))
+        };
+        race.connect(clock::now(), Urgency::High, open).map_err(node_error)?;
+        let mut timeout = time_left_or_timeout(deadline)?;
+        if let Some(next_at) = race.next_at(Urgency::High) {
+            timeout = timeout.min(next_at.since(clock::now()));
+        }
+        match poll.poll(&mut events, Some(timeout)) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+            result => result?,
+        }
+        for event in &events {
+            if let Some((_, socket)) = race.finish(event.token(), poll.registry()) {
+                return Ok(socket.into_blocking(poll.registry())?);
+            }
         }
     }
-    Err(node_error(error.unwrap_or_else(no_address)))
 }
 
 /// Returns the time until `deadline`, or a timeout error if none is left.
@@ -383,9 +402,6 @@ fn node_error(error: io::Error) -> NodeError {
 /// A placeholder for the current time, passed to the connection state machine. The time affects
 /// only the reconnect backoff, which blocking connections do not use.
 const NO_TIME: Time = Time::from_nanos(0);
-
-/// The shortest connect timeout for one address. A timeout of zero is invalid.
-const SHARE_MIN: Duration = Duration::from_millis(1);
 
 /// The maximum number of Redis handshakes to try if the peer keeps disconnecting. A proxy may do
 /// that when it rejects a command.

@@ -8,7 +8,7 @@
 use std::{
     sync::{
         Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -16,7 +16,9 @@ use std::{
 use mio::Waker;
 
 use super::census::Census;
-use crate::{config::Address, driver::clock, error::NodeError, types::Time};
+use crate::{
+    config::Address, driver::clock, error::NodeError, redlock::connection::Urgency, types::Time,
+};
 
 /// A handle for reading the master that a node's sentinels report. The monitor thread, which
 /// queries those sentinels, exits when the last clone is dropped.
@@ -34,8 +36,8 @@ struct Shared {
     listener: OnceLock<Arc<Waker>>,
     /// Wakes the monitor thread, which queries the sentinels.
     monitor: OnceLock<Arc<Waker>>,
-    /// `true` if the monitor thread should query the sentinels immediately.
-    is_refresh_requested: AtomicBool,
+    /// Set if the monitor thread should query the sentinels immediately.
+    refresh_request: Mutex<Option<Urgency>>,
     census: Mutex<Census>,
     census_updated: Condvar,
 }
@@ -79,7 +81,7 @@ impl MasterState {
             status_changed: Condvar::new(),
             listener: OnceLock::new(),
             monitor: OnceLock::new(),
-            is_refresh_requested: AtomicBool::new(false),
+            refresh_request: Mutex::default(),
             census: Mutex::default(),
             census_updated: Condvar::new(),
         }))
@@ -97,7 +99,7 @@ impl MasterState {
 
     /// Makes the monitor thread query the sentinels immediately. This method does not wait for the
     /// result. It returns the current master, if the sentinels have confirmed it recently enough.
-    pub(in crate::driver) fn refresh(&self) -> Option<Master> {
+    pub(in crate::driver) fn refresh(&self, urgency: Urgency) -> Option<Master> {
         let mut status = self.0.status();
         let (master, why) = match &*status {
             MasterStatus::Master(master) if master.is_trusted() => (Some(master.clone()), None),
@@ -109,7 +111,7 @@ impl MasterState {
             *status = MasterStatus::Pending(why);
         }
         drop(status);
-        self.0.is_refresh_requested.store(true, Ordering::SeqCst);
+        *self.0.refresh_request() = Some(urgency);
         self.0.wake_monitor();
         master
     }
@@ -158,10 +160,14 @@ impl MasterPublisher {
         }
     }
 
-    /// Returns whether an immediate query of the sentinels was requested since the last call.
-    /// Returns `None` if every [`MasterState`] has been dropped and the monitor thread should exit.
-    pub(super) fn take_refresh_request(&self) -> Option<bool> {
-        Some(self.0.upgrade()?.is_refresh_requested.swap(false, Ordering::SeqCst))
+    /// Returns `false` if every [`MasterState`] has been dropped and the monitor thread should exit.
+    pub(super) fn has_readers(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
+    /// Takes the request for an immediate query of the sentinels, if there is one.
+    pub(super) fn take_refresh_request(&self) -> Option<Urgency> {
+        self.0.upgrade()?.refresh_request().take()
     }
 
     pub(super) fn set_census(&self, census: Census) {
@@ -210,6 +216,10 @@ impl Shared {
 
     fn census(&self) -> MutexGuard<'_, Census> {
         self.census.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn refresh_request(&self) -> MutexGuard<'_, Option<Urgency>> {
+        self.refresh_request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn wake_monitor(&self) {

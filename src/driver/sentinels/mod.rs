@@ -25,7 +25,7 @@ use crate::{
     config::{Address, NodeConfig},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::Closing,
+        connection::{Closing, Urgency},
         rules::{MasterReports, STALE_MASTER_WINDOW},
         util::NodeId,
         wire::failover::sentinel::{Details, HostPort, Sentinel, SentinelMessage},
@@ -46,7 +46,7 @@ pub(super) fn start_monitor(
     let master_state = MasterState::new();
     let (publisher, node) = (master_state.publisher(), node.clone());
     let run = move || {
-        while publisher.take_refresh_request().is_some() {
+        while publisher.has_readers() {
             match SentinelMonitor::new(&node, &sentinels, timeout) {
                 Ok(monitor) => return monitor.run(&publisher),
                 Err(error) => publisher.publish(Err(error)),
@@ -107,6 +107,9 @@ struct SentinelMonitor {
     timeout: Duration,
     /// Time at which all sentinels are next queried.
     next_at: Time,
+    /// The end of the latest urgent request for the master. A client renews that request with each
+    /// connection attempt.
+    urgent_until: Time,
 }
 
 /// The monitor's connection to one sentinel.
@@ -162,17 +165,23 @@ impl SentinelMonitor {
             reports: MasterReports::new(sentinels.len()),
             timeout,
             next_at: clock::now(),
+            urgent_until: clock::now(),
         })
     }
 
     fn run(mut self, publisher: &MasterPublisher) {
         publisher.set_monitor_waker(self.network.waker());
-        while let Some(is_requested) = publisher.take_refresh_request() {
-            let now = clock::now();
-            if is_requested || now >= self.next_at {
+        while publisher.has_readers() {
+            let (now, request) = (clock::now(), publisher.take_refresh_request());
+            if request == Some(Urgency::High) {
+                self.urgent_until = now.after(self.timeout.saturating_mul(2));
+            }
+            self.network.urgency =
+                if now < self.urgent_until { Urgency::High } else { Urgency::Low };
+            if request.is_some() || now >= self.next_at {
                 self.query_all(now);
             }
-            self.expire_queries(now);
+            let has_timed_out = self.expire_queries(now);
             if now >= self.next_at {
                 self.query_all(now);
             }
@@ -183,6 +192,10 @@ impl SentinelMonitor {
             publisher.set_census(self.census());
             if let Some(verdict) = self.verdict(now) {
                 publisher.publish(verdict);
+            }
+            // The next query follows the verdict, which would otherwise never report a timeout.
+            if has_timed_out && self.network.urgency == Urgency::High {
+                self.next_at = now;
             }
             let deadlines = self.peers.iter().filter_map(|peer| peer.deadline);
             let due = deadlines.chain(self.network.timeout()).fold(self.next_at, Time::min);
@@ -205,7 +218,9 @@ impl SentinelMonitor {
         }
     }
 
-    fn expire_queries(&mut self, now: Time) {
+    /// Fails the queries that are overdue. Returns `true` if there were any.
+    fn expire_queries(&mut self, now: Time) -> bool {
+        let mut has_timed_out = false;
         for peer in &mut self.peers {
             if let Some(deadline) = peer.deadline.filter(|deadline| *deadline <= now) {
                 let why = self.network.close(peer.node, Closing::Graceful);
@@ -214,8 +229,10 @@ impl SentinelMonitor {
                     self.next_at = now;
                 }
                 peer.failed(why.unwrap_or(NodeError::Timeout));
+                has_timed_out = true;
             }
         }
+        has_timed_out
     }
 
     fn handle_io_event(&mut self, node: NodeId, event: IoEvent) {

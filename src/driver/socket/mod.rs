@@ -20,7 +20,7 @@ use self::in_process::UnixStream;
 use crate::redlock::connection::Closing;
 
 /// The address of a TCP or Unix socket.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Target {
     Tcp(SocketAddr),
     Unix(PathBuf),
@@ -170,6 +170,17 @@ impl Socket {
         let _ = sockopt::set_socket_linger(stream, linger);
     }
 
+    /// Converts a connected TCP socket into a blocking one.
+    pub(crate) fn into_blocking(self, registry: &Registry) -> io::Result<std::net::TcpStream> {
+        let Stream::Tcp(mut stream) = self.stream else {
+            return Err(io::ErrorKind::Unsupported.into());
+        };
+        registry.deregister(&mut stream)?;
+        let stream = std::net::TcpStream::from(stream);
+        stream.set_nonblocking(false)?;
+        Ok(stream)
+    }
+
     pub(crate) fn close(mut self, registry: &Registry) {
         // Closing a socket usually deregisters it, but not on every system.
         let _ = registry.deregister(self.stream.source());
@@ -210,8 +221,8 @@ fn keep_alive(stream: &TcpStream) -> io::Result<()> {
 /// graceful.
 #[cfg(any(target_os = "android", target_os = "linux"))]
 fn limit_retransmissions(stream: &TcpStream, closing: Closing) -> io::Result<()> {
-    // Zero selects the default. The kernel checks the limit only after a retransmission has timed
-    // out, so the shortest value suits a peer at any distance.
+    // Zero selects the default. The kernel checks the limit only once it has had to
+    // retransmit, so the shortest value suits a peer at any distance.
     let millis = if closing == Closing::Graceful { 0 } else { 1 };
     Ok(sockopt::set_tcp_user_timeout(stream, millis)?)
 }

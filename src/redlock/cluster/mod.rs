@@ -44,7 +44,7 @@ use crate::{
     config::{Credentials, RestartGuard},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, Input, State},
+        connection::{Closing, Input, State, Urgency},
         rules::{MinHolds, QuarantinePolicy},
         wire::{
             cluster::{map::parse_shards, probe::Step},
@@ -87,6 +87,7 @@ pub struct Cluster {
     /// The round-trip time to the farthest server.
     distance: Duration,
     stage: Stage,
+    urgency: Urgency,
     /// The known servers, indexed by [`ServerId`].
     servers: Vec<Server>,
     /// The owner of each hash slot, or [`ServerId::NONE`]. Empty until the first slot map arrives.
@@ -179,6 +180,14 @@ impl Cluster {
     /// Lets the measured round trip raise the node timeout, within the limit for this `ttl`.
     pub fn adapt_timeout(&mut self, ttl: Duration) {
         self.adaptive_ttl = Some(ttl);
+    }
+
+    /// Sets how soon an unreachable server is tried again.
+    pub(crate) fn set_urgency(&mut self, urgency: Urgency) {
+        // A command that may wait for a whole connection attempt learns why its server is
+        // unavailable only during the backoff.
+        let needs_backoff = self.node_timeout() >= self.settings.connect_timeout;
+        self.urgency = if needs_backoff { Urgency::Low } else { urgency };
     }
 
     /// Returns the round-trip time to the farthest server, or zero if none has replied.

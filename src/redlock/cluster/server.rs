@@ -17,7 +17,7 @@ use super::{
 use crate::{
     error::NodeError,
     redlock::{
-        connection::{Closing, Connection, LateEffect, Patience, Pending, State},
+        connection::{Closing, Connection, LateEffect, Patience, Pending, State, Urgency},
         util::hash_slot::key_in_slots,
         wire::{
             cluster::{
@@ -334,10 +334,10 @@ impl Server {
     ///
     /// Returns `true` if a command from the node's `Session` was still awaiting this server's
     /// reply. That command may or may not have run.
-    pub(super) fn failed(&mut self, now: Time, error: NodeError) -> bool {
+    pub(super) fn failed(&mut self, now: Time, error: NodeError, urgency: Urgency) -> bool {
         let error = self.connection.diagnose(error);
         let is_in_doubt = self.purposes().any(|it| matches!(it, Purpose::Command(_)));
-        self.reset(now);
+        self.reset(now, urgency);
         let backoff = self.connection.backoff_mut();
         let is_timeout = matches!(error, NodeError::Timeout);
         self.is_unreachable |= backoff.has_failed() || is_timeout;
@@ -348,8 +348,9 @@ impl Server {
 
     /// Discards the connection's state and sets when the next attempt is due, without counting a
     /// failure.
-    pub(super) fn reset(&mut self, now: Time) {
+    pub(super) fn reset(&mut self, now: Time, urgency: Urgency) {
         let delay = self.connection.backoff_mut().jittered_delay(now);
+        let delay = self.connection.adapt_delay(now, delay, urgency);
         self.last_closing = self.closing();
         self.connection.close(now.after(delay));
         (self.disconnected_at, self.channel) = (now, Channel::None);

@@ -4,6 +4,15 @@ use std::time::Duration;
 
 use crate::{error::NodeError, types::Time};
 
+/// How soon a client needs to notice that a server is reachable again.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(crate) enum Urgency {
+    #[default]
+    Low,
+    /// The client holds a lock or is acquiring one.
+    High,
+}
+
 /// Exponential backoff between connection attempts.
 #[derive(Debug)]
 pub(crate) struct Backoff {
@@ -83,6 +92,11 @@ impl Backoff {
         max / 2 + Duration::from_nanos(now.as_nanos() % nanos)
     }
 
+    /// Shortens `delay`, so that the next attempt starts at most [`URGENT_MAX`] after the last.
+    pub(super) fn hasten(&self, now: Time, delay: Duration) -> Duration {
+        delay.min(self.attempted_at.after(URGENT_MAX).since(now))
+    }
+
     /// Returns the longest reconnect delay after a failure other than an authentication or
     /// configuration error. It is zero for the first failure.
     fn max_delay(&self) -> Duration {
@@ -103,6 +117,10 @@ const MIN: Duration = Duration::from_millis(25);
 ///
 /// `Backoff::delay_range` also resets the backoff if a connection stayed ready for this long.
 const MAX: Duration = Duration::from_millis(900);
+
+/// The longest interval between attempts to reach a server with [`Urgency::High`]. It equals the
+/// interval at which the driver repeats an unanswered connect.
+const URGENT_MAX: Duration = Duration::from_millis(250);
 
 /// The starting value of the exponential reconnect delay after an authentication or configuration
 /// error.

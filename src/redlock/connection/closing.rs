@@ -3,7 +3,7 @@
 //! The kernel keeps retransmitting the bytes of a closed socket. After an outage, they usually
 //! arrive later than the commands of the next connection. That is useful for a release, but an
 //! acquire would then take a lock that nobody holds. A release on the same connection does not
-//! prevent this, because the acquire's reply makes the kernel discard the closed socket.
+//! prevent this, because the acquire's reply can make the kernel discard the closed socket.
 
 /// A way to close a connection. Later variants discard more.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]

@@ -16,12 +16,13 @@ mod patience;
 mod round_trip;
 pub mod session;
 
-use std::{collections::VecDeque, convert::Infallible, ops::Range};
+use std::{collections::VecDeque, convert::Infallible, ops::Range, time::Duration};
 
 use bytes::BytesMut;
 
 use self::{backoff::Backoff, outbox::Outbox, round_trip::RoundTripTimer};
 pub(crate) use self::{
+    backoff::Urgency,
     closing::{Closing, LateEffect},
     patience::Patience,
 };
@@ -130,6 +131,17 @@ impl<E: Pending> Connection<E> {
     pub(crate) fn retry_now(&mut self, now: Time) {
         if let State::Disconnected { retry_at } = &mut self.state {
             *retry_at = now.min(*retry_at);
+        }
+    }
+
+    /// Returns the reconnect `delay` that suits `urgency`. Call this before [`close`](Self::close).
+    ///
+    /// The delay is shortened only if no transport was opened. A server that rejects the handshake
+    /// is reachable, and may be overloaded.
+    pub(crate) fn adapt_delay(&self, now: Time, delay: Duration, urgency: Urgency) -> Duration {
+        match (self.state, urgency) {
+            (State::Connecting { .. }, Urgency::High) => self.backoff.hasten(now, delay),
+            _ => delay,
         }
     }
 

@@ -7,7 +7,10 @@ use crate::{
     config::Credentials,
     error::{Attempt, NodeError, Vote},
     redlock::{
-        connection::session::{Caller, Closing, Output, Purpose, Reading},
+        connection::{
+            Urgency,
+            session::{Caller, Closing, Output, Purpose, Reading},
+        },
         lease::Phase,
         quorum::{Tally, Verdict},
         rules::QuarantinePolicy,
@@ -137,10 +140,11 @@ impl Engine {
         self.output.changes.insert(node);
         let is_test = self.session(node).is_testing_fallbacks();
         let error = self.session(node).diagnose(error);
+        let urgency = self.urgency();
         // The server answered a whole handshake just before the test, so it needs no backoff.
         let (min, max) = match is_test {
             true => (Duration::ZERO, Duration::ZERO),
-            false => self.session(node).backoff_range(now, &error),
+            false => self.session(node).backoff_range(now, &error, urgency),
         };
         let retry_at = now.after(self.random.delay(min, max));
         let was_ready = self.session(node).is_ready();
@@ -179,6 +183,11 @@ impl Engine {
         self.drain_backlog(now);
     }
 
+    /// Returns how soon the end of an outage must be noticed.
+    pub(crate) fn urgency(&self) -> Urgency {
+        if self.leases.used() > self.releasing { Urgency::High } else { Urgency::Low }
+    }
+
     /// Returns how to close the current connection to `node`.
     pub fn closing(&self, node: NodeId) -> Closing {
         self.sessions[node.index()].closing(|id| self.stays_on_nodes(id))
@@ -200,7 +209,11 @@ impl Engine {
         let Some(lease) = self.leases.latest(id).and_then(|id| self.leases.get(id)) else {
             return false;
         };
-        lease.phase() == Phase::Detached || lease.keep_until() > lease.valid_until()
+        match lease.phase() {
+            Phase::Detached => true,
+            Phase::Releasing { .. } => lease.keep_until() > lease.valid_until(),
+            _ => false,
+        }
     }
 
     /// Reports that a server of `node` may have been restarted or replaced. Its earlier grants then

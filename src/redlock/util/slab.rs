@@ -72,6 +72,11 @@ impl<T: Default, Tag> Slab<T, Tag> {
         (age(id.generation()) <= age(slot.generation)).then(|| Id::new(id.slot(), slot.generation))
     }
 
+    /// Returns the number of allocated slots.
+    pub(crate) fn used(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
     pub fn get(&self, id: Id<Tag>) -> Option<&T> {
         let slot = self.slots.get(index_of(id.slot()))?;
         (slot.used && slot.generation == id.generation()).then_some(&slot.value)

@@ -36,7 +36,7 @@ pub use self::{
     watch::{ReadKind, Reading, Watcher},
 };
 pub use super::closing::Closing;
-use super::{Connection, Input, LateEffect, Patience, State};
+use super::{Connection, Input, LateEffect, Patience, State, Urgency};
 use crate::{
     error::NodeError,
     redlock::{
@@ -533,12 +533,22 @@ impl Session {
     }
 
     /// Returns the shortest and longest delay before reconnecting after `error`.
-    pub fn backoff_range(&mut self, now: Time, error: &NodeError) -> (Duration, Duration) {
+    pub(crate) fn backoff_range(
+        &mut self,
+        now: Time,
+        error: &NodeError,
+        urgency: Urgency,
+    ) -> (Duration, Duration) {
         if std::mem::take(&mut self.needs_login) {
             return (Duration::ZERO, Duration::ZERO); // The credentials have changed since.
         }
         let was_ready = self.is_ready();
-        self.connection.backoff_mut().delay_range(now, was_ready, error)
+        let (min, max) = self.connection.backoff_mut().delay_range(now, was_ready, error);
+        if error.is_permanent() {
+            return (min, max);
+        }
+        let max = self.connection.adapt_delay(now, max, urgency);
+        (min.min(max / 2), max)
     }
 }
 
