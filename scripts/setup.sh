@@ -146,6 +146,7 @@ tools() {
     local missing=()
     command -v strace >/dev/null || missing+=(strace)
     command -v ip >/dev/null || missing+=(iproute2)
+    command -v nft >/dev/null || missing+=(nftables)
     command -v ps >/dev/null || missing+=(procps)
     command -v script >/dev/null || missing+=(bsdutils)
     command -v stunnel >/dev/null || missing+=(stunnel4)

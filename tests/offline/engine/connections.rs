@@ -4,9 +4,11 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 use quorlock::{
     NodeError, Vote,
-    internal::{engine::Event, keep_alive::Supervision, request::Spec},
+    internal::{
+        engine::Event, keep_alive::Supervision, lease::Ownership, request::Spec, session::Closing,
+    },
 };
-use test_support::world::{CONNECT_TIMEOUT, World, ms, queue_call, secs, spec, votes};
+use test_support::world::{CONNECT_TIMEOUT, World, ms, queue_call, secs, spec, ttl, votes};
 
 /// The engine reconnects at once after an idle disconnect or a restart, so a request made at that
 /// moment must not fail.
@@ -179,5 +181,74 @@ fn idle_disconnects_reconnect_without_backoff() {
         (0..3).for_each(|node| world.cut(node));
         world.live(Duration::ZERO);
         assert_eq!(world.ready(), 3, "the time after {time}");
+    }
+}
+
+#[test]
+fn unanswered_commands_decide_how_a_connection_is_closed() {
+    let mut world = World::new(1);
+    let node = world.id(0);
+    let [first, second, third] = ["a", "b", "c"].map(|name| world.acquired(name).lease);
+    assert_eq!(world.engine.closing(node), Closing::Graceful);
+    world.release(first);
+    assert_eq!(world.engine.closing(node), Closing::Graceful);
+    world.acquire(spec("d"));
+    assert_eq!(world.engine.closing(node), Closing::BestEffort);
+    world.settle();
+    world.acquire(spec("e"));
+    assert_eq!(world.engine.closing(node), Closing::Reset);
+    world.settle();
+    world.extend(second, secs(60)).unwrap();
+    world.engine.detach(world.now, second);
+    assert_eq!(world.engine.closing(node), Closing::Graceful);
+    world.settle();
+    // The caller times out long before the connection does.
+    world.extend(third, secs(60)).unwrap();
+    world.pass(CONNECT_TIMEOUT);
+    assert_eq!(world.engine.last_closing(node), Closing::Reset);
+}
+
+#[test]
+fn minimum_hold_beyond_the_ttl_is_delivered_despite_an_unanswered_extension() {
+    for (hold, closing) in [(ms(100), Closing::BestEffort), (secs(3600), Closing::Graceful)] {
+        let mut world = World::new(1);
+        let grant = world.acquired("r");
+        world.extend(grant.lease, secs(60)).unwrap();
+        let Spec { kind, resource, node_timeout, .. } = spec("r");
+        let owner =
+            Ownership { kind, resource, token: grant.token, node_timeout, min_hold: ttl(hold) };
+        world.engine.release_owned(world.now, grant.lease, owner, false);
+        assert_eq!(world.engine.closing(world.id(0)), closing);
+    }
+}
+
+#[test]
+fn unanswered_offer_resets_its_connection() {
+    let mut world = World::new(1);
+    world.taken_until(world.now.after(secs(60)));
+    world.acquire(Spec { deadline: Some(world.now.after(secs(60))), ..spec("r") });
+    let mut closing = Closing::Graceful;
+    for _ in 0..10 {
+        if world.entries(0).is_empty() {
+            world.pass(Duration::ZERO);
+            closing = world.engine.closing(world.id(0));
+            world.answer(0);
+        }
+    }
+    assert!(matches!(world.entries(0)[..], [(_, Some(_))]));
+    assert_eq!(closing, Closing::Reset);
+}
+
+#[test]
+fn holder_reconnects_soon_after_a_node_stops_refusing() {
+    for outage in (1000..5000).step_by(130) {
+        let mut world = World::new(1);
+        world.acquired("r");
+        world.nodes[0].up = false;
+        world.cut(0);
+        world.live(ms(outage));
+        world.nodes[0].up = true;
+        world.live(ms(250));
+        assert_eq!(world.ready(), 1, "after {outage} ms");
     }
 }

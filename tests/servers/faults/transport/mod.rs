@@ -4,6 +4,7 @@ mod connecting;
 mod delays;
 mod disconnects;
 mod dns;
+mod kernel;
 mod signals;
 
 use std::{
