@@ -146,6 +146,7 @@ impl Campaign {
         mut state: MutexGuard<'_, State>,
         result: Result<LockGuard, AcquireError>,
     ) {
+        let watch = result.as_ref().ok().map(LockGuard::deferred_watch);
         let (stage, outcome) = match result {
             Ok(guard) => {
                 let (term, lost) = (Term::from_guard(&guard), guard.lost_signal().lost());
@@ -159,6 +160,9 @@ impl Campaign {
         let waiters = mem::take(&mut state.waiters);
         drop(state);
         drop(previous);
+        if let Some(watch) = watch {
+            watch();
+        }
         waiters.into_iter().for_each(|promise| promise.complete(outcome.clone()));
         if should_retry {
             self.acquire(RETRY_DELAY);

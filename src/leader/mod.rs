@@ -33,7 +33,7 @@ use crate::{
 /// [`retry`](crate::LockRequest::retry) delay.
 ///
 /// A leader that is cut off from the nodes stops being the leader before another candidate is
-/// elected.
+/// elected. A leader also [watches](LockGuard::watch_deletion) for the deletion of its lock.
 ///
 /// # Finding the leader
 ///

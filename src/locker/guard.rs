@@ -81,6 +81,42 @@ impl LockGuard {
         LostSignal::new(self.held.clone())
     }
 
+    /// Makes the [lost signal](Self::lost_signal) report deleted keys without waiting for an
+    /// extension.
+    ///
+    /// After a flush, an eviction or a forced release, a waiter gets the lock at once. A holder that
+    /// watches is notified at the same time, if a quorum of nodes can
+    /// [notify](crate::Builder::tracking). The two can still overlap briefly.
+    ///
+    /// The guard sends each such node two commands per resource after each change of the lock, such
+    /// as an extension. A reader or permit holder does so at most once a second, so it can be a
+    /// second late. A guard that shares another reader's entry or reuses a cached lock has the
+    /// cost of [`wanted`](Self::wanted) instead.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(1)?;
+    /// # let locker = quorlock::Locker::connect(servers.patient_urls())?;
+    /// use quorlock::{KeepAlive, LostReason};
+    ///
+    /// let guard = locker.lock("index").keep_alive(KeepAlive::default()).acquire()?;
+    /// guard.watch_deletion();
+    ///
+    /// servers[0].command(&["FLUSHALL"])?;
+    /// assert_eq!(guard.lost_signal().wait(), LostReason::Refused);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn watch_deletion(&self) {
+        self.handle.send(Message::WatchDeletion { lease: self.state.lease });
+    }
+
+    /// Returns a call of [`watch_deletion`](Self::watch_deletion) that does not borrow the guard.
+    pub(crate) fn deferred_watch(&self) -> impl FnOnce() + use<> {
+        let (handle, lease) = (self.handle.clone(), self.state.lease);
+        move || handle.send(Message::WatchDeletion { lease })
+    }
+
     /// Starts to watch the lock, and returns a signal that fires when another request waits for it.
     ///
     /// A long job can use the signal to yield early. It covers the waiters of this locker and those

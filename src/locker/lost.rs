@@ -20,7 +20,7 @@ use crate::{
 ///
 /// - The lock's validity ends, according to the local clock.
 /// - A quorum of nodes reports that it does not hold the lock. Deleted keys go unnoticed until
-///   the next extension, unless the guard [watches](crate::LockGuard::wanted) its lock.
+///   the next extension, unless the guard [watches](crate::LockGuard::watch_deletion) its lock.
 /// - The lock is released.
 /// - The locker is closed or fails.
 ///

@@ -353,13 +353,9 @@ impl Core {
                 let ownership = Ownership { kind, resource, token, node_timeout, min_hold };
                 self.driver.engine().release_one(now, lease, ownership);
             }
-            Message::RevealToken { lease, answer } => {
-                let is_separating = self.driver.engine().reveal_token(now, lease);
-                if let Some(answer) = answer.filter(|_| is_separating) {
-                    self.await_extension(lease, answer);
-                }
-            }
+            Message::RevealToken { lease, answer } => self.reveal_token(now, lease, answer),
             Message::Watch { lease } => self.driver.engine().watch(now, lease),
+            Message::WatchDeletion { lease } => self.driver.engine().watch_deletion(now, lease),
             Message::Stats { answer } => answer.complete(self.driver.stats()),
             #[cfg(feature = "internals")]
             Message::Votes { lease, answer } => {
@@ -367,6 +363,13 @@ impl Core {
                     answer.complete(votes);
                 }
             }
+        }
+    }
+
+    fn reveal_token(&mut self, now: Time, lease: LeaseId, answer: Option<Promise<Extended>>) {
+        let is_separating = self.driver.engine().reveal_token(now, lease);
+        if let Some(answer) = answer.filter(|_| is_separating) {
+            self.await_extension(lease, answer);
         }
     }
 

@@ -132,6 +132,10 @@ pub(crate) enum Message {
     Watch {
         lease: LeaseId,
     },
+    /// Starts to report the deletion of a held lock without waiting for an extension.
+    WatchDeletion {
+        lease: LeaseId,
+    },
     /// Requests the nodes' votes on a held lock.
     #[cfg(feature = "internals")]
     Votes {

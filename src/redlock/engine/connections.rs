@@ -2,14 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::Engine;
+use super::{Engine, inquiry::HolderRead};
 use crate::{
     config::Credentials,
     error::{Attempt, NodeError, Vote},
     redlock::{
         connection::{
             Urgency,
-            session::{Caller, Closing, Output, Purpose, Reading},
+            session::{Caller, Closing, InquiryRead, Output, Purpose, Reading},
         },
         lease::Phase,
         quorum::{Tally, Verdict},
@@ -20,7 +20,7 @@ use crate::{
             key_query::is_oversized,
         },
     },
-    types::Time,
+    types::{KeyState, Time},
 };
 
 impl Engine {
@@ -420,7 +420,7 @@ impl Engine {
                 }
                 Some(Output::RecalledByTry(key)) => self.cache.record_try(now, &key),
                 Some(Output::KeyState { read, state }) => {
-                    self.inquiring().handle_key_state(now, node, read, *state)
+                    self.handle_key_state(now, node, read, *state)
                 }
                 Some(Output::Message(message)) => self.handle_message(now, node, &message),
                 Some(Output::Queue { caller: Caller::Waiter(query), answer }) => {
@@ -446,6 +446,23 @@ impl Engine {
                 }
                 Some(_) => {}
             }
+        }
+    }
+
+    /// Passes the `state` of a key on `node` to the holder or the inquiry that has read it.
+    fn handle_key_state(&mut self, now: Time, node: NodeId, read: InquiryRead, state: KeyState) {
+        let Some((key, holder)) = self.inquiries.take_holder_read(read.inquiry) else {
+            return self.inquiring().handle_key_state(now, node, read, state);
+        };
+        // No release ends the tracking of an absent key.
+        if matches!(state, KeyState::Free) {
+            let deadline = now.after(self.settings.connect_timeout);
+            self.session(node).untrack(now, &key, deadline);
+        }
+        let id = self.leases.latest(holder.lease).unwrap_or(holder.lease);
+        if let Some(reading) = self.watching().interpret(HolderRead { lease: id, ..holder }, &state)
+        {
+            self.handle_reading(now, node, id, reading);
         }
     }
 

@@ -3,6 +3,8 @@
 //! All questions about one key share an *inquiry*, which reads the nodes in *rounds*. Only a round
 //! that starts after a question can answer it. While a caller waits for the key to become free, a
 //! notification starts the next round, or else a timer does.
+//!
+//! A holder that watches for deletion uses the same read, as an inquiry without callers or rounds.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -20,7 +22,7 @@ use crate::{
         connection::session::{InquiryRead, Session},
         quarantines::Quarantines,
         quorum::Quorum,
-        util::{InquiryId, InquiryTag, NodeId, NodeSet, Slab, Timers},
+        util::{InquiryId, InquiryTag, LeaseId, NodeId, NodeSet, Slab, Timers},
     },
     types::{KeyState, LockState, Time, Ttl, node_timeout::widen},
 };
@@ -34,6 +36,15 @@ pub struct Question {
     pub node_timeout: Duration,
     /// The TTL to assume for a lock that a restarted node may have lost.
     pub ttl: Ttl,
+}
+
+/// A holder's read of one of its keys, which makes `node` report that key's next change.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HolderRead {
+    pub(super) lease: LeaseId,
+    pub(super) node: NodeId,
+    /// `true` for the last key of the lock.
+    pub(super) is_last: bool,
 }
 
 #[derive(Debug, Default)]
@@ -59,6 +70,8 @@ struct Inquiry {
     /// The nodes that were asked to report the key's next change, and those that have yet to reply.
     tracking: NodeSet,
     subscribing: NodeSet,
+    /// Set if the inquiry is a single read for a holder. It is then not listed by its key.
+    holder: Option<HolderRead>,
 }
 
 #[derive(Debug)]
@@ -86,6 +99,33 @@ impl Inquiries {
         Some(self.open.id_at(slot).expect("an inquiry's timer is reset when it is freed"))
     }
 
+    /// Reads `key` for `holder`. Returns `false` if the read could not be sent.
+    pub(super) fn read_for_holder(
+        &mut self,
+        now: Time,
+        session: &mut Session,
+        (key, holder): (&[u8], HolderRead),
+        deadline: Time,
+    ) -> bool {
+        let (id, inquiry) = self.open.claim();
+        *inquiry = Inquiry { key: key.into(), holder: Some(holder), ..Inquiry::default() };
+        let read = InquiryRead { inquiry: id, round: 0, tracks: true };
+        let is_sent = session.query_state(now, key, read, deadline);
+        if !is_sent {
+            self.open.free(id);
+        }
+        is_sent
+    }
+
+    /// Ends the inquiry `id` if it is a holder's read, and returns it with its key.
+    pub(super) fn take_holder_read(&mut self, id: InquiryId) -> Option<(Box<[u8]>, HolderRead)> {
+        let inquiry = self.open.get_mut(id)?;
+        let holder = inquiry.holder.take()?;
+        let key = std::mem::take(&mut inquiry.key);
+        self.open.free(id);
+        Some((key, holder))
+    }
+
     /// Returns the inquiry about `key`, or all inquiries if it is `None`.
     fn about(&self, key: Option<&[u8]>) -> Vec<InquiryId> {
         match key {
@@ -111,6 +151,11 @@ impl Inquiries {
             inquiry.subscribing.remove(node);
             if let Some(round) = inquiry.round.as_mut().filter(|it| it.unanswered.contains(node)) {
                 round.unsent.insert(node);
+            }
+        }
+        for id in self.open.ids().collect::<Vec<_>>() {
+            if self.open.get(id).and_then(|it| it.holder).is_some_and(|it| it.node == node) {
+                self.open.free(id);
             }
         }
         self.key_changed(now, None, node.into());

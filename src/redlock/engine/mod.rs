@@ -209,6 +209,16 @@ impl Engine {
         }
     }
 
+    /// Watches the lock `id` so that [`Event::Lost`] reports its deletion.
+    pub fn watch_deletion(&mut self, now: Time, id: LeaseId) {
+        // The watch of a group or of the cache detects deletion too, while a holder listens to it.
+        if self.leases.get(id).is_some_and(Lease::is_member) || self.watches.get(id).is_some() {
+            self.watch(now, id);
+        } else if self.watching().open(id).is_some() {
+            self.settle(now, id);
+        }
+    }
+
     /// Returns the interface for asking whether a key is locked.
     pub fn inquiring(&mut self) -> Inquiring<'_> {
         let (distance, quorum) = (self.distance(), self.quorum);
@@ -384,8 +394,9 @@ impl Engine {
     }
 
     fn watching(&mut self) -> Watching<'_> {
-        let Self { watches, leases, waiters, sessions, output, settings, .. } = self;
-        Watching { watches, leases, waiters, sessions, events: &mut output.events, settings }
+        let Self { watches, inquiries, leases, waiters, sessions, output, settings, .. } = self;
+        let events = &mut output.events;
+        Watching { watches, inquiries, leases, waiters, sessions, events, settings }
     }
 
     fn waiting(&mut self) -> Waiting<'_> {

@@ -83,7 +83,7 @@ impl Engine {
             usable: self.nodes().filter(is_usable).collect(),
             notifying: self.nodes().filter(|node| session(node).can_report_waiters()).collect(),
             watch: watched.map(|it| it.watch),
-            absent: watched.map(|it| it.absent).unwrap_or_default(),
+            absent: self.watches.absent(id),
             idle_until: watched.filter(|_| lease.is_idle()).map(|it| it.idle_until),
             fits_cache: self.cache.fits(now, lease, &self.stats),
             quorum: self.quorum,

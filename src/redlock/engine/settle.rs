@@ -81,11 +81,12 @@ impl Engine {
     /// Renews or closes the watch of lease `id`, if it has one.
     #[cold]
     fn settle_watch(&mut self, now: Time, id: LeaseId) {
-        let Some(lease) = self.leases.get_mut(id).filter(|_| self.watches.get(id).is_some()) else {
+        let Some(lease) = self.leases.get_mut(id).filter(|_| self.watches.contains(id)) else {
             return;
         };
         if !lease.phase().is_held() {
-            if self.settings.wait_queue && matches!(lease.phase(), Phase::Releasing { .. }) {
+            let has_queues = self.settings.wait_queue && self.watches.get(id).is_some();
+            if has_queues && matches!(lease.phase(), Phase::Releasing { .. }) {
                 lease.mark_watched();
             }
             return self.watching().close(now, id);

@@ -7,17 +7,21 @@ use std::{
 
 use smallvec::SmallVec;
 
-use super::{Event, Settings};
+use super::{
+    Event, Settings,
+    inquiry::{HolderRead, Inquiries},
+};
 use crate::{
     redlock::{
         connection::session::{ReadKind, Reading, Session, Watcher},
+        kind::Sharing,
         lease::Lease,
         rules::Watch,
         util::{LeaseId, LeaseTag, NodeId, NodeSet, Slab, Timers, names},
         wait::Waiters,
         wire::{occupants::RivalId, queue::queue_key, snapshot::empty_queue_ttl},
     },
-    types::{Time, valid_until},
+    types::{KeyState, Time, valid_until},
 };
 
 /// The watched leases, by slab slot.
@@ -33,25 +37,36 @@ pub(super) struct Watches {
 #[derive(Debug, Default)]
 pub(super) struct Watched {
     pub(super) watch: Watch,
+    scope: Scope,
     signal: Signal,
     /// When to release the lease if it is still idle.
     pub(super) idle_until: Time,
     /// The time of the lease's timer, which only moves earlier until it fires. Otherwise each cache
     /// hit would change the event loop's deadline, and wake its thread.
     due: Option<Time>,
-    /// The nodes that were read in the latest `READ_INTERVAL`, and the end of that interval.
+    /// The nodes that were read in the latest read interval, and the end of that interval.
     resting: (NodeSet, Time),
     /// The nodes that were ever read, and so may have an empty queue.
     read: NodeSet,
     /// The nodes on which other data under a watched name is too large to read.
     unreadable: NodeSet,
     /// The nodes that have granted the lock, but on which a read has not found it.
-    pub(super) absent: NodeSet,
+    absent: NodeSet,
     /// When to read the nodes that report no changes.
     poll_at: Time,
     /// The hashes of the lock's keys, and those of their queues.
     keys: SmallVec<[u64; 1]>,
     queues: SmallVec<[u64; 2]>,
+}
+
+/// The events that a watch detects.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum Scope {
+    /// Only the deletion of the lock. The watch creates no queue and polls no node.
+    #[default]
+    Deletion,
+    /// Waiters too.
+    Waiters,
 }
 
 /// The state of the current holder's wanted signal.
@@ -69,8 +84,18 @@ impl Watches {
         self.by_slot.is_empty()
     }
 
+    pub(super) fn contains(&self, id: LeaseId) -> bool {
+        self.by_slot.contains_key(&id.slot())
+    }
+
+    /// Returns the watch of lease `id` if it detects waiters.
     pub(super) fn get(&self, id: LeaseId) -> Option<&Watched> {
-        self.by_slot.get(&id.slot())
+        self.by_slot.get(&id.slot()).filter(|watched| watched.scope == Scope::Waiters)
+    }
+
+    /// Returns the nodes on which any watch has not found the lock `id`.
+    pub(super) fn absent(&self, id: LeaseId) -> NodeSet {
+        self.by_slot.get(&id.slot()).map(|watched| watched.absent).unwrap_or_default()
     }
 
     fn get_mut(&mut self, id: LeaseId) -> Option<&mut Watched> {
@@ -135,6 +160,7 @@ impl Watches {
 /// change a lease. The engine settles a lease after each event that concerns its watch.
 pub(super) struct Watching<'a> {
     pub(super) watches: &'a mut Watches,
+    pub(super) inquiries: &'a mut Inquiries,
     pub(super) leases: &'a Slab<Lease, LeaseTag>,
     pub(super) waiters: &'a Waiters,
     pub(super) sessions: &'a mut [Session],
@@ -146,7 +172,7 @@ impl Watching<'_> {
     /// Watches the lock `id` for its current holder. Returns `false` if that changes nothing.
     pub(super) fn arm(&mut self, id: LeaseId) -> bool {
         let nodes = NodeSet::first_n(self.sessions.len());
-        let Some(watched) = self.open(id).filter(|it| it.signal == Signal::Off) else {
+        let Some(watched) = self.open_for_waiters(id).filter(|it| it.signal == Signal::Off) else {
             return false;
         };
         watched.signal = Signal::Armed;
@@ -159,13 +185,25 @@ impl Watching<'_> {
 
     /// Watches the lease `id`, which may be idle until `until`.
     pub(super) fn watch_idle(&mut self, id: LeaseId, until: Time) {
-        if let Some(watched) = self.open(id) {
+        if let Some(watched) = self.open_for_waiters(id) {
             watched.idle_until = until;
         }
     }
 
-    /// Returns the watch of the held lock `id`, and creates it if necessary.
-    fn open(&mut self, id: LeaseId) -> Option<&mut Watched> {
+    /// Returns the watch of the held lock `id`, and makes it detect waiters.
+    fn open_for_waiters(&mut self, id: LeaseId) -> Option<&mut Watched> {
+        let watched = self.open(id)?;
+        if watched.scope == Scope::Deletion {
+            watched.scope = Scope::Waiters;
+            // No earlier read has tracked a queue.
+            watched.watch.confine_to(NodeSet::default());
+            (watched.resting, watched.poll_at) = Default::default();
+        }
+        Some(watched)
+    }
+
+    /// Returns the watch of the held lock `id`. If there is none, creates one that detects deletion.
+    pub(super) fn open(&mut self, id: LeaseId) -> Option<&mut Watched> {
         let lease = self.leases.get(id).filter(|lease| lease.phase().is_held())?;
         let Watches { by_slot, by_name, .. } = &mut *self.watches;
         Some(by_slot.entry(id.slot()).or_insert_with(|| {
@@ -196,6 +234,56 @@ impl Watching<'_> {
 
     /// Reads the nodes on which the watch of lease `id` is outdated, or sets the timer for that.
     pub(super) fn read_outdated(&mut self, now: Time, id: LeaseId) {
+        match self.watches.get_mut(id).map(|watched| watched.scope) {
+            Some(Scope::Deletion) => self.read_for_deletion(now, id),
+            Some(Scope::Waiters) => self.read_for_waiters(now, id),
+            None => {}
+        }
+    }
+
+    fn read_for_deletion(&mut self, now: Time, id: LeaseId) {
+        let Some((lease, watched)) = self.leases.get(id).zip(self.watches.get_mut(id)) else {
+            return;
+        };
+        let Watched { watch, resting, poll_at, absent, .. } = watched;
+        *absent = absent.within(lease.watchable());
+        // Only the queue script can end the tracking of an absent key.
+        let notifies = |node: &NodeId| self.sessions[node.index()].can_report_waiters();
+        let nodes = lease.watchable().without(*absent).filter(notifies).collect();
+        watch.confine_to(nodes);
+        if *poll_at <= now {
+            *poll_at = now.after(RETRY_INTERVAL);
+            watch.invalidate(watch.untracked());
+        }
+        if resting.1 <= now && !watch.outdated(nodes).is_empty() {
+            let interval = match lease.kind().sharing() {
+                Sharing::None => READ_INTERVAL,
+                Sharing::Readers | Sharing::Permits => LIST_READ_INTERVAL,
+            };
+            *resting = (NodeSet::default(), now.after(interval));
+        }
+        for node in watch.outdated(nodes).without(resting.0) {
+            let session = &mut self.sessions[node.index()];
+            let overdue = lease.overdue(now, self.settings.connect_timeout);
+            resting.0.insert(node);
+            watch.read_sent(node);
+            let mut keys = lease.keys().peekable();
+            while let Some(key) = keys.next() {
+                let read = HolderRead { lease: id, node, is_last: keys.peek().is_none() };
+                if !self.inquiries.read_for_holder(now, session, (key, read), overdue) {
+                    watch.key_read(node, false, false);
+                    watch.read_ended(node);
+                }
+            }
+        }
+        let read_at = (!watch.outdated(nodes).is_empty()).then_some(resting.1);
+        let retry_at = (!watch.untracked().is_empty()).then_some(*poll_at);
+        if let Some(at) = Time::earliest(read_at, retry_at) {
+            self.watches.wake_by(id, at);
+        }
+    }
+
+    fn read_for_waiters(&mut self, now: Time, id: LeaseId) {
         let Watches { by_slot, by_name, .. } = &mut *self.watches;
         let Some((lease, watched)) = self.leases.get(id).zip(by_slot.get_mut(&id.slot())) else {
             return;
@@ -275,6 +363,22 @@ impl Watching<'_> {
 
 // Events.
 impl Watching<'_> {
+    /// Returns what the `state` of a key shows to its holder, or `None` if the lease has ended.
+    pub(super) fn interpret(&self, read: HolderRead, state: &KeyState) -> Option<Reading> {
+        let ours = RivalId::of(self.leases.get(read.lease)?.token().as_bytes());
+        let is_ours = |token: &str| RivalId::of(token.as_bytes()) == ours;
+        let failed = Reading { is_last: read.is_last, ..Reading::default() };
+        let has_lock = match state {
+            KeyState::Unknown(_) => return Some(failed),
+            KeyState::Free | KeyState::NotALock => false,
+            KeyState::Held { token, .. } => is_ours(token),
+            KeyState::Shared { holders, .. } | KeyState::Permits { holders, .. } => {
+                holders.iter().any(|holder| is_ours(&holder.token))
+            }
+        };
+        Some(Reading { lacks_lock: !has_lock, is_tracked: has_lock, ..failed })
+    }
+
     /// Records the reply of `node` to a read for lease `id`. If that node lacks the lock, returns all
     /// nodes that are known to lack it.
     pub(super) fn record_reading(
@@ -306,6 +410,10 @@ impl Watching<'_> {
             let Some((lease, watched)) = self.leases.get(id).zip(self.watches.get_mut(id)) else {
                 continue;
             };
+            // A flush is not the work of another holder, so `LIST_READ_INTERVAL` does not apply.
+            if name.is_none() {
+                watched.resting.1 = watched.resting.1.min(now.after(READ_INTERVAL));
+            }
             let was_recalled = watched.watch.is_recalled();
             match name.is_some_and(|name| watched.queues.contains(&names::hash(name))) {
                 // The holder knows of a waiter, so another change of the queue needs no read.
@@ -355,6 +463,14 @@ fn watcher(
 /// The interval within which a watch reads a node only once. Every reader of a shared lock changes
 /// its key, and would otherwise cause a read by each of the others.
 pub(super) const READ_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The interval within which a reader or permit holder reads a node only once to detect deletion.
+/// It bounds the cost of the other holders' changes, and the time for which a deletion goes unseen.
+const LIST_READ_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The interval at which a watch for deletion repeats a read that has failed, as during a slot's
+/// migration. The failure may be permanent, so this is as rare as extensions at the default TTL.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval at which a key is read if no notification is expected.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -33,6 +33,7 @@ mod client;
 #[cfg(feature = "cli")]
 mod command;
 mod crowd;
+mod deletion;
 mod departure;
 mod fairness;
 mod fallback;
