@@ -313,9 +313,9 @@ fn loss_detected_at_release_is_reported() {
     for (on_lost, expected) in [("kill", 75), ("ignore", 6)] {
         let scratch = Scratch::new(on_lost);
         let line = format!("{}; exit 6", scratch.until_end());
-        // No extension is due, so only the release can detect the loss.
+        // No extension is due and no node notifies, so only the release can detect the loss.
         let args = ["-t", "1h", "--on-lost", on_lost, "r", "-c", &line];
-        let running = start(&mut run(&servers, &args));
+        let running = start(run(&servers, &args).env("QUORLOCK_TRACKING", "false"));
         wait_until_held(&servers);
         for server in servers.iter() {
             server.command(&["DEL", "r"]).unwrap();

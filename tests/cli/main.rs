@@ -7,6 +7,7 @@ mod child;
 mod command_line;
 mod config;
 mod conflicts;
+mod deleted;
 mod demo;
 mod descendants;
 mod exclusion;

@@ -112,6 +112,10 @@ pub(crate) fn with_lock(
     let result = match acquire(&locker, lock_args, &target, keep_alive, &wait, record) {
         Ok(Ok(guard)) => {
             let waited = record.acquired();
+            // If the lock is deleted, a waiter gets it long before the next extension.
+            if keep_alive.is_some() {
+                guard.watch_deletion();
+            }
             if lock_args.verbose {
                 log(format_args!("locked in {waited:.1?}"));
                 for (node, vote) in guard.attempt().votes() {

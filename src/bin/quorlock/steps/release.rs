@@ -189,7 +189,7 @@ fn not_released(reason: &str) -> Failure {
     Failure::new(exit::CONFLICT, format_args!("nothing was released: {reason}"))
 }
 
-const FORCE_WARNING: &str = "warning: the holder keeps working until it next extends the lock, so two clients may run at once";
+const FORCE_WARNING: &str = "warning: the holder may keep working until it next extends the lock, so two clients may run at once";
 
 const NO_TERMINAL: &str =
     "cannot ask for confirmation without a terminal; pass --yes to release the lock";

@@ -1,0 +1,59 @@
+//! `run` and `hold` notice the deletion of their lock without an extension.
+
+use crate::*;
+
+const KINDS: [&str; 4] = ["r", "--shared r", "--permits 2 r", "-r q -r r"];
+
+/// Starts `quorlock` with `args` and a TTL that rules out an extension. Calls `delete` after each
+/// server tracks the lock, and expects the exit code for a lost lock.
+fn check(servers: &Servers, args: &str, delete: fn(&Servers)) {
+    if features::lacks(&servers[0], features::TRACKING) {
+        return;
+    }
+    test_support::on_all(servers, &["FLUSHALL"]);
+    let mut command = quorlock_on(servers, &args.split(' ').collect::<Vec<_>>());
+    command.env("QUORLOCK_TTL", "10m").env("QUORLOCK_TTL_MAX", "10m");
+    let mut running = start(command.stdin(Stdio::piped()));
+    test_support::all_have(servers, "r");
+    eventually("the watch", || servers.iter().all(tracks_keys));
+    delete(servers);
+    let child = running.child.as_mut().expect("a process");
+    eventually(args, || child.try_wait().expect("a status").is_some());
+    assert_code(&running.output(), 75);
+}
+
+fn tracks_keys(server: &Server) -> bool {
+    let info = server.command(&["INFO", "stats"]);
+    matches!(info, Ok(Answer::Text(info)) if !info.contains("tracking_total_keys:0"))
+}
+
+fn check_all(nodes: usize, delete: fn(&Servers)) {
+    let servers = servers(nodes);
+    for kind in KINDS {
+        check(&servers, &format!("run {kind} -- sleep 600"), delete);
+    }
+    check(&servers, "hold r", delete);
+}
+
+#[test]
+fn flush_of_a_quorum_ends_the_holder() {
+    check_all(3, |servers| test_support::on_all(&servers[1..], &["FLUSHDB"]));
+}
+
+#[test]
+fn eviction_ends_the_holder() {
+    check_all(1, |servers| {
+        let set = |name, value| test_support::on_all(servers, &["CONFIG", "SET", name, value]);
+        set("maxmemory-policy", "allkeys-random");
+        set("maxmemory", "1");
+        eventually("the eviction", || keys(servers) == 0);
+        set("maxmemory", "0");
+    });
+}
+
+#[test]
+fn forced_release_ends_the_holder() {
+    check_all(3, |servers| {
+        assert_code(&output(&mut quorlock_on(servers, &["release", "--force", "--yes", "r"])), 0);
+    });
+}
