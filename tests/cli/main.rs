@@ -17,6 +17,7 @@ mod group_signals;
 mod hold_limits;
 mod invalid_input;
 mod json_examples;
+mod killed;
 mod lock_kinds;
 mod lost;
 mod manual;

@@ -24,7 +24,7 @@ fn prepare() -> Option<Scratch> {
 }
 
 /// Like [`prepare`], but `ps` works without `/proc`, as it does on macOS and the BSDs.
-fn prepare_with_ps() -> Option<Scratch> {
+pub(crate) fn prepare_with_ps() -> Option<Scratch> {
     if !Path::new("/bin/ps").exists() {
         println!("skipped: there is no `ps`");
         return None;
@@ -38,7 +38,7 @@ fn prepare_with_ps() -> Option<Scratch> {
     Some(scratch)
 }
 
-fn install(scratch: &Scratch, name: &str, script: &str) {
+pub(crate) fn install(scratch: &Scratch, name: &str, script: &str) {
     let source = scratch.text("source");
     fs::write(&source, format!("#!/bin/sh\n{script}\n")).expect("a file");
     let program = scratch.copy(&source, name);

@@ -28,7 +28,7 @@ use self::{
     args::{Cli, Command, Parsed},
     exit::{Exit, Failure},
     output::{log, log_always, print},
-    run::exec,
+    run::{exec, sweep},
 };
 
 fn main() -> ExitCode {
@@ -44,9 +44,12 @@ fn main() -> ExitCode {
 }
 
 fn dispatch(args: &[OsString]) -> Result<Exit, Failure> {
-    // `run` re-executes this program with an internal subcommand that clap does not know about.
+    // `run` re-executes this program with internal subcommands that clap does not know about.
     if args.get(1).is_some_and(|arg| arg == exec::SUBCOMMAND) {
         return exec::main(&args[2..]);
+    }
+    if args.get(1).is_some_and(|arg| arg == sweep::SUBCOMMAND) {
+        return sweep::main(&args[2..]);
     }
     let command = match Cli::parse_args(args)? {
         Parsed::Command(command) => command,

@@ -4,7 +4,7 @@
 //! both receive its signals, and killing the group kills both. To signal the command without
 //! signalling itself, quorlock therefore signals each descendant individually. On Linux it becomes
 //! a subreaper, so that orphaned descendants can still be found. Without `/proc`, a [`Tracker`]
-//! finds them instead.
+//! finds them instead. If quorlock dies, a [`Watchdog`] kills them.
 
 use std::{
     env,
@@ -26,9 +26,12 @@ use rustix::{
 
 use super::{
     exec,
+    mark::Mark,
     policy::HoldPolicy,
     relay::{Recipients, Relay},
+    sweep::{Job, MarkedJob},
     tracker::Tracker,
+    watchdog::Watchdog,
     witness::Witness,
 };
 use crate::{
@@ -69,11 +72,13 @@ pub(crate) struct Child {
     /// The exit status, once the command has been reaped. After that, `pid` may be reused by
     /// another process.
     end: Option<Exit>,
-    /// Children of this process that do not belong to the command. They are the witness, and any
+    /// Children of this process that do not belong to the command. They are the helpers, and any
     /// that a shell spawned before it executed quorlock (`run … > >(tee log)`).
     unrelated: Vec<Pid>,
     /// Set if `/proc` is not usable.
     tracker: Option<Tracker>,
+    mark: Option<Mark>,
+    watchdog: Option<Watchdog>,
     /// The signals on their way to the job.
     pub(super) relay: Relay,
 }
@@ -92,14 +97,17 @@ impl Child {
         hidden: &[&str],
         waker: &Waker,
     ) -> Result<Self, Failure> {
-        // If this fails, orphaned descendants cannot be found.
-        #[cfg(target_os = "linux")]
-        let _ = rustix::process::set_child_subreaper(Some(getpid()));
         let mut unrelated = own_children();
         let shares_group = processes::is_proc_usable() || terminal::is_attached();
         let witness = shares_group.then(|| Witness::start(waker.clone())).and_then(Result::ok);
         unrelated.extend(witness.as_ref().map(Witness::pid));
-        let mut builder = exec::bound_to_parent(command);
+        let mut watchdog = Watchdog::start().ok();
+        unrelated.extend(watchdog.as_ref().and_then(Watchdog::pid));
+        // If this fails, orphaned descendants cannot be found.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::process::set_child_subreaper(Some(getpid()));
+        let mark = Mark::random();
+        let mut builder = exec::bound_to_parent(command, mark);
         let resources = guard.resources().collect::<Vec<_>>().join(&b'\n');
         builder.env(RESOURCE, OsStr::from_bytes(&resources));
         builder.env(TOKEN, guard.token().as_str());
@@ -118,9 +126,13 @@ impl Child {
         for variable in hidden {
             builder.env_remove(variable);
         }
-        let spawned = match processes::is_proc_usable() {
-            true => builder.spawn().map(|process| (Pid::from_child(&process), None)),
-            false => Tracker::spawn(&mut builder).map(|(pid, tracker)| (pid, Some(tracker))),
+        let spawned = if processes::is_proc_usable() {
+            if let Some(watchdog) = &mut watchdog {
+                watchdog.aim(&Job::Marked(MarkedJob { mark, ..MarkedJob::default() }));
+            }
+            builder.spawn().map(|process| (Pid::from_child(&process), None))
+        } else {
+            Tracker::spawn(&mut builder, watchdog.as_mut()).map(|(pid, it)| (pid, Some(it)))
         };
         let (pid, tracker) = spawned.map_err(|error| match error.kind() {
             // The command was spawned directly: quorlock's own executable would have been found.
@@ -129,7 +141,10 @@ impl Child {
             }
             _ => Failure::system(format_args!("cannot start a process: {error}")),
         })?;
-        Ok(Self { pid, end: None, unrelated, tracker, relay: Relay::new(witness) })
+        let relay = Relay::new(witness);
+        let mut child = Self { pid, end: None, unrelated, tracker, mark, watchdog, relay };
+        child.update_watchdog();
+        Ok(child)
     }
 
     /// Reaps all exited children and returns the command's exit status, if it has exited.
@@ -143,6 +158,7 @@ impl Child {
         if let Some(tracker) = &mut self.tracker {
             tracker.update(self.end.is_none());
         }
+        self.update_watchdog();
         self.end
     }
 
@@ -275,20 +291,43 @@ impl Child {
     }
 
     /// Returns the command and its descendants from `/proc`, parents first.
-    ///
-    /// A process that has left quorlock's Unix session (`setsid`) is treated as a daemon and
-    /// omitted. It is still included if the command itself started its session, or if the session
-    /// has a terminal. `sudo` and `script` create sessions with a terminal to run part of the job.
     fn members(&self) -> Vec<Process> {
-        let all = processes::all();
-        let ours = all.iter().find(|process| process.pid == getpid());
-        // A session's ID is the PID of the process that started it, even after that has exited.
-        let sessions = [ours.map(|process| process.session), Some(raw(self.pid))];
-        let is_excluded = |process: &Process| {
-            let is_attached = process.has_terminal || sessions.contains(&Some(process.session));
-            !is_attached || self.unrelated.contains(&process.pid)
+        let is_exempt = exemption(Some(raw(self.pid)));
+        let is_excluded = |it: &Process| self.unrelated.contains(&it.pid) || is_exempt(it);
+        processes::descendants(&processes::all(), getpid(), is_excluded)
+    }
+
+    /// Sends the watchdog the current description of the job.
+    fn update_watchdog(&mut self) {
+        let Some(watchdog) = &mut self.watchdog else {
+            return;
         };
-        processes::descendants(&all, getpid(), is_excluded)
+        if let Some(tracker) = &self.tracker {
+            return watchdog.aim(&Job::Tracked(tracker.job()));
+        }
+        let mut children = processes::listed_children().unwrap_or_default();
+        children.retain(|child| !self.unrelated.contains(child));
+        watchdog.aim(&Job::Marked(MarkedJob {
+            mark: self.mark,
+            command: Some(raw(self.pid)),
+            children: children.into_iter().map(raw).collect(),
+        }));
+    }
+}
+
+/// Returns the test for descendants of `command` that receive no signals: daemons, and the watchdog
+/// of a nested run.
+///
+/// A process that has left quorlock's Unix session (`setsid`) is a daemon, unless the command itself
+/// started its session or the session has a terminal. `sudo` and `script` create sessions with a
+/// terminal to run part of the job.
+pub(super) fn exemption(command: Option<i32>) -> impl Fn(&Process) -> bool {
+    // A session's ID is the PID of the process that started it, even after that has exited.
+    let sessions = [processes::find(getpid()).map(|process| process.session), command];
+    move |process| {
+        let is_attached = process.has_terminal || sessions.contains(&Some(process.session));
+        let leads_group = process.group == raw(process.pid);
+        !is_attached || leads_group && Mark::of(process.pid) == Some(Mark::WATCHDOG)
     }
 }
 

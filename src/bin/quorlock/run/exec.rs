@@ -12,6 +12,9 @@ use std::{
     process::Command,
 };
 
+use rustix::process::getpid;
+
+use super::mark::Mark;
 use crate::{
     escape::quoted,
     exit::{self, Exit, Failure},
@@ -19,28 +22,29 @@ use crate::{
 };
 
 /// The path of the running executable. It stays valid if an upgrade replaces the file.
-const SELF_EXE: &str = "/proc/self/exe";
+pub(super) const SELF_EXE: &str = "/proc/self/exe";
 
-/// The name of the internal subcommand: `quorlock __exec PARENT_PID COMMAND [ARG]…`.
+/// The name of the internal subcommand: `quorlock __exec PARENT_PID MARK COMMAND [ARG]…`.
 pub(crate) const SUBCOMMAND: &str = "__exec";
 
 /// Returns a `Command` that runs `command` so that the kernel kills it if this process dies. It
-/// starts a copy of quorlock, which sets the parent-death signal and then executes `command`.
-/// Without `/proc/self/exe`, `command` is run directly and lacks this protection. A set-user-ID
-/// program lacks it too.
-pub(crate) fn bound_to_parent(command: &[OsString]) -> Command {
+/// starts a copy of quorlock, which sets the parent-death signal and `mark`, and then executes
+/// `command`. Without `/proc/self/exe`, `command` is run directly and lacks both. A set-user-ID
+/// program loses the signal.
+pub(super) fn bound_to_parent(command: &[OsString], mark: Option<Mark>) -> Command {
     if !Path::new(SELF_EXE).exists() {
         return plain(command);
     }
     let mut bound = Command::new(SELF_EXE);
-    bound.arg0("quorlock").arg(SUBCOMMAND).arg(std::process::id().to_string()).args(command);
+    bound.arg0("quorlock").arg(SUBCOMMAND).arg(std::process::id().to_string());
+    bound.arg(mark.map(|mark| mark.0.to_string()).unwrap_or_default()).args(command);
     bound
 }
 
 /// Runs the internal `__exec` subcommand in the child process: sets the parent-death signal, and
 /// then executes the user's command. Returns only on an error, or if the parent has already exited.
 pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
-    let [parent, command @ ..] = args else {
+    let [parent, mark, command @ ..] = args else {
         return Err(Failure::usage(format_args!(
             "{SUBCOMMAND} is an internal subcommand; use `quorlock run`"
         )));
@@ -50,6 +54,9 @@ pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
     })?;
     if !is_parent_alive {
         return Ok(Exit::Signal(rustix::process::Signal::KILL.as_raw()));
+    }
+    if let Ok(mark) = mark.to_string_lossy().parse() {
+        Mark(mark).apply(getpid());
     }
     let error = plain(command).exec();
     Err(cannot_execute(command, &error))

@@ -12,7 +12,7 @@
 use std::{
     io, mem,
     os::unix::process::CommandExt,
-    process::Command,
+    process::{ChildStdin, Command, Stdio},
     time::{Duration, Instant},
 };
 
@@ -22,12 +22,9 @@ use rustix::{
         Pid, Signal, kill_process, kill_process_group, test_kill_process, test_kill_process_group,
     },
 };
+use serde::{Deserialize, Serialize};
 
-use super::{
-    child::EXIT_REQUESTS,
-    relay::Recipients,
-    watchdog::{Watchdog, create_group},
-};
+use super::{child::EXIT_REQUESTS, relay::Recipients, sweep::Job, watchdog::Watchdog};
 use crate::{
     output::log,
     system::{
@@ -54,34 +51,86 @@ pub(super) struct Tracker {
     is_stopped: bool,
     was_killed: bool,
     warned_cannot_scan: bool,
-    watchdog: Option<Watchdog>,
+}
+
+/// A job as its [`Tracker`] last knew it.
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub(super) struct TrackedJob {
+    command: Option<i32>,
+    groups: Vec<i32>,
+    /// The PID and the group of each descendant outside `groups`.
+    others: Vec<(i32, i32)>,
+}
+
+impl TrackedJob {
+    /// Returns the arguments with which `kill` reaches the command and its groups.
+    pub(super) fn targets(&self) -> impl Iterator<Item = i32> {
+        self.groups.iter().map(|group| -group).chain(self.command)
+    }
 }
 
 impl Tracker {
     /// Spawns `command`, and returns its PID with its tracker.
-    pub(super) fn spawn(command: &mut Command) -> io::Result<(Pid, Self)> {
-        let mut watchdog = Watchdog::start().ok();
+    pub(super) fn spawn(
+        command: &mut Command,
+        watchdog: Option<&mut Watchdog>,
+    ) -> io::Result<(Pid, Self)> {
         // Without the watchdog, a job in another group would survive a `KILL` for quorlock's group.
         let may_separate = watchdog.is_some() && !terminal::is_attached();
         let (group, _leader) = may_separate.then(create_group).and_then(Result::ok).unzip();
-        if let (Some(group), Some(watchdog)) = (group, &mut watchdog) {
-            watchdog.aim([-raw(group)].into_iter());
+        if let (Some(group), Some(watchdog)) = (group, watchdog) {
+            let job = TrackedJob { groups: vec![raw(group)], ..TrackedJob::default() };
+            watchdog.aim(&Job::Tracked(job));
             command.process_group(raw(group));
         }
         let pid = Pid::from_child(&command.spawn()?);
-        let mut tracker = Self {
-            command: Some(pid),
-            groups: group.into_iter().chain([pid]).collect(),
+        let tracker = Self::new(Some(pid), group.into_iter().chain([pid]).collect());
+        Ok((pid, Self { shares_group: group.is_none(), ..tracker }))
+    }
+
+    fn new(command: Option<Pid>, groups: Vec<Pid>) -> Self {
+        Self {
+            command,
+            groups,
             others: Vec::new(),
-            shares_group: group.is_none(),
+            shares_group: false,
             scanned_at: Instant::now(),
             is_stopped: false,
             was_killed: false,
             warned_cannot_scan: false,
-            watchdog,
-        };
-        tracker.update(true);
-        Ok((pid, tracker))
+        }
+    }
+
+    /// Describes the job for the watchdog.
+    pub(super) fn job(&self) -> TrackedJob {
+        TrackedJob {
+            command: self.command.map(raw),
+            groups: self.groups.iter().copied().map(raw).collect(),
+            others: self.others.iter().map(|other| (raw(other.pid), other.group)).collect(),
+        }
+    }
+
+    /// Kills `job`, whose quorlock has died, with the descendants that it has started since.
+    pub(super) fn kill(job: &TrackedJob) {
+        // `kill` takes group 1 to mean every process.
+        let pid = |&number: &i32| if number > 1 { Pid::from_raw(number) } else { None };
+        let groups = job.groups.iter().filter_map(pid).collect();
+        let mut tracker = Self::new(job.command.as_ref().and_then(pid), groups);
+        let mut known = job.others.clone();
+        // A process can fork until it is stopped, so the last scan must find no new one.
+        for _ in 0..KILL_SCANS_MAX {
+            let Ok(all) = tracker.stop_and_list() else {
+                break;
+            };
+            let stopped = mem::take(&mut tracker.others);
+            tracker.others.extend(all.iter().filter(|it| known.contains(&(raw(it.pid), it.group))));
+            tracker.others = tracker.find_others(all);
+            if tracker.others.iter().all(|other| stopped.contains(other)) {
+                break;
+            }
+            known = tracker.job().others;
+        }
+        tracker.signal(Signal::KILL, Recipients::All, |_| true);
     }
 
     /// Forgets what has exited, and scans for descendants if that is due. `is_running` is `false`
@@ -94,10 +143,6 @@ impl Tracker {
         let needs_scans = self.shares_group || !self.others.is_empty();
         if needs_scans && self.scanned_at.elapsed() >= SCAN_INTERVAL {
             self.record_scan(ps::list(SCAN_TIMEOUT));
-        }
-        if let Some(watchdog) = &mut self.watchdog {
-            let groups = self.groups.iter().map(|&group| -raw(group));
-            watchdog.aim(groups.chain(self.command.map(raw)));
         }
     }
 
@@ -201,6 +246,23 @@ impl Tracker {
     }
 }
 
+/// Creates a process group and returns its ID. Its leader exits when the pipe is dropped.
+///
+/// The command must not be the leader, because a leader cannot start a session. `setsid PROGRAM`
+/// would then fork and exit at once, which releases the lock.
+fn create_group() -> io::Result<(Pid, ChildStdin)> {
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", "read -r line"]).env_clear().process_group(0);
+    let mut shell =
+        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    let input = shell.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
+    Ok((Pid::from_child(&shell), input))
+}
+
+/// The limit on scans before an abandoned job is killed. Two or three suffice, unless a process of
+/// another user, which cannot be stopped, keeps forking.
+const KILL_SCANS_MAX: usize = 10;
+
 /// The time between periodic scans. Each starts a `ps` process, so a much shorter interval would
 /// cost noticeable CPU time.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -240,7 +302,6 @@ mod tests {
             is_stopped: false,
             was_killed: false,
             warned_cannot_scan: false,
-            watchdog: None,
         };
         // Process 6 is another member of quorlock's pipeline, and 13 is a daemon.
         let all = [(5, 2, 5), (6, 2, 5), (10, 5, 5), (11, 10, 5), (12, 11, 12), (14, 13, 13)];

@@ -1,71 +1,112 @@
-//! Helper processes for systems without `/proc`: the watchdog that kills the job if quorlock dies,
-//! and the leader of the job's process group.
+//! The helper process that kills the job if quorlock dies.
 //!
-//! Each is a shell that waits for the end of a pipe, so neither can outlive quorlock.
+//! It is a shell, so that `killall -KILL quorlock` misses it. It waits for the end of a pipe, and
+//! then runs the [`sweep`]. It has a process group of its own, so it survives a `KILL` for
+//! quorlock's whole group. The witness must be in that group, and therefore cannot do this work.
 
 use std::{
+    env,
+    fs::File,
     io::{self, Write},
     os::unix::process::CommandExt,
-    process::{ChildStdin, Command, Stdio},
+    process::{Child, ChildStdin, Command, Stdio},
     thread,
 };
 
 use rustix::process::Pid;
 
-/// A process that kills its targets if this process dies or panics. Dropping it spares them.
-///
-/// It has a process group of its own, so it survives a `KILL` for quorlock's whole group.
+use super::{
+    exec::SELF_EXE,
+    mark::Mark,
+    sweep::{self, Job},
+};
+use crate::system::{processes, signals};
+
+/// A process that kills a job if this process dies or panics. Dropping it spares the job.
 #[derive(Debug)]
 pub(super) struct Watchdog {
+    /// The process, unless it has left the process tree.
+    shell: Option<Child>,
     input: ChildStdin,
-    targets: String,
+    line: String,
 }
 
 impl Watchdog {
+    /// Starts the watchdog. This process must not be a subreaper yet.
     pub(super) fn start() -> io::Result<Self> {
-        let (_, input) = start_shell(WATCHDOG)?;
-        Ok(Self { input, targets: String::new() })
+        // An enclosing run must spare the watchdog. Without `/proc` it can read no mark, so the
+        // watchdog leaves the process tree. A container may have no init process to reap it then.
+        let has_proc = processes::is_proc_usable();
+        let call = if has_proc { "guard" } else { "{ guard <&3 & } 3<&0" };
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", &format!("{SCRIPT}\n{call}"), "sh"]);
+        shell.args(signals::relayed().map(|signal| signal.as_raw().to_string()));
+        shell.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
+        shell.env("SWEEP", sweep::SUBCOMMAND).process_group(0);
+        pass_program(&mut shell);
+        let mut shell = shell.stdin(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+        let input = shell.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        if has_proc {
+            Mark::WATCHDOG.apply(Pid::from_child(&shell));
+        } else {
+            shell.wait()?;
+        }
+        Ok(Self { shell: has_proc.then_some(shell), input, line: String::new() })
     }
 
-    /// Replaces the targets. As for `kill`, a negative number is a process group.
-    pub(super) fn aim(&mut self, targets: impl Iterator<Item = i32>) {
-        let targets = targets.map(|target| target.to_string()).collect::<Vec<_>>().join(" ");
-        if targets != self.targets {
-            // A single write cannot leave half a number. It fails only if the watchdog is dead.
-            let _ = self.input.write_all(format!("{targets}\n").as_bytes());
-            self.targets = targets;
+    /// Returns the watchdog's PID if it is a child of this process.
+    pub(super) fn pid(&self) -> Option<Pid> {
+        self.shell.as_ref().map(Pid::from_child)
+    }
+
+    /// Replaces the description of the job.
+    pub(super) fn aim(&mut self, job: &Job) {
+        let mut words = vec![serde_json::to_string(job).expect("a job has only numbers")];
+        if let Job::Tracked(job) = job {
+            words.extend(job.targets().map(|target| target.to_string()));
+        }
+        self.send(words.join(" "));
+    }
+
+    fn send(&mut self, line: String) {
+        if line != self.line {
+            // The write fails only if the watchdog is dead.
+            let _ = self.input.write_all(format!("{line}\n").as_bytes());
+            self.line = line;
         }
     }
 }
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        if !thread::panicking() {
-            self.aim(std::iter::empty());
+        if thread::panicking() {
+            return;
+        }
+        self.send(String::new());
+        if let Some(shell) = &mut self.shell {
+            // If the supervisor has reaped the shell, its PID may have been reused.
+            if matches!(shell.try_wait(), Ok(None)) && shell.kill().is_ok() {
+                let _ = shell.wait();
+            }
         }
     }
 }
 
-/// Creates a process group and returns its ID. Its leader exits when the pipe is dropped.
-///
-/// The command must not be the leader, because a leader cannot start a session. `setsid PROGRAM`
-/// would then fork and exit at once, which releases the lock.
-pub(super) fn create_group() -> io::Result<(Pid, ChildStdin)> {
-    start_shell("read -r line")
+/// Passes this program to `shell` as `$PROGRAM`. An argument would match `pkill -f quorlock`.
+fn pass_program(shell: &mut Command) {
+    // An open file outlasts an upgrade. Safe code can pass it only as a standard stream.
+    if let Ok(program) = File::open(SELF_EXE) {
+        shell.env("PROGRAM", "/proc/self/fd/1").stdout(program);
+    } else {
+        let name = env::args_os().next().unwrap_or_default().into();
+        shell.env("PROGRAM", env::current_exe().unwrap_or(name)).stdout(Stdio::null());
+    }
 }
 
-/// Starts `script` in a new process group, and returns its PID and its standard input.
-fn start_shell(script: &str) -> io::Result<(Pid, ChildStdin)> {
-    let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", script]).env_clear().process_group(0);
-    let mut shell =
-        shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    let input = shell.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
-    Ok((Pid::from_child(&shell), input))
-}
-
-/// Kills the targets in the last line of its input. It ignores the usual signals, because an
-/// enclosing `quorlock run` forwards them to all of its descendants.
-const WATCHDOG: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2
-while read -r line; do targets=$line; done
-[ -z "$targets" ] || kill -s KILL -- $targets"#;
+/// Ignores the signals in its arguments, which a service manager may send to every process. `guard`
+/// acts on the last whole line of its input: a job, and the targets to kill if the sweep fails.
+const SCRIPT: &str = r#"trap '' "$@"
+guard() {
+  while read -r first rest; do job=$first targets=$rest; done
+  [ -z "$job" ] || "$PROGRAM" "$SWEEP" "$job" || kill -s KILL -- $targets
+}"#;

@@ -56,6 +56,13 @@ pub(crate) fn find(pid: Pid) -> Option<Process> {
     Process::parse(pid, &fs::read(format!("/proc/{}/stat", raw(pid))).ok()?)
 }
 
+/// Returns the children of the main thread, which include adopted orphans, without a scan of all
+/// processes. Returns `None` if the kernel does not list them.
+pub(crate) fn listed_children() -> Option<Vec<Pid>> {
+    let list = fs::read_to_string(format!("/proc/self/task/{}/children", raw(getpid()))).ok()?;
+    list.split_whitespace().map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
+}
+
 /// Returns this process's group ID, or zero if the group was created outside this PID namespace. On
 /// Linux, also returns zero if `/proc` is not usable.
 ///
