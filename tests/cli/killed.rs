@@ -65,7 +65,7 @@ fn check(scratch: &Scratch, session: &str, wrapper: &str, target: Target, settle
     for (name, pid) in members {
         eventually(&format!("the end of {name}"), || !is_running(pid));
     }
-    eventually("the end of the watchdog", || watchdogs(scratch) == 0);
+    eventually("the end of the watchdog", || watchdogs(scratch).is_empty());
     let works = |pid| is_running(pid) && state(pid) != Some('T');
     assert_eq!(daemons.map(works), [true; 2]);
     if target == Target::Process {
@@ -73,14 +73,15 @@ fn check(scratch: &Scratch, session: &str, wrapper: &str, target: Target, settle
     }
 }
 
-/// Counts the watchdogs that run in `scratch`.
-fn watchdogs(scratch: &Scratch) -> usize {
+/// Returns the watchdogs that run in `scratch`.
+fn watchdogs(scratch: &Scratch) -> Vec<Pid> {
     let is_watchdog = |process: &PathBuf| {
         fs::read_link(process.join("cwd")).is_ok_and(|folder| folder == scratch.0)
             && fs::read_to_string(process.join("environ")).is_ok_and(|it| it.contains("__sweep"))
     };
     let processes = fs::read_dir("/proc").expect("a list").flatten();
-    processes.map(|entry| entry.path()).filter(is_watchdog).count()
+    let pid = |path: PathBuf| Pid::from_raw(path.file_name()?.to_str()?.parse().ok()?);
+    processes.map(|entry| entry.path()).filter(is_watchdog).filter_map(pid).collect()
 }
 
 fn check_with_proc(wrapper: &str, target: Target) {
@@ -133,6 +134,34 @@ fn background_process_of_a_finished_nested_run_dies() {
     scratch.line("got-left");
     running.signal(Signal::KILL);
     eventually("its end", || !is_running(left));
+}
+
+/// `runuser` and other users of `pam_limits` reset the limit that marks the job.
+#[test]
+fn descendant_without_the_mark_dies() {
+    let (servers, scratch) = (servers(1), Scratch::new("killed"));
+    install(&scratch, "idle", IDLE);
+    let line = "exec quorlock run r bash -c 'ulimit -Sx hard; idle child; true'";
+    let running = start(&mut shell(&servers, &scratch, line));
+    let child = scratch.pid("child");
+    running.signal(Signal::KILL);
+    eventually("its end", || !is_running(child));
+}
+
+#[test]
+fn killed_watchdog_is_replaced() {
+    let (servers, scratch) = (servers(1), Scratch::new("killed"));
+    install(&scratch, "idle", &format!("trap 'echo >>got' USR1; {IDLE}"));
+    let running = start(&mut shell(&servers, &scratch, "exec quorlock run r idle command"));
+    let command = scratch.pid("command");
+    let first = watchdogs(&scratch)[0];
+    kill_process(first, Signal::KILL).unwrap();
+    eventually("another watchdog", || watchdogs(&scratch).iter().any(|pid| *pid != first));
+    // A forwarded signal shows that quorlock has finished the replacement.
+    running.signal(Signal::USR1);
+    scratch.line("got");
+    running.signal(Signal::KILL);
+    eventually("its end", || !is_running(command));
 }
 
 #[test]

@@ -163,8 +163,8 @@ Signals:
   After a signal that can end a process, the lock is kept until the command and
   its descendants have exited. Further signals go to those that remain.
 
-  If quorlock is killed with KILL, the command is killed too, unless it is a
-  set-user-ID program. The command's own children may keep running.
+  If quorlock is killed with KILL, so are the command and the descendants that
+  would receive a signal. The lock then expires.
 
   Without /proc (macOS, BSD), a job that has no terminal gets its own process
   group, and quorlock finds other descendants with ps.

@@ -106,7 +106,7 @@ impl Child {
         // If this fails, orphaned descendants cannot be found.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
-        let mark = Mark::random();
+        let mark = Mark::random().filter(|_| watchdog.is_some() && processes::is_proc_usable());
         let mut builder = exec::bound_to_parent(command, mark);
         let resources = guard.resources().collect::<Vec<_>>().join(&b'\n');
         builder.env(RESOURCE, OsStr::from_bytes(&resources));
@@ -154,6 +154,12 @@ impl Child {
                 self.end = Some(exit_of(status));
             }
             self.unrelated.retain(|&other| other != pid);
+            if status.signaled() && self.watchdog.as_ref().and_then(Watchdog::pid) == Some(pid) {
+                // The new process could get the old one's PID, which a drop would kill.
+                self.watchdog = None;
+                self.watchdog = Watchdog::start().ok();
+                self.unrelated.extend(self.watchdog.as_ref().and_then(Watchdog::pid));
+            }
         });
         if let Some(tracker) = &mut self.tracker {
             tracker.update(self.end.is_none());
@@ -305,7 +311,8 @@ impl Child {
         if let Some(tracker) = &self.tracker {
             return watchdog.aim(&Job::Tracked(tracker.job()));
         }
-        let mut children = processes::listed_children().unwrap_or_default();
+        let running = self.end.is_none().then_some(self.pid);
+        let mut children = processes::listed_children().unwrap_or_else(|| Vec::from_iter(running));
         children.retain(|child| !self.unrelated.contains(child));
         watchdog.aim(&Job::Marked(MarkedJob {
             mark: self.mark,

@@ -1,7 +1,7 @@
 //! The trampoline that starts the command.
 //!
-//! Setting the parent-death signal between `fork` and `exec` would need unsafe code. Instead,
-//! quorlock spawns a copy of itself, which sets the signal and then executes the command. This
+//! Setting a mark or the parent-death signal between `fork` and `exec` would need unsafe code.
+//! Instead, quorlock spawns a copy of itself, which sets one and then executes the command. This
 //! module also chooses the exit code for a command that cannot be executed.
 
 use std::{
@@ -12,7 +12,7 @@ use std::{
     process::Command,
 };
 
-use rustix::process::getpid;
+use rustix::process::{Pid, Signal, getpid, getppid};
 
 use super::mark::Mark;
 use crate::{
@@ -27,10 +27,9 @@ pub(super) const SELF_EXE: &str = "/proc/self/exe";
 /// The name of the internal subcommand: `quorlock __exec PARENT_PID MARK COMMAND [ARG]…`.
 pub(crate) const SUBCOMMAND: &str = "__exec";
 
-/// Returns a `Command` that runs `command` so that the kernel kills it if this process dies. It
-/// starts a copy of quorlock, which sets the parent-death signal and `mark`, and then executes
-/// `command`. Without `/proc/self/exe`, `command` is run directly and lacks both. A set-user-ID
-/// program loses the signal.
+/// Returns a `Command` that runs `command` so that it is killed if this process dies: by the
+/// watchdog that knows `mark`, or else by the kernel. The kernel would orphan the descendants before
+/// the watchdog could find them. Without `/proc/self/exe`, `command` is run directly.
 pub(super) fn bound_to_parent(command: &[OsString], mark: Option<Mark>) -> Command {
     if !Path::new(SELF_EXE).exists() {
         return plain(command);
@@ -41,22 +40,24 @@ pub(super) fn bound_to_parent(command: &[OsString], mark: Option<Mark>) -> Comma
     bound
 }
 
-/// Runs the internal `__exec` subcommand in the child process: sets the parent-death signal, and
-/// then executes the user's command. Returns only on an error, or if the parent has already exited.
+/// Runs the internal `__exec` subcommand in the child process: sets the mark or the parent-death
+/// signal, and then executes the user's command. Returns only on an error, or if the parent has
+/// already exited.
 pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
     let [parent, mark, command @ ..] = args else {
         return Err(Failure::usage(format_args!(
             "{SUBCOMMAND} is an internal subcommand; use `quorlock run`"
         )));
     };
-    let is_parent_alive = die_with_parent(parent).map_err(|error| {
-        Failure::system(format_args!("cannot set the parent-death signal: {error}"))
-    })?;
-    if !is_parent_alive {
-        return Ok(Exit::Signal(rustix::process::Signal::KILL.as_raw()));
+    match mark.to_string_lossy().parse() {
+        Ok(mark) => Mark(mark).apply(getpid()),
+        Err(_) => die_with_parent().map_err(|error| {
+            Failure::system(format_args!("cannot set the parent-death signal: {error}"))
+        })?,
     }
-    if let Ok(mark) = mark.to_string_lossy().parse() {
-        Mark(mark).apply(getpid());
+    // Nothing would kill the command if the parent has exited by now.
+    if *parent != *Pid::as_raw(getppid()).to_string() {
+        return Ok(Exit::Signal(Signal::KILL.as_raw()));
     }
     let error = plain(command).exec();
     Err(cannot_execute(command, &error))
@@ -81,18 +82,13 @@ fn plain(command: &[OsString]) -> Command {
     plain
 }
 
-/// Makes the kernel kill this process when its parent exits. Returns `false` if the process with
-/// the PID `parent` has already exited, in which case the signal would never arrive.
+/// Makes the kernel kill this process when its parent exits. A set-user-ID program loses that setting.
 #[cfg(target_os = "linux")]
-fn die_with_parent(parent: &OsStr) -> io::Result<bool> {
-    use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
-
-    set_parent_process_death_signal(Some(Signal::KILL))?;
-    let now = getppid().map(|pid| Pid::as_raw(Some(pid)).to_string());
-    Ok(now.is_some_and(|now| parent == OsStr::new(&now)))
+fn die_with_parent() -> io::Result<()> {
+    Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn die_with_parent(_parent: &OsStr) -> io::Result<bool> {
-    Ok(true)
+fn die_with_parent() -> io::Result<()> {
+    Ok(())
 }

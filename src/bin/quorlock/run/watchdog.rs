@@ -32,7 +32,7 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Starts the watchdog. This process must not be a subreaper yet.
+    /// Starts the watchdog. Without `/proc`, this process must not be a subreaper yet.
     pub(super) fn start() -> io::Result<Self> {
         // An enclosing run must spare the watchdog. Without `/proc` it can read no mark, so the
         // watchdog leaves the process tree. A container may have no init process to reap it then.
@@ -62,8 +62,9 @@ impl Watchdog {
     /// Replaces the description of the job.
     pub(super) fn aim(&mut self, job: &Job) {
         let mut words = vec![serde_json::to_string(job).expect("a job has only numbers")];
-        if let Job::Tracked(job) = job {
-            words.extend(job.targets().map(|target| target.to_string()));
+        match job {
+            Job::Marked(job) => words.extend(job.children.iter().map(ToString::to_string)),
+            Job::Tracked(job) => words.extend(job.targets().map(|target| target.to_string())),
         }
         self.send(words.join(" "));
     }
