@@ -170,8 +170,8 @@ impl LockRequest<'_, Locker> {
     ///
     /// # Blocking
     ///
-    /// Blocks like [`try_acquire`](Self::try_acquire), normally for one round trip to the fastest
-    /// quorum.
+    /// Blocks like [`try_acquire`](Self::try_acquire), normally for one or two round trips to the
+    /// fastest quorum.
     #[doc(alias("from_token", "attach"))]
     pub fn adopt(self, token: &Token) -> Result<LockGuard, AcquireError> {
         self.begin_adoption(token, CallerKind::Blocking).wait()

@@ -168,7 +168,7 @@ impl Engine {
         };
         let session = &mut self.sessions[node.index()];
         let step = match stamp {
-            Some(stamp) => lease.second_step(command, stamp),
+            Some(stamp) => lease.second_step(stamp),
             None => lease.first_step(command, session, &mut self.random),
         };
         lease.encode(&mut self.scratch, now, command, (by, step), session, &self.settings);

@@ -110,6 +110,8 @@ impl ReleaseWait {
         let patience = match lease.phase() {
             // A late acquire or repair could restore the key after the next owner has released it.
             Phase::Detached => Duration::MAX,
+            // A distant node that is still connecting needs several round trips to shorten a lock.
+            Phase::Held | Phase::Extending { .. } => Duration::MAX,
             _ => self.patience.max(lease.node_timeout()),
         };
         let confirmed_at = self.confirmed_at.unwrap_or(now);

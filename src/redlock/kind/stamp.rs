@@ -4,8 +4,8 @@
 //! adopted the lock. No single command therefore lowers an expiry:
 //!
 //! 1. A *prepare* writes a random number, the *stamp*, after the lock token.
-//! 2. The client sends a *commit* if it reads the reply before it has passed the lock on or begun
-//!    another round. The commit lowers the expiry if the stamp is still there.
+//! 2. The client sends a *commit* if it reads the reply before it has released the lock or passed
+//!    it on. The commit lowers the expiry if the stamp is still there.
 //!
 //! Any later extension, adoption or minimum hold runs after the prepare and removes the stamp, so it
 //! either follows the commit or makes it void. Each sending of a prepare has a new stamp, so a

@@ -166,7 +166,7 @@ impl Lease {
         let (expiry, latest) =
             (now.after(ttl.duration()), extensions.latest_expiry.unwrap_or(first_expiry));
         extensions.latest_expiry = Some(latest.max(expiry));
-        if is_requested && !keeps_expiry && expiry < latest {
+        if !keeps_expiry && expiry < latest {
             self.shortening.force().requested_in = Some(self.round + 1);
         }
         (self.phase, self.ttl) = (Phase::Extending { until }, ttl);

@@ -1,6 +1,6 @@
 //! Decides which commands of a lease may lower its expiry, by the rule in `kind/stamp.rs`.
 
-use super::{Lease, Phase};
+use super::Lease;
 use crate::{
     redlock::{
         connection::session::{Command, Session},
@@ -13,7 +13,7 @@ use crate::{
 /// The state of a lease's attempts to lower its expiry.
 #[derive(Debug, Default)]
 pub(super) struct Shortening {
-    /// The latest round in which the holder requested an earlier expiry than a node may have.
+    /// The latest round that asks for an earlier expiry than a node may have.
     pub(super) requested_in: Option<u32>,
     /// The latest round in which a node has reported a stamp.
     stamped_in: Option<u32>,
@@ -39,7 +39,7 @@ impl Lease {
             }
             _ => false,
         };
-        if !prepares || !self.may_shorten(command) {
+        if !prepares || !self.may_shorten() {
             return ExtendStep::Raise;
         }
         self.shortening.force().may_be_stamped = true;
@@ -48,19 +48,20 @@ impl Lease {
 
     /// Returns the step that follows a node's report of `stamp`. If it is too late for a commit, that
     /// step only removes the stamp.
-    pub fn second_step(&self, command: Command, stamp: u64) -> ExtendStep {
-        if self.may_shorten(command) { ExtendStep::Commit(stamp) } else { ExtendStep::Raise }
+    pub fn second_step(&self, stamp: u64) -> ExtendStep {
+        if self.may_shorten() { ExtendStep::Commit(stamp) } else { ExtendStep::Raise }
     }
 
-    /// Returns `true` if no later round or holder can rely on a longer TTL than that of `command`.
-    fn may_shorten(&self, command: Command) -> bool {
-        command.round == self.round && !self.phase.is_given_up()
+    /// Returns `true` if no other holder and no minimum hold can rely on the lock. This lease's own
+    /// validity is safe, because every command carries its latest TTL.
+    fn may_shorten(&self) -> bool {
+        !self.phase.is_given_up()
     }
 
     /// Records that a node has answered `command` with a stamp, and allows a second node timeout
     /// for the commit.
     pub fn record_stamp(&mut self, now: Time, command: Command) {
-        if !self.may_shorten(command) {
+        if !self.may_shorten() || command.round != self.round {
             return;
         }
         self.shortening.force().stamped_in = Some(self.round);
@@ -70,13 +71,12 @@ impl Lease {
         round.reschedule(round.started(), deadline.max(round.deadline()));
     }
 
-    /// Returns the nodes that have yet to shorten this held lock, as a quorum has done.
+    /// Returns the nodes that have yet to shorten this held lock, if any node has begun to.
     pub fn unshortened(&self) -> NodeSet {
         match self.shortening.read(|it| it.stamped_in) {
-            Some(round) if round == self.round && self.phase == Phase::Held => match round {
-                0 => self.claim.pending(),
-                _ => self.nodes.changing(),
-            },
+            _ if !self.phase.is_held() => NodeSet::default(),
+            Some(0) => self.claim.pending(),
+            Some(round) if round == self.round => self.nodes.changing(),
             _ => NodeSet::default(),
         }
     }

@@ -51,8 +51,7 @@ fn waiter_is_woken_when_a_lock_is_shortened() {
 
     let token = all(&["a"]).into_token();
     let adopt = || {
-        let adopt = locker.lock("a").ttl(SHORT).adopt_async(&token);
-        drop(adopt);
+        locker.lock("a").ttl(SHORT).adopt(&token).unwrap().into_token();
     };
     assert!(waited(&locker, &["a"], adopt) < SOON);
 }

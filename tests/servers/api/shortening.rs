@@ -164,3 +164,19 @@ fn flush_waits_until_a_distant_node_has_shortened_the_lock() {
     assert_eq!(locker.flush(secs(60)), 0);
     assert!(pttl(&servers[2], "r") <= 200_000);
 }
+
+/// Beside another holder, the adoption of a permit has a confirmation round.
+#[test]
+fn distant_node_shortens_an_adopted_permit() {
+    let servers = Servers::start(3).unwrap();
+    let network = proxies(&servers);
+    let locker = unhurried().ttl(secs(200)).nodes(network.urls()).connect().unwrap();
+    eventually("all are connected", || is_ready(&locker));
+    let token = locker.semaphore("r", 2).ttl(secs(6000)).try_acquire().unwrap().into_token();
+    let _other = locker.semaphore("r", 2).try_acquire().unwrap();
+    network[2].cause(Fault::Delay(ms(200))).unwrap();
+
+    let _adopted = locker.semaphore("r", 2).adopt(&token).unwrap();
+    assert_eq!(locker.flush(secs(60)), 0);
+    assert!((1..=200_001).contains(&pttl(&servers[2], "r")));
+}

@@ -89,7 +89,8 @@ fn s8_missing_permission_fails_only_the_commands_that_need_it() {
             assert_eq!((attempt.failed(), attempt.refused()), (2, 0), "{rule}: {attempt}");
         };
         let acquired = locker.lock(rule).timeout(secs(60)).acquire();
-        let extended = guard.extend(secs(60));
+        // Shortening the lock would need `SET` too.
+        let extended = guard.extend(guard.validity() * 2);
         let released = guard.release();
         let results = [acquired.is_err(), extended.is_err(), released.is_err()];
         assert_eq!(results, refused, "{rule}");
