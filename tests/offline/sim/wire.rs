@@ -29,8 +29,11 @@ pub enum Command {
     Align {
         token: u128,
     },
-    /// The `GETRANGE` by which an attempt in a tie reads a lock or its wait queue.
-    Read,
+    /// The `GETRANGE` by which an attempt in a tie reads a lock or its wait queue, or a holder
+    /// watches for deletion. `key` is `None` for a queue.
+    Read {
+        key: Option<u8>,
+    },
     /// The `SET` and the `MGET` of a holder that watches its lock.
     CreateQueue,
     Watch {
@@ -101,7 +104,9 @@ impl Command {
             Parsed::Time => Self::Time,
             Parsed::Probe => Self::Probe,
             Parsed::Track(track) => Self::Track(*track),
-            Parsed::Read { .. } => Self::Read,
+            Parsed::Read { key } => {
+                Self::Read { key: (key.len() == PREFIX.len() + 1).then(|| key_of(key)) }
+            }
             Parsed::CreateQueue { .. } => Self::CreateQueue,
             Parsed::Watch { key, .. } => Self::Watch { key: key_of(key) },
             Parsed::Remaining { key } => Self::Pttl { key: key_of(key) },

@@ -132,4 +132,13 @@ impl World {
             self.carry(c);
         }
     }
+
+    /// Watches every third token of client `c` for deletion, as a leader does.
+    pub(super) fn watch_deletion(&mut self, c: usize) {
+        let (now, client) = (self.clients[c].time(self.now), &mut self.clients[c]);
+        if let Some(hold) = client.holds.iter().rfind(|hold| hold.watched && hold.token % 3 == 1) {
+            client.engine.watch_deletion(now, hold.lease);
+            self.carry(c);
+        }
+    }
 }

@@ -40,6 +40,7 @@ impl World {
             return;
         }
         self.use_old_token(c);
+        self.watch_deletion(c);
         if self.plan.caching && self.rng.permille(150) {
             self.watch(c);
         }

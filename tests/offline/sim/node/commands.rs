@@ -43,11 +43,13 @@ impl World {
             }
             _ => {
                 if let Command::Watch { key } = sent.command {
-                    self.note_snapshot(l, key);
+                    self.note_snapshot(l, key, sent.command);
                 }
                 let mut reply = self.run_on_model(n, call);
                 // `GETRANGE` returns an empty string for an absent key.
-                if sent.command == Command::Read && matches!(&reply[..], b"_\r\n" | b"$-1\r\n") {
+                if matches!(sent.command, Command::Read { .. })
+                    && matches!(&reply[..], b"_\r\n" | b"$-1\r\n")
+                {
                     reply = bulk("");
                 }
                 self.links[l].say(&reply, Said::Courtesy);

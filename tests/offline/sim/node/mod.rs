@@ -208,6 +208,10 @@ impl World {
         } else {
             match sent.command {
                 Command::Pttl { key } if is_remembered => self.remember(l, key),
+                Command::Read { key: Some(key) } if is_remembered => {
+                    self.remember(l, key);
+                    self.note_snapshot(l, key, sent.command);
+                }
                 Command::Watch { key } if is_remembered => self.track_watch(l, key),
                 _ => {}
             }

@@ -67,7 +67,7 @@ impl Refusal {
             C::Permission(_) | C::Probe | C::Unknown | C::Load(_) => {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
-            C::Read | C::Pttl { .. } | C::Watch { .. } => {
+            C::Read { .. } | C::Pttl { .. } | C::Watch { .. } => {
                 !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly)
             }
             // A `leave` begins with a write that a full server accepts.

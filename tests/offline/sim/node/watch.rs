@@ -3,18 +3,19 @@
 use quorlock::internal::queue::QUEUE_SUFFIX;
 
 use super::name;
-use crate::sim::{link::Said, model::invalidation, world::World};
+use crate::sim::{link::Said, model::invalidation, wire::Command, world::World};
 
 impl World {
-    /// Records which of its tokens the client of link `l` can find in `key`.
-    pub(super) fn note_snapshot(&mut self, l: usize, key: u8) {
+    /// Records which of its tokens the client of link `l` can find in `key` by `read`.
+    pub(super) fn note_snapshot(&mut self, l: usize, key: u8, read: Command) {
         let (c, n) = (self.links[l].client, self.links[l].node);
         let holders = self.nodes[n].holders(self.now);
         for token in &mut self.oracle.tokens {
             let is_there = holders.iter().any(|it| it.key == key && it.token == token.id);
             if token.client == c && token.keys & (1 << key) != 0 {
                 token.read_absent |= u8::from(!is_there) << n;
-                token.read_present |= u8::from(is_there) << n;
+                // Only a watch that also reads the queue lifts the limit on handoffs.
+                token.read_present |= u8::from(is_there && read == Command::Watch { key }) << n;
             }
         }
     }
