@@ -197,6 +197,12 @@ pub const FEATURES: &[Feature] = &[
     FAST_HANDOFF,
     FENCED_HANDOFF,
     WATCHING,
+    Feature {
+        name: "deletion watch",
+        scope: Scope::All,
+        needs: &[P::Getrange, P::Pttl, P::Time, P::ClientCaching, P::ClientTracking],
+        without: "A job or leader notices a deleted lock only at its next extension.",
+    },
     FAST_EXTENSION,
     Feature {
         name: "faster fencing",
