@@ -192,11 +192,12 @@ impl Watching<'_> {
 
     /// Returns the watch of the held lock `id`, and makes it detect waiters.
     fn open_for_waiters(&mut self, id: LeaseId) -> Option<&mut Watched> {
+        let nodes = NodeSet::first_n(self.sessions.len());
         let watched = self.open(id)?;
         if watched.scope == Scope::Deletion {
             watched.scope = Scope::Waiters;
             // No earlier read has tracked a queue.
-            watched.watch.confine_to(NodeSet::default());
+            watched.watch.invalidate(nodes);
             (watched.resting, watched.poll_at) = Default::default();
         }
         Some(watched)
