@@ -59,6 +59,10 @@ pub struct Link {
     pub ready: bool,
     /// For each unanswered command, the time on the client's clock at which it may close the link.
     pub asked: VecDeque<u64>,
+    /// The number of commands whose replies the client has read.
+    pub answered: usize,
+    /// The tokens that the client has adopted, each with the number of commands before that.
+    pub adoptions: Vec<(usize, usize)>,
     /// Whether the client has a reason to close the link at any time.
     pub excused: bool,
     /// Tokens that the node denied while commands were queued but not written, each with the end of

@@ -160,6 +160,11 @@ fn interrupted_adoption_asks_every_node_again() {
 }
 
 #[test]
+fn reply_to_a_lost_lease_is_no_vote_on_its_adoption() {
+    hold(LOST_AND_ADOPTED);
+}
+
+#[test]
 fn try_that_leads_a_tie_pauses_the_cache() {
     hold_all(TRIES_IN_TIES.into_iter());
 }
@@ -268,3 +273,6 @@ const GRANT_AND_EXTENSION_LOST: u64 = 1_798_623_102_270_118_783;
 
 /// A schedule in which one node denies an adoption, and the connection to another closes.
 const ADOPTION_REPEATED: u64 = 15_977;
+
+/// A schedule in which a client adopts its own lost lock while an extension is unanswered.
+const LOST_AND_ADOPTED: u64 = 1_798_713_584_524_251_807;

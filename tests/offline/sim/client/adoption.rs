@@ -27,7 +27,7 @@ impl World {
         self.clients[c].engine.detach(now, hold.lease);
         self.carry(c);
         self.oracle.tokens[hold.token].orphan = true;
-        // The oracle tells owners apart by their clients, so a client that keeps the token flushes.
+        // The oracle cannot tell two leases of one client apart, so such a client flushes first.
         if to != c || self.clients[c].engine.pending_nodes(hold.lease).is_empty() {
             self.adopt(to, hold);
         }

@@ -14,6 +14,10 @@ impl World {
         token.deleted |= is_released && links.iter().flat_map(|it| it.to_come(t)).any(is_release);
         token.pass_to(c);
         token.links = self.clients[c].links;
+        for l in token.links.into_iter().flatten() {
+            let link = &mut self.links[l];
+            link.adoptions.push((t, link.answered + link.asked.len()));
+        }
     }
 
     /// Returns `true` if `command` of client `c` dates from before it passed token `t` on.
@@ -21,8 +25,12 @@ impl World {
         self.has_passed_on(c, t) && !is_release(command)
     }
 
-    /// Returns what the reply `said` to client `c` means for the current owner of its token.
-    pub(super) fn for_current_owner(&self, c: usize, said: Said) -> Said {
+    /// Returns what the latest reply on link `l` means for the current owner of its token.
+    pub(super) fn for_current_owner(&self, l: usize, said: Said) -> Said {
+        let link = &self.links[l];
+        let precedes_adoption = |t| {
+            link.adoptions.iter().any(|(adopted, before)| *adopted == t && link.answered <= *before)
+        };
         match said {
             Said::Admitted(t, _)
             | Said::Confirmed(t, ..)
@@ -33,7 +41,7 @@ impl World {
             | Said::Refused(t)
             | Said::Repaired(t)
             | Said::SetFailed(t)
-                if self.has_passed_on(c, t) =>
+                if self.has_passed_on(link.client, t) || precedes_adoption(t) =>
             {
                 Said::Courtesy
             }

@@ -142,7 +142,8 @@ impl World {
             if reply.end > end {
                 break;
             }
-            reply.said = self.for_current_owner(self.links[l].client, reply.said);
+            self.links[l].answered += usize::from(!reply.is_push);
+            reply.said = self.for_current_owner(l, reply.said);
             let link = &mut self.links[l];
             link.replies.pop_front();
             if let Said::Refused(t) | Said::SetFailed(t) | Said::Denied(t) = reply.said {
