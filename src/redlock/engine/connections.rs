@@ -456,8 +456,7 @@ impl Engine {
         };
         // No release ends the tracking of an absent key.
         if matches!(state, KeyState::Free) {
-            let deadline = now.after(self.settings.connect_timeout);
-            self.session(node).untrack(now, &key, deadline);
+            self.session(node).untrack(now, &key, now.after(holder.timeout));
         }
         let id = self.leases.latest(holder.lease).unwrap_or(holder.lease);
         if let Some(reading) = self.watching().interpret(HolderRead { lease: id, ..holder }, &state)

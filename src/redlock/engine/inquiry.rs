@@ -45,6 +45,8 @@ pub(super) struct HolderRead {
     pub(super) node: NodeId,
     /// `true` for the last key of the lock.
     pub(super) is_last: bool,
+    /// The time after which an unanswered command closes the connection.
+    pub(super) timeout: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -104,13 +106,13 @@ impl Inquiries {
         &mut self,
         now: Time,
         session: &mut Session,
-        (key, holder): (&[u8], HolderRead),
-        deadline: Time,
+        key: &[u8],
+        holder: HolderRead,
     ) -> bool {
         let (id, inquiry) = self.open.claim();
         *inquiry = Inquiry { key: key.into(), holder: Some(holder), ..Inquiry::default() };
         let read = InquiryRead { inquiry: id, round: 0, tracks: true };
-        let is_sent = session.query_state(now, key, read, deadline);
+        let is_sent = session.query_state(now, key, read, now.after(holder.timeout));
         if !is_sent {
             self.open.free(id);
         }

@@ -270,8 +270,9 @@ impl Watching<'_> {
             watch.read_sent(node);
             let mut keys = lease.keys().peekable();
             while let Some(key) = keys.next() {
-                let read = HolderRead { lease: id, node, is_last: keys.peek().is_none() };
-                if !self.inquiries.read_for_holder(now, session, (key, read), overdue) {
+                let (is_last, timeout) = (keys.peek().is_none(), overdue.since(now));
+                let read = HolderRead { lease: id, node, is_last, timeout };
+                if !self.inquiries.read_for_holder(now, session, key, read) {
                     watch.key_read(node, false, false);
                     watch.read_ended(node);
                 }
