@@ -118,6 +118,7 @@ pub enum Said {
     Refused(usize),
     SetFailed(usize),
     Extended(usize),
+    Stamped(usize),
     Denied(usize),
     Deleted(usize),
     Absent(usize),

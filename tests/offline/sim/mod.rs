@@ -165,6 +165,21 @@ fn reply_to_a_lost_lease_is_no_vote_on_its_adoption() {
 }
 
 #[test]
+fn adoption_amid_the_previous_owners_commands() {
+    hold_all(ADOPTED_IN_FLIGHT.into_iter());
+}
+
+#[test]
+fn commit_may_follow_a_denial() {
+    hold_all(DENIED_AND_STAMPED.into_iter());
+}
+
+#[test]
+fn watch_of_a_deleted_key_keeps_a_slow_connection() {
+    hold_all(UNTRACKED_SLOWLY.into_iter());
+}
+
+#[test]
 fn try_that_leads_a_tie_pauses_the_cache() {
     hold_all(TRIES_IN_TIES.into_iter());
 }
@@ -276,3 +291,17 @@ const ADOPTION_REPEATED: u64 = 15_977;
 
 /// A schedule in which a client adopts its own lost lock while an extension is unanswered.
 const LOST_AND_ADOPTED: u64 = 1_798_713_584_524_251_807;
+
+/// Schedules in which the release of one resource, or an offer, is written after the token was passed on.
+const ADOPTED_IN_FLIGHT: [u64; 4] = [
+    4_611_686_018_429_412_375,
+    13_835_058_055_283_231_076,
+    4_611_686_018_429_466_612,
+    4_611_686_018_428_423_893,
+];
+
+/// Schedules in which a node denies one extension, gets the lock late and stamps it for the next.
+const DENIED_AND_STAMPED: [u64; 2] = [1_012_313, 1_055_963];
+
+/// Schedules in which the end of a key's tracking takes longer than the connect timeout.
+const UNTRACKED_SLOWLY: [u64; 2] = [2_087_663, 1_028_319];

@@ -28,7 +28,8 @@ impl World {
         self.carry(c);
         self.oracle.tokens[hold.token].orphan = true;
         // The oracle cannot tell two leases of one client apart, so such a client flushes first.
-        if to != c || self.clients[c].engine.pending_nodes(hold.lease).is_empty() {
+        let engine = &self.clients[c].engine;
+        if to != c || engine.pending_nodes(hold.lease).is_empty() && !engine.is_sending() {
             self.adopt(to, hold);
         }
         true

@@ -90,6 +90,16 @@ impl World {
             return;
         }
         self.pass(self.plan.node_timeout.as_nanos() as u64);
+        // A link that an earlier fault has broken unnoticed would make the hung node the second.
+        if !self.clients[0]
+            .engine
+            .connections()
+            .1
+            .iter()
+            .all(|vote| matches!(vote, quorlock::Vote::Granted))
+        {
+            return;
+        }
         let (n, outage) =
             (self.rng.below(self.plan.nodes as u64) as usize, self.plan.longest_life());
         self.blocked[0][n] = [self.now + 2 * outage; 2];

@@ -165,7 +165,7 @@ impl World {
             (Script::Acquire, _) => Said::Refused(t),
             (Script::Confirm, "count") => Said::Confirmed(t, count(), sent.known),
             (Script::Extend, ":2" | "in") => Said::Extended(t),
-            (Script::Extend, "stamped") => Said::Courtesy,
+            (Script::Extend, "stamped") => Said::Stamped(t),
             (Script::Confirm | Script::Extend, _) => Said::Denied(t),
             (Script::Release, ":1") => Said::Deleted(t),
             (Script::Repair, ":4") => Said::Repaired(t),

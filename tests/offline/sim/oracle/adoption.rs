@@ -22,7 +22,9 @@ impl World {
 
     /// Returns `true` if `command` of client `c` dates from before it passed token `t` on.
     pub(super) fn is_from_previous_owner(&self, c: usize, t: usize, command: Command) -> bool {
-        self.has_passed_on(c, t) && !is_release(command)
+        let parts = self.oracle.tokens[t].parts_released;
+        let is_part = matches!(command, Command::Run { key, .. } if parts & (1 << key) != 0);
+        self.has_passed_on(c, t) && (is_part || !is_release(command))
     }
 
     /// Returns what the latest reply on link `l` means for the current owner of its token.

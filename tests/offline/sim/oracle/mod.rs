@@ -172,6 +172,8 @@ pub struct Token {
     heard_denied: u8,
     heard_deleted: u8,
     heard_absent: u8,
+    /// The nodes that have reported a stamp since the last extension was written to them.
+    heard_stamped: u8,
     /// The nodes whose grant the client may have rejected, because it took them for replicas.
     discarded: u8,
     /// Whether a quorum had denied the lock before a repair. A loss is permanent.
@@ -209,7 +211,8 @@ impl Token {
     pub fn pass_to(&mut self, client: usize) {
         let Self { id, orphan, deleted, written, granted, late, let_go, kept, .. } = *self;
         let adopted = Self { client, adopted: true, ..Self::default() };
-        let adopted = Self { admitted: self.admitted, ..adopted };
+        let adopted =
+            Self { admitted: self.admitted, parts_released: self.parts_released, ..adopted };
         *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
     }
 

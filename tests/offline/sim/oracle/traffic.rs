@@ -73,7 +73,10 @@ impl World {
             Command::Run { script: Script::Extend, by_source, .. } => {
                 let queued = &self.links[l].queued_before_denial;
                 let was_queued = queued.iter().any(|(of, until)| *of == t && end <= *until);
-                self.check_extension(l, t, by_source || was_queued);
+                // A stamp shows that the node has got the lock since any earlier denial.
+                let is_commit = token.heard_stamped & bit != 0;
+                token.heard_stamped &= !bit;
+                self.check_extension(l, t, by_source || was_queued || is_commit);
             }
             // This releases one resource of a multi-resource lock, and the rest stays held.
             Command::Run { key, .. } if token.parts_released & (1 << key) != 0 => {}
@@ -190,6 +193,7 @@ impl World {
                     let is_adoption = tokens[t].adopted && tokens[t].holders == 0;
                     tokens[t].heard_granted |= if is_adoption { bit } else { 0 };
                 }
+                Said::Stamped(t) => tokens[t].heard_stamped |= bit,
                 Said::Refused(t) => tokens[t].heard_refused |= bit,
                 Said::SetFailed(t) => tokens[t].heard_failed |= bit,
                 Said::Denied(t) => {
