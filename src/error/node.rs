@@ -42,8 +42,8 @@ pub enum NodeError {
     /// For a semaphore permit, this error can also mean that too many other clients hold or want a
     /// permit, according to the nodes.
     Joining,
-    /// The node cannot count towards the quorum of this operation, because it did not grant the lock
-    /// in time.
+    /// The node cannot count towards the quorum of this operation, because it did not grant the
+    /// lock in time.
     LeftOut,
     /// The node is quarantined, because its server restarted and may have lost its locks.
     ///

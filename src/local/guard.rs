@@ -78,8 +78,8 @@ impl LocalGuard {
     /// Resets the lock to expire `ttl` from now, and returns the new validity.
     ///
     /// The TTL replaces the remaining time, so a short `ttl` can shorten the lock. That takes a
-    /// second round trip, with its own node timeout. A slow minority of the nodes follows during the
-    /// locker's next call, such as [`flush`](crate::LocalLocker::flush).
+    /// second round trip, with its own node timeout. A slow minority of the nodes follows during
+    /// the locker's next call, such as [`flush`](crate::LocalLocker::flush).
     ///
     /// An extension does not revive a lock, because another client may have held it in the
     /// meantime. Only nodes that still hold the lock count towards the quorum, and nothing is sent

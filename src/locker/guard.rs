@@ -84,8 +84,8 @@ impl LockGuard {
     /// Makes the [lost signal](Self::lost_signal) report deleted keys without waiting for an
     /// extension.
     ///
-    /// After a flush, an eviction or a forced release, a waiter gets the lock at once. A holder that
-    /// watches is notified at the same time, if a quorum of nodes can
+    /// After a flush, an eviction or a forced release, a waiter gets the lock at once. A holder
+    /// that watches is notified at the same time, if a quorum of nodes can
     /// [notify](crate::Builder::tracking). The two can still overlap briefly.
     ///
     /// The guard sends each such node two commands per resource after each change of the lock, such

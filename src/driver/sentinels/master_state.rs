@@ -160,7 +160,8 @@ impl MasterPublisher {
         }
     }
 
-    /// Returns `false` if every [`MasterState`] has been dropped and the monitor thread should exit.
+    /// Returns `false` if every [`MasterState`] has been dropped and the monitor thread should
+    /// exit.
     pub(super) fn has_readers(&self) -> bool {
         self.0.strong_count() > 0
     }

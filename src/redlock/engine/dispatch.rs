@@ -350,7 +350,8 @@ impl Engine {
     /// once.
     ///
     /// An extension is sent again. An acquire may already have run, so its request makes another
-    /// attempt with a new token if this one finds no quorum. An adoption is repeated in that case too.
+    /// attempt with a new token if this one finds no quorum. An adoption is repeated in that case
+    /// too.
     pub(super) fn command_interrupted(
         &mut self,
         now: Time,

@@ -3,8 +3,8 @@
 //! A release is *confirmed* once the nodes that have not acknowledged it are too few to keep the
 //! resource from the next holder, or once its keys have expired. The wait then goes on for the other
 //! nodes, because a server may discard commands that it has not read when the connection closes. It
-//! does so only while they show signs of life. A flush waits in the same way for the nodes that have
-//! yet to shorten a held lock, which they cannot do once the lock is passed on.
+//! does so only while they show signs of life. A flush waits in the same way for the nodes that
+//! have yet to shorten a held lock, which they cannot do once the lock is passed on.
 
 use std::time::Duration;
 

@@ -203,7 +203,8 @@ impl Watching<'_> {
         Some(watched)
     }
 
-    /// Returns the watch of the held lock `id`. If there is none, creates one that detects deletion.
+    /// Returns the watch of the held lock `id`. If there is none, creates one that detects
+    /// deletion.
     pub(super) fn open(&mut self, id: LeaseId) -> Option<&mut Watched> {
         let lease = self.leases.get(id).filter(|lease| lease.phase().is_held())?;
         let Watches { by_slot, by_name, .. } = &mut *self.watches;

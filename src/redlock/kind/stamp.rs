@@ -7,8 +7,8 @@
 //! 2. The client sends a *commit* if it reads the reply before it has released the lock or passed
 //!    it on. The commit lowers the expiry if the stamp is still there.
 //!
-//! Any later extension, adoption or minimum hold runs after the prepare and removes the stamp, so it
-//! either follows the commit or makes it void. Each sending of a prepare has a new stamp, so a
+//! Any later extension, adoption or minimum hold runs after the prepare and removes the stamp, so
+//! it either follows the commit or makes it void. Each sending of a prepare has a new stamp, so a
 //! delayed prepare cannot revive a commit. The rule needs no clock.
 
 /// The effect of an extension on a lock that already lasts longer than the extension's TTL.

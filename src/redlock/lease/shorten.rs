@@ -46,8 +46,8 @@ impl Lease {
         ExtendStep::Prepare(random.id())
     }
 
-    /// Returns the step that follows a node's report of `stamp`. If it is too late for a commit, that
-    /// step only removes the stamp.
+    /// Returns the step that follows a node's report of `stamp`. If it is too late for a commit,
+    /// that step only removes the stamp.
     pub fn second_step(&self, stamp: u64) -> ExtendStep {
         if self.may_shorten() { ExtendStep::Commit(stamp) } else { ExtendStep::Raise }
     }

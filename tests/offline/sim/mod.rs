@@ -292,7 +292,8 @@ const ADOPTION_REPEATED: u64 = 15_977;
 /// A schedule in which a client adopts its own lost lock while an extension is unanswered.
 const LOST_AND_ADOPTED: u64 = 1_798_713_584_524_251_807;
 
-/// Schedules in which the release of one resource, or an offer, is written after the token was passed on.
+/// Schedules in which the release of one resource, or an offer, is written after the token was
+/// passed on.
 const ADOPTED_IN_FLIGHT: [u64; 4] = [
     4_611_686_018_429_412_375,
     13_835_058_055_283_231_076,

@@ -325,9 +325,9 @@ impl Child {
 /// Returns the test for descendants of `command` that receive no signals: daemons, and the watchdog
 /// of a nested run.
 ///
-/// A process that has left quorlock's Unix session (`setsid`) is a daemon, unless the command itself
-/// started its session or the session has a terminal. `sudo` and `script` create sessions with a
-/// terminal to run part of the job.
+/// A process that has left quorlock's Unix session (`setsid`) is a daemon, unless the command
+/// itself started its session or the session has a terminal. `sudo` and `script` create sessions
+/// with a terminal to run part of the job.
 pub(super) fn exemption(command: Option<i32>) -> impl Fn(&Process) -> bool {
     // A session's ID is the PID of the process that started it, even after that has exited.
     let sessions = [processes::find(getpid()).map(|process| process.session), command];

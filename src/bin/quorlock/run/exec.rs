@@ -28,8 +28,8 @@ pub(super) const SELF_EXE: &str = "/proc/self/exe";
 pub(crate) const SUBCOMMAND: &str = "__exec";
 
 /// Returns a `Command` that runs `command` so that it is killed if this process dies: by the
-/// watchdog that knows `mark`, or else by the kernel. The kernel would orphan the descendants before
-/// the watchdog could find them. Without `/proc/self/exe`, `command` is run directly.
+/// watchdog that knows `mark`, or else by the kernel. The kernel would orphan the descendants
+/// before the watchdog could find them. Without `/proc/self/exe`, `command` is run directly.
 pub(super) fn bound_to_parent(command: &[OsString], mark: Option<Mark>) -> Command {
     if !Path::new(SELF_EXE).exists() {
         return plain(command);
@@ -82,7 +82,8 @@ fn plain(command: &[OsString]) -> Command {
     plain
 }
 
-/// Makes the kernel kill this process when its parent exits. A set-user-ID program loses that setting.
+/// Makes the kernel kill this process when its parent exits. A set-user-ID program loses that
+/// setting.
 #[cfg(target_os = "linux")]
 fn die_with_parent() -> io::Result<()> {
     Ok(rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?)

@@ -1,8 +1,8 @@
 //! The mark by which the processes of a job can be found on Linux after quorlock has died.
 //!
 //! The process tree no longer leads to its orphans, and they share their group with quorlock's
-//! caller. The mark is the soft `RLIMIT_LOCKS`, which Linux has ignored since 2.4.25. Every descendant
-//! inherits it, whereas many programs drop environment variables and file descriptors.
+//! caller. The mark is the soft `RLIMIT_LOCKS`, which Linux has ignored since 2.4.25. Every
+//! descendant inherits it, whereas many programs drop environment variables and file descriptors.
 
 use std::fs;
 

@@ -9,7 +9,8 @@ impl World {
     pub fn record_adoption(&mut self, t: usize, c: usize) {
         let links = &self.links[..self.links_used];
         let token = &mut self.oracle.tokens[t];
-        // A caller that adopts a released token has no guarantee, because the release can still run.
+        // A caller that adopts a released token has no guarantee, because the release can still
+        // run.
         let is_released = token.release_written != 0;
         token.deleted |= is_released && links.iter().flat_map(|it| it.to_come(t)).any(is_release);
         token.pass_to(c);
