@@ -162,6 +162,7 @@ fn reference(kind: LockKind, verb: Verb, reply: ReplyKind<'_>) -> Option<Parsed>
     use Verb::{Acquire, Adopt, Extend, Release, Repair};
     let is_set = verb == Acquire && matches!(kind, LockKind::Exclusive | LockKind::AnySlot);
     let is_permit = kind == LockKind::Permit;
+    let extends = matches!(verb, Adopt | Extend) || is_permit && verb == Verb::Confirm;
     match (verb, reply) {
         (_, ReplyKind::Error(_) | ReplyKind::BulkError(_)) => Some(Parsed::Error),
         (_, ReplyKind::Simple(b"OK")) if is_set => Some(Parsed::Granted),
@@ -173,7 +174,7 @@ fn reference(kind: LockKind, verb: Verb, reply: ReplyKind<'_>) -> Option<Parsed>
             Some(Parsed::Refused)
         }
         (Release | Repair, _) => None,
-        (Adopt | Extend, ReplyKind::Bulk(text)) if text.starts_with(b"stamped ") => {
+        (_, ReplyKind::Bulk(text)) if extends && text.starts_with(b"stamped ") => {
             number(&text[8..]).map(Parsed::Stamped)
         }
         (_, ReplyKind::Bulk(text)) if !is_set => reference_text(kind, verb, text),

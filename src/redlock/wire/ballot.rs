@@ -142,7 +142,9 @@ fn parse_words(kind: Lock, verb: Verb, text: &[u8]) -> Option<Ballot> {
         (Verb::Acquire | Verb::AcquireFenced, b"taken") | (Verb::Confirm, b"gone") => {
             words.refused(kind)?
         }
-        (Verb::Adopt | Verb::Extend, b"stamped") => Ballot::Stamped(words.number()?),
+        (_, b"stamped") if Script::of(kind, verb) == Script::of(kind, Verb::Extend) => {
+            Ballot::Stamped(words.number()?)
+        }
         (Verb::Adopt | Verb::Extend, b"gone") if kind == Lock::Permit => words.refused(kind)?,
         (Verb::Acquire | Verb::AcquireFenced, b"set") | (Verb::Confirm, b"count")
             if kind != Lock::Permit =>
