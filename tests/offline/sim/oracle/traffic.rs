@@ -48,28 +48,7 @@ impl World {
                     self.violated(Check::Count, what);
                 }
             }
-            Command::Run { script: Script::Repair, .. } => {
-                let is_released = token.release_written & bit != 0;
-                // A client may discount a wait queue's grant, for example if it names an old round.
-                let is_there = token.heard_granted
-                    & !(token.heard_denied | token.read_absent)
-                    & !(token.admitted | token.discarded)
-                    & bit
-                    != 0;
-                let may_come = |link: &Link| {
-                    (link.client, link.node) == (c, n)
-                        && link.client_open
-                        && link.to_come(t).any(|command| command.sets())
-                };
-                if is_released || is_there {
-                    let what = format!("c{c} puts t{t} back, released: {is_released}");
-                    self.violated(Check::Extension, what);
-                } else if self.links[..self.links_used].iter().any(may_come) {
-                    let what =
-                        format!("c{c} puts t{t} back on n{n}, where it may yet come by itself");
-                    self.violated(Check::Extension, what);
-                }
-            }
+            Command::Run { script: Script::Repair, .. } => self.check_repair(c, n, t),
             Command::Run { script: Script::Extend, by_source, .. } => {
                 let queued = &self.links[l].queued_before_denial;
                 let was_queued = queued.iter().any(|(of, until)| *of == t && end <= *until);
@@ -104,6 +83,29 @@ impl World {
             self.violated(Check::Token, format!("c{c} uses t{t} a second time"));
         } else {
             token.written |= bit;
+        }
+    }
+
+    fn check_repair(&mut self, c: usize, n: usize, t: usize) {
+        let (token, bit) = (&self.oracle.tokens[t], 1 << n);
+        let is_released = token.release_written & bit != 0;
+        // A client may discount a wait queue's grant, for example if it names an old round.
+        let is_there = token.heard_granted
+            & !(token.heard_denied | token.read_absent)
+            & !(token.admitted | token.discarded)
+            & bit
+            != 0;
+        let may_come = |link: &Link| {
+            (link.client, link.node) == (c, n)
+                && link.client_open
+                && link.to_come(t).any(|command| command.sets())
+        };
+        if is_released || is_there {
+            let what = format!("c{c} puts t{t} back, released: {is_released}");
+            self.violated(Check::Extension, what);
+        } else if self.links[..self.links_used].iter().any(may_come) {
+            let what = format!("c{c} puts t{t} back on n{n}, where it may yet come by itself");
+            self.violated(Check::Extension, what);
         }
     }
 
