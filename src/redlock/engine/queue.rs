@@ -126,14 +126,6 @@ impl Engine {
         }
     }
 
-    /// Leaves the entries and the offer of request `id` to the next local waiter, if that can use them.
-    pub(super) fn bequeath_place(&mut self, now: Time, id: RequestId) -> Option<()> {
-        let heir = self.waiting().bequeath_entries(now, id)?;
-        let offer = self.requests.get_mut(id)?.replace_offer(None)?;
-        self.requests.get_mut(heir)?.replace_offer(Some(offer));
-        self.leases.get_mut(offer).map(|lease| lease.pass_offer(heir))
-    }
-
     /// Withdraws every open offer that was sent to `node`, whose connection has closed. A command
     /// that was lost with the connection may still store the offer, and a grant may have been lost.
     pub(super) fn withdraw_offers_on(&mut self, now: Time, node: NodeId) {

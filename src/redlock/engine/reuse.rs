@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use super::{Engine, Event, cache::IdleLeases, release::count_release};
 use crate::{
     redlock::{
+        connection::session::Session,
         lease::{Lease, Reuse, ReuseFacts},
         request::Spec,
         util::{LeaseId, NodeId, NodeSet, RequestId},
@@ -82,6 +83,7 @@ impl Engine {
             next: next.and_then(|next| self.requests.get(next)),
             usable: self.nodes().filter(is_usable).collect(),
             notifying: self.nodes().filter(|node| session(node).can_report_waiters()).collect(),
+            distance: self.sessions.iter().map(Session::distance).max().unwrap_or_default(),
             watch: watched.map(|it| it.watch),
             absent: self.watches.absent(id),
             idle_until: watched.filter(|_| lease.is_idle()).map(|it| it.idle_until),
@@ -180,8 +182,6 @@ impl Engine {
         request.aim_at(lease.key());
         if let Some(lease) = request.take_lease() {
             self.abandon_attempt(now, lease);
-        } else if !request.kind().is_exclusive() {
-            self.bequeath_place(now, successor);
         }
         self.grant(now, id, successor, attempt, false);
         self.settle(now, id);

@@ -139,16 +139,10 @@ impl Entry {
     pub(crate) fn admit(&mut self) -> Option<RequestId> {
         let (&position, &(id, company)) = self.behind.first_key_value()?;
         (self.precedes_head(position) || self.has_room_for(company)).then(|| {
-            self.activate_next();
+            self.behind.pop_first();
+            self.activate(id, position, company);
             id
         })
-    }
-
-    /// Activates the first request that is not active, whether or not there is room.
-    pub(crate) fn activate_next(&mut self) {
-        if let Some((position, (id, company))) = self.behind.pop_first() {
-            self.activate(id, position, company);
-        }
     }
 
     /// Records that an attempt of an active request has failed.

@@ -38,11 +38,6 @@ impl Lease {
         self.offered = Some(Box::new(Offered { ticket, offering, acknowledged }));
     }
 
-    /// Makes the open offer that of `request`, which has inherited its place in the queues.
-    pub fn pass_offer(&mut self, request: RequestId) {
-        self.phase = Phase::Offered { request };
-    }
-
     /// Returns `true` if the token was offered to the wait queue, in whatever phase the lease is
     /// now.
     pub fn is_offer(&self) -> bool {

@@ -42,6 +42,8 @@ pub(crate) struct ReuseFacts<'a> {
     pub(crate) usable: NodeSet,
     /// The nodes that can report a waiter to a watch.
     pub(crate) notifying: NodeSet,
+    /// The shortest recent round trip to the farthest node.
+    pub(crate) distance: Duration,
     pub(crate) watch: Option<Watch>,
     /// The nodes on which the watch has not found the lock.
     pub(crate) absent: NodeSet,
@@ -177,8 +179,11 @@ impl Lease {
             self.is_cached() || watch.is_confirmed(facts.quorum) && facts.now < self.local_until()
         };
         let is_exempt = facts.watch.is_some_and(lifts_limit) && self.is_unwanted(facts);
-        let limit = (!is_exempt).then_some(facts.settings.max_handoffs);
-        self.hold.streak.may_continue(facts.now, self.ttl, limit)
+        // A stall can inflate the first measure, and a distant minority the second.
+        let round_trip = self.round_trip().min(facts.distance);
+        let (streak, limit) = (self.hold.streak, facts.settings.max_handoffs);
+        facts.now <= streak.latest_end(self.ttl)
+            && (is_exempt || streak.is_within_limit(facts.now, limit, round_trip))
     }
 
     /// Returns `true` if no other client is known to want the lock, and a watch would reveal one.

@@ -21,10 +21,10 @@ impl HandoffStreak {
         Self { began: now, handoffs: 0 }
     }
 
-    /// Returns `true` if the lock may be handed off once more. A streak ends after `limit` handoffs
-    /// or one `ttl`. The limit is `None` while it is lifted.
-    pub fn may_continue(self, now: Time, ttl: Ttl, limit: Option<u32>) -> bool {
-        limit.is_none_or(|limit| self.handoffs < limit) && now <= self.latest_end(ttl)
+    /// Returns `true` if the lock may pass another process's waiter once more. That ends after
+    /// `limit` handoffs, or when the wait far outweighs the `round_trip` that a handoff saves.
+    pub fn is_within_limit(self, now: Time, limit: u32, round_trip: Duration) -> bool {
+        self.handoffs < limit && self.age(now) <= (round_trip * ROUND_TRIPS).max(DURATION_MIN)
     }
 
     /// Returns the time at which the streak ends even if its limit is lifted.
@@ -47,22 +47,8 @@ impl HandoffStreak {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::Drift;
+/// The duration of a streak, in round trips.
+const ROUND_TRIPS: u32 = 50;
 
-    #[test]
-    fn streak_ends_after_the_handoff_limit_or_one_ttl() {
-        let ttl = Ttl::parse(Duration::from_secs(10), Drift::default()).unwrap();
-        for (millis, holders) in [(0, 8), (1_000, 8), (3_000, 4), (11_000, 1)] {
-            let mut now = Time::from_nanos(7);
-            let first = HandoffStreak::new(now);
-            let next = |streak: &HandoffStreak| {
-                now = now.after(Duration::from_millis(millis));
-                streak.may_continue(now, ttl, Some(7)).then(|| streak.next())
-            };
-            assert_eq!(std::iter::successors(Some(first), next).count(), holders, "{millis} ms");
-        }
-    }
-}
+/// The duration of a streak on nearby nodes.
+const DURATION_MIN: Duration = Duration::from_millis(100);

@@ -69,10 +69,6 @@ impl View {
         }
     }
 
-    pub(super) fn awaits_reply(&self) -> bool {
-        self.status == Status::Asked || self.tracking == Tracking::Requested
-    }
-
     /// Records that the key has changed, which also ends its tracking.
     pub(super) fn invalidate(&mut self, now: Time) {
         if self.tracking == Tracking::On {

@@ -145,6 +145,32 @@ fn lock_is_released_after_seven_handoffs_or_one_ttl() {
 }
 
 #[test]
+fn streak_ends_after_50_round_trips_but_no_sooner_than_100_ms() {
+    for (kind, max_holders) in [(LockKind::Exclusive, 0), (LockKind::Permit, 1)] {
+        for (round_trip, hold, handoffs) in [(0, 30, 3), (0, 101, 0), (10, 110, 4)] {
+            let (mut world, spec) = (world(), Spec { kind, max_holders, ..kept("r", None) });
+            let acquire = |world: &mut World, spec| {
+                world.acquire(spec);
+                world.pass(ms(round_trip));
+                world.settle();
+                world.granted()
+            };
+            // The estimate of the nodes' distance rises only with time.
+            world.live(secs(20));
+            ["a", "b"].into_iter().for_each(|name| drop(acquire(&mut world, watched(name))));
+            let mut grant = acquire(&mut world, spec);
+            (0..9).for_each(|_| wait(&mut world, spec));
+            for turn in 0..=handoffs {
+                world.live(ms(hold));
+                is_silent(&mut world, grant.lease);
+                let previous = std::mem::replace(&mut grant, world.granted());
+                assert_eq!(grant.token == previous.token, turn < handoffs, "{kind:?}, {hold} ms");
+            }
+        }
+    }
+}
+
+#[test]
 fn older_waiter_in_another_process_gets_the_lock_after_each_streak() {
     let mut world = world();
     let mut grant = world.acquired_by(watched("r"));

@@ -7,7 +7,7 @@ use test_support::{block_on, secs};
 
 use crate::queue::{
     client::{Kind, connect, request},
-    nodes::{LIMIT, Nodes, RESOURCE, SLOTS},
+    nodes::{LIMIT, Nodes, RESOURCE, SLOTS, wait_until},
 };
 
 on_nodes!(local_crowd_has_one_waiter_at_the_nodes: single);
@@ -27,6 +27,33 @@ fn local_crowd_has_one_waiter_at_the_nodes(nodes: &Nodes) {
         }
         assert_eq!(locker.stats().unwrap().handed_over, 20, "{kind:?}");
         drop(held);
+        nodes.assert_keys(&[]);
+    }
+}
+
+on_nodes!(other_locker_waits_for_at_most_one_streak: single);
+fn other_locker_waits_for_at_most_one_streak(nodes: &Nodes) {
+    for kind in [Kind::Permit(1), Kind::Slot(1)] {
+        let [busy, other] = [(); 2].map(|()| connect(nodes.builder()));
+        let mut guard = request(&busy, kind).acquire().unwrap();
+        let earlier = request(&busy, kind).acquire_async();
+        nodes.wait_for_queue_len(1);
+        let waiter = request(&other, kind).acquire_async();
+        nodes.wait_for_queue_len(2);
+        let later: Vec<_> = (0..30).map(|_| request(&busy, kind).acquire_async()).collect();
+        let grants = || [&busy, &other].map(|locker| locker.stats().unwrap().acquired);
+        for next in [earlier].into_iter().chain(later) {
+            let before = grants();
+            guard.release().unwrap();
+            wait_until("the next grant", || grants() != before);
+            if grants()[1] == 1 {
+                break;
+            }
+            guard = block_on(next).unwrap();
+        }
+        // At worst, the earlier request gets its turn from the nodes and starts a streak.
+        assert!(grants()[0] <= 9, "{kind:?}: {:?}", grants());
+        drop(block_on(waiter).unwrap());
         nodes.assert_keys(&[]);
     }
 }

@@ -154,19 +154,6 @@ impl Session {
         follow_ups.any(|(_, it)| matches!(it, FollowUp::Leave(other) if *other == ticket))
     }
 
-    /// Makes the replies to the unanswered queries of request `from` go to request `to`.
-    pub fn redirect_queries(&mut self, from: RequestId, to: RequestId) {
-        let calls = self.current.queue.pending.iter_mut().filter_map(|it| match &mut it.caller {
-            Caller::Waiter(query) => Some(query),
-            Caller::None | Caller::Lease(_) => None,
-        });
-        let reads = self.connection.pending_mut().filter_map(|it| match &mut it.purpose {
-            Purpose::Ttl(query) => Some(query),
-            _ => None,
-        });
-        calls.chain(reads).filter(|query| query.request == from).for_each(|it| it.request = to);
-    }
-
     /// Sends `call`, unless the node cannot have a queue for its key. Returns `true` if it was sent.
     pub fn call_queue(
         &mut self,
