@@ -1,9 +1,14 @@
 -- Releases a reader's or a permit's entry, or the exclusive lock of a writer whose downgrade has not run.
 --
 -- KEYS: the lock.
--- ARGV and the reply are those of release.lua.
+-- ARGV: token          or its first digits followed by dots, to release every reader that matches
+--   and optionally:
+--       hold           the rest of the minimum hold time in milliseconds, or 0
+--       "copy" source  the token of the entry that a reader shares. If the reader has no entry of its own, the
+--                      reply tells whether that one is listed, and a hold is stored in a copy of it.
+-- The reply is that of release.lua.
 -- luacheck: read globals add now overwrite read remove_stamp update_key write
-local token, hold = ARGV[1], ARGV[2]
+local token, hold, source = ARGV[1], ARGV[2] ~= '0' and ARGV[2], ARGV[4]
 local value = redis.call('GET', KEYS[1])
 if not value then
   return 0
@@ -14,29 +19,46 @@ local first = string.match(value, '^%l+:1\n%l %d+ %d+ (%x+)') or string.sub(valu
 if first == token and not hold and not string.find(value, '\n', 11, true) then
   return redis.call('DEL', KEYS[1])
 end
-local at = string.find(value, token, 1, true)
-if not at then
+local at, is_pattern = string.find(value, token, 1, true), string.sub(token, -1) == '.'
+if not (at or source or is_pattern) then
   return -1
 end
 -- include parts/list
 
+if is_pattern then
+  local others, count = string.gsub(value, '\nr %d+ %d+ ' .. token .. '[^\n]*', '')
+  if count == 0 then
+    return -1
+  end
+  write(string.match(value, '^[^\n]*'), read(others), overwrite)
+  return 1
+end
+
 -- Parsing a long list is slow. If the next entry ends no sooner, the key's TTL stays and the line is cut out.
 local BEFORE_TOKEN = 31 -- The length of "\nr END SINCE ".
-local line, stop = at - BEFORE_TOKEN, string.find(value, '\n', at, true)
-local ends, start = string.match(value, '^\n%l (%d+) %d+ ()', line)
-local next_ends = stop and string.match(value, '^[pr] (%d+) %d+ %x', stop + 1)
-local is_outlasted = start == at and next_ends and now <= tonumber(ends) and tonumber(ends) <= tonumber(next_ends)
-if is_outlasted and not hold and not string.find(value, token, at + 40, true) then
-  local key_ttl = redis.call('PTTL', KEYS[1])
-  if key_ttl > 0 then
-    overwrite(string.sub(value, 1, line - 1) .. string.sub(value, stop), key_ttl)
-    return 1
+if at then
+  local line, stop = at - BEFORE_TOKEN, string.find(value, '\n', at, true)
+  local ends, start = string.match(value, '^\n%l (%d+) %d+ ()', line)
+  local next_ends = stop and string.match(value, '^[pr] (%d+) %d+ %x', stop + 1)
+  local is_outlasted = start == at and next_ends and now <= tonumber(ends) and tonumber(ends) <= tonumber(next_ends)
+  if is_outlasted and not hold and not string.find(value, token, at + 40, true) then
+    local key_ttl = redis.call('PTTL', KEYS[1])
+    if key_ttl > 0 then
+      overwrite(string.sub(value, 1, line - 1) .. string.sub(value, stop), key_ttl)
+      return 1
+    end
   end
 end
 
 local list, is_writer = read(value, token), at == 1
 if not is_writer and not list.own then
-  return -1
+  local shared = source and read(value, source).own
+  if not shared or shared.kind ~= 'r' then
+    return -1
+  elseif not hold then
+    return 1
+  end
+  list.own = {kind = 'r', rest = (string.gsub(shared.rest, source, token, 1))}
 end
 if hold then
   -- include parts/stamp

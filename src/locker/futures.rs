@@ -210,7 +210,12 @@ impl Extend {
     /// Ends the telemetry span and returns the lock's new validity. A `result` of `None` means that
     /// the locker is closed.
     fn finish(&mut self, result: Option<Extended>) -> Result<Duration, ExtendError> {
-        let result = result.unwrap_or(Err(ExtendError::Closed));
+        let result = match result.unwrap_or(Err(ExtendError::Closed)) {
+            Err(ExtendError::Expired) => {
+                Err(self.held.take_denial().unwrap_or(ExtendError::Expired))
+            }
+            result => result,
+        };
         let reason = || self.held.reason().unwrap_or(LostReason::Expired);
         let result = delivery::extension_result(result, self.held.validity(), reason);
         self.step.end(&result);

@@ -255,8 +255,6 @@ impl LockGuard {
     /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
     /// another client can retry a failed job.
     ///
-    /// This method blocks only when [`token`](Self::token) does.
-    ///
     /// # Errors
     ///
     /// Returns [`InvalidRequest::AtLeast`] if `hold` exceeds 31 days.
@@ -279,10 +277,6 @@ impl LockGuard {
     #[doc(alias("min_hold", "lock_at_least_for"))]
     pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
         self.state.min_hold = self.handle.config().parse_at_least(hold)?;
-        // The hold is stored in the reader's own entry, so that it outlasts this process.
-        if self.state.kind == LockKind::Shared && !hold.is_zero() {
-            self.reveal_token();
-        }
         Ok(())
     }
 
@@ -295,8 +289,7 @@ impl LockGuard {
     /// If another request on the same locker is waiting, the lock may be
     /// [handed](crate::Builder::hand_overs) to it directly.
     /// This method then returns `Ok` immediately, as it does if the lock stays in the
-    /// [lease cache](crate::Builder::lease_cache), or if other readers still
-    /// [share its entry](crate::manual::lock_types#many-readers).
+    /// [lease cache](crate::Builder::lease_cache).
     ///
     /// # Errors
     ///
@@ -333,14 +326,19 @@ impl LockGuard {
     /// [`adopt`](crate::LockRequest::adopt). This locker stops keeping the lock alive, so the lock
     /// expires with its TTL unless it is adopted.
     ///
-    /// This method blocks only when [`token`](Self::token) does.
-    ///
     /// The token can be adopted at once, because no command in flight can shorten the new holder's
     /// lock. A slow node can still grant the lock. [`Locker::flush`](crate::Locker::flush) waits
     /// for that, and so does dropping the last reference to the locker.
     ///
     /// If you have just shortened the lock, call `flush` first. A slow minority of the nodes
     /// otherwise keeps the longer TTL.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks only for a reader that [shares an entry](crate::manual::lock_types#many-readers),
+    /// which needs one round trip to get an entry that outlasts this process. It gives up on silent
+    /// nodes after about a second or the node timeout, whichever is longer, and does not wait
+    /// inside a waker or a tracing subscriber. The locker then writes the entry in the background.
     ///
     /// # Examples
     ///
@@ -364,7 +362,11 @@ impl LockGuard {
     /// ```
     #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
-        self.reveal_token();
+        if self.state.is_member && !callbacks::is_running() {
+            self.separate();
+        } else {
+            self.reveal_token();
+        }
         self.state.released = true;
         self.held.end(LostReason::Released);
         self.handle.send(Message::Detach { lease: self.state.lease });
@@ -395,13 +397,9 @@ impl LockGuard {
     /// and the next request needs a round trip. The guard's `Debug` output identifies the lock in a
     /// log without that cost.
     ///
-    /// # Blocking
-    ///
-    /// For a reader that [shares an entry](crate::manual::lock_types#many-readers), the first call
-    /// blocks for one round trip, in which the token gets its own entry. It gives up on silent nodes
-    /// after about a second or the node timeout, whichever is longer, and does not wait inside a
-    /// waker or a tracing subscriber. The locker then writes the entry in the background, and the
-    /// token can be adopted only after that.
+    /// A reader that [shares an entry](crate::manual::lock_types#many-readers) gets its own in the
+    /// background. The token can be used at once, because an adoption or release waits briefly for
+    /// that entry.
     pub fn token(&self) -> &Token {
         self.reveal_token();
         &self.state.token
@@ -588,14 +586,17 @@ impl LockGuard {
         signal.reason().map_or(Ok(output), Err)
     }
 
-    /// Makes the token safe to use elsewhere.
+    /// Makes the token safe to use elsewhere, without waiting for the nodes.
     fn reveal_token(&self) {
         if self.state.kind == LockKind::Shared && !self.held.is_token_known() {
-            match self.state.is_member {
-                true => self.separate(),
-                false => {
-                    self.handle.send(Message::RevealToken { lease: self.state.lease, answer: None })
-                }
+            let lease = self.state.lease;
+            if self.state.is_member {
+                self.handle.flush_at_exit();
+                let (promise, completion) = Promise::new();
+                let message = Message::RevealToken { lease, answer: Some(promise) };
+                self.handle.request(message, &completion, CallerKind::Task);
+            } else {
+                self.handle.send(Message::RevealToken { lease, answer: None });
             }
         }
         self.held.set_token_known();
@@ -605,10 +606,6 @@ impl LockGuard {
     /// trying.
     fn separate(&self) {
         let message = |it| Message::RevealToken { lease: self.state.lease, answer: Some(it) };
-        if callbacks::is_running() {
-            let (promise, completion) = Promise::new();
-            return self.handle.request(message(promise), &completion, CallerKind::Task);
-        }
         let until = clock::now().after(RECONNECT_TIME);
         while matches!(self.handle.call(message), Some(Err(ExtendError::NoQuorum { .. })))
             && clock::now() < until

@@ -172,6 +172,10 @@ impl LockRequest<'_, Locker> {
     ///
     /// Blocks like [`try_acquire`](Self::try_acquire), normally for one or two round trips to the
     /// fastest quorum.
+    ///
+    /// If the nodes lack the token of a reader that has
+    /// [shared an entry](crate::manual::lock_types#many-readers), they are asked again for a third
+    /// of a second.
     #[doc(alias("from_token", "attach"))]
     pub fn adopt(self, token: &Token) -> Result<LockGuard, AcquireError> {
         self.begin_adoption(token, CallerKind::Blocking).wait()
@@ -206,6 +210,10 @@ impl LockRequest<'_, Locker> {
     /// Blocks for one round trip to the fastest quorum, at most for the node timeout. If the nodes
     /// have a backlog of unanswered commands, the release is first queued until that backlog
     /// shrinks.
+    ///
+    /// If the nodes lack the token of a reader that has
+    /// [shared an entry](crate::manual::lock_types#many-readers), they are asked again for a third
+    /// of a second.
     ///
     /// # Examples
     ///

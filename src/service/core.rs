@@ -474,6 +474,11 @@ impl Core {
                 Event::Extended { lease, is_requested, result } => {
                     self.extended(lease, is_requested, result);
                 }
+                Event::Denied { lease, attempt } => {
+                    if let Some(holder) = self.holder(lease) {
+                        holder.held.set_denial(attempt);
+                    }
+                }
                 Event::Lost { lease, reason } => self.end(lease, reason),
                 Event::Wanted { lease } => {
                     if let Some(holder) = self.holder(lease) {

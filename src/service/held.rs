@@ -58,6 +58,9 @@ pub(crate) struct Extensions {
     /// The nodes' votes on the latest extension, if it failed. An extension that was never sent
     /// leaves this field unchanged.
     pub(crate) failed: Option<Box<Attempt>>,
+    /// The votes that showed the loss of a shared entry, if no extension of this reader has
+    /// reported them, and when its validity would have ended.
+    denial: Option<(Box<Attempt>, Time)>,
 }
 
 /// The part of [`Held`] that changes while the lock is held.
@@ -181,11 +184,27 @@ impl Held {
         let mut state = self.lock();
         let extensions = &mut **state.extensions.get_or_insert_default();
         match result.as_ref().map_err(ExtendError::attempt) {
-            Ok(_) => *extensions = Extensions { granted_at: Some(clock::now()), failed: None },
+            Ok(_) => {
+                *extensions = Extensions { granted_at: Some(clock::now()), ..Extensions::default() }
+            }
             Err(Some(attempt)) => extensions.failed = Some(Box::new(attempt.clone())),
             // An extension that was never sent has no votes to record.
             Err(None) => {}
         }
+    }
+
+    /// Keeps the votes on a lost shared entry for this reader's next extension.
+    pub(super) fn set_denial(&self, attempt: Box<Attempt>) {
+        self.lock().extensions.get_or_insert_default().denial = Some((attempt, self.valid_until()));
+    }
+
+    /// Returns those votes as the result of an extension, unless the lock would have expired by now.
+    pub(crate) fn take_denial(&self) -> Option<ExtendError> {
+        let mut state = self.lock();
+        let extensions = state.extensions.as_mut()?;
+        let (attempt, _) = extensions.denial.take().filter(|(_, until)| clock::now() < *until)?;
+        extensions.failed = Some(attempt.clone());
+        Some(ExtendError::Lost(attempt))
     }
 
     pub(crate) fn extensions(&self) -> Extensions {

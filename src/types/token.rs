@@ -10,7 +10,9 @@ use crate::error::InvalidRequest;
 /// suggests. It is stored as 40 hex digits, so it is readable in `redis-cli`. It is unrelated to
 /// the [`FencingToken`](crate::FencingToken).
 ///
-/// The token is enough to release the lock, so `Debug` shows only its first eight digits.
+/// The token is enough to release the lock, so `Debug` shows only its first eight digits. Readers
+/// that [share an entry](crate::manual::lock_types#many-readers) have those digits in common, and
+/// 14 random bytes of their own.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub struct Token {
     digits: [u8; Self::LEN],
@@ -43,6 +45,44 @@ impl Token {
             pair.copy_from_slice(&[hex(byte >> 4), hex(byte & 15)]);
         }
         Self { digits }
+    }
+}
+
+// The tokens of a reader group.
+impl Token {
+    /// The number of leading digits that all tokens of a group have in common.
+    const GROUP_LEN: usize = 8;
+
+    /// The last digits of a member's token. They tell another client that its entry can be late.
+    const MEMBER_SUFFIX: &[u8] = b"5a7e";
+
+    /// Returns this token with the leading digits of `other`.
+    pub(crate) fn in_group_of(mut self, other: &Self) -> Self {
+        self.digits[..Self::GROUP_LEN].copy_from_slice(&other.digits[..Self::GROUP_LEN]);
+        self
+    }
+
+    pub(crate) fn is_in_group_of(&self, other: &Self) -> bool {
+        self.digits[..Self::GROUP_LEN] == other.digits[..Self::GROUP_LEN]
+    }
+
+    /// Turns this token into one for a member of the group of `host`.
+    pub(crate) fn for_member_of(mut self, host: &Self) -> Self {
+        self.digits[Self::LEN - Self::MEMBER_SUFFIX.len()..].copy_from_slice(Self::MEMBER_SUFFIX);
+        self.in_group_of(host)
+    }
+
+    /// Returns `true` for a member's token, and by chance for one other token in 65,536.
+    pub(crate) fn is_of_member(&self) -> bool {
+        self.digits.ends_with(Self::MEMBER_SUFFIX)
+    }
+
+    /// Returns a pattern with which a reader's release removes every entry of this token's group.
+    /// It is for `quorlock release --force`, and no text parses as one.
+    #[doc(hidden)]
+    #[cfg(feature = "cli")]
+    pub fn __reader_group_pattern(&self) -> Self {
+        Self { digits: [b'.'; Self::LEN] }.in_group_of(self)
     }
 }
 

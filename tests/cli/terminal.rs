@@ -6,6 +6,7 @@
 
 use std::{io::Write, process::ChildStdin, thread};
 
+use quorlock::{Locker, ReleaseError};
 use test_support::ms;
 
 use crate::*;
@@ -152,6 +153,28 @@ fn forced_release_prompts_for_confirmation() {
         terminal.see(&format!("code {code}, {answer}."));
         assert_eq!(keys(&servers), left);
     }
+}
+
+#[test]
+fn forced_release_follows_a_shared_entry_and_spares_a_later_reader() {
+    let servers = servers(3);
+    let Some(mut terminal) = Terminal::start("force-readers", &servers) else { return };
+    let [service, other] = [(); 2].map(|()| Locker::connect(servers.patient_urls()).unwrap());
+    let ttl = ms(600_000);
+    let read = |locker: &Locker| locker.lock("r").shared().ttl(ttl).acquire().unwrap();
+    let (earlier, stuck) = (read(&service), read(&service));
+    earlier.release().unwrap();
+    terminal.enter("$Q release --force r; echo co''de $?.");
+    terminal.see("[y/N]");
+    thread::sleep(ms(20));
+    read(&service).release().unwrap();
+    service.flush(ttl);
+    let later = read(&other);
+    terminal.enter("y");
+    terminal.see("code ");
+    assert!(matches!(stuck.release(), Err(ReleaseError::NotHeld(_))));
+    terminal.see("code 0.");
+    later.release().unwrap();
 }
 
 #[test]

@@ -92,6 +92,8 @@ impl World {
                     usize::from(is_genuine && client.ledger.get(&key).is_offer());
                 holds = Some(lease);
             }
+            // The `Lost` event that follows is checked.
+            Event::Denied { .. } => {}
             Event::Answered { .. } => unreachable!("no question was asked"),
             Event::Attempted { .. } | Event::Queued { .. } | Event::Wanted { .. } => {
                 unreachable!("attempt events are not enabled")

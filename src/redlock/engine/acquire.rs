@@ -102,9 +102,11 @@ impl Engine {
         let Some(request) = self.requests.get_mut(id) else {
             return;
         };
+        let token = self.groups.token_for(request, &self.leases, self.random.token());
         let (lease_id, lease) = self.leases.claim();
+        self.groups.add_attempt(request, lease_id);
         request.begin_attempt(lease_id, slot, || self.random.number());
-        lease.begin(now, (id, request), self.random.token(), &self.settings);
+        lease.begin(now, (id, request), token, &self.settings);
         self.stats.attempts += 1;
         let (verb, token) = (lease.claim_verb(), *lease.token());
         let has_deadline = request.spec().deadline.is_some();

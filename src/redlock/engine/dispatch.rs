@@ -465,8 +465,9 @@ impl Engine {
                 matches!((command.verb, &vote), (Verb::Extend | Verb::Repair, Vote::Granted));
             let quarantine =
                 is_upkeep.then(|| self.quarantines.error(now, node, lease.keys())).flatten();
-            let is_copy_refused =
-                matches!((command.verb, &vote), (Verb::Extend, Vote::Refused)) && lease.is_member();
+            let is_copy_refused = matches!((command.verb, &vote), (Verb::Extend, Vote::Refused))
+                && lease.is_member()
+                && lease.phase().is_held();
             lease.record_vote(node, command, vote, quarantine);
             if is_copy_refused {
                 return self.separation_refused(now, node, command.lease);

@@ -28,6 +28,12 @@ pub enum Event {
         request: RequestId,
         attempt: Box<Attempt>,
     },
+    /// A quorum lacks the entry that this reader shares, and an [`Event::Lost`] follows. The
+    /// reader's next extension would have got the votes in `attempt`.
+    Denied {
+        lease: LeaseId,
+        attempt: Box<Attempt>,
+    },
     /// An extension has ended. On success, `result` is the new end of the lock's validity.
     Extended {
         lease: LeaseId,

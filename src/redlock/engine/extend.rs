@@ -172,10 +172,12 @@ impl Engine {
         if lease.is_host() {
             self.extend_members(now, id, verdict);
         } else {
+            let only_separates = lease.only_separates();
             if result.is_ok() && lease.source().is_some() {
                 self.end_separation(now, id);
             }
             match result {
+                _ if only_separates => {}
                 Ok(_) => self.stats.extended += 1,
                 Err(_) => self.stats.not_extended += 1,
             }
@@ -223,7 +225,8 @@ impl Engine {
             return self.waiting().hold_ended(now, id, None);
         }
         if lease.is_host() {
-            return self.lose_members(now, id, Time::NEVER, reason);
+            let denial = lease.denial(now, self.quorum, &self.settings);
+            return self.lose_members(now, id, Time::NEVER, reason, denial.as_ref());
         }
         let (failed_extensions, is_member) = (lease.lose(now), lease.is_member());
         self.backlog.remove_lease(id);
@@ -235,7 +238,8 @@ impl Engine {
             self.emit(Event::Lost { lease: id, reason });
             self.waiting().hold_ended(now, id, None);
         }
-        if is_member {
+        // A closing locker releases the member next.
+        if is_member && reason != LostReason::Closed {
             self.leave_group(now, id, now, false);
         }
         // These events follow `Event::Lost`, because only that event says why the lock was lost.

@@ -4,7 +4,7 @@
 //! resource from the next holder, or once its keys have expired. The wait then goes on for the other
 //! nodes, because a server may discard commands that it has not read when the connection closes. It
 //! does so only while they show signs of life. A flush waits in the same way for the nodes that
-//! have yet to shorten a held lock, which they cannot do once the lock is passed on.
+//! have yet to prepare a held lock for being passed on.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::Engine;
 use crate::{
     redlock::{
-        lease::Phase,
+        lease::{Lease, Phase},
         util::{LeaseId, NodeId, NodeSet},
     },
     types::Time,
@@ -53,7 +53,7 @@ impl ReleaseWait {
         // Two connect timeouts are enough to detect a dead connection and to replace it.
         let longest = engine.settings.connect_timeout.saturating_mul(2);
         let patience = (timeout / PATIENCE_DIVISOR).min(longest).max(PATIENCE_MIN);
-        let lagging = engine.select_leases(|lease| !lease.unshortened().is_empty()).collect();
+        let lagging = engine.select_leases(|lease| !unwritten(lease).is_empty()).collect();
         Self { deadline, unconfirmed, lagging, confirmed_at: None, patience }
     }
 
@@ -119,12 +119,17 @@ impl ReleaseWait {
             session if session.is_disconnected() && !session.is_due(now) => None,
             session => Some(session.silent_since().unwrap_or(confirmed_at)),
         };
-        let latest = (lease.pending_nodes() | lease.unshortened()).filter_map(waits_since).max()?;
+        let latest = (lease.pending_nodes() | unwritten(lease)).filter_map(waits_since).max()?;
         // Wait at least `self.patience` after the confirmation. If the quorum was slow too, a node
         // that has been silent for just as long may be about to reply.
         let until = latest.after(patience).max(confirmed_at.after(self.patience));
         (now < until).then_some(until)
     }
+}
+
+/// Returns the nodes that have yet to shorten the held `lease`, or to give it its own entry.
+fn unwritten(lease: &Lease) -> NodeSet {
+    lease.unshortened() | lease.unseparated()
 }
 
 /// Returns when the keys of release `id` will have expired, or `None` if the release is confirmed.

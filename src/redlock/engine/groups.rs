@@ -1,17 +1,20 @@
 //! The table of reader groups. It refers to leases by ID, and `sharing.rs` changes them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     time::Duration,
 };
 
 use crate::{
+    error::{Attempt, ReleaseError},
     redlock::{
         keys::KeyHasher,
+        lease::{Lease, Phase},
+        request::Request,
         rules::{Terms, TokenReads},
-        util::{BySlot, LeaseId, Slab, ids::Id, names},
+        util::{BySlot, LeaseId, LeaseTag, Slab, ids::Id, names},
     },
-    types::Ttl,
+    types::{Time, Token, Ttl},
 };
 
 /// The readers of one locker that share an entry, or would share the next one.
@@ -35,6 +38,16 @@ pub(super) struct Group {
     pub(super) waiting: Vec<(LeaseId, Duration)>,
     /// The members that wait for the host's current extension.
     pub(super) extending: Vec<(LeaseId, Duration)>,
+    /// `true` if a move has made that extension start again. A second move could starve it.
+    pub(super) has_restarted_extension: bool,
+    /// `true` if a quorum has denied a member's keep-alive extension.
+    pub(super) has_denied_keep_alive: bool,
+    /// `true` if a member's release has not found the host's entry, so that no reader may join it.
+    pub(super) is_closed: bool,
+    /// The releases whose results have yet to be reported, oldest first.
+    pub(super) departures: VecDeque<Departure>,
+    /// When the latest host that its release did not find was requested, and the votes on that.
+    loss: Option<(Time, Attempt)>,
     /// The slab slots of the members whose commands name the host, so that the group cannot move.
     pub(super) separating: BTreeSet<u32>,
     /// The slab slots of the members that watch the lock.
@@ -43,11 +56,22 @@ pub(super) struct Group {
     pub(super) unsignalled: BTreeSet<u32>,
 }
 
-/// The latest reader with an entry of its own, and the latest host. Either may have been released.
+/// A round of releases, and the members that take its result.
+#[derive(Debug)]
+pub(super) struct Departure {
+    /// The host or member whose release the nodes vote on.
+    pub(super) round: LeaseId,
+    pub(super) members: Vec<LeaseId>,
+    pub(super) result: Option<Result<(), ReleaseError>>,
+}
+
+/// The latest reader with an entry of its own, the latest host, and the latest attempt or offer.
+/// Each may have been released.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Latest {
     pub(super) lone: Option<LeaseId>,
     pub(super) host: Option<LeaseId>,
+    pub(super) attempt: Option<LeaseId>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -57,11 +81,44 @@ struct Seat {
     name: Option<u64>,
     /// The TTL under which a member is listed.
     ttl: Ttl,
-    /// `true` for a host from which its group has moved.
-    is_replaced: bool,
+}
+
+impl Departure {
+    pub(super) fn new(round: LeaseId, members: Vec<LeaseId>) -> Self {
+        Self { round, members, result: None }
+    }
 }
 
 impl Group {
+    pub(super) fn can_move(&self) -> bool {
+        self.separating.is_empty() && !self.has_restarted_extension
+    }
+
+    pub(super) fn has_one_member(&self) -> bool {
+        self.members.len() == 1
+    }
+
+    /// Removes the oldest departure if it has its result. Returns its members and that result.
+    pub(super) fn pop_settled_departure(
+        &mut self,
+    ) -> Option<(Vec<LeaseId>, Result<(), ReleaseError>)> {
+        let result = self.departures.front_mut()?.result.take()?;
+        Some((self.departures.pop_front()?.members, result))
+    }
+
+    /// Records that the host that was requested at `acquired_at` had lost its entry.
+    pub(super) fn record_loss(&mut self, acquired_at: Time, attempt: &Attempt) {
+        if self.loss_since(acquired_at).is_none() {
+            self.loss = Some((acquired_at, attempt.clone()));
+        }
+    }
+
+    /// Returns the votes that show the loss of a host that was requested at `time` or later.
+    pub(super) fn loss_since(&self, time: Time) -> Option<&Attempt> {
+        let (acquired_at, attempt) = self.loss.as_ref()?;
+        (time <= *acquired_at).then_some(attempt)
+    }
+
     pub(super) fn members(&self) -> impl Iterator<Item = LeaseId> {
         self.members.values().copied()
     }
@@ -88,7 +145,7 @@ impl Groups {
         self.latest.get(&name).copied().unwrap_or_default()
     }
 
-    /// Returns the group of the member or host `id`, which must not have been freed.
+    /// Returns the group in which `id` is or was a member or host. `id` must not have been freed.
     pub(super) fn of(&mut self, id: LeaseId) -> Option<&mut Group> {
         self.groups.get_mut(self.seats.at(id.slot()).group?)
     }
@@ -97,8 +154,37 @@ impl Groups {
         self.of(id)?.host
     }
 
-    pub(super) fn is_replaced(&mut self, host: LeaseId) -> bool {
-        self.seats.at(host.slot()).is_replaced
+    /// Returns the token for an attempt of `request`. That is `random`, with the leading digits of
+    /// any entry that the attempt may replace.
+    #[inline]
+    pub(super) fn token_for(
+        &self,
+        request: &Request,
+        leases: &Slab<Lease, LeaseTag>,
+        random: Token,
+    ) -> Token {
+        let Some(terms) = request.terms() else {
+            return random;
+        };
+        let Latest { host, attempt, .. } = self.latest(self.name(request.key(), terms));
+        let may_host = |lease: &&Lease| match lease.phase() {
+            Phase::Offered { .. } | Phase::Claiming { .. } => true,
+            phase => phase.is_held() && lease.is_host(),
+        };
+        match [host, attempt].into_iter().filter_map(|id| leases.get(id?)).find(may_host) {
+            Some(other) => random.in_group_of(other.token()),
+            None => random,
+        }
+    }
+
+    /// Records the attempt or offer `id` of `request`, if that is a reader that may share.
+    #[inline]
+    pub(super) fn add_attempt(&mut self, request: &Request, id: LeaseId) {
+        if let Some(terms) = request.terms() {
+            let name = self.name(request.key(), terms);
+            self.latest.entry(name).or_default().attempt = Some(id);
+            self.seats.at(id.slot()).name = Some(name);
+        }
     }
 
     pub(super) fn add_lone(&mut self, name: u64, id: LeaseId) {
@@ -108,11 +194,7 @@ impl Groups {
 
     /// Makes `id` the host of the group of `replaced`, or of a new group.
     pub(super) fn add_host(&mut self, name: u64, id: LeaseId, replaced: Option<LeaseId>) {
-        let group = replaced.and_then(|old| {
-            let seat = self.seats.at(old.slot());
-            seat.is_replaced = true;
-            seat.group
-        });
+        let group = replaced.and_then(|old| self.seats.at(old.slot()).group);
         let group = Some(group.unwrap_or_else(|| self.groups.claim().0));
         *self.seats.at(id.slot()) = Seat { group, name: Some(name), ..Seat::default() };
         self.latest.entry(name).or_default().host = Some(id);
@@ -129,21 +211,27 @@ impl Groups {
         }
     }
 
-    /// Removes the member `id`. Returns its host, and `true` if the group has ended with it.
+    /// Removes the member `id`. Returns its host, and `true` if it was the last member.
     pub(super) fn remove_member(&mut self, id: LeaseId) -> Option<(LeaseId, bool)> {
-        let Seat { group: group_id, ttl, .. } = std::mem::take(self.seats.at(id.slot()));
-        let group = self.groups.get_mut(group_id?)?;
-        group.members.remove(&(ttl, id.slot()));
+        let seat = self.seats.at(id.slot());
+        let group = self.groups.get_mut(seat.group?)?;
+        group.members.remove(&(seat.ttl, id.slot()))?;
         for set in [&mut group.separating, &mut group.watching, &mut group.unsignalled] {
             set.remove(&id.slot());
         }
         let (host, is_empty) = (group.host?, group.members.is_empty());
-        if is_empty {
-            group.waiting.clear();
-            group.extending.clear();
-            self.groups.free(group_id?);
-        }
+        self.free_if_unused(id);
         Some((host, is_empty))
+    }
+
+    /// Frees the group of `id` if it has neither a member nor a departure.
+    pub(super) fn free_if_unused(&mut self, id: LeaseId) {
+        let group_id = self.seats.at(id.slot()).group.expect("the lease has been in a group");
+        let group = self.groups.get_mut(group_id).expect("a group is freed only here");
+        if group.members.is_empty() && group.departures.is_empty() {
+            *group = Group::default();
+            self.groups.free(group_id);
+        }
     }
 
     /// Forgets the reader's lease `id`, which is about to be freed.
@@ -154,7 +242,8 @@ impl Groups {
         };
         latest.lone.take_if(|lone| *lone == id);
         latest.host.take_if(|host| *host == id);
-        if latest.lone.or(latest.host).is_none() {
+        latest.attempt.take_if(|attempt| *attempt == id);
+        if latest.lone.or(latest.host).or(latest.attempt).is_none() {
             self.latest.remove(&name);
         }
     }

@@ -23,6 +23,7 @@ mod backlog;
 mod cache;
 mod connections;
 mod counters;
+mod departures;
 mod dispatch;
 mod event;
 mod extend;

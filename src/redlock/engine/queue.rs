@@ -92,8 +92,10 @@ impl Engine {
             self.leases.get_mut(lease)?.offering_mut()?.refresh(now);
             return Some(lease);
         }
+        let token = self.groups.token_for(request, &self.leases, self.random.token());
         let (lease_id, lease) = self.leases.claim();
-        lease.begin(now, (id, request), self.random.token(), &self.settings);
+        self.groups.add_attempt(request, lease_id);
+        lease.begin(now, (id, request), token, &self.settings);
         lease.begin_offer(now, id, ticket);
         request.replace_offer(Some(lease_id));
         self.offers.leases.insert(lease.token().as_str().into(), lease_id);

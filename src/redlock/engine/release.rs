@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::{Engine, Event, Grant};
 use crate::{
     redlock::{
-        kind::Verb,
-        lease::{Lease, Ownership, Phase},
+        kind::{Sharing, Verb},
+        lease::{DeferredSend, Lease, Ownership, Phase},
         quorum::Verdict,
         request::Request,
         util::{LeaseId, NodeSet},
@@ -27,9 +27,7 @@ impl Engine {
             return;
         };
         if lease.is_member() {
-            self.release_member(now, id, false);
-            let outcome = reported.then_some(Event::Released { lease: id, result: Ok(()) });
-            return self.output.events.extend(outcome);
+            return self.release_member(now, id, reported);
         }
         let (next, is_idle) = (self.waiters.successor(&self.requests, lease), lease.is_idle());
         let is_in_cache = is_idle && lease.is_cached();
@@ -77,8 +75,8 @@ impl Engine {
         self.record_min_hold(now, id, owner);
         if let Some(lease) = self.leases.get_mut(id) {
             lease.keep_at_least(now, (lease.held_since(), lease.valid_until()), owner.min_hold);
-            if lease.is_member() && lease.phase().is_held() {
-                return self.release_member(now, id, reported);
+            if lease.is_recovered() {
+                lease.allow_late_entry();
             }
         }
         // A lease that was handed off has a new ID, and its keys belong to the next holder.
@@ -105,6 +103,10 @@ impl Engine {
     fn record_min_hold(&mut self, now: Time, id: LeaseId, owner: Ownership<'_>) {
         let Ownership { kind, resource, min_hold, .. } = owner;
         if min_hold != Ttl::NONE {
+            // A reader's hold needs an entry of its own, as its token does.
+            if kind.sharing() == Sharing::Readers {
+                self.groups.token_reads.record_read();
+            }
             kind.write_keys(&mut self.scratch, &self.settings.key_prefix, resource, b"");
             let since = self.leases.get(id).map_or(now, Lease::held_since);
             self.quarantines.record_min_hold(now, kind.split(&self.scratch), since, min_hold);
@@ -230,6 +232,13 @@ impl Engine {
             }
         };
         lease.give_up(reported);
+        self.releasing += 1;
+        if reported && lease.is_member() {
+            // It is sent at its timer, so that it serves all members that leave until then.
+            let node_timeout = lease.node_timeout();
+            lease.set_deferred(Some(DeferredSend { node_timeout, recheck_at: Some(now) }));
+            return self.backlog.remove_lease(id);
+        }
         if lease.is_offer() {
             self.offers.release(*lease.token(), lease.kind(), lease.keep_until());
             if was_held {
@@ -240,7 +249,6 @@ impl Engine {
             self.end_tie(now, id);
         }
         self.send_or_defer_release(now, id, reported, joined);
-        self.releasing += 1;
     }
 
     /// Releases the keys of an attempt or offer whose outcome is no longer wanted.
@@ -279,6 +287,9 @@ impl Engine {
         };
         let targets = lease.begin_release(now);
         let command = lease.command(id, Verb::Release);
+        if lease.is_host() {
+            self.send_checks(now, id);
+        }
         self.send(now, command, targets.without(joined), true);
         if !joined.is_empty() {
             self.send(now, command, targets.within(joined), false);
@@ -295,9 +306,10 @@ impl Engine {
     pub(super) fn settle_release(&mut self, now: Time, id: LeaseId, verdict: Verdict) {
         if let Some(lease) = self.leases.get_mut(id) {
             let result = lease.end_release(now, verdict, &self.settings);
-            match lease.is_host() && self.groups.is_replaced(id) {
-                true => self.verify_move(now, id, &result),
-                false => self.emit(Event::Released { lease: id, result }),
+            if lease.is_host() || lease.is_member() {
+                self.settle_departure(now, id, result);
+            } else {
+                self.emit(Event::Released { lease: id, result });
             }
         }
     }

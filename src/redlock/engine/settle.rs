@@ -27,6 +27,9 @@ impl Engine {
                 self.begin_confirmation(now, id, request);
             }
         }
+        if self.awaits_late_entry(now, id) {
+            return self.rearm(id);
+        }
         while let Some(lease) = self.leases.get(id) {
             match (lease.phase(), lease.verdict(self.quorum)) {
                 (
@@ -69,6 +72,24 @@ impl Engine {
             self.settle_watch(now, id);
         }
         self.rearm(id);
+    }
+
+    /// Repeats the adoption or release `id` where its token's entry may have arrived since. Returns
+    /// `true` during the pause before a repeat.
+    #[inline]
+    fn awaits_late_entry(&mut self, now: Time, id: LeaseId) -> bool {
+        let lease = self.leases.get_mut(id).expect("a lease that is being settled exists");
+        let Some(at) = lease.plan_repeat(now, self.quorum) else {
+            return false;
+        };
+        if at <= now {
+            let (verb, mut targets) = lease.begin_repeat(now);
+            if let Phase::Claiming { request } = lease.phase() {
+                targets = self.exclude_quarantined(now, id, request, targets);
+            }
+            self.broadcast(now, id, verb, targets);
+        }
+        now < at
     }
 
     /// Settles each lease that may watch `name`, or every watched lease if it is `None`.
@@ -134,6 +155,7 @@ impl Engine {
             None => Time::NEVER,
         };
         let is_excused = lease.tie_resumes_at(self.quorum).is_some()
+            || lease.repeat_at(self.quorum).is_some()
             || lease.await_stalled(now, self.quorum, request, patience)
             || lease.excuse(now, request.and_then(Request::final_deadline));
         match lease.phase() {

@@ -2,9 +2,12 @@
 
 use std::{mem, time::Duration};
 
-use super::{Engine, Event, groups::Latest};
+use super::{
+    Engine, Event,
+    groups::{Departure, Latest},
+};
 use crate::{
-    error::{Attempt, LostReason, ReleaseError},
+    error::{Attempt, LostReason},
     redlock::{
         lease::Lease,
         quorum::Verdict,
@@ -28,7 +31,7 @@ impl Engine {
         }
         self.leases.get_mut(id)?.become_host(now, request.spec());
         let replaced = latest.host.filter(|old| {
-            self.groups.of(*old).is_some_and(|group| group.separating.is_empty())
+            self.groups.of(*old).is_some_and(|group| group.can_move())
                 && self
                     .leases
                     .get_pair(id, *old)
@@ -54,6 +57,7 @@ impl Engine {
             let lease = self.leases.get(host).filter(|_| is_next && request.lease().is_none())?;
             lease.admits(request, &self.reuse_facts(now, (host, lease), None)).then_some(host)
         });
+        let host = host.filter(|host| self.groups.of(*host).is_some_and(|group| !group.is_closed));
         let member = host.and_then(|host| self.add_member(now, host, id));
         let Some((member, attempt)) = member else {
             return false;
@@ -70,8 +74,8 @@ impl Engine {
         let is_held = |id: &LeaseId| {
             self.leases.get(*id).is_some_and(|it| it.phase().is_held() && it.key() == request.key())
         };
-        let Latest { lone, host } = self.groups.latest(name);
-        Some((name, Latest { lone: lone.filter(is_held), host: host.filter(is_held) }))
+        let Latest { lone, host, attempt } = self.groups.latest(name);
+        Some((name, Latest { lone: lone.filter(is_held), host: host.filter(is_held), attempt }))
     }
 
     fn add_member(
@@ -82,7 +86,8 @@ impl Engine {
     ) -> Option<(LeaseId, Attempt)> {
         let (request, (id, _)) = (self.requests.get(by)?, self.leases.claim());
         let (member, entry) = self.leases.get_pair(id, host)?;
-        member.begin(now, (by, request), self.random.token(), &self.settings);
+        let token = self.random.token().for_member_of(entry.token());
+        member.begin(now, (by, request), token, &self.settings);
         let attempt = member.become_member(now, entry, request.spec(), &self.settings);
         self.groups.set_member(id, host, member.ttl());
         self.rearm(id);
@@ -92,6 +97,8 @@ impl Engine {
     /// Passes the group's extensions and its watch from the host `old` to `new`, and releases `old`.
     fn complete_move(&mut self, now: Time, old: LeaseId, new: LeaseId) {
         if let Some((group, host)) = self.groups.of(new).zip(self.leases.get_mut(new)) {
+            group.departures.push_back(Departure::new(old, Vec::new()));
+            (group.has_restarted_extension, group.is_closed) = (!group.extending.is_empty(), false);
             group.waiting.append(&mut group.extending);
             group.waiting.iter().for_each(|(_, timeout)| host.request_open_extension(*timeout));
             if !group.watching.is_empty() {
@@ -101,26 +108,12 @@ impl Engine {
         self.begin_release(now, old, true, NodeSet::default());
         self.settle(now, old);
     }
-
-    /// Handles the `result` of the release of the replaced host `id`. If a quorum had lost that
-    /// entry, so have the readers that relied on it, which no extension of the new host would show.
-    pub(super) fn verify_move(
-        &mut self,
-        now: Time,
-        id: LeaseId,
-        result: &Result<(), ReleaseError>,
-    ) {
-        let old = self.leases.get(id).filter(|old| now < old.valid_until());
-        if let (Some(old), Err(ReleaseError::NotHeld(_))) = (old, result) {
-            self.lose_members(now, id, old.acquired_at(), LostReason::Refused);
-        }
-    }
 }
 
 // Extending.
 impl Engine {
-    /// Records that a caller is about to see the token of the reader `id`. Returns `true` if that
-    /// must wait for an [`Event::Extended`], which reports whether the token has got its own entry.
+    /// Records that a caller has read the token of the reader `id`. Returns `true` if an
+    /// [`Event::Extended`] will report whether the token has got its own entry.
     pub fn reveal_token(&mut self, now: Time, id: LeaseId) -> bool {
         let member = self.leases.get(id).filter(|lease| lease.is_member());
         if member.is_none_or(|member| member.source().is_none()) {
@@ -141,7 +134,7 @@ impl Engine {
         } else if lease.has_open_extension() || lease.source().is_some() {
             group.separating.insert(id.slot());
             if let Some((member, host)) = group.host.and_then(|it| self.leases.get_pair(id, it)) {
-                member.begin_separation(host);
+                member.refer_to(host);
             }
         }
     }
@@ -164,8 +157,12 @@ impl Engine {
     /// Ends the members' extensions with the `verdict` on the one of `host`.
     pub(super) fn extend_members(&mut self, now: Time, host: LeaseId, verdict: Verdict) {
         let is_denied = self.leases.get(host).is_some_and(|lease| lease.is_denied(self.quorum));
-        let members = self.groups.of(host).map(|group| mem::take(&mut group.extending));
-        for (id, _) in members.into_iter().flatten() {
+        let group = self.groups.of(host).expect("a held host has a group");
+        let members = mem::take(&mut group.extending);
+        let mut askers = members.iter().filter_map(|(id, _)| self.leases.get(*id));
+        group.has_denied_keep_alive = is_denied && askers.any(|it| !it.has_requested_extension());
+        group.has_restarted_extension = false;
+        for (id, _) in members {
             let leases = self.leases.get_pair(id, host);
             if let Some(until) = leases.and_then(|(it, host)| it.take_votes(host, is_denied)) {
                 self.settle_extension(now, id, until, verdict);
@@ -202,7 +199,7 @@ impl Engine {
     pub(super) fn separation_refused(&mut self, now: Time, node: NodeId, id: LeaseId) {
         let host = self.groups.host_of(id);
         host.and_then(|it| self.leases.get_mut(it)).into_iter().for_each(|it| it.deny(node));
-        [id].into_iter().chain(host).for_each(|lease| self.settle(now, lease));
+        host.into_iter().chain([id]).for_each(|lease| self.settle(now, lease));
     }
 
     /// Takes the member `id`, whose token a quorum now lists, out of its group.
@@ -217,30 +214,11 @@ impl Engine {
         }
     }
 
-    /// Releases the member `id`. If `reported`, returns the ID under which the outcome is reported:
-    /// the last member waits for the release of the host, and any other succeeds at once.
-    pub(super) fn release_member(&mut self, now: Time, id: LeaseId, reported: bool) -> LeaseId {
-        let keep_until = self.leases.get(id).map_or(now, Lease::keep_until);
-        self.begin_release(now, id, false, NodeSet::default());
-        let host = self.leave_group(now, id, keep_until, reported);
-        if reported && host.is_none() {
-            self.emit(Event::Released { lease: id, result: Ok(()) });
-        }
-        self.settle(now, id);
-        host.unwrap_or(id)
-    }
-
     /// Removes the member `id`, which must keep writers out until `keep_until`. If it was the last
-    /// one, releases the host and returns its ID.
-    pub(super) fn leave_group(
-        &mut self,
-        now: Time,
-        id: LeaseId,
-        keep_until: Time,
-        reported: bool,
-    ) -> Option<LeaseId> {
-        let (host, is_last) = self.groups.remove_member(id)?;
-        let lease = self.leases.get_mut(host)?;
+    /// one, releases the host.
+    pub(super) fn leave_group(&mut self, now: Time, id: LeaseId, keep_until: Time, reported: bool) {
+        let (host, is_last) = self.groups.remove_member(id).expect("a member has a group");
+        let lease = self.leases.get_mut(host).expect("a host outlasts its members");
         lease.set_keep_until(lease.keep_until().max(keep_until));
         // If this process died, the member's longer TTL would otherwise keep writers out.
         let longest = self.groups.of(host).and_then(|group| group.longest_ttl());
@@ -248,19 +226,39 @@ impl Engine {
             lease.request_open_extension(lease.node_timeout());
             self.rearm(host);
         }
-        is_last.then(|| {
+        if is_last {
             self.release(now, host, reported);
-            host
-        })
+        }
     }
 
     /// Marks the members of the group of `host` as lost, if they have joined an entry that was
-    /// requested by the time `until`.
-    pub(super) fn lose_members(&mut self, now: Time, host: LeaseId, until: Time, why: LostReason) {
-        let members = self.groups.of(host).into_iter().flat_map(|group| group.members());
-        let is_old =
-            |id: &LeaseId| self.leases.get(*id).is_some_and(|it| it.acquired_at() <= until);
-        for id in members.filter(is_old).collect::<Vec<_>>() {
+    /// requested by the time `until`. `denial` has the votes of a quorum that lacks that entry.
+    pub(super) fn lose_members(
+        &mut self,
+        now: Time,
+        host: LeaseId,
+        until: Time,
+        why: LostReason,
+        denial: Option<&Attempt>,
+    ) {
+        let group = self.groups.of(host).expect("a host has a group until its release is settled");
+        let mut lost = Vec::new();
+        for id in group.members() {
+            let member = self.leases.get(id).expect("a listed member exists");
+            if member.acquired_at() > until {
+                continue;
+            }
+            lost.push(id);
+            // With an entry of its own, such a reader would have been lost before its next call.
+            let is_monitored = group.has_denied_keep_alive || group.watching.contains(&id.slot());
+            if let Some(attempt) =
+                denial.filter(|_| !is_monitored || member.has_requested_extension())
+            {
+                let attempt = Box::new(attempt.clone());
+                self.output.events.push_back(Event::Denied { lease: id, attempt });
+            }
+        }
+        for id in lost {
             self.lose(now, id, why);
             self.settle(now, id);
         }

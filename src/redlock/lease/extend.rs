@@ -35,7 +35,7 @@ pub(super) struct Extensions {
     has_failed: bool,
     /// `true` if the current extension only gives a member its own entry.
     pub(super) keeps_expiry: bool,
-    /// The token of the host, while this member is separating from it.
+    /// The token of the host, while this member's commands refer to its entry.
     pub(super) source: Option<Token>,
     /// `true` if this member's guard has ended, and it is detached once it has its own entry.
     pub(super) detaches: bool,
@@ -211,6 +211,11 @@ impl Lease {
     /// current extension.
     pub(super) fn awaits_extension(&self) -> bool {
         self.extensions.read(|it| it.is_requested)
+    }
+
+    /// Returns `true` if the holder waits for the outcome of any extension.
+    pub fn has_requested_extension(&self) -> bool {
+        self.extensions.read(|it| it.awaited(self.phase)) > 0
     }
 
     /// Records that a connection has closed before `node` replied to `command`. Returns `true` if

@@ -2,22 +2,25 @@
 //!
 //! The *host* is an ordinary reader's lease without a guard. Each *member* is a guard's lease with
 //! its own token, validity and extensions, but without an entry. A member is never valid for longer
-//! than its host, which `tests/offline/group_model.rs` checks.
+//! than its host, which `tests/offline/group_model.rs` checks. All tokens of a group begin with the
+//! same digits, by which an operator can follow it across moves.
 //!
 //! - **Extension.** A member's extension takes its votes from the host's next one, which uses the
 //!   longest TTL of any member.
 //! - **Move.** A later reader acquires a new host, and the group moves to it. A waiting writer
 //!   blocks that acquire, so the group drains.
-//! - **Separation.** Before a caller sees a member's token, an extension copies the host's entry
+//! - **Separation.** When a caller reads a member's token, an extension copies the host's entry
 //!   for that token. The member leaves the group when a quorum has done so, and tries again until
 //!   then. The copy never shortens an entry, which another process may have adopted.
+//! - **Departure.** A member's awaited release checks the host's entry; see `engine/departures.rs`.
 
 use std::time::Duration;
 
-use super::{Lease, Origin, Phase};
+use super::{Lease, Origin, Phase, round::Round};
 use crate::{
-    error::Attempt,
+    error::{Attempt, Vote},
     redlock::{
+        quorum::Quorum,
         request::Spec,
         rules::{KeepAliveParams, Supervision},
         settings::Settings,
@@ -47,8 +50,17 @@ impl Lease {
     pub fn can_replace(&self, now: Time, old: &Self) -> bool {
         let nodes = self.nodes.holders() | self.nodes.setting();
         now < old.valid_until
+            && self.token().is_in_group_of(old.token())
             && old.valid_until <= self.valid_until
             && old.nodes.holders().without(old.nodes.interrupted() | nodes).is_empty()
+    }
+
+    /// Returns the nodes' refusals of this host, if they are a quorum.
+    pub fn denial(&self, now: Time, quorum: Quorum, settings: &Settings) -> Option<Attempt> {
+        let mut round = Round::default();
+        round.begin(self.nodes.all(), now, now);
+        self.nodes.refused().for_each(|node| round.cast(node, Vote::Refused));
+        self.is_denied(quorum).then(|| round.record(now, 1, &settings.names))
     }
 
     /// Makes sure that an extension of this host will begin, with at least `node_timeout`.
@@ -113,13 +125,13 @@ impl Lease {
         Some(until.min(host.valid_until))
     }
 
-    /// Returns the token of the host, if this member is separating from it.
+    /// Returns the token of the host, if this member's commands refer to its entry.
     pub fn source(&self) -> Option<Token> {
         self.extensions.get()?.source
     }
 
-    /// Makes the next extension copy the entry of `host`.
-    pub fn begin_separation(&mut self, host: &Self) {
+    /// Makes the next extension or the release fall back on the entry of `host`.
+    pub fn refer_to(&mut self, host: &Self) {
         self.extensions.force().source = Some(*host.token());
         self.nodes.copy_memberships(&host.nodes);
     }
@@ -142,6 +154,31 @@ impl Lease {
     pub(super) fn retries_separation(&self, now: Time) -> bool {
         self.next_separation().is_some_and(|at| at <= now)
             && self.next_scheduled().is_none_or(|next| now < next)
+    }
+
+    /// Returns `true` if the current extension only gives this member its own entry.
+    pub fn only_separates(&self) -> bool {
+        self.extensions.read(|it| it.keeps_expiry)
+    }
+
+    /// Returns the nodes that this member's separation, if one is queued or running, waits for.
+    pub fn unseparated(&self) -> NodeSet {
+        match self.phase {
+            _ if !self.is_member() || !self.phase.is_held() => NodeSet::default(),
+            Phase::Extending { .. } if self.source().is_some() => self.change.pending(),
+            _ if self.has_open_extension() => self.nodes.all(),
+            _ => NodeSet::default(),
+        }
+    }
+
+    /// Keeps this released member's lease until its result has been reported.
+    pub fn set_awaits_departure(&mut self, awaits: bool) {
+        self.hold.awaits_departure = awaits;
+    }
+
+    /// Returns `true` if this is a member whose awaited release has yet to be sent.
+    pub fn has_unsent_check(&self) -> bool {
+        self.hold.awaits_departure && self.deferred().is_some()
     }
 
     /// Stops the keep-alive of this member, which is to be detached after its separation.

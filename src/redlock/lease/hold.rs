@@ -43,6 +43,8 @@ pub(super) struct Hold {
     pub(super) streak: HandoffStreak,
     /// `true` from a downgrade until an extension has converted the keys.
     is_downgrading: bool,
+    /// `true` while a caller waits for the result of this member's release.
+    pub(super) awaits_departure: bool,
     pub(super) retention: Retention,
     /// How long the nodes took to grant the lock.
     round_trip_nanos: u64,
@@ -160,7 +162,9 @@ impl Lease {
     /// Returns those of `nodes` on which `verb` can make room for a waiter.
     #[inline]
     pub fn frees(&self, verb: Verb, nodes: NodeSet) -> NodeSet {
-        match verb == Verb::Release || verb == Verb::Extend && self.hold.is_downgrading {
+        // A member that leaves makes no room before its host is released.
+        let is_release = verb == Verb::Release && !self.hold.awaits_departure;
+        match is_release || verb == Verb::Extend && self.hold.is_downgrading {
             true => nodes.without(self.claim.refused().without(self.nodes.repaired())),
             false => NodeSet::default(),
         }
@@ -272,7 +276,9 @@ impl Lease {
     #[inline]
     pub fn is_finished(&self) -> bool {
         match self.phase {
-            Phase::Releasing { reported: false } => self.nodes.release_pending().is_empty(),
+            Phase::Releasing { reported: false } => {
+                self.nodes.release_pending().is_empty() && !self.hold.awaits_departure
+            }
             Phase::Detached => self.pending_nodes().is_empty(),
             _ => false,
         }

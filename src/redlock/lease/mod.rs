@@ -19,6 +19,7 @@ mod commands;
 mod extend;
 mod group;
 mod hold;
+mod late_entry;
 mod nodes;
 mod offer;
 mod repair;
@@ -34,8 +35,9 @@ use smallvec::SmallVec;
 
 pub(crate) use self::reuse::{Reuse, ReuseFacts};
 use self::{
-    acquire::FencingState, extend::Extensions, hold::Hold, nodes::NodeStates, offer::Offered,
-    repair::Repairs, round::Round, shorten::Shortening, tie::Tie,
+    acquire::FencingState, extend::Extensions, hold::Hold, late_entry::LateEntry,
+    nodes::NodeStates, offer::Offered, repair::Repairs, round::Round, shorten::Shortening,
+    tie::Tie,
 };
 pub use self::{extend::Extension, hold::Ownership, nodes::Membership, tie::TieStep};
 pub use super::kind::COUNTER_SUFFIX;
@@ -191,6 +193,7 @@ struct Delays {
     /// The nodes that may have released the valid lock, although their replies were lost.
     maybe_released: NodeSet,
     tie: Tie,
+    late_entry: LateEntry,
 }
 
 impl Lease {
@@ -237,6 +240,9 @@ impl Lease {
         self.offered = None;
         self.hold.begin(now);
         self.begin_hold(now, spec);
+        if self.is_adopted() {
+            self.allow_late_entry();
+        }
     }
 
     fn set_key(&mut self, key: &[u8]) {
@@ -401,6 +407,9 @@ impl Lease {
     pub fn due(&self, quorum: Quorum) -> Option<Time> {
         let earliest =
             |time: Time, other: Option<Time>| other.map_or(time, |other| other.min(time));
+        if let Some(at) = self.repeat_at(quorum) {
+            return Some(at);
+        }
         match (self.phase, self.deferred()) {
             (Phase::Claiming { .. }, _) => {
                 self.tie_resumes_at(quorum).or_else(|| Some(self.claim.deadline()))

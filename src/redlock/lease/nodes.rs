@@ -311,6 +311,11 @@ impl NodeStates {
         self.release_pending
     }
 
+    /// Records that `nodes` have to answer the release once more.
+    pub(super) fn repeat_release(&mut self, nodes: NodeSet) {
+        self.release_pending |= nodes;
+    }
+
     /// Records that the ACL of `node` has rejected the release.
     pub(super) fn forbid_release(&mut self, node: NodeId) {
         self.release_pending.insert(node);

@@ -25,13 +25,14 @@ pub struct Occupants {
     pub is_reserved: bool,
 }
 
-/// The start of a client's token, which identifies that client on all nodes.
+/// The start of a client's token, which identifies that client on all nodes. It is longer than the
+/// digits that the tokens of a reader group have in common.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct RivalId(u64);
+pub struct RivalId(u128);
 
 impl RivalId {
     pub fn of(value: &[u8]) -> Self {
-        Self(value.iter().take(8).fold(0, |id, byte| (id << 8) | u64::from(*byte)))
+        Self(u128::from_be_bytes(std::array::from_fn(|at| value.get(at).copied().unwrap_or(0))))
     }
 
     /// Returns one ID for `members`, which fill a holder list only together.

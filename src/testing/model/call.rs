@@ -6,7 +6,7 @@
 use super::{
     bulk,
     command::{ID_LEN, KeyAndToken},
-    list::{List, millis},
+    list::{Line, List, millis},
     number,
     scripts::{Answer, Count, Counter, resume_from},
     server::Server,
@@ -36,7 +36,7 @@ pub struct Call {
     pub limit: Option<u32>,
     /// The numeric arguments that follow the lock token. Their meaning depends on the script.
     pub rest: Vec<u64>,
-    /// The token of the reader's entry that an extension may copy.
+    /// The token of the reader's entry that an extension or a minimum hold may copy.
     pub source: Option<String>,
     pub step: ExtendStep,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
@@ -285,6 +285,15 @@ impl Call {
             return number(0);
         };
         let mut list = self.list(now, server);
+        if let Some((group, _)) = self.token.split_once('.') {
+            let holders = list.holders();
+            list.retain(|line| line.kind != 'r' || !line.token.starts_with(group));
+            if list.holders() == holders {
+                return number(-1);
+            }
+            server.write(key, list.written(&first_line(&value)));
+            return number(1);
+        }
         let hold_ms = self.rest.first().copied().unwrap_or(0);
         let is_exclusive = value == self.token.as_bytes();
         if List::sole_token(&value).is_some_and(|token| token == self.token) && hold_ms == 0 {
@@ -297,7 +306,19 @@ impl Call {
                 server.hold(now, key, &value, hold_ms);
                 return number(1);
             }
-            None if !is_exclusive => return number(-1),
+            None if !is_exclusive => {
+                let is_source = |line: &&Line| Some(&line.token) == self.source.as_ref();
+                let Some(shared) =
+                    list.others().iter().rfind(is_source).filter(|it| it.kind == 'r')
+                else {
+                    return number(-1);
+                };
+                if hold_ms == 0 {
+                    return number(1);
+                }
+                let rest = shared.rest.replacen(&shared.token, &self.token, 1);
+                list.add(now, 'r', hold_ms, &rest);
+            }
             Some(own) if hold_ms > 0 => list.add(now, own.kind, hold_ms, &own.rest),
             _ => {}
         }

@@ -1,17 +1,168 @@
 //! Local readers that share one entry on the nodes.
 
-use quorlock::internal::{engine::Settings, kind::LockKind, request::Spec, script::Script};
-use test_support::world::{World, kept, ms, secs};
+use quorlock::{
+    AcquireError, ReleaseError, Token,
+    internal::{
+        engine::{Event, Grant, Settings},
+        ids::LeaseId,
+        kind::LockKind,
+        lease::Ownership,
+        request::Spec,
+        script::Script,
+        ttl::Ttl,
+    },
+};
+use test_support::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs};
+
+fn reader() -> Spec<'static> {
+    Spec { kind: LockKind::Shared, max_holders: 100, ..kept("r", None) }
+}
+
+/// Returns three nodes that list only a group, and its `count` members.
+fn group(count: usize) -> (World, Vec<Grant>) {
+    let shares = |it: &mut Settings| (it.max_handoffs, it.repair) = (7, true);
+    let mut world = World::with_settings(World::greetings(3), shares).connected();
+    let lone = world.acquired_by(reader());
+    let members: Vec<_> = (0..count).map(|_| world.acquired_by(reader())).collect();
+    assert!(members.iter().all(|member| member.is_member));
+    world.engine.release(world.now, lone.lease, false);
+    world.carry();
+    world.live(ms(20));
+    world.take_logs();
+    (world, members)
+}
+
+/// Starts the awaited release of a guard, or of a bare token if `lease` is `None`.
+fn release(world: &mut World, lease: Option<LeaseId>, token: Token) {
+    let (kind, node_timeout) = (LockKind::Shared, NODE_TIMEOUT);
+    let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold: Ttl::NONE };
+    let lease = lease.unwrap_or_else(|| world.engine.recover(world.now, owner));
+    world.engine.release_owned(world.now, lease, owner, true);
+    world.carry();
+}
+
+/// Takes all events, and returns the results of the releases among them.
+fn results(world: &mut World) -> Vec<&'static str> {
+    let name = |event| match event {
+        Event::Released { result: Ok(()), .. } => Some("ok"),
+        Event::Released { result: Err(ReleaseError::NotHeld(_)), .. } => Some("not held"),
+        Event::Released { .. } => Some("no quorum"),
+        _ => None,
+    };
+    world.events.drain(..).filter_map(name).collect()
+}
+
+#[test]
+fn simultaneous_releases_share_one_command_and_a_drop_needs_none() {
+    let (mut world, members) = group(200);
+    members[..99].iter().for_each(|it| world.engine.release(world.now, it.lease, false));
+    members[100..].iter().for_each(|it| release(&mut world, Some(it.lease), it.token));
+    assert!(results(&mut world).is_empty());
+    world.live(ms(1));
+    assert_eq!(results(&mut world), ["ok"; 100]);
+    assert_eq!(world.nodes[0].take_log().len(), 1);
+    assert_eq!(world.engine.releasing(), 0);
+    world.extend(members[99].lease, TTL).unwrap();
+    world.live(ms(1));
+    world.extended().unwrap();
+}
+
+#[test]
+fn release_does_not_rely_on_a_command_that_was_sent_before_it() {
+    let (mut world, members) = group(3);
+    release(&mut world, Some(members[0].lease), members[0].token);
+    world.pass(ms(1));
+    (0..3).for_each(|node| world.serve(node));
+    (0..3).for_each(|node| world.delete(node, "r"));
+    release(&mut world, Some(members[1].lease), members[1].token);
+    world.live(ms(1));
+    assert_eq!(results(&mut world), ["ok", "not held"]);
+}
+
+#[test]
+fn release_is_sent_before_that_of_its_entry() {
+    let (mut world, members) = group(2);
+    release(&mut world, Some(members[0].lease), members[0].token);
+    world.engine.release(world.now, members[1].lease, false);
+    world.carry();
+    world.live(ms(1));
+    assert_eq!(results(&mut world), ["ok"]);
+    assert_eq!(world.holders("r"), [None, None, None]);
+}
+
+#[test]
+fn releases_fail_without_a_quorum() {
+    let (mut world, members) = group(3);
+    members.iter().for_each(|it| release(&mut world, Some(it.lease), it.token));
+    world.live_on(&[0], secs(1));
+    assert_eq!(results(&mut world), ["no quorum"; 3]);
+}
+
+/// The slowest node decides that the old entry was lost, after the others have confirmed the new one.
+#[test]
+fn release_right_after_a_move_reports_the_loss_of_the_old_entry() {
+    let (mut world, mut members) = group(2);
+    (1..3).for_each(|node| world.delete(node, "r"));
+    world.acquire(reader());
+    (0..2).for_each(|node| world.answer(node));
+    members.push(world.granted());
+    members.iter().for_each(|it| release(&mut world, Some(it.lease), it.token));
+    world.live_on(&[0, 1], ms(1));
+    world.live(ms(1));
+    assert_eq!(results(&mut world), ["not held", "not held", "ok"]);
+}
+
+/// A try is granted before each reply to an extension, as on distant nodes.
+#[test]
+fn tries_do_not_starve_an_extension() {
+    let (mut world, members) = group(1);
+    let end = world.now.after(TTL * 2);
+    while world.now < end {
+        world.acquire(reader());
+        (0..3).for_each(|node| world.deliver(node));
+        (0..3).for_each(|node| world.serve(node));
+        world.pass(ms(20));
+        assert_eq!(world.lost(members[0].lease), None);
+        for event in std::mem::take(&mut world.events) {
+            if let Event::Acquired { grant, .. } = event {
+                world.engine.release(world.now, grant.lease, false);
+            }
+        }
+    }
+}
+
+#[test]
+fn token_can_be_used_before_its_entry_arrives() {
+    let (mut world, members) = group(3);
+    world.acquire(Spec { token: Some(members[0].token), ..reader() });
+    release(&mut world, None, members[1].token);
+    world.live(ms(200));
+    assert!(members[..2].iter().all(|it| world.engine.reveal_token(world.now, it.lease)));
+    world.carry();
+    world.live(ms(200));
+    assert!(world.events.iter().any(|event| matches!(event, Event::Acquired { .. })));
+    assert_eq!(results(&mut world), ["ok"]);
+}
+
+#[test]
+fn only_the_token_of_a_member_is_tried_again() {
+    let (mut world, members) = group(1);
+    for (token, commands) in [(Token::NONE, 1), (members[0].token, 6)] {
+        world.acquire(Spec { token: Some(token), ..reader() });
+        world.live(ms(350));
+        assert!(matches!(world.not_acquired(), AcquireError::NotHeld(_)));
+        assert_eq!(world.nodes[0].take_log().len(), commands);
+        release(&mut world, None, token);
+        world.live(ms(350));
+        assert_eq!(results(&mut world), ["not held"]);
+        world.take_logs();
+    }
+}
 
 /// Node 2 loses the group's entry twice, and node 1 makes every separation fail.
 #[test]
 fn node_that_refuses_a_separation_is_repaired_before_it_is_asked_again() {
-    let shares = |it: &mut Settings| (it.max_handoffs, it.repair) = (7, true);
-    let mut world = World::with_settings(World::greetings(3), shares).connected();
-    let reader = Spec { kind: LockKind::Shared, max_holders: 100, ..kept("r", None) };
-    world.acquired_by(reader);
-    let member = world.acquired_by(reader);
-    assert!(member.is_member);
+    let (mut world, members) = group(1);
     world.delete(2, "r");
     world.live(secs(3));
     assert!(world.holders("r")[2].is_some(), "the node was not repaired");
@@ -19,7 +170,7 @@ fn node_that_refuses_a_separation_is_repaired_before_it_is_asked_again() {
     world.delete(2, "r");
     world.nodes[1].instead = Some(Box::new(|_| Some(b"-ERR not now\r\n".into())));
     world.take_logs();
-    assert!(world.engine.reveal_token(world.now, member.lease));
+    assert!(world.engine.reveal_token(world.now, members[0].lease));
     world.carry();
     world.live(ms(350));
     let log = world.nodes[2].take_log();

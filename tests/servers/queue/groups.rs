@@ -7,7 +7,9 @@ use std::{
     thread,
 };
 
-use quorlock::{KeepAlive, LockGuard, LockRequest, Locker, LostReason, Token};
+use quorlock::{
+    ExtendError, KeepAlive, LockGuard, LockRequest, Locker, LostReason, ReleaseError, Token,
+};
 use test_support::{block_on, features::can, ms, on_all, secs};
 
 use crate::queue::{
@@ -33,6 +35,12 @@ fn readers(nodes: &Nodes, locker: &Locker, count: usize) -> Vec<LockGuard> {
 fn entries(nodes: &Nodes) -> usize {
     let status = nodes.builder().status(RESOURCE).unwrap();
     status.iter().map(|node| node.state().holders().len()).max().unwrap()
+}
+
+/// Returns the token of the first reader that a node lists.
+fn listed_token(nodes: &Nodes) -> Token {
+    let status = nodes.builder().status(RESOURCE).unwrap();
+    status.iter().flat_map(|node| node.state().holders()).next().unwrap().token.parse().unwrap()
 }
 
 fn blocks_writers(nodes: &Nodes) -> bool {
@@ -183,6 +191,15 @@ fn minimum_hold_outlasts_the_group(nodes: &Nodes) {
     assert!(blocks_writers(nodes));
 }
 
+on_nodes!(minimum_hold_is_stored_while_the_group_goes_on: single);
+fn minimum_hold_is_stored_while_the_group_goes_on(nodes: &Nodes) {
+    let locker = connect(nodes.builder());
+    let [mut ended, _other] = readers(nodes, &locker, 2).try_into().unwrap();
+    ended.at_least(TTL * 3).unwrap();
+    ended.release().unwrap();
+    assert!(test_support::pttl(&nodes.servers()[0], KEY) > 1_200_000);
+}
+
 on_nodes!(keep_alive_extends_all_readers_and_finds_their_loss: plain);
 fn keep_alive_extends_all_readers_and_finds_their_loss(nodes: &Nodes) {
     let builder = nodes.builder().ttl(secs(4)).node_timeout(secs(1));
@@ -202,8 +219,67 @@ fn new_entry_does_not_hide_the_loss_of_the_old_one(nodes: &Nodes) {
     on_all(nodes.servers(), &["DEL", KEY]);
     thread::sleep(ms(20));
     let later = read(&locker).acquire().unwrap();
-    assert!(guards.iter().all(|guard| guard.extend(TTL).is_err()));
+    assert!(guards.iter().all(|guard| matches!(guard.extend(TTL), Err(ExtendError::Lost(_)))));
     later.extend(TTL).unwrap();
+}
+
+on_nodes!(every_release_reports_a_deleted_entry: plain, old_acl; long: sentinel, cluster);
+fn every_release_reports_a_deleted_entry(nodes: &Nodes) {
+    let locker = connect(nodes.builder());
+    let mut guards = readers(nodes, &locker, 8);
+    guards.pop().unwrap().release().unwrap();
+    locker.flush(LIMIT);
+    read(&connect(nodes.builder())).release(&listed_token(nodes)).unwrap();
+    let first = guards.pop().unwrap().release();
+    let others: Vec<_> = guards.into_iter().map(LockGuard::release_async).collect();
+    for result in others.into_iter().map(block_on).chain([first]) {
+        assert!(matches!(result, Err(ReleaseError::NotHeld(_))), "{result:?}");
+    }
+}
+
+on_nodes!(first_extension_of_each_reader_reports_the_loss: plain);
+fn first_extension_of_each_reader_reports_the_loss(nodes: &Nodes) {
+    let locker = connect(nodes.builder());
+    for reads_token in [false, true] {
+        let guards = readers(nodes, &locker, 3);
+        on_all(nodes.servers(), &["DEL", KEY]);
+        if reads_token {
+            guards[0].token();
+        }
+        for guard in guards {
+            assert!(matches!(guard.extend(TTL), Err(ExtendError::Lost(_))));
+            assert!(guard.failed_extension().is_some());
+            assert!(matches!(guard.extend(TTL), Err(ExtendError::Expired)));
+        }
+        locker.flush(LIMIT);
+    }
+}
+
+on_nodes!(token_and_minimum_hold_need_no_reply: single);
+fn token_and_minimum_hold_need_no_reply(nodes: &Nodes) {
+    let locker = connect(nodes.builder());
+    let [logged, mut kept] = readers(nodes, &locker, 2).try_into().unwrap();
+    nodes.servers()[0].pause().unwrap();
+    let token = *logged.token();
+    kept.at_least(TTL).unwrap();
+    assert!(logged.failed_extension().is_none() && kept.failed_extension().is_none());
+    nodes.servers()[0].resume().unwrap();
+    locker.flush(LIMIT);
+    assert!(nodes.all_list(&[token]));
+    assert_eq!(locker.stats().unwrap().extended, 0);
+}
+
+on_nodes!(debug_output_matches_the_listed_token_after_moves: single);
+fn debug_output_matches_the_listed_token_after_moves(nodes: &Nodes) {
+    let locker = connect(nodes.builder());
+    let mut guards = readers(nodes, &locker, 2);
+    for _ in 0..3 {
+        thread::sleep(ms(12));
+        guards.push(read(&locker).acquire().unwrap());
+        locker.flush(LIMIT);
+        let listed = format!("{:?}", listed_token(nodes));
+        assert!(guards.iter().all(|guard| format!("{guard:?}").contains(&listed)), "{listed}");
+    }
 }
 
 on_nodes!(readers_without_handoffs_have_their_own_entries: single);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::Args;
-use quorlock::{NodeStatus, ReleaseError, Settings, Token};
+use quorlock::{KeyState, NodeStatus, ReleaseError, Settings, Token};
 
 use super::{connect, handle::Handle, lost_error};
 use crate::{
@@ -113,7 +113,8 @@ fn failure(error: ReleaseError) -> Failure {
 /// `is_confirmed` is set, and releases their locks.
 ///
 /// Only the holders that were found at the start are released, each by its lock token. A client
-/// that acquires the lock with a new token in the meantime therefore keeps it.
+/// that acquires the lock with a new token in the meantime therefore keeps it. The token of an
+/// entry that readers share keeps changing, so a reader is released by the digits that stay.
 fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, Failure> {
     let bytes = resource.as_bytes();
     let nodes = config.status(bytes)?;
@@ -138,17 +139,21 @@ fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, 
 /// If no node reports a holder, a quorum must report the lock as free. The list is then empty.
 /// Without such a quorum, the function fails.
 fn tokens(nodes: &[NodeStatus]) -> Result<Vec<Token>, Failure> {
-    let held = nodes.iter().flat_map(|node| node.state().holders());
-    let held: BTreeSet<_> = held.map(|holder| holder.token).collect();
+    let mut held = BTreeSet::new();
+    for state in nodes.iter().map(NodeStatus::state) {
+        let is_reader = matches!(state, KeyState::Shared { .. });
+        held.extend(state.holders().into_iter().map(|holder| (holder.token, is_reader)));
+    }
+    let parse = |(text, is_reader): (Box<str>, bool)| {
+        let token: Token = text.parse().map_err(|_| not_released(NOT_A_QUORLOCK_KEY))?;
+        Ok(if is_reader { token.__reader_group_pattern() } else { token })
+    };
     match Outcome::of(nodes) {
         Outcome::Unknown(_) if held.is_empty() => {
             Err(Failure::new(exit::NO_QUORUM, TOO_FEW_REPLIES))
         }
         Outcome::Split if held.is_empty() => Err(not_released(NOT_A_QUORLOCK_KEY)),
-        _ => held
-            .into_iter()
-            .map(|token| token.parse().map_err(|_| not_released(NOT_A_QUORLOCK_KEY)))
-            .collect(),
+        _ => held.into_iter().map(parse).collect(),
     }
 }
 

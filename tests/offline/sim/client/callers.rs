@@ -450,6 +450,7 @@ impl World {
                 }
             }
             Event::Answered { .. } => unreachable!("no question was asked"),
+            Event::Denied { attempt, .. } => assert!(attempt.refused() >= attempt.quorum()),
             Event::Wanted { .. } => self.tally.wanted += 1,
             Event::Lost { lease, reason } => self.told_lost(c, lease, reason),
             Event::Shortened { lease, until } => {

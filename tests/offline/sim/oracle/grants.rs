@@ -171,7 +171,7 @@ impl World {
     pub fn check_released(&mut self, c: usize, t: usize, said: bool) {
         let token = &self.oracle.tokens[t];
         if token.shares_entry {
-            return;
+            return self.check_departure(t, said);
         }
         if said && token.release_written == 0 {
             self.clients[c].passed_on = Some(t);

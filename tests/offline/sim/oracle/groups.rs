@@ -32,6 +32,15 @@ impl World {
         }
     }
 
+    /// Checks that a member's release succeeds only if a quorum has confirmed one in its group.
+    pub(super) fn check_departure(&mut self, t: usize, is_ok: bool) {
+        let (tokens, group_of) = (&self.oracle.tokens, |id: u128| id & u128::from(u64::MAX));
+        let mut rounds = tokens.iter().filter(|it| group_of(it.id) == group_of(tokens[t].id));
+        if is_ok && !rounds.any(|it| it.heard_deleted.count_ones() >= self.quorum()) {
+            self.violated(Check::Credit, format!("no quorum has confirmed the release of t{t}"));
+        }
+    }
+
     /// Records what a reply of node `n` tells separating readers about their host's entry.
     pub(super) fn note_host_entry(&mut self, n: usize, said: Said) {
         match said {
