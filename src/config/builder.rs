@@ -445,10 +445,11 @@ impl Builder {
     /// too, but not adopted locks or locks whose [token](crate::LockGuard::token) was read. Readers
     /// [share an entry](crate::manual::lock_types#many-readers) instead.
     ///
-    /// A handoff passes over the waiters in other processes. After this many handoffs, or after one
-    /// TTL, the lock therefore goes back to the nodes, where the [wait queue](Self::wait_queue)
-    /// serves the oldest waiter. If the nodes [report](Self::tracking) that no other process waits,
-    /// handoffs of an exclusive lock continue beyond the limit, until one does or for 50 ms.
+    /// A handoff passes over the waiters in other processes. After this many handoffs, the lock
+    /// therefore goes back to the nodes, where the [wait queue](Self::wait_queue) serves the oldest
+    /// waiter. It also goes back once it has been held for 50 round trips and at least 0.1 s, or
+    /// for one TTL. If the nodes [report](Self::tracking) that no other process waits, handoffs of
+    /// an exclusive lock continue beyond the limit, until one does or for 50 ms.
     ///
     /// Each guard that requests a [fencing token](crate::LockRequest::fencing) gets a distinct one.
     /// Acquiring from the nodes reserves up to 8 fencing tokens, one per holder, so the ninth

@@ -497,6 +497,12 @@ fn handoffs(urls: &[&str], count: usize) {
     let locker = locker.retry(RetryPolicy::jittered(LONG, LONG)).hand_overs(u32::MAX);
     let locker = locker.ttl(LONG).connect().unwrap();
     eventually("all are connected", || test_support::is_ready(&locker));
+    // A streak of handoffs lasts 50 times as long as the grant took.
+    for url in urls {
+        let mut server = std::net::TcpStream::connect(url.trim_start_matches("redis://")).unwrap();
+        std::io::Write::write_all(&mut server, b"CLIENT PAUSE 1000\r\n").unwrap();
+        std::io::Read::read_exact(&mut server, &mut [0; 5]).unwrap();
+    }
     let mut guard = locker.lock("x").try_acquire().unwrap();
     let wait = |_| locker.lock("x").timeout(LONG).acquire_async();
     let waiters: Vec<_> = (0..count).map(wait).collect();

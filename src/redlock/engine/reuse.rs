@@ -9,7 +9,6 @@ use smallvec::SmallVec;
 use super::{Engine, Event, cache::IdleLeases, release::count_release};
 use crate::{
     redlock::{
-        connection::session::Session,
         lease::{Lease, Reuse, ReuseFacts},
         request::Spec,
         util::{LeaseId, NodeId, NodeSet, RequestId},
@@ -83,7 +82,6 @@ impl Engine {
             next: next.and_then(|next| self.requests.get(next)),
             usable: self.nodes().filter(is_usable).collect(),
             notifying: self.nodes().filter(|node| session(node).can_report_waiters()).collect(),
-            distance: self.sessions.iter().map(Session::distance).max().unwrap_or_default(),
             watch: watched.map(|it| it.watch),
             absent: self.watches.absent(id),
             idle_until: watched.filter(|_| lease.is_idle()).map(|it| it.idle_until),

@@ -42,8 +42,6 @@ pub(crate) struct ReuseFacts<'a> {
     pub(crate) usable: NodeSet,
     /// The nodes that can report a waiter to a watch.
     pub(crate) notifying: NodeSet,
-    /// The shortest recent round trip to the farthest node.
-    pub(crate) distance: Duration,
     pub(crate) watch: Option<Watch>,
     /// The nodes on which the watch has not found the lock.
     pub(crate) absent: NodeSet,
@@ -100,7 +98,7 @@ impl Lease {
         let is_private = !self.is_adopted() && !self.hold.retention.forbids_reuse;
         let is_settled = self.phase.is_held()
             && self.deferred().is_none()
-            && self.extensions.read(|it| it.awaited(self.phase)) == 0
+            && !self.has_requested_extension()
             && self.keep_for(facts.now).is_zero();
         // A reader's entry would keep a waiting writer out, although the next reader needs no room.
         is_private
@@ -179,11 +177,9 @@ impl Lease {
             self.is_cached() || watch.is_confirmed(facts.quorum) && facts.now < self.local_until()
         };
         let is_exempt = facts.watch.is_some_and(lifts_limit) && self.is_unwanted(facts);
-        // A stall can inflate the first measure, and a distant minority the second.
-        let round_trip = self.round_trip().min(facts.distance);
         let (streak, limit) = (self.hold.streak, facts.settings.max_handoffs);
         facts.now <= streak.latest_end(self.ttl)
-            && (is_exempt || streak.is_within_limit(facts.now, limit, round_trip))
+            && (is_exempt || streak.is_within_limit(facts.now, limit, self.round_trip()))
     }
 
     /// Returns `true` if no other client is known to want the lock, and a watch would reveal one.

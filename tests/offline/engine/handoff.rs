@@ -16,6 +16,9 @@ use quorlock::{
 };
 use test_support::world::{NODE_TIMEOUT, Rival, TTL, World, kept, ms, secs, ttl, watched};
 
+/// A round trip at which a streak of handoffs can last for more than a TTL.
+const FAR: Duration = Duration::from_millis(300);
+
 fn world() -> World {
     let change = |settings: &mut Settings| settings.max_handoffs = 7;
     World::with_settings(World::greetings(3), change).connected()
@@ -46,7 +49,7 @@ fn is_silent(world: &mut World, lease: LeaseId) -> bool {
 #[test]
 fn handoff_keeps_the_token_and_validity() {
     let mut world = world();
-    let mut grant = world.acquired_by(watched("r"));
+    let mut grant = world.acquired_after(ms(25), watched("r"));
     (0..2).for_each(|_| wait(&mut world, watched("r")));
     for _ in 0..2 {
         world.live(ms(500));
@@ -106,9 +109,9 @@ fn lock_that_does_not_fit_the_waiter_is_acquired_again() {
         (secs(1), fenced, false),
     ] {
         let mut world = world();
-        let first = world.acquired_by(watched("r"));
+        let first = world.acquired_after(FAR, watched("r"));
         wait(&mut world, spec);
-        world.live(held);
+        world.live(held - FAR);
         assert_eq!(is_silent(&mut world, first.lease), fits, "{held:?}, {spec:?}");
         let next = world.granted();
         assert_eq!(next.token == first.token, fits);
@@ -123,7 +126,7 @@ fn lock_that_does_not_fit_the_waiter_is_acquired_again() {
 }
 
 #[test]
-fn lock_is_released_after_seven_handoffs_or_one_ttl() {
+fn lock_is_released_after_seven_handoffs() {
     let mut world = world();
     let mut grant = world.acquired_by(watched("r"));
     (0..9).for_each(|_| wait(&mut world, watched("r")));
@@ -134,8 +137,14 @@ fn lock_is_released_after_seven_handoffs_or_one_ttl() {
         grant = world.granted();
     }
     assert!(!is_silent(&mut world, grant.lease));
-    let previous = std::mem::replace(&mut grant, world.granted());
-    assert_ne!(grant.token, previous.token);
+    assert_ne!(world.granted().token, grant.token);
+}
+
+#[test]
+fn streak_ends_after_one_ttl() {
+    let mut world = world();
+    let grant = world.acquired_after(FAR, watched("r"));
+    wait(&mut world, watched("r"));
     for _ in 0..2 {
         world.live(secs(6));
         world.extended_by_all(grant.lease).unwrap();
@@ -149,16 +158,7 @@ fn streak_ends_after_50_round_trips_but_no_sooner_than_100_ms() {
     for (kind, max_holders) in [(LockKind::Exclusive, 0), (LockKind::Permit, 1)] {
         for (round_trip, hold, handoffs) in [(0, 30, 3), (0, 101, 0), (10, 110, 4)] {
             let (mut world, spec) = (world(), Spec { kind, max_holders, ..kept("r", None) });
-            let acquire = |world: &mut World, spec| {
-                world.acquire(spec);
-                world.pass(ms(round_trip));
-                world.settle();
-                world.granted()
-            };
-            // The estimate of the nodes' distance rises only with time.
-            world.live(secs(20));
-            ["a", "b"].into_iter().for_each(|name| drop(acquire(&mut world, watched(name))));
-            let mut grant = acquire(&mut world, spec);
+            let mut grant = world.acquired_after(ms(round_trip), spec);
             (0..9).for_each(|_| wait(&mut world, spec));
             for turn in 0..=handoffs {
                 world.live(ms(hold));
@@ -283,7 +283,7 @@ fn keep_alive_follows_the_new_holders_request() {
         [(specs[0], specs[1], None), (specs[1], specs[0], Some(LostReason::Expired))]
     {
         let mut world = world();
-        let lease = world.acquired_by(first).lease;
+        let lease = world.acquired_after(FAR, first).lease;
         wait(&mut world, next);
         world.live(secs(3));
         world.events.clear();

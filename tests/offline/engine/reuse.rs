@@ -42,7 +42,7 @@ fn is_reused_after(event: impl Fn(&mut World, &Grant)) -> bool {
     let [is_handed_off, is_cached] = [false, true].map(|uses_cache| {
         let spec = if uses_cache { cached(watched("r")) } else { watched("r") };
         let mut world = world();
-        let first = world.acquired_by(spec);
+        let first = world.acquired_after(ms(25), spec);
         event(&mut world, &first);
         if uses_cache {
             world.release(first.lease);

@@ -8,7 +8,7 @@ use quorlock::{
 };
 use test_support::is_ready;
 
-use crate::queue::nodes::{LIMIT, OTHER, RESOURCE, SLOTS, wait_until};
+use crate::queue::nodes::{LIMIT, Nodes, OTHER, RESOURCE, SLOTS, wait_until};
 
 /// A kind of lock on [`RESOURCE`].
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -167,4 +167,19 @@ impl Guard {
             Self::Leader(leader, _) => drop(leader),
         }
     }
+}
+
+/// Acquires a free lock while the servers pause, so that it can be handed off for at least 15 s.
+pub(crate) fn acquire_slowly(
+    nodes: &Nodes,
+    locker: &Locker,
+    request: LockRequest<'_, Locker>,
+) -> LockGuard {
+    nodes.servers().iter().for_each(|server| server.pause().unwrap());
+    let acquire = request.try_acquire_async();
+    // This waits for the event loop, so the attempt has begun.
+    locker.stats().unwrap();
+    std::thread::sleep(test_support::ms(300));
+    nodes.servers().iter().for_each(|server| server.resume().unwrap());
+    test_support::block_on(acquire).unwrap()
 }

@@ -6,7 +6,7 @@ use quorlock::{Fencing, LockGuard};
 use test_support::{block_on, secs};
 
 use crate::queue::{
-    client::{Kind, connect, request},
+    client::{Kind, acquire_slowly, connect, request},
     nodes::{LIMIT, Nodes, RESOURCE, SLOTS, wait_until},
 };
 
@@ -15,12 +15,16 @@ fn local_crowd_has_one_waiter_at_the_nodes(nodes: &Nodes) {
     for kind in [Kind::Permit(4), Kind::Slot(4)] {
         let locker = connect(nodes.builder());
         let mut held: VecDeque<_> =
-            (0..4).map(|_| request(&locker, kind).acquire().unwrap()).collect();
+            (0..4).map(|_| acquire_slowly(nodes, &locker, request(&locker, kind))).collect();
         let waiting: Vec<_> = (0..100).map(|_| request(&locker, kind).acquire_async()).collect();
         nodes.wait_for_queue_len(1);
         locker.flush(LIMIT);
         for next in waiting.into_iter().take(20) {
-            assert_eq!(nodes.queues(RESOURCE)[0].len(), 1, "{kind:?}");
+            wait_until("the next waiter has joined", || {
+                let len = nodes.queues(RESOURCE)[0].len();
+                assert!(len <= 1, "{kind:?}");
+                len == 1
+            });
             let slot = held.pop_front().unwrap().slot();
             held.push_back(block_on(next).unwrap());
             assert_eq!(held[3].slot(), slot);
@@ -35,7 +39,7 @@ on_nodes!(other_locker_waits_for_at_most_one_streak: single);
 fn other_locker_waits_for_at_most_one_streak(nodes: &Nodes) {
     for kind in [Kind::Permit(1), Kind::Slot(1)] {
         let [busy, other] = [(); 2].map(|()| connect(nodes.builder()));
-        let mut guard = request(&busy, kind).acquire().unwrap();
+        let mut guard = acquire_slowly(nodes, &busy, request(&busy, kind));
         let earlier = request(&busy, kind).acquire_async();
         nodes.wait_for_queue_len(1);
         let waiter = request(&other, kind).acquire_async();
@@ -95,7 +99,10 @@ fn permit_passes_only_to_a_request_with_the_same_limit(nodes: &Nodes) {
 on_nodes!(fencing_tokens_of_a_slot_rise_across_handoffs: plain);
 fn fencing_tokens_of_a_slot_rise_across_handoffs(nodes: &Nodes) {
     let locker = connect(nodes.builder().fencing(Fencing::Confirmed));
+    let first = acquire_slowly(nodes, &locker, locker.slots(SLOTS, 1));
     let waiting: Vec<_> = (0..30).map(|_| locker.slots(SLOTS, 1).acquire_async()).collect();
+    nodes.wait_for_queue_len(1);
+    drop(first);
     let token = |guard: LockGuard| guard.fencing_token().unwrap();
     let tokens: Vec<_> = waiting.into_iter().map(|it| token(block_on(it).unwrap())).collect();
     assert!(tokens.is_sorted_by(|one, other| one < other), "{tokens:?}");

@@ -4,7 +4,7 @@ use quorlock::{LockGuard, LockRequest, Locker, ReleaseError};
 use test_support::{block_on, cluster::Cluster, ms, unhurried};
 
 use crate::queue::{
-    client::connect,
+    client::{acquire_slowly, connect},
     nodes::{LIMIT, Nodes, OTHER, RESOURCE, TTL, wait_until},
 };
 
@@ -38,7 +38,11 @@ fn old_token_cannot_affect_the_next_guard(nodes: &Nodes) {
         assert!(request(&other).adopt(&token).is_err(), "{names:?}, {uses_cache}");
         assert!(matches!(request(&other).release(&token), Err(ReleaseError::NotHeld(_))));
         next.extend(TTL).unwrap();
-        assert!(is_handed_off(&locker, next, request(&locker)), "an unread token passes on");
+        drop(next);
+        // A busy machine can take longer for one round than a streak lasts.
+        wait_until("an unread token passes on", || {
+            is_handed_off(&locker, request(&locker).acquire().unwrap(), request(&locker))
+        });
         locker.close(LIMIT).unwrap();
     }
 }
@@ -47,7 +51,7 @@ on_nodes!(lock_is_not_handed_off_after_a_restart: single);
 fn lock_is_not_handed_off_after_a_restart(nodes: &mut Nodes) {
     nodes.stop_monitors();
     let locker = connect(nodes.builder());
-    let guard = locker.lock(RESOURCE).acquire().unwrap();
+    let guard = acquire_slowly(nodes, &locker, locker.lock(RESOURCE));
     nodes.server_mut(0).restart(quorlock::testing::Data::Wipe).unwrap();
     wait_until("the restart is seen", || locker.stats().unwrap().nodes[0].restarts == 1);
     assert!(!is_handed_off(&locker, guard, locker.lock(RESOURCE)));
@@ -59,6 +63,8 @@ fn lock_is_not_handed_off_after_a_cluster_failover() {
     let mut cluster = Cluster::start(3, &[0]);
     let locker = unhurried().node(cluster.url()).ttl(TTL).connect().unwrap();
     let name = cluster.name_at(0);
+    // A slow grant lets a streak of handoffs outlast the failover.
+    cluster.servers[0].command(&["CLIENT", "PAUSE", "500"]).unwrap();
     let guard = locker.lock(&name).acquire().unwrap();
     cluster.servers[0].kill().unwrap();
     wait_until("the failover is seen", || locker.stats().unwrap().nodes[0].restarts == 1);

@@ -76,6 +76,14 @@ impl World {
         self.granted()
     }
 
+    /// Acquires a lock whose grant takes `round_trip`, so that it can be handed off for longer.
+    pub fn acquired_after(&mut self, round_trip: Duration, spec: Spec<'_>) -> Grant {
+        self.acquire(Spec { node_timeout: spec.node_timeout.max(round_trip * 2), ..spec });
+        self.pass(round_trip);
+        self.settle();
+        self.granted()
+    }
+
     /// Removes and returns the pending event. Panics unless there is exactly one.
     #[track_caller]
     fn event(&mut self) -> Event {

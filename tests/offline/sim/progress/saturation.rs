@@ -78,14 +78,15 @@ fn read_lock_drains() {
     assert_drains(Lock::on(Shared, 0), CALLERS, 0.5);
 }
 
+/// With each handoff, one waiter leaves the nodes' queues and the next joins them.
 #[test]
 fn semaphore_drains() {
-    assert_drains(Lock::on(Permit, 0), 10, 3.0);
+    assert_drains(Lock::on(Permit, 0), 10, 5.5);
 }
 
 #[test]
 fn slots_drain() {
-    assert_drains(Lock::over(AnySlot, 0..10), 10, 8.0);
+    assert_drains(Lock::over(AnySlot, 0..10), 10, 11.5);
 }
 
 /// No handoff helps here, and a waiter that joined the queue of each slot would make 31 calls.
