@@ -170,16 +170,20 @@ impl Guard {
 }
 
 /// Acquires a free lock while the servers pause, so that it can be handed off for at least 15 s.
-pub(crate) fn acquire_slowly(
-    nodes: &Nodes,
-    locker: &Locker,
-    request: LockRequest<'_, Locker>,
-) -> LockGuard {
-    nodes.servers().iter().for_each(|server| server.pause().unwrap());
-    let acquire = request.try_acquire_async();
-    // This waits for the event loop, so the attempt has begun.
-    locker.stats().unwrap();
-    std::thread::sleep(test_support::ms(300));
-    nodes.servers().iter().for_each(|server| server.resume().unwrap());
-    test_support::block_on(acquire).unwrap()
+pub(crate) fn acquire_slowly(nodes: &Nodes, locker: &Locker, kind: Kind) -> LockGuard {
+    const PAUSE: Duration = Duration::from_millis(300);
+    loop {
+        nodes.servers().iter().for_each(|server| server.pause().unwrap());
+        let acquire = request(locker, kind).try_acquire_async();
+        // This waits for the event loop, so the attempt has begun.
+        locker.stats().unwrap();
+        std::thread::sleep(PAUSE);
+        nodes.servers().iter().for_each(|server| server.resume().unwrap());
+        let guard = test_support::block_on(acquire).unwrap();
+        // The slow attempt may have been for a slot that is taken.
+        if guard.attempt().elapsed() >= PAUSE {
+            return guard;
+        }
+        guard.release().unwrap();
+    }
 }

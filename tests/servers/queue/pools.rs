@@ -14,8 +14,7 @@ on_nodes!(local_crowd_has_one_waiter_at_the_nodes: single);
 fn local_crowd_has_one_waiter_at_the_nodes(nodes: &Nodes) {
     for kind in [Kind::Permit(4), Kind::Slot(4)] {
         let locker = connect(nodes.builder());
-        let mut held: VecDeque<_> =
-            (0..4).map(|_| acquire_slowly(nodes, &locker, request(&locker, kind))).collect();
+        let mut held: VecDeque<_> = (0..4).map(|_| acquire_slowly(nodes, &locker, kind)).collect();
         let waiting: Vec<_> = (0..100).map(|_| request(&locker, kind).acquire_async()).collect();
         nodes.wait_for_queue_len(1);
         locker.flush(LIMIT);
@@ -39,7 +38,7 @@ on_nodes!(other_locker_waits_for_at_most_one_streak: single);
 fn other_locker_waits_for_at_most_one_streak(nodes: &Nodes) {
     for kind in [Kind::Permit(1), Kind::Slot(1)] {
         let [busy, other] = [(); 2].map(|()| connect(nodes.builder()));
-        let mut guard = acquire_slowly(nodes, &busy, request(&busy, kind));
+        let mut guard = acquire_slowly(nodes, &busy, kind);
         let earlier = request(&busy, kind).acquire_async();
         nodes.wait_for_queue_len(1);
         let waiter = request(&other, kind).acquire_async();
@@ -99,7 +98,7 @@ fn permit_passes_only_to_a_request_with_the_same_limit(nodes: &Nodes) {
 on_nodes!(fencing_tokens_of_a_slot_rise_across_handoffs: plain);
 fn fencing_tokens_of_a_slot_rise_across_handoffs(nodes: &Nodes) {
     let locker = connect(nodes.builder().fencing(Fencing::Confirmed));
-    let first = acquire_slowly(nodes, &locker, locker.slots(SLOTS, 1));
+    let first = acquire_slowly(nodes, &locker, Kind::Slot(1));
     let waiting: Vec<_> = (0..30).map(|_| locker.slots(SLOTS, 1).acquire_async()).collect();
     nodes.wait_for_queue_len(1);
     drop(first);

@@ -4,7 +4,7 @@ use quorlock::{LockGuard, LockRequest, Locker, ReleaseError};
 use test_support::{block_on, cluster::Cluster, ms, unhurried};
 
 use crate::queue::{
-    client::{acquire_slowly, connect},
+    client::{Kind, acquire_slowly, connect},
     nodes::{LIMIT, Nodes, OTHER, RESOURCE, TTL, wait_until},
 };
 
@@ -51,7 +51,7 @@ on_nodes!(lock_is_not_handed_off_after_a_restart: single);
 fn lock_is_not_handed_off_after_a_restart(nodes: &mut Nodes) {
     nodes.stop_monitors();
     let locker = connect(nodes.builder());
-    let guard = acquire_slowly(nodes, &locker, locker.lock(RESOURCE));
+    let guard = acquire_slowly(nodes, &locker, Kind::Exclusive);
     nodes.server_mut(0).restart(quorlock::testing::Data::Wipe).unwrap();
     wait_until("the restart is seen", || locker.stats().unwrap().nodes[0].restarts == 1);
     assert!(!is_handed_off(&locker, guard, locker.lock(RESOURCE)));

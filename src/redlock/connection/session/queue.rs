@@ -10,7 +10,7 @@ use crate::{
     error::NodeError,
     redlock::{
         kind::script::Script,
-        util::{LeaseId, RequestId, names},
+        util::{LeaseId, names},
         wire::{
             acl::{Permission, WAIT_QUEUE},
             batch,
