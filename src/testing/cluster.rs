@@ -16,6 +16,7 @@ use super::lock;
 use super::model::{
     command::{Command, RawCommand},
     invalidation,
+    queue::{QueueCall, Waiter},
     server::Server,
     tracking::Tracking,
 };
@@ -351,7 +352,7 @@ impl State {
                 keys.remove(key);
             }
             (Outcome::Granted, Command::Queue(call))
-                if call.waiter().is_some_and(|waiter| waiter.offer.is_some()) =>
+                if exclusive_waiter(call).is_some_and(|waiter| waiter.offer.is_some()) =>
             {
                 keys.remove(key);
                 self.server.queues.remove(&call.queue);
@@ -389,8 +390,13 @@ impl State {
 
 /// Returns `true` for the commands that fail under `Outcome::NoQuorum`.
 fn needs_memory(command: &Command) -> bool {
-    matches!(command, Command::Queue(call) if call.waiter().is_some())
+    matches!(command, Command::Queue(call) if exclusive_waiter(call).is_some())
         || command.claim().is_some() && !matches!(command, Command::Release { .. })
+}
+
+/// Returns the waiter that makes `call`, unless it wants a read lock or a permit.
+fn exclusive_waiter(call: &QueueCall) -> Option<&Waiter> {
+    call.waiter().filter(|waiter| waiter.mode.kind == 'x')
 }
 
 const NO_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";

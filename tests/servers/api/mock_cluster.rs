@@ -3,7 +3,8 @@
 use std::{thread, time::Duration};
 
 use quorlock::{
-    AcquireError, ExtendError, Fencing, KeepAlive, LocalLocker, Locker, LostReason, ReleaseError,
+    AcquireError, ExtendError, Fencing, KeepAlive, LocalLocker, LockRequest, Locker, LostReason,
+    ReleaseError,
     testing::{Cluster, Outcome},
 };
 use test_support::{eventually, ms, secs};
@@ -93,6 +94,59 @@ fn granted_outcome_grants_every_request() {
     for guard in guards {
         guard.extend(secs(9)).unwrap();
         guard.release().unwrap();
+    }
+}
+
+#[test]
+fn no_outcome_lets_a_waiter_displace_holders_of_other_kinds() {
+    type Request = fn(&Locker) -> LockRequest<'static, Locker>;
+    let writer: Request = |locker| locker.lock("r");
+    let reader: Request = |locker| locker.lock("r").shared();
+    let permit: Request = |locker| locker.semaphore("r", 1);
+    let multi: Request = |locker| locker.lock_all(["r", "s"]);
+    let conflicts: [(Request, &[Request]); 4] = [
+        (writer, &[reader, permit, multi]),
+        (reader, &[permit, multi]),
+        (permit, &[reader, permit, multi]),
+        (multi, &[reader, permit, multi]),
+    ];
+    for outcome in [
+        Outcome::Contended,
+        Outcome::Exclusive,
+        Outcome::Granted,
+        Outcome::LostAfter(secs(600)),
+        Outcome::NoQuorum,
+    ] {
+        for (holder, waiters) in conflicts {
+            let (cluster, locker) = with(Outcome::Exclusive);
+            let guard = holder(&locker).ttl(secs(600)).acquire().unwrap();
+            let other = Locker::connect(cluster.urls()).unwrap();
+            cluster.set(outcome);
+            for waiter in waiters {
+                let waited = waiter(&other).timeout(ms(30)).acquire();
+                let timed_out = matches!(waited, Err(AcquireError::DeadlineExceeded(_)));
+                assert!(timed_out, "{outcome:?}: {waited:?} beside {guard:?}");
+            }
+            cluster.set(Outcome::Exclusive);
+            assert!(guard.release().is_ok(), "{outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn readers_and_permits_queue_under_the_outcomes_for_exclusive_locks() {
+    for outcome in [Outcome::NoQuorum, Outcome::Granted] {
+        for is_reader in [false, true] {
+            let (cluster, locker) = with(outcome);
+            let other = Locker::connect(cluster.urls()).unwrap();
+            let guard = locker.semaphore("r", 1).ttl(secs(600)).acquire().unwrap();
+            let request =
+                if is_reader { other.lock("r").shared() } else { other.semaphore("r", 1) };
+            let waiter = thread::spawn(move || request.timeout(secs(600)).acquire());
+            eventually("the waiter is in the queue", || guard.wanted().is_wanted());
+            guard.release().unwrap();
+            waiter.join().unwrap().unwrap().release().unwrap();
+        }
     }
 }
 
