@@ -11,9 +11,13 @@ fn fencing_variable_accepts_the_words_of_the_file() {
         ("\"off\"", "off", false),
         ("YES", "confirmed", false),
         ("0", "off", false),
-        ("none", "off", true),
-        ("Disabled", "off", true),
-        ("always", "confirmed", true),
+        ("none", "off", false),
+        ("Disabled", "off", false),
+        ("always", "confirmed", false),
+        ("enabled", "confirmed", false),
+        ("Fencing", "confirmed", false),
+        ("one-roundtrip", "confirmed", true),
+        ("quiet", "confirmed", true),
     ] {
         let [shown, ran] = [&["config"][..], &["run", "r", "env"]]
             .map(|args| output(quorlock_on(&servers, args).env("QUORLOCK_FENCING", value)));
@@ -48,13 +52,37 @@ fn fencing_mode_from_the_variable_reaches_the_nodes() {
 }
 
 #[test]
+fn plain_word_for_a_flag_causes_no_warning() {
+    let servers = servers(1);
+    assert_code(&output(&mut quorlock_on(&servers, &["acquire", "-t", "1h", "held"])), 0);
+    for (variable, name, args) in [
+        ("QUORLOCK_CLEAR_ENV", "clear-env", &["r", "printenv", "QUORLOCK_NODES"][..]),
+        ("QUORLOCK_QUIET", "quiet", &["-n", "held", "true"]),
+        ("QUORLOCK_VERBOSE", "verbose", &["r", "true"]),
+    ] {
+        let is_silent = |value| {
+            let ended = output(run(&servers, args).env(variable, value));
+            assert!(!stderr(&ended).contains(variable), "{ended:?}");
+            ended.stdout.is_empty() && ended.stderr.is_empty()
+        };
+        let when_on = is_silent("true");
+        for value in [name, "Enabled", "always", "2"] {
+            assert_eq!(is_silent(value), when_on, "{variable}={value}");
+        }
+        for value in ["disabled", "never"] {
+            assert_ne!(is_silent(value), when_on, "{variable}={value}");
+        }
+    }
+}
+
+#[test]
 fn unknown_word_for_a_flag_causes_a_warning() {
     let servers = servers(1);
-    for (value, is_on) in [("disabled", false), ("please", true)] {
+    for value in ["disabeld", "fencing", "please"] {
         let mut command = run(&servers, &["r", "printenv", "QUORLOCK_NODES"]);
         let variables = ["QUORLOCK_CLEAR_ENV", "QUORLOCK_QUIET", "QUORLOCK_VERBOSE"];
         let ended = output(command.envs(variables.map(|name| (name, value))));
-        assert_eq!(ended.stdout.is_empty(), is_on, "{ended:?}");
+        assert!(ended.stdout.is_empty(), "{ended:?}");
         assert!(variables.iter().all(|name| stderr(&ended).contains(name)), "{ended:?}");
     }
 }

@@ -3,6 +3,7 @@
 use std::{
     env,
     ffi::{OsStr, OsString},
+    num::NonZeroU32,
     os::unix::ffi::OsStringExt,
 };
 
@@ -82,14 +83,14 @@ fn read(key: &str, variable: &str) -> Result<Option<Settings>, Failure> {
     parsed.map(Some)
 }
 
-/// Reads the variable of a flag. Warns with the `expected` words if it is not a boolean.
+/// Reads the variable of a flag. Warns with the `expected` words if its meaning is unclear.
 fn read_switch(variable: &str, expected: &str) -> bool {
     let Some(value) = value(variable) else { return false };
     let value = value.to_string_lossy();
     let is_on = is_on(&value);
-    if boolean(&value).is_none() {
+    if is_on && !is_affirmative(variable, &value) {
         log(format_args!(
-            "warning: the unknown value {} for {variable} counts as {is_on}; expected {expected}",
+            "warning: the unknown value {} for {variable} counts as true; expected {expected}",
             explain::value(&value)
         ));
     }
@@ -101,6 +102,20 @@ fn is_on(value: &str) -> bool {
     let is_negative = |word: &&str| value.eq_ignore_ascii_case(word);
     boolean(value)
         .unwrap_or_else(|| !["disable", "disabled", "never", "none"].iter().any(is_negative))
+}
+
+/// Returns `true` if `value` clearly enables the flag of `variable`. Any other word may be a
+/// misspelled negative or fencing mode.
+fn is_affirmative(variable: &str, value: &str) -> bool {
+    let value = value.to_ascii_lowercase();
+    match &*value {
+        "active" | "always" | "enable" | "enabled" | "require" | "required" => true,
+        "clear" | "clear-env" | "clear_env" => variable == "QUORLOCK_CLEAR_ENV",
+        "fence" | "fenced" | "fencing" => variable == "QUORLOCK_FENCING",
+        "quiet" | "silent" => variable == "QUORLOCK_QUIET",
+        "debug" | "verbose" => variable == "QUORLOCK_VERBOSE",
+        _ => boolean(&value) == Some(true) || value.parse::<NonZeroU32>().is_ok(),
+    }
 }
 
 /// Returns the parser for a flag whose variable is in [`FLAGS`].
