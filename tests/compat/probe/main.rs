@@ -16,9 +16,13 @@
 //! | `waiters RESOURCE` | the resource's wait queue, as JSON |
 //!
 //! Any failure is answered with `error` and a description.
+//!
+//! With `--results` and the paths of Unix sockets, it prints the lines of `results` and exits.
 
 #[cfg(feature = "format-2")]
 mod recorder;
+#[cfg(feature = "format-4")]
+mod results;
 #[cfg(feature = "format-2")]
 mod signatures;
 
@@ -50,9 +54,14 @@ struct Probe {
 }
 
 fn main() -> Result<()> {
+    let args: Vec<_> = env::args().skip(1).collect();
+    #[cfg(feature = "format-4")]
+    if args[0] == "--results" {
+        results::print(&args[1..]);
+        return Ok(());
+    }
     #[cfg(feature = "format-2")]
     recorder::install();
-    let args: Vec<_> = env::args().skip(1).collect();
     let (builder, args) = configure(&args);
     let mut probe = Probe {
         #[cfg(feature = "format-3")]

@@ -15,6 +15,7 @@ mod keys;
 mod locks;
 mod metrics;
 mod queue;
+mod results;
 mod sharding;
 #[path = "../../support/stalls.rs"]
 mod stalls;

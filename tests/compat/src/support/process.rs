@@ -50,6 +50,12 @@ impl Process {
         }
     }
 
+    /// Returns the output of a process that must succeed. The timeout applies to each line.
+    #[track_caller]
+    pub fn read_to_end(self) -> String {
+        collect(&self.stdout) + &self.finish().expect_code(0).stdout
+    }
+
     /// Closes standard input and waits for the process to exit.
     pub fn finish(mut self) -> Output {
         drop(self.child.stdin.take());
