@@ -4,7 +4,8 @@
 #
 #   scripts/release.sh [STEP …]
 #
-# Steps: msrv minimal features docs package install macos freebsd aarch64 deny repeat. What they build is in target/release-check.
+# Steps: msrv minimal features docs package install macos freebsd aarch64 deny repeat released_tests.
+# What they build is in target/release-check.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR=$PWD/target/release-check
@@ -69,6 +70,8 @@ install() { scripts/install-check.sh; }
 
 repeat() { scripts/repeat.sh; }
 
+released_tests() { scripts/released-tests.sh; }
+
 # conda-forge's standard library for a target works only with conda-forge's compiler of the same version.
 macos() {
     local version target=aarch64-apple-darwin
@@ -126,7 +129,7 @@ forged() { # directory, packages
         micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}"; } >&2
 }
 
-[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd aarch64 deny repeat
+[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd aarch64 deny repeat released_tests
 for step in "$@"; do
     printf '\n== %s\n' "$step"
     begun=$SECONDS
