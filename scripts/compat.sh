@@ -88,7 +88,8 @@ collect() { # name, source tree
 build_release() { # commit, format
     local out=$work/builds/$1 inputs
     extract "$1" || return
-    inputs=$({ rustc -vV && release_manifest "$@" && cat scripts/compat.sh tests/compat/probe/*; } | cksum) || return
+    inputs=$({ rustc -vV && release_manifest "$@" &&
+        cat scripts/{compat,rustdoc-json}.sh tests/compat/probe/{,*/}*.rs; } | cksum) || return
     if [ -x "$out/quorlock" ] && [ -x "$out/probe" ] && [ "$(cat "$out/inputs" 2>/dev/null)" = "$inputs" ]; then
         log "$1 is up to date"
         return
@@ -113,11 +114,11 @@ build_current() {
 
 build_tests() { cargo_with_clippy test --lib --no-run; }
 
-rustdoc_json() { # output file, cargo arguments...
+rustdoc_json() { # output file, cargo subcommand, arguments...
     local json=$CARGO_TARGET_DIR/doc/quorlock.json
     # Without its output file, cargo cannot take another version's run for this one.
     rm -f "$json" &&
-        cargo rustdoc -p quorlock --lib "${@:2}" -- -Z unstable-options --output-format json --cap-lints allow &&
+        cargo "${@:2}" -p quorlock --lib -- -Z unstable-options --output-format=json --cap-lints allow &&
         mv "$json" "$1"
 }
 
@@ -129,8 +130,9 @@ document() { # name
         log "the API of $1 is up to date"
         return
     fi
-    rustdoc_json "$out/api-all.json" --manifest-path "$package" &&
-        (cd -P "$out/source" && rustdoc_json "$out/api-default.json" --locked)
+    RUSTC_WRAPPER=$root/scripts/rustdoc-json.sh \
+        rustdoc_json "$out/api-all.json" rustc --manifest-path "$package" &&
+        (cd -P "$out/source" && rustdoc_json "$out/api-default.json" rustdoc --locked)
 }
 
 check_format() { cargo fmt --manifest-path "$manifest" --check; }
