@@ -162,7 +162,9 @@ fn pass_on(
     operation: fn(LockRequest<'_, Locker>, &Token) -> String,
 ) -> String {
     let requests = (0..).map(|index| scene.kind.request(&scene.other, &subject.name, index));
-    join(requests.zip(&tokens).map(|(request, token)| operation(request, token)))
+    let results = join(requests.zip(&tokens).map(|(request, token)| operation(request, token)));
+    scene.settle();
+    results
 }
 
 fn adopt(request: LockRequest<'_, Locker>, token: &Token) -> String {
