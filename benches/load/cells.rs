@@ -10,7 +10,7 @@ use crate::{
     Result,
     event::Event::{self, Calm, Failover, Hold, Stall},
     generator::workload::{
-        Lock::{self, Fenced, Multi, Permits, Plain, Readers, Slots},
+        Lock::{self, Batch, Fenced, Multi, Permits, Plain, Readers, Slots},
         Workload,
     },
     nodes::Nodes::{self, Cluster, Endpoint, Single, Three},
@@ -48,6 +48,9 @@ pub const CELLS_FAILOVER: &[Cell] = &[
     Cell::new(Permits, Endpoint, (10, 50), One, Failover),
 ];
 
+/// The cell with large `lock_all` requests. It is not part of the covering, which has small ones.
+pub const CELLS_BATCH: &[Cell] = &[Cell::new(Batch, Three, (24, 1), One, Calm)];
+
 /// The cells for `--test`: each lock kind and event, with few callers.
 pub const CELLS_TEST: &[Cell] = &[
     Cell::new(Plain, Three, (2, 5), One, Stall),
@@ -57,6 +60,7 @@ pub const CELLS_TEST: &[Cell] = &[
     Cell::new(Permits, Single, (2, 5), One, Calm),
     Cell::new(Slots, Single, (2, 5), One, Hold),
     Cell::new(Multi, Single, (2, 5), One, Calm),
+    Cell::new(Batch, Single, (2, 1), One, Calm),
 ];
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -91,7 +95,7 @@ impl Cell {
     /// samples for a short window, and few enough for servers that share two cores.
     pub fn workload(&self) -> Workload {
         let (places, hold) = match self.lock {
-            Plain | Fenced | Multi => (1, 0.005),
+            Plain | Fenced | Multi | Batch => (1, 0.005),
             Readers => (u32::MAX, 0.05),
             Permits => (32, 0.1),
             Slots => (16, 0.05),

@@ -56,7 +56,7 @@ fn main() -> Result<()> {
     let (cells, targets) = if is_test() {
         (vec![cells::CELLS_TEST], targets::TARGETS_TEST)
     } else {
-        (vec![cells::CELLS, cells::CELLS_FAILOVER], targets::TARGETS)
+        (vec![cells::CELLS, cells::CELLS_BATCH, cells::CELLS_FAILOVER], targets::TARGETS)
     };
     let targets: Vec<_> = targets.iter().filter(|(name, _)| is_selected(name)).collect();
     let cells: Vec<_> =

@@ -24,7 +24,8 @@ const HEADINGS: [&str; 8] =
 
 const METHOD: &str = "\
 Lockers have default settings. A cell's name gives its lock kind (`multi` is `lock_all` of four \
-resources), its nodes, its lockers and tasks per locker, whether requests use one name or new ones, \
+resources, and `batch` of 200), its nodes, \
+its lockers and tasks per locker, whether requests use one name or new ones, \
 and its event: none (`calm`), an exclusive hold of 1 s, a stall of all servers for 0.8 s, or a \
 failover. An `endpoint` is a primary and a replica behind a relay. Its failover lasts until the \
 quarantine ends, and requests arrive only in the first 0.8 s of it. Mean \

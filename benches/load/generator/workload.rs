@@ -15,15 +15,26 @@ pub enum Lock {
     Slots,
     /// `lock_all` of [`RESOURCES`] resources.
     Multi,
+    /// `lock_all` of [`RESOURCES_BATCH`] resources.
+    Batch,
 }
 
 impl Lock {
-    const ALL: [Self; 6] =
-        [Self::Plain, Self::Fenced, Self::Readers, Self::Permits, Self::Slots, Self::Multi];
+    const ALL: [Self; 7] = [
+        Self::Plain,
+        Self::Fenced,
+        Self::Readers,
+        Self::Permits,
+        Self::Slots,
+        Self::Multi,
+        Self::Batch,
+    ];
 }
 
 /// A typical size for `lock_all`, which every release accepts.
 const RESOURCES: u32 = 4;
+/// A size at which waiters overload the nodes if they join the queue of every resource.
+const RESOURCES_BATCH: u32 = 200;
 
 #[derive(Clone, Copy)]
 pub struct Workload {
@@ -47,7 +58,7 @@ impl Workload {
     pub fn request(&self, locker: &Locker, number: u64) -> LockRequest<'static, Locker> {
         let name = self.name(number);
         match self.lock {
-            Lock::Plain | Lock::Multi => self.exclusive_request(locker, number),
+            Lock::Plain | Lock::Multi | Lock::Batch => self.exclusive_request(locker, number),
             Lock::Fenced => locker.lock(name).fencing(Fencing::Confirmed),
             Lock::Readers => locker.lock(name).shared(),
             Lock::Permits => locker.semaphore(name, self.places),
@@ -61,6 +72,7 @@ impl Workload {
         let parts = match self.lock {
             Lock::Slots => self.places,
             Lock::Multi => RESOURCES,
+            Lock::Batch => RESOURCES_BATCH,
             _ => return locker.lock(name),
         };
         locker.lock_all((0..parts).map(|part| format!("{name}:{part}")))
@@ -69,7 +81,7 @@ impl Workload {
     /// Returns a name of constant length. Keys that are locked together get a cluster hash tag.
     fn name(&self, number: u64) -> String {
         match self.lock {
-            Lock::Slots | Lock::Multi => format!("{{load-{number:08}}}"),
+            Lock::Slots | Lock::Multi | Lock::Batch => format!("{{load-{number:08}}}"),
             _ => format!("load-{number:08}"),
         }
     }
