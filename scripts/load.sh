@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds and runs the load check, which compares the working tree with the last release.
+# Builds and runs the load check, which compares the working tree with the baseline release.
 #
 #   scripts/load.sh [FILTER]...
 #   scripts/load.sh --list [FILTER]...
@@ -12,7 +12,8 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 export QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server 2>/dev/null || true)}
 work=$PWD/target/load
-release=$(awk '/^[0-9a-f]/ { commit = $1 } END { print commit }' tests/compat/releases.txt)
+# The baseline is fixed, so that small increases in cost cannot compound from release to release.
+release=d312f0f5
 
 extract_release() {
     local tree=$work/$release/source

@@ -1,5 +1,5 @@
 //! Checks that no lock collapses under load, fails to recover, or costs the nodes more than in the
-//! last release. Fails if a law, a target or exclusion is broken.
+//! baseline release. Fails if a law, a target or exclusion is broken.
 //!
 //! Run `make load`, or `scripts/load.sh [--list] [FILTER]...`. A filter consists of words joined by
 //! hyphens, and selects the rows whose names have all of them. For example, `permits-10x50,zones`

@@ -58,7 +58,7 @@ impl Generator {
         nodes.reset()?;
         let program = match version {
             Version::Release if !is_test() => env::var_os("QUORLOCK_LOAD_RELEASE")
-                .ok_or("the last release is not built; run `make load`")?,
+                .ok_or("the baseline release is not built; run `make load`")?,
             _ => env::current_exe()?.into(),
         };
         let (channel, remote) = UnixStream::pair()?;

@@ -38,8 +38,9 @@ callers. It must be at least 0.8.
 event must not exceed the arrivals of 0.1 s, and ten tries of unrelated locks must then succeed. \
 Errors are the failed acquires in this phase, which the callers repeat.
 3. **No regression.** The CPU time of all servers per grant, and the bytes of the remaining keys, must \
-be at most 1.25 times those of the last release. The versions take turns at half the peak rate, at \
-most 2,000/s. Parentheses give the median CPU ratio of 5 to 21 rounds, and the release's bytes.";
+be at most 1.25 times those of the baseline, release 0.1.10, unless the result names an intended \
+factor. The versions take turns at half the peak rate, at \
+most 2,000/s. Parentheses give the median CPU ratio of 5 to 21 rounds, and the baseline's bytes.";
 
 /// The steal time from which a row counts as disturbed. It comes in bursts, so a low mean can hide
 /// the loss of most of one window.
@@ -48,7 +49,7 @@ const PERCENT_STOLEN_MIN: u64 = 3;
 pub struct Row {
     /// The text of each column except the result.
     columns: Vec<String>,
-    /// The figures of targets, and the summaries of errors.
+    /// The figures of targets, notes, and the summaries of errors.
     details: Vec<String>,
     broken: Vec<&'static str>,
     pub has_error: bool,
@@ -70,6 +71,11 @@ impl Row {
 
     pub fn set(&mut self, column: Column, text: String) {
         self.columns[column as usize] = text;
+    }
+
+    /// Adds `text` to the row's result.
+    pub fn note(&mut self, text: String) {
+        self.details.push(text);
     }
 
     /// Fails the row for `reason` unless the requirement is met. `--test` ignores requirements.

@@ -124,7 +124,7 @@ fn writer_wait(row: &mut Row) -> Result<()> {
 }
 
 /// Checks the use of ten places by 60 tasks in three zones, and that their p99 wait is at most 1.5
-/// times the last release's. The load needs little CPU, so both versions run at the same time.
+/// times the baseline's. The load needs little CPU, so both versions run at the same time.
 fn use_across_zones(lock: Lock, row: &mut Row) -> Result<()> {
     let workload = Workload { lock, places: 10, lockers: 6, tasks: 60, ..with_fixed_hold(200) };
     let nodes = [Deployment::in_zones(ROUND_TRIP)?, Deployment::in_zones(ROUND_TRIP)?];

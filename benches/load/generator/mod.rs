@@ -1,7 +1,7 @@
 //! The load generator: a child process that owns the lockers and their callers.
 //!
-//! `scripts/load.sh` also builds this folder alone with the last release. It can therefore use only
-//! the API that both versions have, and no file outside the folder.
+//! `scripts/load.sh` also builds this folder alone with the baseline release. It can therefore use
+//! only the API that both versions have, and no file outside the folder.
 //!
 //! The arguments are `generate`, a [`Workload`], and the space-separated node URLs of each zone.
 //! Each line on stdin is a request, and the response is `ok` followed by numbers, or an error

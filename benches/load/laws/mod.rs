@@ -3,6 +3,7 @@
 //! A result near its limit is measured further while the cell has time left, whether it passes or
 //! fails. The verdict uses all samples, so repetition does not favour a pass.
 
+mod allowances;
 mod collapse;
 pub mod recovery;
 mod regression;
@@ -23,7 +24,7 @@ pub fn check(cell: &Cell, deadline: Instant, row: &mut Row) -> Result<()> {
         // Both versions need servers with the same history, and a failover leaves its marker.
         nodes = Deployment::start(cell.nodes)?;
     }
-    regression::check(workload, [nodes, Deployment::start(cell.nodes)?], peak / 2.0, deadline, row)
+    regression::check(cell, [nodes, Deployment::start(cell.nodes)?], peak / 2.0, deadline, row)
 }
 
 fn median(values: impl IntoIterator<Item = f64>) -> f64 {

@@ -1,14 +1,15 @@
-//! Law 3: node CPU per grant, and bytes left behind, are at most 1.25 times those of the last
-//! release.
+//! Law 3: node CPU per grant, and bytes left behind, are at most 1.25 times those of the
+//! baseline, a fixed release that `scripts/load.sh` names. `allowances.rs` lists the exceptions.
 //!
 //! Each version has its own servers, which report their CPU time. The versions serve identical
 //! arrivals in short turns of alternating order, so background load affects both equally.
 
 use std::{ops::Range, thread::sleep, time::Instant};
 
-use super::median;
+use super::{allowances, median};
 use crate::{
     Result,
+    cells::Cell,
     generator::workload::Workload,
     nodes::Deployment,
     phase,
@@ -32,18 +33,23 @@ struct Side {
 }
 
 pub fn check(
-    workload: Workload,
+    cell: &Cell,
     nodes: [Deployment; 2],
     rate: f64,
     deadline: Instant,
     row: &mut Row,
 ) -> Result<()> {
+    let (workload, mut limit) = (cell.workload(), RATIO_MAX);
+    if let Some((factor, reason)) = allowances::find(&cell.name()) {
+        limit *= factor;
+        row.note(format!("{factor}x CPU is intended: {reason}"));
+    }
     let ([first, second], rate) = (nodes, rate.min(RATE_MAX));
     let mut current = Side::start(Version::Current, workload, first, rate)?;
     let mut release = Side::start(Version::Release, workload, second, rate)?;
     let mut ratios = Vec::new();
     for round in 0..if is_test() { 1 } else { ROUNDS.end } {
-        if round >= ROUNDS.start && (is_clear(&ratios) || Instant::now() > deadline) {
+        if round >= ROUNDS.start && (is_clear(&ratios, limit) || Instant::now() > deadline) {
             break;
         }
         let mut sides = [&mut current, &mut release];
@@ -56,7 +62,7 @@ pub fn check(
     }
     let (cost, ratio) = (median(current.costs.iter().copied()), median(ratios));
     row.set(Column::Cpu, format!("{cost:.0} ({ratio:.2}x)"));
-    row.require(ratio <= RATIO_MAX, "CPU");
+    row.require(ratio <= limit, "CPU");
 
     let (bytes, bytes_before) = (current.nodes.bytes()?, release.nodes.bytes()?);
     row.set(Column::Bytes, format!("{bytes:.0} ({bytes_before:.0})"));
@@ -64,10 +70,10 @@ pub fn check(
     Ok(())
 }
 
-/// Returns `true` if more ratios lie on one side of the limit than chance explains. This is a sign
+/// Returns `true` if more ratios lie on one side of `limit` than chance explains. This is a sign
 /// test at two standard deviations.
-fn is_clear(ratios: &[f64]) -> bool {
-    let above = ratios.iter().filter(|ratio| **ratio > RATIO_MAX).count();
+fn is_clear(ratios: &[f64], limit: f64) -> bool {
+    let above = ratios.iter().filter(|ratio| **ratio > limit).count();
     above.abs_diff(ratios.len() - above).pow(2) >= 4 * ratios.len()
 }
 
