@@ -1,10 +1,11 @@
 //! Updates a waiter when its attempt starts and when it fails.
 
-use std::{cmp::Reverse, time::Duration};
+use std::time::Duration;
 
 use super::{
     Step, Waiting,
     membership::Offers,
+    reservation::is_large,
     timer::Timer,
     waiter::{Cause, State},
     waiting,
@@ -42,11 +43,14 @@ impl Waiting<'_> {
 
     /// Returns the nodes whose queues the release of the failed `attempt` need not serve: they have
     /// probably refused it, and request `id` is about to join them.
+    ///
+    /// A large request joins only some of its queues. If a slow node has granted it after all, the
+    /// waiters in the others notice the release as they notice that of another library.
     pub(crate) fn joins_after(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> NodeSet {
         let request = waiting(self.requests, id);
         let entry = self.waiters.keys.get(request.kind(), request.key());
         let joins = request.latest_retry(now).is_some()
-            && !request.kind().has_many_keys()
+            && (!request.kind().has_many_keys() || is_large(request) && attempt.is_contended())
             && attempt.granted() == 0
             && !entry.is_some_and(|entry| entry.is_surplus(id))
             && !self.is_held_here(id);
@@ -117,35 +121,7 @@ impl Waiting<'_> {
         waiter.failing =
             nodes.zip(attempt.votes.iter()).filter(is_failing).map(|(node, _)| node).collect();
     }
-
-    /// Chooses the queues of a request that needs several keys, after its `attempt` has failed.
-    ///
-    /// Such a request waits for the one key that refused it, and leaves the others to anybody. Only
-    /// if it then misses its turn, because another key is taken, does it reserve them all. The
-    /// holder of one key may be waiting for another, so the reservation ends after a period, which
-    /// doubles each time.
-    fn choose_keys(&mut self, now: Time, id: RequestId, attempt: &Attempt, is_miss: bool) {
-        let prefix = self.settings.key_prefix.len();
-        let (request, waiter) = self.parts(id);
-        let refusals = |key: &[u8]| attempt.taken().filter(|it| *it.1 == key[prefix..]).count();
-        let refused = request.keys().map(refusals).enumerate().filter(|(_, count)| *count > 0);
-        let membership = &mut waiter.membership;
-        let has_missed_turn = is_miss && membership.has_entries();
-        if let Some((index, _)) = refused.min_by_key(|(_, count)| Reverse(*count)) {
-            // A node names only the first key that is taken, so a later one may still be.
-            membership.awaited_key =
-                if has_missed_turn { index } else { index.max(membership.awaited_key) };
-        }
-        if has_missed_turn && !waiter.timers.is_running(Timer::Reserve, now) {
-            let longest = request.spec().ttl.duration().max(RESERVE_MIN);
-            membership.reserve_for = (membership.reserve_for * 2).clamp(RESERVE_MIN, longest);
-            waiter.timers.set(Timer::Reserve, now.after(membership.reserve_for));
-        }
-    }
 }
 
 /// The time after which a failed attempt no longer delays the next one.
 const MISSES_FORGOTTEN: Duration = Duration::from_secs(1);
-
-/// The first period for which a request for several keys reserves them.
-const RESERVE_MIN: Duration = Duration::from_secs(1);

@@ -1,9 +1,10 @@
 //! Begins and sends a check, and records the replies in the ways that all listening states share.
 
-use std::{ops::Range, time::Duration};
+use std::time::Duration;
 
 use super::{
     Step, Waiting,
+    key_set::KeySet,
     membership::{Access, Membership, Offers, Relay, overdue},
     outlook::{Status, Tracking, View},
     queued::Queued,
@@ -78,26 +79,17 @@ impl Waiting<'_> {
     }
 
     /// Returns the indices of the keys that the next check of request `id` asks about.
-    fn checked_keys(&mut self, now: Time, id: RequestId, access: Access) -> Range<usize> {
+    fn checked_keys(&mut self, now: Time, id: RequestId, access: Access) -> KeySet {
         let (request, waiter) = self.parts(id);
-        let awaits_one =
-            request.needs_several_keys() && !waiter.timers.is_running(Timer::Reserve, now);
-        let awaited = waiter.membership.awaited_key;
         match access {
-            Access::Unranked(_) => 0..1,
-            Access::Ranked(..) if awaits_one => awaited..awaited + 1,
-            _ => 0..request.keys().count(),
+            Access::Unranked(_) => KeySet::one(0),
+            Access::Ranked(..) if request.needs_several_keys() => waiter.keys_to_join(now, request),
+            _ => (0..request.keys().count()).collect(),
         }
     }
 
     /// Counts a check of `keys`, and returns its survey.
-    fn next_survey(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        keys: Range<usize>,
-        access: Access,
-    ) -> Survey {
+    fn next_survey(&mut self, now: Time, id: RequestId, keys: KeySet, access: Access) -> Survey {
         let (delay, nodes) = (self.backoff(id), self.nodes());
         let request = waiting(self.requests, id);
         self.waiters.set_listening(id, request, true);
@@ -196,13 +188,12 @@ impl Waiting<'_> {
     /// asks about.
     pub(super) fn queries(&mut self, id: RequestId) -> impl Iterator<Item = WaitQuery> + use<> {
         let waiter = self.waiter(id);
-        let (check, keys) =
-            (waiter.pace.checks, waiter.survey().map_or(0..0, |it| it.keys.clone()));
-        let first =
-            if waiter.membership.relay == Relay::Active { keys.end - 1 } else { keys.start };
-        (first..keys.end).map(move |index| {
+        let keys = waiter.survey().map_or_else(KeySet::default, |it| it.keys.clone());
+        let (check, last) = (waiter.pace.checks, keys.last());
+        let skipped = if waiter.membership.relay == Relay::Active { keys.len() - 1 } else { 0 };
+        keys.iter().skip(skipped).map(move |index| {
             let key_index = u8::try_from(index).unwrap_or(u8::MAX);
-            WaitQuery { request: id, check, key_index, is_last: index + 1 == keys.end }
+            WaitQuery { request: id, check, key_index, is_last: Some(index) == last }
         })
     }
 

@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 use super::{
     Step, Waiting,
     congestion::is_slow,
+    key_set::KeySet,
     membership::Access,
     outlook::View,
     timer::Timer,
@@ -81,7 +82,7 @@ impl Waiting<'_> {
 
     /// Withdraws the active request `id` from the nodes, until the requests ahead of it are served.
     pub(crate) fn step_back(&mut self, now: Time, id: RequestId) {
-        self.occupy(now, id, 0..0);
+        self.occupy(now, id, KeySet::default());
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         waiter.enter(State::Behind);
         self.waiters.keys.open(request.kind(), request.key()).deactivate(id, waiter.position);
@@ -145,7 +146,7 @@ impl Waiting<'_> {
         if let Some(joined_at) = membership.joined_at.filter(|_| lease.is_some()) {
             self.stats.queue_waits.add(now.since(joined_at));
         }
-        self.occupy(now, id, 0..0);
+        self.occupy(now, id, KeySet::default());
         let request = waiting(self.requests, id);
         self.waiters.set_listening(id, request, false);
         let entry = self.waiters.keys.open(request.kind(), request.key());
@@ -216,7 +217,7 @@ impl Waiting<'_> {
     /// Moves request `id` to the back of all queues, because it could not use a lock that was
     /// granted to it. It would otherwise keep the lock from every waiter behind it.
     pub(super) fn forfeit_turn(&mut self, now: Time, id: RequestId) {
-        self.occupy(now, id, 0..0);
+        self.occupy(now, id, KeySet::default());
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         waiter.membership.ticket = None;
         self.waiters.keys.open(request.kind(), request.key()).leave(id, waiter.position);
@@ -349,7 +350,7 @@ impl Waiting<'_> {
     fn is_uncalled(&mut self, id: RequestId, index: usize) -> bool {
         self.waiter(id).survey().is_some_and(|survey| {
             let mut places = survey.views().filter_map(|view| view.last_place());
-            survey.keys.contains(&index) && !places.any(|place| place.is_subscribed)
+            survey.keys.contains(index) && !places.any(|place| place.is_subscribed)
         })
     }
 

@@ -1,10 +1,12 @@
 //! A request's ticket and its entries in the nodes' wait queues.
 
-use std::{ops::Range, time::Duration};
+use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::{Waiting, check::RECHECK_GROWTH, waiter::State, waiting};
+use super::{
+    Waiting, check::RECHECK_GROWTH, key_set::KeySet, reservation::is_large, waiter::State, waiting,
+};
 use crate::{
     redlock::{
         connection::session::Caller,
@@ -22,7 +24,7 @@ use crate::{
 pub(super) struct Membership {
     pub(super) ticket: Option<Ticket>,
     /// The indices of the keys in whose queues the request may have entries.
-    keys: Range<usize>,
+    pub(super) keys: KeySet,
     /// When the request first joined.
     pub(super) joined_at: Option<Time>,
     pub(super) offers: Offers,
@@ -37,9 +39,11 @@ pub(super) struct Membership {
     pub(super) retry_at: Time,
     retry_after: Duration,
     /// For a request that needs several keys: the one that it waits for, and the latest period for
-    /// which it has reserved them all.
+    /// which it has reserved others, before the limit of its TTL.
     pub(super) awaited_key: usize,
     pub(super) reserve_for: Duration,
+    /// The keys that a large request reserves in its first period.
+    pub(super) contested: KeySet,
 }
 
 /// Whether a request for one key offers a token.
@@ -84,7 +88,7 @@ impl Membership {
 
     /// Returns `true` if the request may have an entry with `ticket` for its key `index`.
     pub(super) fn has_entry(&self, ticket: Ticket, index: usize) -> bool {
-        self.ticket == Some(ticket) && (self.relay == Relay::Active || self.keys.contains(&index))
+        self.ticket == Some(ticket) && (self.relay == Relay::Active || self.keys.contains(index))
     }
 
     /// Avoids the queue of `node` for a while, because the queue script has failed there.
@@ -138,7 +142,7 @@ impl Waiting<'_> {
     /// one, and leaves the queues if it cannot use them.
     pub(super) fn access(&mut self, now: Time, id: RequestId) -> Access {
         let Some(usable) = self.usable_nodes(now, id) else {
-            self.occupy(now, id, 0..0);
+            self.occupy(now, id, KeySet::default());
             return Access::None;
         };
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
@@ -189,8 +193,14 @@ impl Waiting<'_> {
         let request = waiting(self.requests, id);
         let (overdue, (kind, keys)) = (overdue(now, request, self.settings), request.target());
         let operation = Operation::Claim(entry(now, request, self.settings), token);
+        let waiter = self.waiters.by_request.at(id.slot());
+        let claimed = match is_large(request) {
+            true if waiter.membership.has_entries() => waiter.membership.keys.clone(),
+            true => waiter.keys_to_join(now, request),
+            false => (0..kind.split(keys).count()).collect(),
+        };
         for node in nodes.within(usable) {
-            for key in kind.split(keys) {
+            for (_, key) in kind.split(keys).enumerate().filter(|it| claimed.contains(it.0)) {
                 let call = Call { key, ticket, operation };
                 self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
             }
@@ -198,7 +208,7 @@ impl Waiting<'_> {
         // The slots that the attempt does not need go to the next waiter at once. A relayed entry
         // must stay until the claim has replaced its copy.
         let slot = request.slots().current();
-        self.occupy(now, id, slot.map_or_else(|| 0..request.keys().count(), |slot| slot..slot + 1));
+        self.occupy(now, id, slot.map_or(claimed, KeySet::one));
     }
 
     /// Makes request `id` join the queues of the keys with the indices `keys` with its next check of
@@ -207,20 +217,20 @@ impl Waiting<'_> {
         &mut self,
         now: Time,
         id: RequestId,
-        keys: Range<usize>,
+        keys: KeySet,
         mut nodes: NodeSet,
     ) {
         let request = waiting(self.requests, id);
         let last = request.keys().skip(1).last().filter(|_| request.needs_any_key());
         let is_relayed = self.waiters.by_request.at(id.slot()).membership.relay == Relay::Untried
             && last.is_some_and(|key| nodes.all(|it| self.sessions[it.index()].may_relay(key)));
-        self.occupy(now, id, if is_relayed { keys.end - 1..keys.end } else { keys });
+        self.occupy(now, id, if is_relayed { keys.last().into_iter().collect() } else { keys });
         self.waiter(id).membership.relay = if is_relayed { Relay::Active } else { Relay::Ended };
     }
 
     /// Records that request `id` is about to join the queues of the keys with the indices `keys`,
     /// and removes its entries from all others.
-    pub(super) fn occupy(&mut self, now: Time, id: RequestId, keys: Range<usize>) {
+    pub(super) fn occupy(&mut self, now: Time, id: RequestId, keys: KeySet) {
         let membership = &mut self.waiters.by_request.at(id.slot()).membership;
         if !keys.is_empty() && membership.joined_at.is_none() {
             membership.joined_at = Some(now);
@@ -231,12 +241,13 @@ impl Waiting<'_> {
             Relay::Active => Relay::Ended,
             relay => relay,
         };
-        let before = std::mem::replace(&mut membership.keys, keys.clone());
+        let before = std::mem::replace(&mut membership.keys, keys);
+        let keys = &membership.keys;
         let Some(ticket) = membership.ticket.filter(|_| !before.is_empty()) else {
             return;
         };
         let request = waiting(self.requests, id);
-        let is_left = |(index, _): &(usize, _)| before.contains(index) && !keys.contains(index);
+        let is_left = |(index, _): &(usize, _)| before.contains(*index) && !keys.contains(*index);
         for session in &mut *self.sessions {
             let left = request.keys().enumerate().filter(is_left).map(|(_, key)| key);
             session.leave_queues(
@@ -261,7 +272,7 @@ impl Waiting<'_> {
     /// Records that the offer of request `id` has become its lock. Each grant has removed the entry
     /// on that node. The lease takes over the others, so that their nodes still grant the token.
     pub(crate) fn offer_completed(&mut self, id: RequestId) {
-        self.waiter(id).membership.keys = 0..0;
+        self.waiter(id).membership.keys = KeySet::default();
     }
 
     /// Records that request `id` has found all permits taken, unless `lists` is empty.

@@ -19,6 +19,7 @@
 mod attempts;
 mod check;
 mod congestion;
+mod key_set;
 mod local;
 mod membership;
 mod news;
@@ -26,6 +27,7 @@ mod outlook;
 mod plan;
 mod polling;
 mod queued;
+mod reservation;
 mod succession;
 mod survey;
 mod timer;

@@ -6,6 +6,7 @@ use super::{
     Step, Waiting,
     outlook::{Outlook, View},
     polling, queued,
+    reservation::SMALL_MAX,
     timer::Timer,
     waiter::{State, Waiter},
     waiting,
@@ -17,7 +18,21 @@ use crate::{
 
 impl Waiting<'_> {
     /// Updates the timers of a listening request that follow from the nodes' reports.
+    ///
+    /// That reads every report, and each key brings its own news. With many keys, the update is
+    /// therefore left to the request's timer, which fires once for all news that arrives together.
     pub(crate) fn plan(&mut self, now: Time, id: RequestId) {
+        let (request, waiter) = self.parts(id);
+        match waiter.survey() {
+            Some(survey) if survey.keys.len() > SMALL_MAX && request.is_idle() => {
+                survey.has_news = true;
+                self.timers.set(id.slot(), now);
+            }
+            _ => self.update_timers(now, id),
+        }
+    }
+
+    fn update_timers(&mut self, now: Time, id: RequestId) {
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
         let Some(outlook) = waiter.outlook(request, self.quorum).filter(|_| request.is_idle())
         else {
@@ -66,6 +81,10 @@ impl Waiting<'_> {
     ///
     /// The engine does not call this for a request that it has postponed because of congestion.
     pub(crate) fn timer_fired(&mut self, now: Time, id: RequestId) -> Step {
+        if self.waiter(id).survey().is_some_and(|survey| std::mem::take(&mut survey.has_news)) {
+            self.update_timers(now, id);
+            return Step::Wait;
+        }
         if matches!(self.waiter(id).state, State::Away) {
             self.join_at_the_back(now, id);
         }

@@ -1,10 +1,9 @@
 //! The nodes' reports on a waiter's keys since its latest check.
 
-use std::ops::Range;
-
 use smallvec::SmallVec;
 
 use super::{
+    key_set::KeySet,
     outlook::{Outlook, Status, Tracking, View},
     waiter::Pace,
 };
@@ -22,13 +21,15 @@ use crate::{
 pub(super) struct Survey {
     pub(super) sent_at: Time,
     /// The indices of the checked keys among the request's keys.
-    pub(super) keys: Range<usize>,
+    pub(super) keys: KeySet,
     views: SmallVec<[View; 5]>,
     /// The nodes on which the keys were tracked, unchanged and unexpired when the check began. If a
     /// key turns out to be gone there, the node has failed to send a notification.
     pub(super) unchanged: NodeSet,
     /// The number of nodes that have replied.
     pub(super) replies: u8,
+    /// `true` if the waiter's timers do not reflect the latest reports yet.
+    pub(super) has_news: bool,
     /// Until when the waiter leaves overloaded nodes alone.
     pub(super) quiet_until: Time,
     /// When to ask again if the waiter cannot rely on notifications, and if it can.
@@ -39,7 +40,7 @@ pub(super) struct Survey {
 impl Survey {
     pub(super) fn new(
         now: Time,
-        keys: Range<usize>,
+        keys: KeySet,
         nodes: usize,
         poll_at: Time,
         recheck_at: Time,
@@ -51,6 +52,7 @@ impl Survey {
             views,
             unchanged: NodeSet::default(),
             replies: 0,
+            has_news: false,
             quiet_until: now,
             poll_at,
             recheck_at,
@@ -63,7 +65,7 @@ impl Survey {
 
     /// Returns the view of the request's key with the index `key`, if that key was checked.
     pub(super) fn view(&mut self, key: usize, node: NodeId) -> Option<&mut View> {
-        let index = key.checked_sub(self.keys.start)? * self.nodes() + node.index();
+        let index = self.keys.position(key)? * self.nodes() + node.index();
         self.views.get_mut(index)
     }
 
@@ -126,8 +128,8 @@ impl Survey {
         }
         let is_taken =
             |views: &[View]| views.iter().filter_map(View::place).count() > quorum.spare();
-        let taken = self.views.chunks(self.nodes()).position(is_taken);
-        taken.map_or(current, |offset| self.keys.start + offset)
+        let mut keys = self.keys.iter().zip(self.views.chunks(self.nodes()));
+        keys.find(|(_, views)| is_taken(views)).map_or(current, |(index, _)| index)
     }
 
     /// Returns `true` if a quorum of nodes would grant one of the checked keys.
@@ -142,6 +144,6 @@ impl Survey {
         pace: &Pace,
     ) -> impl Iterator<Item = (usize, Outlook)> {
         let outlook = move |views| Outlook::of(views, quorum, pace.round_trip);
-        self.keys.clone().zip(self.views.chunks(self.nodes()).map(outlook))
+        self.keys.iter().zip(self.views.chunks(self.nodes()).map(outlook))
     }
 }

@@ -11,7 +11,7 @@ use test_support::ms;
 
 use crate::queue::{
     client::{Kind, connect},
-    nodes::{KEY, LIMIT, Nodes, OTHER, QUEUE_KEY, RESOURCE, wait_until},
+    nodes::{KEY, LIMIT, Nodes, OTHER, PREFIX, QUEUE_KEY, RESOURCE, wait_until},
     waiters::{Holder, Waiters},
 };
 
@@ -161,5 +161,45 @@ fn largest_lock_is_awaited_extended_and_released(nodes: &mut Nodes) {
     assert_eq!(guard.resources().count(), 256);
     guard.extend(crate::queue::nodes::TTL).unwrap();
     guard.release().unwrap();
+    nodes.assert_keys(&[]);
+}
+
+/// The size of a large request.
+const ROWS: usize = 200;
+
+fn rows(first: usize) -> impl Iterator<Item = String> {
+    (first..first + ROWS).map(row)
+}
+
+fn row(number: usize) -> String {
+    format!("{{q}}row-{number:03}")
+}
+
+on_nodes!(large_waiters_join_few_queues: single, plain, cluster; long: old_acl);
+
+/// Each waiter's first turn comes while another of its resources is taken.
+fn large_waiters_join_few_queues(nodes: &Nodes) {
+    const FIRST_ROWS: [usize; 3] = [0, 0, 50];
+    let holder = connect(nodes.builder());
+    let [first, second] = [60, 150].map(|number| {
+        let guard = holder.lock(row(number)).acquire().unwrap();
+        wait_until_stored(nodes, &format!("{PREFIX}{}", row(number)));
+        guard
+    });
+    thread::scope(|scope| {
+        for (index, first_row) in FIRST_ROWS.into_iter().enumerate() {
+            let label = format!("waiter-{index}");
+            let locker = connect(nodes.builder().label(&*label));
+            scope.spawn(move || locker.lock_all(rows(first_row)).acquire().unwrap().release());
+            nodes.wait_until_queued(&row(60), &label);
+        }
+        first.release().unwrap();
+        nodes.wait_until_queued(&row(150), "waiter-0");
+        second.release().unwrap();
+    });
+    let commands = (0..nodes.servers().len()).flat_map(|server| nodes.take_commands(server));
+    let joins = commands.filter(|it| it.contains(r#""join""#) || it.contains(r#""claim""#));
+    let per_waiter = joins.count() / nodes.urls.len() / FIRST_ROWS.len();
+    assert!((2..ROWS / 4).contains(&per_waiter), "{per_waiter} calls per waiter and node");
     nodes.assert_keys(&[]);
 }

@@ -13,7 +13,7 @@ use test_support::world::{World, ms, secs, watched};
 use super::patient;
 
 /// Gives `resource` to another client for ten minutes.
-fn take(world: &mut World, resource: &str) {
+pub(super) fn take(world: &mut World, resource: &str) {
     let (key, until) = (format!("lock:{resource}").into_bytes(), world.now.after(secs(600)));
     for node in 0..3 {
         world.nodes[node].keys.insert(key.clone(), (b"theirs".into(), until));
@@ -140,4 +140,41 @@ fn turn_that_follows_a_local_release_counts_as_missed() {
         world.live(ms(1));
         assert_eq!(tenths_reserved(&mut world, own) + 1, 10, "{own}");
     }
+}
+
+/// Returns a world in which a request for the resources "100" to "139" waits for the first.
+fn large_request() -> World {
+    let (mut world, mut resource) = (World::new(3), Vec::new());
+    take(&mut world, "100");
+    (100..140).for_each(|name| names::push(&mut resource, &[name.to_string().as_bytes()]));
+    world.acquire(Spec { kind: LockKind::MultiResource, resource: &resource, ..patient(&world) });
+    world.live(ms(1));
+    world
+}
+
+/// Moves the other client's lock on to the resource `next`. Returns the number of resources that
+/// are held or reserved afterwards.
+fn miss_turn(world: &mut World, next: u32) -> usize {
+    take(world, &next.to_string());
+    free(world, &(next - 1).to_string());
+    world.live(ms(50));
+    (100..140).filter(|name| world.holders(&name.to_string())[0].is_some()).count()
+}
+
+#[test]
+fn large_request_reserves_all_resources_once_five_have_refused_it() {
+    let mut world = large_request();
+    assert_eq!([101, 102, 103, 104].map(|next| miss_turn(&mut world, next)), [2, 3, 4, 40]);
+    free(&mut world, "104");
+    world.live(ms(50));
+    world.granted();
+}
+
+#[test]
+fn large_request_reserves_all_resources_in_its_second_period() {
+    let mut world = large_request();
+    assert_eq!(miss_turn(&mut world, 101), 2);
+    world.live(secs(1));
+    assert_eq!(world.holders("100")[0], None);
+    assert_eq!(miss_turn(&mut world, 102), 40);
 }

@@ -1,0 +1,88 @@
+//! Chooses the queues of a request that needs several keys.
+//!
+//! Such a request waits for the one key that refused it, and leaves the others to anybody. Only if
+//! it then misses its turn, because another key is taken, does it reserve them all. The holder of
+//! one key may be waiting for another, so the reservation ends after a period, which doubles each
+//! time.
+//!
+//! Each queue costs a script call per check. In its first period, a [large](is_large) request
+//! therefore reserves only the keys that have refused it, as long as those are few. One key is
+//! enough to keep out a rival, however many the two have in common.
+
+use std::{cmp::Reverse, time::Duration};
+
+use super::{Waiting, key_set::KeySet, timer::Timer, waiter::Waiter};
+use crate::{
+    error::Attempt,
+    redlock::{request::Request, util::RequestId},
+    types::Time,
+};
+
+impl Waiting<'_> {
+    /// Chooses the queues of request `id` after its `attempt` has failed. `is_miss` means that the
+    /// lock seemed free.
+    pub(super) fn choose_keys(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        attempt: &Attempt,
+        is_miss: bool,
+    ) {
+        let prefix = self.settings.key_prefix.len();
+        let (request, Waiter { membership, timers, .. }) = self.parts(id);
+        let refusals = |key: &[u8]| attempt.taken().filter(|it| *it.1 == key[prefix..]).count();
+        let refused = || request.keys().map(refusals).enumerate().filter(|(_, count)| *count > 0);
+        let has_missed_turn = is_miss && membership.has_entries();
+        if let Some((index, _)) = refused().min_by_key(|(_, count)| Reverse(*count)) {
+            // A node names only the first key that is taken, so a later one may still be.
+            membership.awaited_key =
+                if has_missed_turn { index } else { index.max(membership.awaited_key) };
+        }
+        if !has_missed_turn {
+            return;
+        }
+        let mut starts_period = !timers.is_running(Timer::Reserve, now);
+        if is_large(request) {
+            let keys: KeySet = refused().map(|it| it.0).chain(membership.keys.iter()).collect();
+            // Further queues do not help against a rival in the present ones.
+            if keys == membership.keys {
+                return;
+            }
+            starts_period |= keys.len() > CONTESTED_MAX;
+            membership.contested = keys;
+        }
+        if starts_period {
+            let longest = request.spec().ttl.duration().max(RESERVE_MIN);
+            membership.reserve_for = (membership.reserve_for.min(longest) * 2).max(RESERVE_MIN);
+            timers.set(Timer::Reserve, now.after(membership.reserve_for.min(longest)));
+        }
+    }
+}
+
+impl Waiter {
+    /// Returns the keys in whose queues `request`, which needs several, should be.
+    pub(super) fn keys_to_join(&self, now: Time, request: &Request) -> KeySet {
+        let membership = &self.membership;
+        if !self.timers.is_running(Timer::Reserve, now) {
+            KeySet::one(membership.awaited_key)
+        } else if is_large(request) && membership.reserve_for == RESERVE_MIN {
+            membership.contested.iter().chain([membership.awaited_key]).collect()
+        } else {
+            (0..request.keys().count()).collect()
+        }
+    }
+}
+
+/// Returns `true` if `request` has too many keys to use all their queues at each turn.
+pub(super) fn is_large(request: &Request) -> bool {
+    request.keys().nth(SMALL_MAX).is_some()
+}
+
+/// The most keys of a request that is not large. No choice of slots has more.
+pub(super) const SMALL_MAX: usize = 16;
+
+/// The most keys that a large request reserves one by one. Each can cost it the rest of a hold.
+const CONTESTED_MAX: usize = 4;
+
+/// The first period for which a request for several keys reserves them.
+const RESERVE_MIN: Duration = Duration::from_secs(1);
