@@ -5,7 +5,12 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use super::{
-    Waiting, check::RECHECK_GROWTH, key_set::KeySet, reservation::is_large, waiter::State, waiting,
+    Waiting,
+    check::RECHECK_GROWTH,
+    key_set::KeySet,
+    reservation::is_large,
+    waiter::{Cause, State},
+    waiting,
 };
 use crate::{
     redlock::{
@@ -207,8 +212,15 @@ impl Waiting<'_> {
         }
         // The slots that the attempt does not need go to the next waiter at once. A relayed entry
         // must stay until the claim has replaced its copy.
-        let slot = request.slots().current();
-        self.occupy(now, id, slot.map_or(claimed, KeySet::one));
+        let kept = match request.slots().current() {
+            // The slot may still be held, so the waiter keeps its place for the others.
+            Some(_) if matches!(waiter.state, State::Attempting(Cause::Guess)) => {
+                (0..request.keys().count()).collect()
+            }
+            Some(slot) => KeySet::one(slot),
+            None => claimed,
+        };
+        self.occupy(now, id, kept);
     }
 
     /// Makes request `id` join the queues of the keys with the indices `keys` with its next check of

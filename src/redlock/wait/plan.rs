@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{
     Step, Waiting,
+    membership::Relay,
     outlook::{Outlook, View},
     polling, queued,
     reservation::SMALL_MAX,
@@ -107,10 +108,7 @@ impl Waiting<'_> {
             Timer::Chance | Timer::Poll if waiter.is_polling() => Step::Attempt,
             Timer::Chance if can_offer => Step::Offer,
             Timer::Chance => match waiter.outlook(request, quorum) {
-                // A claim for several keys would briefly reserve the free ones.
-                Some(it) if it.is_open || it.is_next && !request.needs_several_keys() => {
-                    Step::Attempt
-                }
+                Some(it) if it.is_open || it.is_next && waiter.may_guess(request) => Step::Attempt,
                 _ => Step::Check,
             },
             Timer::Yield => Step::Yield,
@@ -129,6 +127,14 @@ impl Waiting<'_> {
 }
 
 impl Waiter {
+    /// Returns `true` if the waiter may claim a turn that no node has reported.
+    ///
+    /// A claim for several keys would briefly reserve the free ones. A claim by a relayed waiter
+    /// would remove its copies from the queues of the other slots.
+    fn may_guess(&self, request: &Request) -> bool {
+        !request.needs_several_keys() && self.membership.relay != Relay::Active
+    }
+
     /// Returns the combined outlook of the checked keys, if the waiter is listening.
     fn outlook(&mut self, request: &Request, quorum: Quorum) -> Option<Outlook> {
         let combine = if request.needs_any_key() { Outlook::or } else { Outlook::and };

@@ -10,6 +10,7 @@ mod offers;
 mod pacing;
 mod queue;
 mod retry;
+mod slots;
 mod succession;
 mod withdrawal;
 
