@@ -40,13 +40,13 @@ impl Waiting<'_> {
             return;
         };
         let (is_polling, ttl) = (waiter.is_polling(), request.spec().ttl.duration());
-        let Waiter { state, timers, pace, membership, .. } = waiter;
+        if request.needs_several_keys() {
+            waiter.review_keys(now, request, self.quorum);
+        }
+        let Waiter { state, timers, pace, .. } = waiter;
         let Some(survey) = state.survey() else {
             return;
         };
-        if request.needs_several_keys() {
-            membership.awaited_key = survey.key_to_await(membership.awaited_key, self.quorum);
-        }
         let jitter = match outlook.due {
             Some(due) if is_polling => polling::max_jitter(pace, ttl, due > now),
             // A called waiter has a reservation, so it can afford a delay. Any other queued waiter

@@ -14,7 +14,7 @@ use std::{cmp::Reverse, time::Duration};
 use super::{Waiting, key_set::KeySet, timer::Timer, waiter::Waiter};
 use crate::{
     error::Attempt,
-    redlock::{request::Request, util::RequestId},
+    redlock::{quorum::Quorum, request::Request, util::RequestId},
     types::Time,
 };
 
@@ -60,6 +60,25 @@ impl Waiting<'_> {
 }
 
 impl Waiter {
+    /// Chooses the key that `request`, which needs several, waits for after the latest reports.
+    ///
+    /// A large request that finds an earlier waiter has not missed its turn after all. It ends its
+    /// reservation and queues behind that waiter, so that few requests reserve at the same time.
+    pub(super) fn review_keys(&mut self, now: Time, request: &Request, quorum: Quorum) {
+        let Self { state, membership, timers, .. } = self;
+        let Some(survey) = state.survey() else {
+            return;
+        };
+        let may_give_way = survey.keys.len() > 1 && is_large(request);
+        match may_give_way.then(|| survey.key_with_earlier_waiter(quorum)) {
+            Some(Some(key)) => {
+                (membership.awaited_key, membership.reserve_for) = (key, Duration::ZERO);
+                timers.set(Timer::Reserve, now);
+            }
+            _ => membership.awaited_key = survey.key_to_await(membership.awaited_key, quorum),
+        }
+    }
+
     /// Returns the keys in whose queues `request`, which needs several, should be.
     pub(super) fn keys_to_join(&self, now: Time, request: &Request) -> KeySet {
         let membership = &self.membership;

@@ -126,10 +126,21 @@ impl Survey {
         if !self.outlooks(quorum, &Pace::default()).any(is_free) {
             return current;
         }
-        let is_taken =
-            |views: &[View]| views.iter().filter_map(View::place).count() > quorum.spare();
+        self.blocked_key(quorum, |_| true).unwrap_or(current)
+    }
+
+    /// Returns the index of a key for which an earlier waiter is ahead in every quorum.
+    pub(super) fn key_with_earlier_waiter(&self, quorum: Quorum) -> Option<usize> {
+        self.blocked_key(quorum, |place| {
+            place.position > 0 || place.state == State::Reserved && !place.asks_to_rejoin()
+        })
+    }
+
+    /// Returns the index of the first key for which every quorum reports a place that `blocks`.
+    fn blocked_key(&self, quorum: Quorum, blocks: fn(&Place) -> bool) -> Option<usize> {
+        let count = |views: &[View]| views.iter().filter_map(View::place).filter(blocks).count();
         let mut keys = self.keys.iter().zip(self.views.chunks(self.nodes()));
-        keys.find(|(_, views)| is_taken(views)).map_or(current, |(index, _)| index)
+        keys.find(|(_, views)| count(views) > quorum.spare()).map(|(index, _)| index)
     }
 
     /// Returns `true` if a quorum of nodes would grant one of the checked keys.
