@@ -29,7 +29,7 @@ impl Waiting<'_> {
         is_miss: bool,
     ) {
         let prefix = self.settings.key_prefix.len();
-        let (request, Waiter { membership, timers, .. }) = self.parts(id);
+        let (request, Waiter { membership, timers, pace, .. }) = self.parts(id);
         let refusals = |key: &[u8]| attempt.taken().filter(|it| *it.1 == key[prefix..]).count();
         let refused = || request.keys().map(refusals).enumerate().filter(|(_, count)| *count > 0);
         let has_missed_turn = is_miss && membership.has_entries();
@@ -48,7 +48,9 @@ impl Waiting<'_> {
             if keys == membership.keys {
                 return;
             }
-            starts_period |= keys.len() > CONTESTED_MAX;
+            // The request has lost no race, so its next attempt needs no random delay.
+            pace.misses = 0;
+            starts_period |= keys.len() > SMALL_MAX || membership.held.len() >= HOLDS_MAX;
             membership.contested = keys;
         }
         if starts_period {
@@ -69,13 +71,16 @@ impl Waiter {
         let Some(survey) = state.survey() else {
             return;
         };
-        let may_give_way = survey.keys.len() > 1 && is_large(request);
-        match may_give_way.then(|| survey.key_with_earlier_waiter(quorum)) {
-            Some(Some(key)) => {
-                (membership.awaited_key, membership.reserve_for) = (key, Duration::ZERO);
-                timers.set(Timer::Reserve, now);
-            }
-            _ => membership.awaited_key = survey.key_to_await(membership.awaited_key, quorum),
+        membership.awaited_key = survey.key_to_await(membership.awaited_key, quorum);
+        if survey.keys.len() == 1 || !is_large(request) {
+            return;
+        }
+        if let Some(key) = survey.key_with_earlier_waiter(quorum) {
+            (membership.awaited_key, membership.reserve_for) = (key, Duration::ZERO);
+            membership.held = KeySet::default();
+            timers.set(Timer::Reserve, now);
+        } else if let Some(key) = survey.held_key(quorum) {
+            membership.held = membership.held.iter().chain([key]).collect();
         }
     }
 
@@ -100,8 +105,8 @@ pub(super) fn is_large(request: &Request) -> bool {
 /// The most keys of a request that is not large. No choice of slots has more.
 pub(super) const SMALL_MAX: usize = 16;
 
-/// The most keys that a large request reserves one by one. Each can cost it the rest of a hold.
-const CONTESTED_MAX: usize = 4;
+/// The most holders that a large request waits for one by one before it reserves all its keys.
+const HOLDS_MAX: usize = 2;
 
 /// The first period for which a request for several keys reserves them.
 const RESERVE_MIN: Duration = Duration::from_secs(1);

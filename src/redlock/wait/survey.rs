@@ -136,6 +136,11 @@ impl Survey {
         })
     }
 
+    /// Returns the index of a key that has a holder in every quorum.
+    pub(super) fn held_key(&self, quorum: Quorum) -> Option<usize> {
+        self.blocked_key(quorum, |place| place.state != State::Reserved)
+    }
+
     /// Returns the index of the first key for which every quorum reports a place that `blocks`.
     fn blocked_key(&self, quorum: Quorum, blocks: fn(&Place) -> bool) -> Option<usize> {
         let count = |views: &[View]| views.iter().filter_map(View::place).filter(blocks).count();

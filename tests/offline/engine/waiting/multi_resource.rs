@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorlock::internal::{
-    kind::LockKind,
+    kind::{LockKind, Sharing},
     names,
-    queue::{Call, Operation, Ticket},
+    queue::{Call, Entry, Operation, Ticket},
     request::Spec,
 };
 use test_support::world::{World, ms, secs, watched};
@@ -162,12 +162,24 @@ fn miss_turn(world: &mut World, next: u32) -> usize {
 }
 
 #[test]
-fn large_request_reserves_all_resources_once_five_have_refused_it() {
+fn large_request_reserves_all_resources_after_its_third_missed_turn() {
     let mut world = large_request();
-    assert_eq!([101, 102, 103, 104].map(|next| miss_turn(&mut world, next)), [2, 3, 4, 40]);
-    free(&mut world, "104");
+    assert_eq!([101, 102, 103].map(|next| miss_turn(&mut world, next)), [2, 3, 40]);
+    free(&mut world, "103");
     world.live(ms(50));
     world.granted();
+}
+
+#[test]
+fn large_request_reserves_nothing_behind_an_earlier_waiter() {
+    let mut world = large_request();
+    take(&mut world, "101");
+    let entry = Entry { sharing: Sharing::None, max_holders: 1, queue_ttl: secs(60), label: "" };
+    let (ticket, operation) = (Ticket::new(1, 1, 1), Operation::Join(entry, None));
+    for node in &mut world.nodes {
+        node.call_as_other(world.now, Call { key: b"lock:101", ticket, operation });
+    }
+    assert_eq!(miss_turn(&mut world, 101), 1);
 }
 
 #[test]
