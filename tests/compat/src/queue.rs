@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use quorlock::testing::{Answer, Server};
 use serde_json::Value;
 
 use crate::{
@@ -197,19 +198,33 @@ fn waiters_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build;
 /// The current build joins only the queue of slot 1, and the node copies its entry to that of slot 0.
 fn waiters_for_two_slots_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build; 2]) {
     let mut clients = [0, 1, 0, 1, 0].map(|version| Client::start(builds[version], deployment));
-    let mut other = Probe::start(builds[0], &deployment.urls);
     for kinds in [
         ["exclusive", "slot", "slot", "slot", "slot"],
         ["shared", "slot", "exclusive", "slot", "slot"],
     ] {
         repeat_if_stalled(|| {
             let resource = resource(true);
-            other.acquire(&lock("exclusive", &resource.replace(":0", ":1")));
+            occupy(deployment, &resource.replace(":0", ":1"));
             let order = serve(&mut clients, &kinds, &resource);
-            other.release();
             assert_order(order.is_sorted(), (kinds, resource, builds[0].name, order));
         });
     }
+}
+
+/// Locks `resource` on every node, without an expiry.
+///
+/// A waiter that reads a TTL late concludes that the key has changed, and tries that slot. Up to
+/// 0.1.10, it leaves the other slots' queues meanwhile, so a later waiter can pass it.
+fn occupy(deployment: &Deployment, resource: &str) {
+    let (key, token) = (format!("locks/{resource}"), "a".repeat(40));
+    // A sentinel and the other masters of a cluster reject the key.
+    let is_stored = |server: &&Server| {
+        execute(server, &["ACL", "SETUSER", "default", "allkeys"]);
+        let answer = server.command(&["SET", &key, &token]).unwrap();
+        execute(server, &["ACL", "SETUSER", "default", "resetkeys"]);
+        !matches!(answer, Answer::Error(_))
+    };
+    assert_eq!(deployment.servers.iter().filter(is_stored).count(), deployment.urls.len());
 }
 
 /// Queues all other clients behind the first, and returns their indices in the order of service.
