@@ -13,3 +13,7 @@ mod search;
 mod sim;
 mod tie_model;
 mod watch_model;
+
+// Cargo does not run the tests of a build script.
+#[path = "../../lua/build/compact.rs"]
+mod compact;

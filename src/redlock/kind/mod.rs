@@ -11,7 +11,6 @@ pub mod rwlock;
 pub mod script;
 pub mod semaphore;
 pub mod slots;
-mod source;
 pub mod stamp;
 mod state;
 mod verb;

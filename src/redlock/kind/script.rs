@@ -1,6 +1,5 @@
 //! The catalogue of Lua scripts, with their sources and digests. Several kinds share some scripts.
 
-use super::source::{assembled, lua};
 use crate::redlock::util::sha1;
 
 /// A Lua script that servers cache and run with `EVALSHA`.
@@ -29,23 +28,6 @@ pub enum Script {
     Repair,
     RepairListed,
 }
-
-/// The source that defines `call_queue`.
-macro_rules! queue {
-    () => {
-        concat!(
-            "local function run_queue(KEYS, ARGV, stored)\n",
-            lua!("queue"),
-            "end\n",
-            lua!("queue_call")
-        )
-    };
-}
-
-const QUEUE: &str =
-    assembled!(concat!(lua!("queue_start"), queue!(), "return call_queue(KEYS, ARGV, stored)\n"));
-
-const BATCH: &str = assembled!(concat!(lua!("serve_start"), queue!(), lua!("serve" "batch")));
 
 impl Script {
     pub const ALL: [Self; 18] = [
@@ -94,43 +76,27 @@ impl Script {
     }
 
     pub const fn source(self) -> &'static str {
-        match self {
-            Self::Acquire => assembled!(lua!("acquire")),
-            Self::AcquireShared => assembled!(lua!("acquire_shared")),
-            Self::Align => assembled!(lua!("align")),
-            Self::Batch => BATCH,
-            Self::Confirm => assembled!(lua!("confirm")),
-            Self::ConfirmShared => assembled!(lua!("confirm_shared")),
-            Self::Extend => assembled!(lua!("extend")),
-            Self::ExtendAll => assembled!(lua!("extend_all")),
-            Self::ExtendListed => assembled!(lua!("extend_listed")),
-            Self::ExtendPermit => assembled!(lua!("extend_permit")),
-            Self::Permit => lua!("permit" "parts/list" "parts/entered" "permit_among"),
-            Self::Queue => QUEUE,
-            Self::Release => assembled!(lua!("release")),
-            Self::ReleaseAll => assembled!(lua!("release_all")),
-            Self::ReleaseAny => lua!("release_any"),
-            Self::ReleaseListed => assembled!(lua!("release_listed")),
-            Self::Repair => assembled!(lua!("repair")),
-            Self::RepairListed => lua!("parts/list" "parts/vacant" "repair_listed"),
-        }
+        self.built().0
     }
 
     /// Returns the SHA-1 of the source as 40 hex digits, which is the argument of `EVALSHA`.
     pub fn digest(self) -> &'static [u8; 40] {
-        // Statics make the compiler compute the digests at build time.
-        macro_rules! digest {
+        self.built().1
+    }
+
+    /// Returns the source and the digest that `lua/build/main.rs` has written.
+    const fn built(self) -> (&'static str, &'static [u8; 40]) {
+        macro_rules! built {
             ($($script:ident)+) => {
                 match self {
-                    $(Self::$script => {
-                        static DIGEST: [u8; 40] =
-                            sha1::hex_digest(Script::$script.source().as_bytes());
-                        &DIGEST
-                    })+
+                    $(Self::$script => (
+                        include_str!(concat!(env!("OUT_DIR"), "/", stringify!($script), ".lua")),
+                        include_bytes!(concat!(env!("OUT_DIR"), "/", stringify!($script), ".sha1")),
+                    ),)+
                 }
             };
         }
-        digest!(Acquire AcquireShared Align Batch Confirm ConfirmShared Extend ExtendAll ExtendListed
+        built!(Acquire AcquireShared Align Batch Confirm ConfirmShared Extend ExtendAll ExtendListed
             ExtendPermit Permit Queue Release ReleaseAll ReleaseAny ReleaseListed Repair RepairListed)
     }
 
@@ -185,7 +151,7 @@ impl Script {
 
 /// The script that takes the place of `SET NX PX` on a server whose `SET NX` replaces a key of
 /// another type. It is short enough to be sent with each call.
-pub const SET_ABSENT: &str = lua!("set_absent");
+pub const SET_ABSENT: &str = include_str!("../../../lua/set_absent.lua");
 
 /// A script without effect, which checks that the server runs scripts at all.
 pub const PROBE: &str = "return 1";

@@ -1,8 +1,7 @@
 //! Compile-time SHA-1 (FIPS 180-4), used to compute script digests for `EVALSHA`. Not suitable for
 //! security purposes.
 //!
-//! The 32-bit words are held in `u64` and masked. The compiler interprets this code in every build,
-//! and calls to `wrapping_add` and `rotate_left` would make that three times slower.
+//! The 32-bit words are held in `u64` and masked.
 
 /// Returns the SHA-1 digest of `message` as 40 lower-case hex digits.
 pub const fn hex_digest(message: &[u8]) -> [u8; 40] {

@@ -1,0 +1,68 @@
+//! The build script. It assembles each Lua script from the files in `lua/`, and writes its source
+//! and digest for `redlock/kind/script.rs` to include.
+//!
+//! Constant evaluation could do the same, but takes several seconds in every compiler run.
+
+mod compact;
+#[allow(unreachable_pub)] // The library exports the same function.
+#[path = "../../src/redlock/util/sha1.rs"]
+mod sha1;
+
+use std::{env, fs, io, path::PathBuf};
+
+fn main() -> io::Result<()> {
+    println!("cargo::rerun-if-changed=lua");
+    let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
+    for (name, source) in scripts() {
+        fs::write(out.join(format!("{name}.sha1")), sha1::hex_digest(source.as_bytes()))?;
+        fs::write(out.join(format!("{name}.lua")), source)?;
+    }
+    Ok(())
+}
+
+/// Returns the name of each variant of `Script`, and its source.
+fn scripts() -> Vec<(&'static str, String)> {
+    let assembled = |source: String| compact::compact(&expand(&source));
+    let single = |name: &str| assembled(read(name));
+    // This defines `call_queue`.
+    let queue = format!(
+        "local function run_queue(KEYS, ARGV, stored)\n{}end\n{}",
+        read("queue"),
+        read("queue_call")
+    );
+    let call = "return call_queue(KEYS, ARGV, stored)\n";
+    vec![
+        ("Acquire", single("acquire")),
+        ("AcquireShared", single("acquire_shared")),
+        ("Align", single("align")),
+        ("Batch", assembled(read("serve_start") + &queue + &read("serve") + &read("batch"))),
+        ("Confirm", single("confirm")),
+        ("ConfirmShared", single("confirm_shared")),
+        ("Extend", single("extend")),
+        ("ExtendAll", single("extend_all")),
+        ("ExtendListed", single("extend_listed")),
+        ("ExtendPermit", single("extend_permit")),
+        ("Permit", ["permit", "parts/list", "parts/entered", "permit_among"].map(read).concat()),
+        ("Queue", assembled(read("queue_start") + &queue + call)),
+        ("Release", single("release")),
+        ("ReleaseAll", single("release_all")),
+        ("ReleaseAny", read("release_any")),
+        ("ReleaseListed", single("release_listed")),
+        ("Repair", single("repair")),
+        ("RepairListed", ["parts/list", "parts/vacant", "repair_listed"].map(read).concat()),
+    ]
+}
+
+fn read(name: &str) -> String {
+    let path = format!("lua/{name}.lua");
+    fs::read_to_string(&path).unwrap_or_else(|error| panic!("cannot read {path}: {error}"))
+}
+
+/// Replaces each `-- include PART` line of `source` with that file.
+fn expand(source: &str) -> String {
+    let expand_line = |line: &str| match line.trim().strip_prefix("-- include ") {
+        Some(part) => expand(&read(part)),
+        None => line.to_owned(),
+    };
+    source.split_inclusive('\n').map(expand_line).collect()
+}
