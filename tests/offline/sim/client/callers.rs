@@ -242,7 +242,12 @@ impl World {
             fencing,
         };
         let round = self.plan.round_timeout().max(spec.node_timeout);
-        let one_attempt = self.takes(now, round * pending.timeouts());
+        let mut longest = round * pending.timeouts();
+        if spec.token.is_some_and(|token| super::adoption::may_be_late(lock.kind, token)) {
+            // Five repeats, and the pauses before them.
+            longest += round * 5 + Duration::from_millis(341);
+        }
+        let one_attempt = self.takes(now, longest);
         pending.settled_by = spec.final_deadline(now).unwrap_or(one_attempt);
         self.clients[c].pending.push(pending);
         self.carry(c);

@@ -122,6 +122,8 @@ pub struct Token {
     adopted: bool,
     /// Whether its holder is a reader that may rely on another token's entry.
     pub shares_entry: bool,
+    /// Whether the token is adopted, and marked as that of a reader that has shared an entry.
+    pub may_be_late: bool,
     /// The number of results of requested extensions until the token has its own entry, or 0.
     pub results_to_separation: u32,
     /// The resources that were released separately, as a bit set.

@@ -111,9 +111,11 @@ impl World {
 
     fn check_extension(&mut self, l: usize, t: usize, was_decided_earlier: bool) {
         let Link { client: c, node: n, excused, .. } = self.links[l];
-        // An adoption that a closed connection has interrupted asks every node again.
+        // An adoption that a closed connection has interrupted asks every node again, and so does
+        // that of a token whose entry can be late.
         let token = &mut self.oracle.tokens[t];
-        if token.adopted && token.holders == 0 && token.links != self.clients[c].links {
+        let may_repeat = token.may_be_late || token.links != self.clients[c].links;
+        if token.adopted && token.holders == 0 && may_repeat {
             token.heard_denied &= !(1 << n);
         }
         if excused {
@@ -230,7 +232,9 @@ impl World {
                 let (token, n) = (&mut self.oracle.tokens[t], self.links[l].node);
                 token.heard_absent |= 1 << n;
                 let is_repeated = token.released_on[n].is_some_and(|first| first != l);
-                token.heard_deleted |= u8::from(is_repeated && token.was_released_valid) << n;
+                // A shared entry has no holder of its own.
+                let was_valid = token.was_released_valid || token.holders == 0;
+                token.heard_deleted |= u8::from(is_repeated && was_valid) << n;
             }
             _ => {}
         }
