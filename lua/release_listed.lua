@@ -1,12 +1,12 @@
 -- Releases a reader's or a permit's entry, or the exclusive lock of a writer whose downgrade has not run.
 --
 -- KEYS: the lock.
--- ARGV: token          or its first digits followed by dots, to release every reader that matches
+-- ARGV: token            or its first digits followed by dots, to release every reader that matches
 --   and optionally:
---       hold           the rest of the minimum hold time in milliseconds, or 0
---       "copy" source  the token of the entry that a reader shares. If the reader has no entry of its own, the
---                      reply tells whether that one is listed, and a hold is stored in a copy of it.
--- The reply is that of release.lua.
+--       hold             the rest of the minimum hold time in milliseconds, or 0
+--       "shares" source  the token of the entry that a reader shares
+-- The reply is that of release.lua, or 6 if the reader has no entry of its own and the shared one is listed. A hold
+-- then raises the expiry of that entry.
 -- luacheck: read globals add now overwrite read remove_stamp update_key write
 local token, hold, source = ARGV[1], ARGV[2] ~= '0' and ARGV[2], ARGV[4]
 local value = redis.call('GET', KEYS[1])
@@ -50,15 +50,15 @@ if at then
   end
 end
 
-local list, is_writer = read(value, token), at == 1
+local list, is_writer, reply = read(value, token), at == 1, 1
 if not is_writer and not list.own then
-  local shared = source and read(value, source).own
-  if not shared or shared.kind ~= 'r' then
+  list, reply = source and read(value, source) or list, 6
+  if not list.own or list.own.kind ~= 'r' then
     return -1
   elseif not hold then
-    return 1
+    return reply
   end
-  list.own = {kind = 'r', rest = (string.gsub(shared.rest, source, token, 1))}
+  hold = math.max(tonumber(hold), list.own.ends - now)
 end
 if hold then
   -- include parts/stamp
@@ -69,4 +69,4 @@ if hold then
   add(list, list.own.kind, hold, (remove_stamp(list.own.rest)))
 end
 write(string.match(value, '^([^\n]*)\n') or 'shared:1', list, overwrite)
-return 1
+return reply

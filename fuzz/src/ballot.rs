@@ -81,6 +81,9 @@ fn check_stream(stream: &[u8]) {
             let parsed = ballot(kind, verb, by, reply).map(|ballot| summarize(&ballot));
             let expected = match (verb, by, reply.kind()) {
                 (Verb::Release, Invocation::Serving, ReplyKind::Integer(5)) => Ok(Parsed::Wanted),
+                (Verb::Release, _, ReplyKind::Integer(6)) if !kind.is_exclusive() => {
+                    Ok(Parsed::SharedEntry)
+                }
                 (Verb::Release, Invocation::Serving, ReplyKind::Bulk(text))
                     if text.starts_with(b"batch 1 ") =>
                 {
@@ -128,6 +131,7 @@ enum Parsed {
     Error,
     Granted,
     Wanted,
+    SharedEntry,
     Refused,
     Stamped(u64),
     Counted { count: u64, id: Vec<u8> },
@@ -146,6 +150,7 @@ fn summarize(ballot: &Ballot) -> Parsed {
         Ballot::NoScript => Parsed::Error,
         Ballot::Granted => Parsed::Granted,
         Ballot::Wanted => Parsed::Wanted,
+        Ballot::SharedEntry => Parsed::SharedEntry,
         Ballot::Refused => Parsed::Refused,
         Ballot::Stamped(stamp) => Parsed::Stamped(stamp),
         Ballot::Counted { count, id } => Parsed::Counted { count, id: id.into() },

@@ -398,8 +398,8 @@ impl LockGuard {
     /// log without that cost.
     ///
     /// A reader that [shares an entry](crate::manual::lock_types#many-readers) gets its own in the
-    /// background. The token can be used at once, because an adoption or release waits briefly for
-    /// that entry.
+    /// background. An adoption or release with the token waits a third of a second for that entry,
+    /// and reports `NotHeld` if this locker has not reached the nodes by then.
     pub fn token(&self) -> &Token {
         self.reveal_token();
         &self.state.token

@@ -2,17 +2,18 @@
 //!
 //! A member has no entry to delete, so dropping it needs no command. An awaited release asks the
 //! nodes whether they list the host's entry, and the members that leave before that command is sent
-//! share its result. The last member takes the result of the host's release instead.
+//! share its result. The last member takes the result of the host's release instead. A member that
+//! has begun to separate needs its own round.
 //!
 //! Results are reported in the order of their rounds, because the release of a replaced host can
 //! show that the members had lost their lock before they moved.
 
 use super::{Engine, Event, groups::Departure};
 use crate::{
-    error::{LostReason, ReleaseError},
+    error::{LostReason, ReleaseError, Vote},
     redlock::{
         lease::Lease,
-        util::{LeaseId, NodeSet},
+        util::{LeaseId, NodeId, NodeSet},
     },
     types::Time,
 };
@@ -22,16 +23,16 @@ impl Engine {
     pub(super) fn release_member(&mut self, now: Time, id: LeaseId, reported: bool) {
         let group = self.groups.of(id).expect("a member has a group");
         let host = group.host.expect("a group has a host");
-        let unsent = group.departures.back().map(|it| it.round);
+        let unsent = group.departures.back().filter(|it| it.is_shareable).map(|it| it.round);
         let unsent = unsent.filter(|it| self.leases.get(*it).is_some_and(Lease::has_unsent_check));
         let (member, entry) = self.leases.get_pair(id, host).expect("a group's leases exist");
-        let keep_until = member.keep_until();
-        let has_min_hold = now < keep_until;
-        let round = if group.has_one_member() {
-            Some(host)
-        } else if has_min_hold {
-            // The release stores the hold in an entry of its own, which outlasts this process.
+        let (keep_until, is_last) = (member.keep_until(), group.has_one_member());
+        let may_have_entry = member.source().is_some();
+        // A minimum hold goes to the nodes at once, so that it outlasts this process.
+        let round = if may_have_entry || now < keep_until && !is_last {
             Some(id)
+        } else if is_last {
+            Some(host)
         } else {
             reported.then(|| unsent.unwrap_or(id))
         };
@@ -40,14 +41,27 @@ impl Engine {
         }
         if let (Some(round), true) = (round, reported) {
             member.set_awaits_departure(true);
-            match group.departures.back_mut() {
-                Some(latest) if latest.round == round => latest.members.push(id),
-                _ => group.departures.push_back(Departure::new(round, vec![id])),
+            if is_last {
+                group.departures.push_back(Departure::new(host));
             }
+            if round == id {
+                let is_shareable = !may_have_entry;
+                group.departures.push_back(Departure { is_shareable, ..Departure::new(id) });
+            }
+            group.departures.back_mut().expect("the round has a departure").members.push(id);
         }
         self.begin_release(now, id, reported && round == Some(id), NodeSet::default());
         self.leave_group(now, id, keep_until, reported);
         self.settle(now, id);
+    }
+
+    /// Returns the vote of `node`, which lists only the shared entry of the released reader `id`. If
+    /// that had got its own entry there, another client has released its token.
+    pub(super) fn vote_on_shared_entry(&self, node: NodeId, id: LeaseId) -> Vote {
+        match self.leases.get(id) {
+            Some(lease) if lease.shares_entry_on(node) => Vote::Granted,
+            _ => Vote::Refused,
+        }
     }
 
     /// Sends the postponed releases of the members of `host`, which must find its entry.

@@ -281,6 +281,7 @@ impl Engine {
             }
             Ballot::Failed(error) => Vote::Failed(self.explain(node, command, error)),
             Ballot::Granted => Vote::Granted,
+            Ballot::SharedEntry => self.vote_on_shared_entry(node, id),
             Ballot::Wanted => {
                 if let Some(lease) = self.leases.get(id) {
                     self.waiters.key_is_wanted(now, lease.key());

@@ -110,6 +110,10 @@ impl Engine {
             return;
         };
         let is_shared = lease.is_host() || lease.is_member();
+        let begins_separation = !was_deferred && lease.is_member() && lease.has_open_extension();
+        if begins_separation && !self.admit_separation(id) {
+            return;
+        }
         let is_first = was_deferred || !self.backlog.has_leases();
         if !is_first || self.is_congested(now, node_timeout, is_requested) {
             return self.defer_lease(now, id, node_timeout, is_requested);
@@ -173,8 +177,11 @@ impl Engine {
             self.extend_members(now, id, verdict);
         } else {
             let only_separates = lease.only_separates();
-            if result.is_ok() && lease.source().is_some() {
-                self.end_separation(now, id);
+            if lease.source().is_some() {
+                self.admit_next_separation(now, id);
+                if result.is_ok() {
+                    self.end_separation(now, id);
+                }
             }
             match result {
                 _ if only_separates => {}

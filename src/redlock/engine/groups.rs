@@ -50,6 +50,10 @@ pub(super) struct Group {
     loss: Option<(Time, Attempt)>,
     /// The slab slots of the members whose commands name the host, so that the group cannot move.
     pub(super) separating: BTreeSet<u32>,
+    /// The slab slots of the members whose first attempt to separate is running.
+    pub(super) copying: BTreeSet<u32>,
+    /// The members whose separations wait for one of those to end.
+    pub(super) postponed: VecDeque<LeaseId>,
     /// The slab slots of the members that watch the lock.
     pub(super) watching: BTreeSet<u32>,
     /// Those of `watching` that have not heard of a waiter.
@@ -62,6 +66,8 @@ pub(super) struct Departure {
     /// The host or member whose release the nodes vote on.
     pub(super) round: LeaseId,
     pub(super) members: Vec<LeaseId>,
+    /// `true` if further members may take the result, as long as the release is unsent.
+    pub(super) is_shareable: bool,
     pub(super) result: Option<Result<(), ReleaseError>>,
 }
 
@@ -84,8 +90,8 @@ struct Seat {
 }
 
 impl Departure {
-    pub(super) fn new(round: LeaseId, members: Vec<LeaseId>) -> Self {
-        Self { round, members, result: None }
+    pub(super) fn new(round: LeaseId) -> Self {
+        Self { round, members: Vec::new(), is_shareable: false, result: None }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Engine, Event, Grant};
 use crate::{
     redlock::{
-        kind::{Sharing, Verb},
+        kind::Verb,
         lease::{DeferredSend, Lease, Ownership, Phase},
         quorum::Verdict,
         request::Request,
@@ -103,10 +103,6 @@ impl Engine {
     fn record_min_hold(&mut self, now: Time, id: LeaseId, owner: Ownership<'_>) {
         let Ownership { kind, resource, min_hold, .. } = owner;
         if min_hold != Ttl::NONE {
-            // A reader's hold needs an entry of its own, as its token does.
-            if kind.sharing() == Sharing::Readers {
-                self.groups.token_reads.record_read();
-            }
             kind.write_keys(&mut self.scratch, &self.settings.key_prefix, resource, b"");
             let since = self.leases.get(id).map_or(now, Lease::held_since);
             self.quarantines.record_min_hold(now, kind.split(&self.scratch), since, min_hold);

@@ -97,7 +97,7 @@ impl Engine {
     /// Passes the group's extensions and its watch from the host `old` to `new`, and releases `old`.
     fn complete_move(&mut self, now: Time, old: LeaseId, new: LeaseId) {
         if let Some((group, host)) = self.groups.of(new).zip(self.leases.get_mut(new)) {
-            group.departures.push_back(Departure::new(old, Vec::new()));
+            group.departures.push_back(Departure::new(old));
             (group.has_restarted_extension, group.is_closed) = (!group.extending.is_empty(), false);
             group.waiting.append(&mut group.extending);
             group.waiting.iter().for_each(|(_, timeout)| host.request_open_extension(*timeout));
@@ -121,6 +121,36 @@ impl Engine {
         }
         let timeout = member.map(Lease::separation_timeout);
         timeout.is_some_and(|timeout| self.extend(now, id, Ttl::NONE, timeout).is_ok())
+    }
+
+    /// Returns `true` if the separation of the member `id` may begin, and postpones it otherwise.
+    pub(super) fn admit_separation(&mut self, id: LeaseId) -> bool {
+        let group = self.groups.of(id).expect("a member has a group");
+        let has_room = group.copying.len() < SEPARATIONS_MAX;
+        if has_room {
+            group.copying.insert(id.slot());
+        } else {
+            group.postponed.push_back(id);
+            self.leases.get_mut(id).expect("a member exists").postpone_separation(None);
+        }
+        has_room
+    }
+
+    /// Lets a postponed separation take the place of that of the member `ended`, if it had one.
+    pub(super) fn admit_next_separation(&mut self, now: Time, ended: LeaseId) {
+        let group = self.groups.of(ended).expect("a member has a group");
+        if !group.copying.remove(&ended.slot()) {
+            return;
+        }
+        while let Some(id) = group.postponed.pop_front() {
+            // The member may have been released or extended meanwhile.
+            let waits = |it: &&mut Lease| it.deferred().is_some() && !it.unseparated().is_empty();
+            if let Some(member) = self.leases.get_mut(id).filter(waits) {
+                group.copying.insert(id.slot());
+                member.postpone_separation(Some(now));
+                return self.rearm(id);
+            }
+        }
     }
 
     /// Prepares the extension of the host or member `id` that is about to begin.
@@ -217,6 +247,7 @@ impl Engine {
     /// Removes the member `id`, which must keep writers out until `keep_until`. If it was the last
     /// one, releases the host.
     pub(super) fn leave_group(&mut self, now: Time, id: LeaseId, keep_until: Time, reported: bool) {
+        self.admit_next_separation(now, id);
         let (host, is_last) = self.groups.remove_member(id).expect("a member has a group");
         let lease = self.leases.get_mut(host).expect("a host outlasts its members");
         lease.set_keep_until(lease.keep_until().max(keep_until));
@@ -264,3 +295,7 @@ impl Engine {
         }
     }
 }
+
+/// The most separations of one group that run at once. Each rewrites a list that they make longer,
+/// so thousands in a row would keep the nodes from answering any other command in time.
+const SEPARATIONS_MAX: usize = 100;

@@ -37,6 +37,8 @@ pub(super) struct Extensions {
     pub(super) keeps_expiry: bool,
     /// The token of the host, while this member's commands refer to its entry.
     pub(super) source: Option<Token>,
+    /// The nodes that have given this member its own entry.
+    pub(super) copied: NodeSet,
     /// `true` if this member's guard has ended, and it is detached once it has its own entry.
     pub(super) detaches: bool,
 }
@@ -44,6 +46,7 @@ pub(super) struct Extensions {
 impl Extensions {
     pub(super) fn begin(&mut self) {
         self.queue.clear();
+        self.copied = NodeSet::default();
         (self.shortest_ttl, self.latest_expiry) = (None, None);
         (self.has_failed, self.source, self.detaches) = (false, None, false);
     }
@@ -144,7 +147,8 @@ impl Lease {
     /// returns `None`.
     pub fn begin_extension(&mut self, now: Time, drift: Drift) -> Option<Extension> {
         let (node_timeout, is_requested) = self.due_extension(now)?;
-        let is_host = self.is_host();
+        // A host's entry carries the minimum holds of the members that have left.
+        let (is_host, has_min_hold) = (self.is_host(), now < self.keep_until());
         let keeps_expiry =
             self.has_open_extension() || !is_requested && self.retries_separation(now);
         let extensions = self.extensions.force();
@@ -166,7 +170,7 @@ impl Lease {
         let (expiry, latest) =
             (now.after(ttl.duration()), extensions.latest_expiry.unwrap_or(first_expiry));
         extensions.latest_expiry = Some(latest.max(expiry));
-        if !keeps_expiry && expiry < latest {
+        if !keeps_expiry && expiry < latest && !has_min_hold {
             self.shortening.force().requested_in = Some(self.round + 1);
         }
         (self.phase, self.ttl) = (Phase::Extending { until }, ttl);
@@ -193,6 +197,9 @@ impl Lease {
         quarantine: Option<NodeError>,
     ) {
         if matches!(vote, Vote::Granted) {
+            if self.is_member() {
+                self.extensions.force().copied.insert(node);
+            }
             let may_be_unknown = self.is_adopted() || self.is_offer();
             vote = self.nodes.count_grant(node, quarantine, may_be_unknown);
         }

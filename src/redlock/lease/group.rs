@@ -16,7 +16,7 @@
 
 use std::time::Duration;
 
-use super::{Lease, Origin, Phase, round::Round};
+use super::{DeferredSend, Lease, Origin, Phase, round::Round};
 use crate::{
     error::{Attempt, Vote},
     redlock::{
@@ -24,7 +24,7 @@ use crate::{
         request::Spec,
         rules::{KeepAliveParams, Supervision},
         settings::Settings,
-        util::NodeSet,
+        util::{NodeId, NodeSet},
     },
     types::{Time, Token, Ttl},
 };
@@ -154,6 +154,18 @@ impl Lease {
     pub(super) fn retries_separation(&self, now: Time) -> bool {
         self.next_separation().is_some_and(|at| at <= now)
             && self.next_scheduled().is_none_or(|next| now < next)
+    }
+
+    /// Returns `true` if this is a member that `node` has not given an entry of its own.
+    pub fn shares_entry_on(&self, node: NodeId) -> bool {
+        self.is_member() && !self.extensions.read(|it| it.copied.contains(node))
+    }
+
+    /// Postpones this member's separation until `at`. If that is `None`, it waits for its next
+    /// keep-alive extension, if any.
+    pub fn postpone_separation(&mut self, at: Option<Time>) {
+        let recheck_at = at.or_else(|| self.next_scheduled());
+        self.set_deferred(Some(DeferredSend { node_timeout: self.node_timeout, recheck_at }));
     }
 
     /// Returns `true` if the current extension only gives this member its own entry.

@@ -29,6 +29,8 @@ pub enum Ballot {
     Granted,
     /// The lock was released, and a client that does not know the wait queue waits for it.
     Wanted,
+    /// A released reader has no entry of its own, and the one that it shares is listed.
+    SharedEntry,
     /// A script granted the lock, or confirmed in the confirmation round that the lock is still
     /// held.
     ///
@@ -103,6 +105,9 @@ pub fn ballot(
         (Verb::Adopt | Verb::Extend, ReplyKind::Integer(-2 | -3)) => Some(Ballot::Refused),
         (Verb::Release, ReplyKind::Integer(1)) => Some(Ballot::Granted),
         (Verb::Release, ReplyKind::Integer(5)) if by == Invocation::Serving => Some(Ballot::Wanted),
+        (Verb::Release, ReplyKind::Integer(6)) if script == Some(Script::ReleaseListed) => {
+            Some(Ballot::SharedEntry)
+        }
         // The release has succeeded, but serving the wait queue has not.
         (Verb::Release, ReplyKind::Bulk(text)) if by == Invocation::Serving => {
             text.starts_with(b"batch 1 ").then_some(Ballot::Granted)

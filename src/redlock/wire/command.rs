@@ -136,12 +136,12 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             run_with(&[value, ttl().as_bytes(), number(max_holders).as_bytes()][..len]);
         }
         Script::ReleaseAny => run_with(&[token]),
-        Script::ReleaseListed if script_args.source.is_some() => {
-            with_step(&[token, millis(keep_for).as_bytes()], script_args, run_with);
-        }
-        Script::Release | Script::ReleaseAll | Script::ReleaseListed => match keep_for.is_zero() {
-            true => run_with(&[token]),
-            false => run_with(&[token, millis(keep_for).as_bytes()]),
+        Script::Release | Script::ReleaseAll | Script::ReleaseListed => match script_args.source {
+            Some(source) => {
+                run_with(&[token, millis(keep_for).as_bytes(), b"shares", source.as_bytes()]);
+            }
+            None if keep_for.is_zero() => run_with(&[token]),
+            None => run_with(&[token, millis(keep_for).as_bytes()]),
         },
         Script::Align | Script::Batch | Script::Queue => unreachable!("no verb uses this script"),
         Script::Repair => {
@@ -151,7 +151,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     }
 }
 
-/// Calls `run` with the `leading` arguments of a command, followed by those of its step.
+/// Calls `run` with the `leading` arguments of an extension, followed by those of its step.
 fn with_step(leading: &[&[u8]], args: ScriptArgs, mut run: impl FnMut(&[&[u8]])) {
     let mut run_with = |step: &[&[u8]]| {
         run(&leading.iter().chain(step).copied().collect::<SmallVec<[&[u8]; 5]>>());

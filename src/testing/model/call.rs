@@ -6,7 +6,7 @@
 use super::{
     bulk,
     command::{ID_LEN, KeyAndToken},
-    list::{Line, List, millis},
+    list::{List, millis},
     number,
     scripts::{Answer, Count, Counter, resume_from},
     server::Server,
@@ -36,7 +36,7 @@ pub struct Call {
     pub limit: Option<u32>,
     /// The numeric arguments that follow the lock token. Their meaning depends on the script.
     pub rest: Vec<u64>,
-    /// The token of the reader's entry that an extension or a minimum hold may copy.
+    /// The token of the reader's entry that the caller shares.
     pub source: Option<String>,
     pub step: ExtendStep,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
@@ -306,25 +306,32 @@ impl Call {
                 server.hold(now, key, &value, hold_ms);
                 return number(1);
             }
-            None if !is_exclusive => {
-                let is_source = |line: &&Line| Some(&line.token) == self.source.as_ref();
-                let Some(shared) =
-                    list.others().iter().rfind(is_source).filter(|it| it.kind == 'r')
-                else {
-                    return number(-1);
-                };
-                if hold_ms == 0 {
-                    return number(1);
-                }
-                let rest = shared.rest.replacen(&shared.token, &self.token, 1);
-                list.add(now, 'r', hold_ms, &rest);
-            }
+            None if !is_exclusive => return self.leave_shared_entry(now, server, hold_ms),
             Some(own) if hold_ms > 0 => list.add(now, own.kind, hold_ms, &own.rest),
             _ => {}
         }
         let heading = if is_exclusive { SHARED.to_owned() } else { first_line(&value) };
         server.write(key, list.written(&heading));
         number(1)
+    }
+
+    /// Runs the release of a reader that has no entry of its own.
+    fn leave_shared_entry(&self, now: Time, server: &mut Server, hold_ms: u64) -> Vec<u8> {
+        let key = &self.keys[0];
+        let (Some(source), Some((value, until))) = (&self.source, server.live(now, key).cloned())
+        else {
+            return number(-1);
+        };
+        let mut list = List::read(now, (&value, until), source);
+        let Some(shared) = list.own.take().filter(|line| line.kind == 'r') else {
+            return number(-1);
+        };
+        if hold_ms > 0 {
+            server.remove_stamp(&KeyAndToken::new(key, source.as_bytes()));
+            list.add(now, 'r', hold_ms.max(shared.ends - millis(now)), &shared.rest);
+            server.write(key, list.written(&first_line(&value)));
+        }
+        number(6)
     }
 }
 

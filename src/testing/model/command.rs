@@ -342,12 +342,12 @@ impl<'a> Deref for RawCommand<'a> {
     }
 }
 
-/// Splits the arguments after a lock token into numbers, an extension's step and the token to copy.
+/// Splits the arguments after a lock token into numbers, an extension's step and a shared entry's token.
 fn split_step(args: &[&[u8]]) -> (Vec<u64>, ExtendStep, Option<String>) {
     let (numbers, step, source) = match args {
         [rest @ .., b"prepare", stamp] => (rest, ExtendStep::Prepare(number(stamp)), None),
         [rest @ .., b"commit", stamp] => (rest, ExtendStep::Commit(number(stamp)), None),
-        [rest @ .., b"copy", token] => {
+        [rest @ .., b"copy" | b"shares", token] => {
             (rest, ExtendStep::Raise, Some(String::from_utf8_lossy(token).into()))
         }
         _ => (args, ExtendStep::Raise, None),

@@ -145,6 +145,35 @@ fn token_can_be_used_before_its_entry_arrives() {
 }
 
 #[test]
+fn release_reports_that_the_token_was_released_during_its_separation() {
+    for count in [1, 2] {
+        let (mut world, members) = group(count);
+        assert!(world.engine.reveal_token(world.now, members[0].lease));
+        release(&mut world, None, members[0].token);
+        members.iter().for_each(|it| release(&mut world, Some(it.lease), it.token));
+        world.live(ms(1));
+        assert_eq!(results(&mut world), ["ok", "not held", "ok"][..=count]);
+        assert_eq!(world.holders("r"), [None, None, None]);
+    }
+}
+
+#[test]
+fn burst_of_token_reads_has_100_commands_in_flight() {
+    let (mut world, members) = group(250);
+    assert!(members.iter().all(|it| world.engine.reveal_token(world.now, it.lease)));
+    world.carry();
+    for expected in [100, 100, 50] {
+        (0..3).for_each(|node| world.answer(node));
+        let log = world.nodes[0].take_log();
+        let copies = log.iter().filter(|it| it[1] == Script::ExtendListed.digest());
+        assert_eq!(copies.count(), expected);
+        world.pass(ms(1));
+    }
+    let is_separated = |it: &&Event| matches!(it, Event::Extended { result: Ok(_), .. });
+    assert_eq!(world.events.iter().filter(is_separated).count(), 250);
+}
+
+#[test]
 fn only_the_token_of_a_member_is_tried_again() {
     let (mut world, members) = group(1);
     for (token, commands) in [(Token::NONE, 1), (members[0].token, 6)] {

@@ -194,9 +194,13 @@ fn minimum_hold_outlasts_the_group(nodes: &Nodes) {
 on_nodes!(minimum_hold_is_stored_while_the_group_goes_on: single);
 fn minimum_hold_is_stored_while_the_group_goes_on(nodes: &Nodes) {
     let locker = connect(nodes.builder());
-    let [mut ended, _other] = readers(nodes, &locker, 2).try_into().unwrap();
-    ended.at_least(TTL * 3).unwrap();
-    ended.release().unwrap();
+    let [longer, shorter, other] = readers(nodes, &locker, 3).try_into().unwrap();
+    for (mut ended, hold) in [(longer, TTL * 3), (shorter, TTL)] {
+        ended.at_least(hold).unwrap();
+        ended.release().unwrap();
+    }
+    other.extend(TTL / 2).unwrap();
+    assert_eq!(entries(nodes), 1);
     assert!(test_support::pttl(&nodes.servers()[0], KEY) > 1_200_000);
 }
 

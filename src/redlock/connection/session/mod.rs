@@ -764,9 +764,11 @@ impl Session {
                 Some(ServerError::Denied) => self.refresh_permissions(now),
                 _ => {}
             },
-            Ballot::Granted | Ballot::Wanted | Ballot::Counted { .. } | Ballot::Listed { .. } => {
-                backoff.record_success()
-            }
+            Ballot::Granted
+            | Ballot::Wanted
+            | Ballot::SharedEntry
+            | Ballot::Counted { .. }
+            | Ballot::Listed { .. } => backoff.record_success(),
             // Only a refused `SET` proves a master: a replica also refuses other commands for a
             // missing key.
             Ballot::Refused if verb == Verb::Acquire => backoff.record_success(),
