@@ -43,7 +43,7 @@ impl Lease {
         let pause = *self.delays.get()?.late_entry.pauses.first()?;
         let is_in_time = !self.is_adopted() || now.after(pause) < self.valid_until;
         if is_in_time && self.lacks_entry(quorum) {
-            self.delays.force().late_entry.repeat_at.get_or_insert(now.after(pause));
+            self.delays.force().late_entry.repeat_at.get_or_insert_with(|| now.after(pause));
         }
         self.repeat_at(quorum)
     }

@@ -76,7 +76,7 @@ impl Invocation {
 
 /// Appends the command that performs `verb` to `out`.
 pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandArgs<'_>) {
-    let CommandArgs { kind, key, keep_for, script_args, .. } = args;
+    let CommandArgs { kind, key, script_args, .. } = args;
     let ScriptArgs { max_holders, waited, round, fencing_block_len, checks_key, .. } = script_args;
     // The short path of a fenced acquire relies on both `HINCRBY` and `SET NX`.
     let skips_short_path = script_args.lacks_hincrby || checks_key;
@@ -136,18 +136,22 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             run_with(&[value, ttl().as_bytes(), number(max_holders).as_bytes()][..len]);
         }
         Script::ReleaseAny => run_with(&[token]),
-        Script::Release | Script::ReleaseAll | Script::ReleaseListed => match script_args.source {
-            Some(source) => {
-                run_with(&[token, millis(keep_for).as_bytes(), b"shares", source.as_bytes()]);
-            }
-            None if keep_for.is_zero() => run_with(&[token]),
-            None => run_with(&[token, millis(keep_for).as_bytes()]),
-        },
+        Script::Release | Script::ReleaseAll | Script::ReleaseListed => with_hold(args, run_with),
         Script::Align | Script::Batch | Script::Queue => unreachable!("no verb uses this script"),
         Script::Repair => {
             let (ttl, count, counter_ttl) = (ttl(), count(), counter_ttl());
             run_with(&[value, ttl.as_bytes(), count.as_bytes(), counter_ttl.as_bytes()]);
         }
+    }
+}
+
+/// Calls `run` with the arguments of a release: the token, any minimum hold and any shared entry.
+fn with_hold(args: CommandArgs<'_>, mut run: impl FnMut(&[&[u8]])) {
+    let (token, hold) = (args.token.as_bytes(), millis(args.keep_for));
+    match args.script_args.source {
+        Some(source) => run(&[token, hold.as_bytes(), b"shares", source.as_bytes()]),
+        None if args.keep_for.is_zero() => run(&[token]),
+        None => run(&[token, hold.as_bytes()]),
     }
 }
 
