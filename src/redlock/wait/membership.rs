@@ -215,8 +215,8 @@ impl Waiting<'_> {
         // must stay until the claim has replaced its copy.
         let kept = match request.slots().current() {
             // The slot may still be held, so the waiter keeps its place for the others.
-            Some(_) if matches!(waiter.state, State::Attempting(Cause::Guess)) => {
-                (0..request.keys().count()).collect()
+            Some(slot) if matches!(waiter.state, State::Attempting(Cause::Guess)) => {
+                waiter.membership.keys.iter().chain([slot]).collect()
             }
             Some(slot) => KeySet::one(slot),
             None => claimed,

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use quorlock::{Fencing, LockGuard};
-use test_support::{block_on, secs};
+use test_support::{block_on, ms, secs};
 
 use crate::queue::{
     client::{Kind, acquire_slowly, connect, request},
@@ -83,6 +83,22 @@ fn waiters_for_slots_are_listed_and_served_in_order(nodes: &Nodes) {
     }
     drop(held);
     nodes.assert_keys(&[]);
+}
+
+on_nodes!(requests_stop_queueing_when_a_slot_is_free_again: single);
+fn requests_stop_queueing_when_a_slot_is_free_again(nodes: &Nodes) {
+    let ([holder, locker], kind) = ([(); 2].map(|()| connect(nodes.builder())), Kind::Slot(2));
+    let mut held: Vec<_> = (0..2).map(|_| request(&holder, kind).acquire().unwrap()).collect();
+    let waiting = request(&locker, kind).acquire_async();
+    nodes.wait_for_queue_len(1);
+    std::thread::sleep(ms(100));
+    held.retain(|guard| guard.slot() == Some(1));
+    block_on(waiting).unwrap().release().unwrap();
+    wait_until("a request joins no queue", || {
+        let before = locker.stats().unwrap().queued;
+        request(&locker, kind).acquire().unwrap().release().unwrap();
+        locker.stats().unwrap().queued == before
+    });
 }
 
 on_nodes!(permit_passes_only_to_a_request_with_the_same_limit: single);

@@ -111,7 +111,9 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 34] = [
+const HAZARDS: [(u64, Scene); 35] = [
+    // Requests for slots go on queueing behind each other after the contention has ended.
+    (11_022_100_288_014_722_160, Scene::Steady),
     // Requests that try the slots in the same order collide at each one.
     (1_798_553_230_935_428_920, Scene::Steady),
     // A holder is killed before it can end its tracking of the absent queue on a full node.
