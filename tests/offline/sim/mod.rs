@@ -170,6 +170,11 @@ fn adoption_amid_the_previous_owners_commands() {
 }
 
 #[test]
+fn previous_owner_removes_its_stamp_after_releasing_the_old_token() {
+    hold(17_939_629_861_125_086_942);
+}
+
+#[test]
 fn commit_may_follow_a_denial() {
     hold_all(DENIED_AND_STAMPED.into_iter());
 }

@@ -14,6 +14,7 @@ impl World {
         let is_released = token.release_written != 0;
         token.deleted |= is_released && links.iter().flat_map(|it| it.to_come(t)).any(is_release);
         token.pass_to(c);
+        token.adopter = Some(c);
         token.links = self.clients[c].links;
         for l in token.links.into_iter().flatten() {
             let link = &mut self.links[l];
@@ -25,7 +26,8 @@ impl World {
     pub(super) fn is_from_previous_owner(&self, c: usize, t: usize, command: Command) -> bool {
         let parts = self.oracle.tokens[t].parts_released;
         let is_part = matches!(command, Command::Run { key, .. } if parts & (1 << key) != 0);
-        self.has_passed_on(c, t) && (is_part || !is_release(command))
+        let is_adopted_by_other = self.oracle.tokens[t].adopter.is_some_and(|it| it != c);
+        (is_adopted_by_other || self.has_passed_on(c, t)) && (is_part || !is_release(command))
     }
 
     /// Returns what the latest reply on link `l` means for the current owner of its token.

@@ -124,6 +124,8 @@ pub struct Token {
     pub shares_entry: bool,
     /// Whether the token is adopted, and marked as that of a reader that has shared an entry.
     pub may_be_late: bool,
+    /// The latest client to adopt the token. Unlike `client`, a release does not change it.
+    pub adopter: Option<usize>,
     /// The number of results of requested extensions until the token has its own entry, or 0.
     pub results_to_separation: u32,
     /// The resources that were released separately, as a bit set.
