@@ -5,7 +5,7 @@
 --   and optionally:
 --       hold             the rest of the minimum hold time in milliseconds, or 0
 --       "shares" source  the token of the entry that a reader shares
--- The reply is that of release.lua, or 6 if the reader has no entry of its own and the shared one is listed. A hold
+-- The reply is that of release.lua, or 8 if the reader has no entry of its own and the shared one is listed. A hold
 -- then raises the expiry of that entry.
 -- luacheck: read globals add now overwrite read remove_stamp update_key write
 local token, hold, source = ARGV[1], ARGV[2] ~= '0' and ARGV[2], ARGV[4]
@@ -52,7 +52,7 @@ end
 
 local list, is_writer, reply = read(value, token), at == 1, 1
 if not is_writer and not list.own then
-  list, reply = source and read(value, source) or list, 6
+  list, reply = source and read(value, source) or list, 8
   if not list.own or list.own.kind ~= 'r' then
     return -1
   elseif not hold then

@@ -81,7 +81,9 @@ fn check_stream(stream: &[u8]) {
             let parsed = ballot(kind, verb, by, reply).map(|ballot| summarize(&ballot));
             let expected = match (verb, by, reply.kind()) {
                 (Verb::Release, Invocation::Serving, ReplyKind::Integer(5)) => Ok(Parsed::Wanted),
-                (Verb::Release, _, ReplyKind::Integer(6)) if !kind.is_exclusive() => {
+                (Verb::Release, _, ReplyKind::Integer(8))
+                    if matches!(kind, LockKind::Shared | LockKind::Permit) =>
+                {
                     Ok(Parsed::SharedEntry)
                 }
                 (Verb::Release, Invocation::Serving, ReplyKind::Bulk(text))

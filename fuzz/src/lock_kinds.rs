@@ -54,7 +54,7 @@ pub fn meaning(call: &Call, reply: ReplyKind<'_>, checks_token_ids: bool) -> Opt
         ReplyKind::Integer(1) if releases(call) => Some(Meaning::Granted),
         ReplyKind::Integer(0 | -1) if releases(call) => Some(Meaning::Refused),
         // This reply confirms only the release of a reader that shares an entry.
-        ReplyKind::Integer(6) if call.script == Script::ReleaseListed => Some(Meaning::Refused),
+        ReplyKind::Integer(8) if call.script == Script::ReleaseListed => Some(Meaning::Refused),
         ReplyKind::Bulk(text) if is_extension => stamped(text),
         ReplyKind::Bulk(text) if !is_repair && !releases(call) => {
             // A token ID may be any bytes, so each one that is not ASCII keeps its place.

@@ -198,7 +198,7 @@ impl Held {
         self.lock().extensions.get_or_insert_default().denial = Some((attempt, self.valid_until()));
     }
 
-    /// Returns those votes as the result of an extension, unless the lock would have expired by now.
+    /// Returns those votes as the result of an extension, unless the lock would have expired.
     pub(crate) fn take_denial(&self) -> Option<ExtendError> {
         let mut state = self.lock();
         let extensions = state.extensions.as_mut()?;

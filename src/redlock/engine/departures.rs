@@ -55,8 +55,8 @@ impl Engine {
         self.settle(now, id);
     }
 
-    /// Returns the vote of `node`, which lists only the shared entry of the released reader `id`. If
-    /// that had got its own entry there, another client has released its token.
+    /// Returns the vote of `node`, which lists only the shared entry of the released reader `id`.
+    /// If that had got its own entry there, another client has released its token.
     pub(super) fn vote_on_shared_entry(&self, node: NodeId, id: LeaseId) -> Vote {
         match self.leases.get(id) {
             Some(lease) if lease.shares_entry_on(node) => Vote::Granted,

@@ -105,7 +105,7 @@ pub fn ballot(
         (Verb::Adopt | Verb::Extend, ReplyKind::Integer(-2 | -3)) => Some(Ballot::Refused),
         (Verb::Release, ReplyKind::Integer(1)) => Some(Ballot::Granted),
         (Verb::Release, ReplyKind::Integer(5)) if by == Invocation::Serving => Some(Ballot::Wanted),
-        (Verb::Release, ReplyKind::Integer(6)) if script == Some(Script::ReleaseListed) => {
+        (Verb::Release, ReplyKind::Integer(8)) if script == Some(Script::ReleaseListed) => {
             Some(Ballot::SharedEntry)
         }
         // The release has succeeded, but serving the wait queue has not.

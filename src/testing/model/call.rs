@@ -331,7 +331,7 @@ impl Call {
             list.add(now, 'r', hold_ms.max(shared.ends - millis(now)), &shared.rest);
             server.write(key, list.written(&first_line(&value)));
         }
-        number(6)
+        number(8)
     }
 }
 

@@ -342,7 +342,7 @@ impl<'a> Deref for RawCommand<'a> {
     }
 }
 
-/// Splits the arguments after a lock token into numbers, an extension's step and a shared entry's token.
+/// Splits the arguments after a lock token into numbers, an extension's step and a shared token.
 fn split_step(args: &[&[u8]]) -> (Vec<u64>, ExtendStep, Option<String>) {
     let (numbers, step, source) = match args {
         [rest @ .., b"prepare", stamp] => (rest, ExtendStep::Prepare(number(stamp)), None),

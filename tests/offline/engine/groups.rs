@@ -98,7 +98,7 @@ fn releases_fail_without_a_quorum() {
     assert_eq!(results(&mut world), ["no quorum"; 3]);
 }
 
-/// The slowest node decides that the old entry was lost, after the others have confirmed the new one.
+/// The slowest node decides that the old entry was lost, after the others confirm the new one.
 #[test]
 fn release_right_after_a_move_reports_the_loss_of_the_old_entry() {
     let (mut world, mut members) = group(2);

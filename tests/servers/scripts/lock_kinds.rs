@@ -451,7 +451,7 @@ const REPLIES: [(&str, &[&str]); 13] = [
     ("RepairListed ", &["4", "-4"]),
     ("Permit ", &["in", "taken"]),
     ("ReleaseAll ", &["1", "0", "-1"]),
-    ("ReleaseListed ", &["1", "6", "0", "-1"]),
+    ("ReleaseListed ", &["1", "8", "0", "-1"]),
     ("", &["FENCING"]),
 ];
 

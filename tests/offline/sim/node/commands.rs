@@ -167,7 +167,7 @@ impl World {
             (Script::Extend, ":2" | "in") => Said::Extended(t),
             (Script::Extend, "stamped") => Said::Stamped(t),
             (Script::Confirm | Script::Extend, _) => Said::Denied(t),
-            (Script::Release, ":1" | ":6") => Said::Deleted(t),
+            (Script::Release, ":1" | ":8") => Said::Deleted(t),
             (Script::Repair, ":4") => Said::Repaired(t),
             _ => Said::Absent(t),
         }
