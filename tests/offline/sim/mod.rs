@@ -175,6 +175,11 @@ fn previous_owner_removes_its_stamp_after_releasing_the_old_token() {
 }
 
 #[test]
+fn late_acquire_is_refused_after_the_token_has_returned() {
+    hold(6_410_417_549_028_515_991);
+}
+
+#[test]
 fn commit_may_follow_a_denial() {
     hold_all(DENIED_AND_STAMPED.into_iter());
 }

@@ -37,6 +37,8 @@ impl World {
             link.adoptions.iter().any(|(adopted, before)| *adopted == t && link.answered <= *before)
         };
         match said {
+            // An adopter sends no acquire, even if the token has returned to its first owner.
+            Said::Refused(t) if self.oracle.tokens[t].adopted => Said::Courtesy,
             Said::Admitted(t, _)
             | Said::Confirmed(t, ..)
             | Said::Counted(t, _)
