@@ -14,7 +14,7 @@ use crate::{
     error::{AcquireError, Attempt, NodeError, Vote},
     redlock::{
         quorum::Verdict,
-        rules::{Supervision, Terms},
+        rules::{Supervision, Terms, tie::Retries},
         util::LeaseId,
     },
     types::{Fencing, Time, Token, Ttl, node_timeout::widen},
@@ -105,9 +105,16 @@ pub struct Request {
     obstacle: Obstacle,
     /// The duration of the latest failed attempt.
     elapsed: Duration,
-    /// The number of the first attempt during which a working connection has closed, and the deadline
-    /// that it had then.
-    interrupted: Option<(u32, Time)>,
+    interrupted: Option<Interruption>,
+}
+
+/// The first attempt during which a working connection has closed, as it was then.
+#[derive(Clone, Copy, Debug)]
+struct Interruption {
+    number: u32,
+    deadline: Time,
+    /// The attempt's retries, if it was leading a tie.
+    retries: Option<Retries>,
 }
 
 /// The latest known reason why a waiting request does not have its lock. It becomes the cause in
@@ -319,21 +326,27 @@ impl Request {
     }
 
     /// Records that a connection has closed during the current attempt, and is being reopened.
-    pub fn record_interruption(&mut self, deadline: Time) {
-        self.interrupted.get_or_insert((self.attempts, deadline));
+    pub fn record_interruption(&mut self, deadline: Time, retries: Option<Retries>) {
+        self.interrupted.get_or_insert(Interruption { number: self.attempts, deadline, retries });
     }
 
     /// Returns `true` if the latest attempt may be repeated because a connection has closed. That
     /// is allowed once, even for a try.
     pub fn is_interrupted(&self) -> bool {
-        self.interrupted.is_some_and(|(number, _)| number == self.attempts)
+        self.interrupted.is_some_and(|it| it.number == self.attempts)
     }
 
     /// Returns the deadline of the interrupted attempt, if the current one is that or repeats it.
     /// A waiter's attempts have their own deadlines.
     pub fn shared_deadline(&self) -> Option<Time> {
-        let (number, deadline) = self.interrupted.filter(|_| self.spec.deadline.is_none())?;
-        (self.attempts <= number + 1).then_some(deadline)
+        let interruption = self.interrupted.filter(|_| self.spec.deadline.is_none())?;
+        (self.attempts <= interruption.number + 1).then_some(interruption.deadline)
+    }
+
+    /// Returns the retries of the interrupted tie that the current attempt repeats. It has only the
+    /// remaining ones, so that the try ends in time.
+    pub fn interrupted_tie(&self) -> Option<Retries> {
+        self.interrupted.filter(|it| self.attempts == it.number + 1)?.retries
     }
 
     /// Prepares to repeat the interrupted `attempt`.

@@ -368,7 +368,7 @@ impl Engine {
             }
             if let Phase::Claiming { request } | Phase::Confirming { request } = lease.phase() {
                 if let Some(request) = self.requests.get_mut(request) {
-                    request.record_interruption(lease.claim_deadline());
+                    request.record_interruption(lease.claim_deadline(), lease.tie_retries());
                 }
             }
         }

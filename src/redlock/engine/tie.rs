@@ -39,11 +39,14 @@ impl Engine {
             TieStep::Fail => {}
             TieStep::Wait(nodes) => {
                 let unguarded = lease.lists_open_to_newcomers();
+                let used = lease.take_used_tie_queues();
+                self.leave_tie_queues(now, id, used);
                 self.claim_for_tie(now, id, by, unguarded);
                 self.query_occupants(now, id, nodes);
             }
             TieStep::Acquire(nodes) => {
-                let verb = lease.claim_verb();
+                let (verb, used) = (lease.claim_verb(), lease.take_used_tie_queues());
+                self.leave_tie_queues(now, id, used);
                 let targets = self.exclude_quarantined(now, id, by, nodes);
                 self.claim_for_tie(now, id, by, targets);
                 // Query the occupants first, so that they are known when the refusals arrive.
@@ -92,12 +95,18 @@ impl Engine {
     #[inline]
     pub(super) fn end_tie(&mut self, now: Time, id: LeaseId) {
         if let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.is_queued_for_tie()) {
-            let ticket = Ticket::of_try(self.waiters.locker(), id.slot().into());
-            let overdue = lease.overdue(now, self.settings.connect_timeout);
-            for node in lease.take_tie_queues() {
-                let session = &mut self.sessions[node.index()];
-                session.leave_queues(now, lease.keys(), ticket, Caller::None, overdue);
-            }
+            let nodes = lease.take_tie_queues();
+            self.leave_tie_queues(now, id, nodes);
+        }
+    }
+
+    fn leave_tie_queues(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
+        let lease = self.leases.get(id).expect("an attempt in a tie has a lease");
+        let ticket = Ticket::of_try(self.waiters.locker(), id.slot().into());
+        let overdue = lease.overdue(now, self.settings.connect_timeout);
+        for node in nodes {
+            let session = &mut self.sessions[node.index()];
+            session.leave_queues(now, lease.keys(), ticket, Caller::None, overdue);
         }
     }
 

@@ -90,7 +90,9 @@ impl Lease {
             (self.claim.deadline(), if is_confirming { NodeSet::default() } else { unasked })
         } else {
             let round_trip = now.since(self.claim.started());
-            let retries = retries.get_or_insert_with(|| Retries::new(now, round_trip, patience));
+            let retries = retries.get_or_insert_with(|| {
+                request.interrupted_tie().unwrap_or_else(|| Retries::new(now, round_trip, patience))
+            });
             let applicants = self.kind.other_applicants().map(|it| RivalId::of(it.as_bytes()));
             let Some(at) = retries.next(own, rivals.ids().chain(applicants)) else {
                 return TieStep::Fail;
@@ -149,7 +151,7 @@ impl Lease {
         }
     }
 
-    /// Returns the nodes that have granted the attempt before it joined their wait queues.
+    /// Returns the nodes that have granted the attempt, and in whose wait queues it is not.
     pub fn granted_without_queue(&self) -> NodeSet {
         self.claim.granted().without(self.delays.read(|it| it.tie.queued))
     }
@@ -159,9 +161,14 @@ impl Lease {
         self.delays.read(|it| it.tie.retried.contains(node))
     }
 
+    /// Returns the retries of the attempt, if it has led a tie.
+    pub fn tie_retries(&self) -> Option<Retries> {
+        self.delays.get()?.tie.retries
+    }
+
     /// Returns how long the votes took before the attempt began to lead a tie, if it did.
     pub(super) fn round_trip_before_tie(&self) -> Option<Duration> {
-        self.delays.get()?.tie.retries.map(|it| it.round_trip())
+        self.tie_retries().map(|it| it.round_trip())
     }
 
     /// Returns `true` if this lock may have been won against a leader that is still retrying. A
@@ -178,6 +185,18 @@ impl Lease {
     /// Returns and forgets the nodes whose wait queues the attempt has joined.
     pub fn take_tie_queues(&mut self) -> NodeSet {
         self.delays.get_mut().map(|it| std::mem::take(&mut it.tie.queued)).unwrap_or_default()
+    }
+
+    /// Returns and forgets the nodes that have granted the attempt after it claimed its turn there.
+    /// Its entry in their queues would take the room of a second holder.
+    pub fn take_used_tie_queues(&mut self) -> NodeSet {
+        let Tie { queued, .. } = &mut self.delays.force().tie;
+        let used = match self.phase {
+            Phase::Claiming { .. } => queued.within(self.claim.granted()),
+            _ => NodeSet::default(),
+        };
+        *queued = queued.without(used);
+        used
     }
 
     /// Returns the key that made `node` refuse the attempt.

@@ -155,6 +155,11 @@ fn lost_grant_and_extension_are_no_refusal() {
 }
 
 #[test]
+fn interrupted_tie_does_not_start_again() {
+    hold(TIE_INTERRUPTED);
+}
+
+#[test]
 fn interrupted_adoption_asks_every_node_again() {
     hold(ADOPTION_REPEATED);
 }
@@ -295,6 +300,9 @@ const TRIES_IN_TIES: [u64; 2] = [13_327_833_218_281_614_432, 11_021_991_447_740_
 
 /// A schedule in which one connection loses the replies to an acquire and its extension.
 const GRANT_AND_EXTENSION_LOST: u64 = 1_798_623_102_270_118_783;
+
+/// A schedule in which a connection closes during the third retry of a tie.
+const TIE_INTERRUPTED: u64 = 6_410_417_581_459_801_245;
 
 /// A schedule in which one node denies an adoption, and the connection to another closes.
 const ADOPTION_REPEATED: u64 = 15_977;
