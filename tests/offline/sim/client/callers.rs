@@ -244,7 +244,7 @@ impl World {
         let round = self.plan.round_timeout().max(spec.node_timeout);
         let mut longest = round * pending.timeouts();
         if spec.token.is_some_and(|token| super::adoption::may_be_late(lock.kind, token)) {
-            // Five repeats, and the pauses before them.
+            // `LockGuard::token` documents this wait for the entry, during which five repeats run.
             longest += round * 5 + Duration::from_millis(341);
         }
         let one_attempt = self.takes(now, longest);
@@ -305,6 +305,7 @@ impl World {
         trace!(self, "c{c} releases t{}", hold.token);
         self.tally.released += 1;
         self.oracle.tokens[hold.token].was_released_valid = hold.is_believed(self.now);
+        self.oracle.tokens[hold.token].released_at = self.now;
         self.keep_token(c, hold);
         let now = self.clients[c].time(self.now);
         let (resource, node_timeout) = (hold.lock.names(), self.plan.node_timeout);

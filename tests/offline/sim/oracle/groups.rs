@@ -32,10 +32,14 @@ impl World {
         }
     }
 
-    /// Checks that a member's release succeeds only if a quorum has confirmed one in its group.
+    /// Checks that a member's release succeeds only if a quorum has confirmed one in its group that
+    /// was written after the call.
     pub(super) fn check_departure(&mut self, t: usize, is_ok: bool) {
         let (tokens, group_of) = (&self.oracle.tokens, |id: u128| id & u128::from(u64::MAX));
-        let mut rounds = tokens.iter().filter(|it| group_of(it.id) == group_of(tokens[t].id));
+        let mut rounds = tokens.iter().filter(|it| {
+            group_of(it.id) == group_of(tokens[t].id)
+                && it.release_written_at.is_some_and(|at| at >= tokens[t].released_at)
+        });
         if is_ok && !rounds.any(|it| it.heard_deleted.count_ones() >= self.quorum()) {
             self.violated(Check::Credit, format!("no quorum has confirmed the release of t{t}"));
         }

@@ -150,6 +150,9 @@ pub struct Token {
     released_on: [Option<usize>; NODES_MAX],
     /// Whether the lock was valid when its caller released it.
     pub was_released_valid: bool,
+    /// When its caller released the lock, and when the release was first written to a node.
+    pub released_at: At,
+    release_written_at: Option<At>,
     /// The nodes to which an offer was written, and those whose wait queue has granted it.
     offered: u8,
     pub admitted: u8,

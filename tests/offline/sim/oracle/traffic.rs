@@ -62,6 +62,7 @@ impl World {
             _ if self.clients[c].holds.iter().any(|hold| hold.token == t) => {}
             _ => {
                 token.release_written |= bit;
+                token.release_written_at.get_or_insert(self.now);
                 token.released_on[n].get_or_insert(l);
             }
         }
