@@ -40,7 +40,7 @@ impl KeySet {
 
 impl FromIterator<usize> for KeySet {
     fn from_iter<I: IntoIterator<Item = usize>>(indices: I) -> Self {
-        let narrow = |index| u8::try_from(index).unwrap_or(u8::MAX);
+        let narrow = |index| u8::try_from(index).expect("a request has at most 256 keys");
         let mut set = Self(indices.into_iter().map(narrow).collect());
         set.0.sort_unstable();
         set.0.dedup();

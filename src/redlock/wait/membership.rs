@@ -47,9 +47,8 @@ pub(super) struct Membership {
     /// which it has reserved others, before the limit of its TTL.
     pub(super) awaited_key: usize,
     pub(super) reserve_for: Duration,
-    /// The keys that a large request reserves in its first period, and those that it found held.
+    /// The keys that a large request reserves in its first period.
     pub(super) contested: KeySet,
-    pub(super) held: KeySet,
 }
 
 /// Whether a request for one key offers a token.

@@ -6,8 +6,8 @@
 //! time.
 //!
 //! Each queue costs a script call per check. In its first period, a [large](is_large) request
-//! therefore reserves only the keys that have refused it, as long as those are few. One key is
-//! enough to keep out a rival, however many the two have in common.
+//! therefore reserves only the keys that have refused it, as long as those are few and have no
+//! holder. One key is enough to keep out a rival, however many the two have in common.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -50,7 +50,7 @@ impl Waiting<'_> {
             }
             // The request has lost no race, so its next attempt needs no random delay.
             pace.misses = 0;
-            starts_period |= keys.len() > SMALL_MAX || membership.held.len() >= HOLDS_MAX;
+            starts_period |= keys.len() > SMALL_MAX;
             membership.contested = keys;
         }
         if starts_period {
@@ -66,6 +66,7 @@ impl Waiter {
     ///
     /// A large request that finds an earlier waiter has not missed its turn after all. It ends its
     /// reservation and queues behind that waiter, so that few requests reserve at the same time.
+    /// One that finds a holder reserves all its keys, because each further miss could cost a hold.
     pub(super) fn review_keys(&mut self, now: Time, request: &Request, quorum: Quorum) {
         let Self { state, membership, timers, .. } = self;
         let Some(survey) = state.survey() else {
@@ -77,10 +78,12 @@ impl Waiter {
         }
         if let Some(key) = survey.key_with_earlier_waiter(quorum) {
             (membership.awaited_key, membership.reserve_for) = (key, Duration::ZERO);
-            membership.held = KeySet::default();
             timers.set(Timer::Reserve, now);
-        } else if let Some(key) = survey.held_key(quorum) {
-            membership.held = membership.held.iter().chain([key]).collect();
+        } else if !survey.is_in_flight(quorum) && survey.has_held_key(quorum) {
+            membership.contested = (0..request.keys().count()).collect();
+            if membership.contested != survey.keys {
+                timers.advance(Timer::Refresh, now);
+            }
         }
     }
 
@@ -104,9 +107,6 @@ pub(super) fn is_large(request: &Request) -> bool {
 
 /// The most keys of a request that is not large. No choice of slots has more.
 pub(super) const SMALL_MAX: usize = 16;
-
-/// The most holders that a large request waits for one by one before it reserves all its keys.
-const HOLDS_MAX: usize = 2;
 
 /// The first period for which a request for several keys reserves them.
 const RESERVE_MIN: Duration = Duration::from_secs(1);

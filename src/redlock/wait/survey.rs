@@ -136,9 +136,9 @@ impl Survey {
         })
     }
 
-    /// Returns the index of a key that has a holder in every quorum.
-    pub(super) fn held_key(&self, quorum: Quorum) -> Option<usize> {
-        self.blocked_key(quorum, |place| place.state != State::Reserved)
+    /// Returns `true` if a key has a holder in every quorum.
+    pub(super) fn has_held_key(&self, quorum: Quorum) -> bool {
+        self.blocked_key(quorum, |place| place.state != State::Reserved).is_some()
     }
 
     /// Returns the index of the first key for which every quorum reports a place that `blocks`.

@@ -177,7 +177,7 @@ fn row(number: usize) -> String {
 
 on_nodes!(large_waiters_join_few_queues: single, plain, cluster; long: old_acl);
 
-/// Each waiter's first turn comes while another of its resources is taken.
+/// The first waiter's turn comes while another of its resources is held, so it alone reserves them.
 fn large_waiters_join_few_queues(nodes: &Nodes) {
     const FIRST_ROWS: [usize; 3] = [0, 0, 50];
     let holder = connect(nodes.builder());
@@ -199,7 +199,8 @@ fn large_waiters_join_few_queues(nodes: &Nodes) {
     });
     let commands = (0..nodes.servers().len()).flat_map(|server| nodes.take_commands(server));
     let joins = commands.filter(|it| it.contains(r#""join""#) || it.contains(r#""claim""#));
-    let per_waiter = joins.count() / nodes.urls.len() / FIRST_ROWS.len();
+    let others = joins.filter(|it| !it.contains("waiter-0")).count();
+    let per_waiter = others / nodes.urls.len() / (FIRST_ROWS.len() - 1);
     assert!((2..ROWS / 4).contains(&per_waiter), "{per_waiter} calls per waiter and node");
     nodes.assert_keys(&[]);
 }

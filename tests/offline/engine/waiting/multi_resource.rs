@@ -162,10 +162,10 @@ fn miss_turn(world: &mut World, next: u32) -> usize {
 }
 
 #[test]
-fn large_request_reserves_all_resources_after_its_third_missed_turn() {
+fn large_request_reserves_all_resources_when_a_holder_makes_it_miss_its_turn() {
     let mut world = large_request();
-    assert_eq!([101, 102, 103].map(|next| miss_turn(&mut world, next)), [2, 3, 40]);
-    free(&mut world, "103");
+    assert_eq!(miss_turn(&mut world, 101), 40);
+    free(&mut world, "101");
     world.live(ms(50));
     world.granted();
 }
@@ -183,9 +183,9 @@ fn large_request_reserves_nothing_behind_an_earlier_waiter() {
 }
 
 #[test]
-fn large_request_reserves_all_resources_in_its_second_period() {
+fn reservation_of_a_large_request_ends_and_is_renewed() {
     let mut world = large_request();
-    assert_eq!(miss_turn(&mut world, 101), 2);
+    assert_eq!(miss_turn(&mut world, 101), 40);
     world.live(secs(1));
     assert_eq!(world.holders("100")[0], None);
     assert_eq!(miss_turn(&mut world, 102), 40);
