@@ -298,6 +298,8 @@ end
 
 -- Keeps the first waiter that must go on waiting informed. Returns true if it stays in the queue.
 local function inform(entry, is_own)
+  -- The call that reserved the lock for an earlier waiter has told this one.
+  local is_told = is_managed or called.head and list.reserved_until > 0 and entry.state ~= 'called'
   if entry.state == 'called' then
     entry.state, entry.due = 'waits', 0
   end
@@ -306,7 +308,7 @@ local function inform(entry, is_own)
   elseif entry.due == 0 then
     entry.due = now + BLOCK
   end
-  if is_own or is_managed and not is_changed then
+  if is_own or is_told and not is_changed then
     return true
   end
   local is_reachable = is_connected(entry)

@@ -29,16 +29,18 @@ local function open_list(value, ttl, now)
   if not heading then
     return list
   end
-  local reservation, reserved_until = match(value, '^(\nw (%d+) %d+ ' .. RESERVATION .. ')\n', #heading + 1)
+  local reservation, reserved_until = match(value, '^(\nw (%d+) %d+ ' .. RESERVATION .. ')', #heading + 1)
   list.text, list.at = value, #heading + 1 + #(reservation or '')
-  local first_ends = tonumber(match(value, '^\n[rp] (%d+)', list.at) or 0)
-  if first_ends < now or ttl <= 0 or find(value, '\nw', list.at, true) then
-    prune(list)
-  else
-    list.ends = now + ttl - 1
-    if reservation and tonumber(reserved_until) >= now then
-      list.reservation, list.reserved_until = reservation, tonumber(reserved_until)
+  if list.at <= #value then
+    local first_ends = tonumber(match(value, '^\n[rp] (%d+)', list.at) or 0)
+    if first_ends < now or ttl <= 0 or find(value, '\nw', list.at, true) then
+      prune(list)
+      return list
     end
+    list.ends = now + ttl - 1
+  end
+  if reservation and tonumber(reserved_until) >= now then
+    list.reservation, list.reserved_until = reservation, tonumber(reserved_until)
   end
   return list
 end

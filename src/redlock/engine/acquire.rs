@@ -120,6 +120,9 @@ impl Engine {
             self.report_joining(id, was_queued);
         }
         self.broadcast(now, lease_id, verb, targets);
+        if has_deadline {
+            self.waiting().attempt_sent(now, id);
+        }
         self.settle(now, lease_id);
     }
 

@@ -97,6 +97,10 @@ impl SlotCursor {
         (self.current, self.open) = (u16::try_from(slot).unwrap_or(0), 0);
     }
 
+    pub fn count(&self) -> u16 {
+        self.count
+    }
+
     /// Returns the index of the current slot, or `None` if the request is not for slots.
     pub fn current(&self) -> Option<usize> {
         (self.count > 0).then_some(self.current.into())

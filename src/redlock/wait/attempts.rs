@@ -1,6 +1,6 @@
 //! Updates a waiter when its attempt starts and when it fails.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 use super::{
     Step, Waiting,
@@ -24,8 +24,12 @@ impl Waiting<'_> {
         let waiter = self.waiters.by_request.at(id.slot());
         let is_chance = waiter.timers.is_due(Timer::Chance, now);
         let survey = waiter.state.survey().filter(|_| is_chance && request.needs_any_key());
-        let best = survey
-            .and_then(|it| it.outlooks(self.quorum, &waiter.pace).min_by_key(|it| it.1.rank()));
+        // The last slot is preferred. All relayed waiters are in its queue, which notifies several of
+        // them at each turn for as long as that slot is free.
+        let best = survey.and_then(|survey| {
+            let outlooks = survey.outlooks(self.quorum, &waiter.pace);
+            outlooks.min_by_key(|(index, outlook)| (outlook.rank(), Reverse(*index)))
+        });
         self.stats.told += u64::from(is_chance);
         let cause = match &waiter.state {
             _ if !is_chance => Cause::Schedule,

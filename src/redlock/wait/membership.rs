@@ -9,7 +9,7 @@ use super::{
     check::RECHECK_GROWTH,
     key_set::KeySet,
     reservation::is_large,
-    waiter::{Cause, State},
+    waiter::{Cause, State, Waiter},
     waiting,
 };
 use crate::{
@@ -121,6 +121,14 @@ impl Membership {
     }
 }
 
+impl Waiter {
+    /// Returns `true` if the waiter is making an attempt because the nodes have called its copy.
+    fn has_relayed_turn(&self) -> bool {
+        self.membership.relay == Relay::Active
+            && matches!(self.state, State::Attempting(Cause::Chance))
+    }
+}
+
 impl Waiting<'_> {
     /// Returns the nodes whose queues request `id` can use, if they form a quorum.
     ///
@@ -197,8 +205,12 @@ impl Waiting<'_> {
         };
         let request = waiting(self.requests, id);
         let (overdue, (kind, keys)) = (overdue(now, request, self.settings), request.target());
-        let operation = Operation::Claim(entry(now, request, self.settings), token);
         let waiter = self.waiters.by_request.at(id.slot());
+        let mut entry = entry(now, request, self.settings);
+        if waiter.has_relayed_turn() {
+            entry.max_holders = request.slots().count().into();
+        }
+        let operation = Operation::Claim(entry, token);
         let claimed = match is_large(request) {
             true if waiter.membership.has_entries() => waiter.membership.keys.clone(),
             true => waiter.keys_to_join(now, request),
@@ -209,6 +221,9 @@ impl Waiting<'_> {
                 let call = Call { key, ticket, operation };
                 self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
             }
+        }
+        if waiter.has_relayed_turn() {
+            return;
         }
         // The slots that the attempt does not need go to the next waiter at once. A relayed entry
         // must stay until the claim has replaced its copy.
@@ -221,6 +236,16 @@ impl Waiting<'_> {
             None => claimed,
         };
         self.occupy(now, id, kept);
+    }
+
+    /// Ends the turn of request `id` if it was relayed, after its acquire has been sent.
+    ///
+    /// Its claim was a copy too, so leaving the line removes that with all others. If the attempt
+    /// fails, the request joins again with the same ticket.
+    pub(crate) fn attempt_sent(&mut self, now: Time, id: RequestId) {
+        if self.waiter(id).has_relayed_turn() {
+            self.occupy(now, id, KeySet::default());
+        }
     }
 
     /// Makes request `id` join the queues of the keys with the indices `keys` with its next check of

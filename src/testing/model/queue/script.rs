@@ -406,6 +406,8 @@ impl<'a> Run<'a> {
     /// Keeps the first waiter that must go on waiting informed. Returns `true` if it stays in the
     /// queue.
     fn inform(&mut self, entry: &mut Entry, is_own: bool) -> bool {
+        let is_reserved = !self.called.is_empty() && self.list.reserved_until() > 0;
+        let is_told = self.is_managed || is_reserved && !entry.is_called;
         let is_blocked_by_list = self.is_listed() && self.called.is_empty();
         if entry.is_called || !is_blocked_by_list {
             (entry.is_called, entry.due) = (false, 0);
@@ -413,7 +415,7 @@ impl<'a> Run<'a> {
         if is_blocked_by_list && entry.due == 0 {
             entry.due = self.now + BLOCK;
         }
-        if is_own || self.is_managed && !self.is_changed {
+        if is_own || is_told && !self.is_changed {
             return true;
         }
         let is_reachable = self.is_connected(entry);
