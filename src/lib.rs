@@ -125,7 +125,7 @@ pub mod internal {
             kind::{self, script, semaphore},
             lease, quorum, request,
             rules::{
-                fence, handoff_streak, keep_alive, master, min_holds, offer, quarantine, restart,
+                fence, handoff_streak, keep_alive, key_ttls, master, offer, quarantine, restart,
                 tie, watch,
             },
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},

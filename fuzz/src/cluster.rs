@@ -17,7 +17,7 @@ use quorlock::{
         Credentials,
         cluster::{Cluster, Endpoint, Event, IoAction, ServerId, Settings},
         handshake::HandshakeConfig,
-        min_holds::MinHolds,
+        key_ttls::KeyTtls,
         quarantine::QuarantinePolicy,
         resp::{
             decode::{Decoder, Limits},
@@ -135,8 +135,8 @@ impl Scenario {
         };
         let mut written = Vec::new();
         command(&mut written, words);
-        let (policy, min_holds) = (QuarantinePolicy::default(), MinHolds::default());
-        let taken = self.cluster.write(self.now, &written, policy, &min_holds);
+        let (policy, key_ttls) = (QuarantinePolicy::default(), KeyTtls::default());
+        let taken = self.cluster.write(self.now, &written, policy, &key_ttls);
         assert!(taken == 0 || taken == written.len());
         self.outstanding += usize::from(taken > 0);
     }

@@ -357,12 +357,13 @@ impl Builder {
     /// an explicit [`ttl`](Self::ttl).
     ///
     /// The default is the longest TTL that this locker has requested so far, which is correct if
-    /// all clients use the same TTL. This default can grow in two ways:
+    /// all clients use the same TTL for each resource. This default can grow in two ways:
     ///
     /// - An acquire uses a longer TTL than before. This can put a recently restarted node back into
-    ///   quarantine.
-    /// - An extension uses a longer TTL. This lengthens the quarantine only for nodes that restart
-    ///   later.
+    ///   quarantine. A TTL above both one minute and [`ttl`](Self::ttl) counts only for the
+    ///   request's own resources.
+    /// - An extension exceeds the TTL of its request, or an adoption uses a long TTL. This lengthens
+    ///   the quarantine for all resources, but only on nodes that restart later.
     ///
     /// This setting does not limit a [minimum hold time](crate::LockGuard::at_least).
     pub fn ttl_max(mut self, ttl: Duration) -> Self {

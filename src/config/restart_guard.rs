@@ -8,8 +8,8 @@
 /// therefore requires such a server to stay unavailable until all earlier locks have expired. The
 /// restart guard enforces this in the client by *quarantining* the node: it does not vote on new
 /// locks until its uptime exceeds the [longest TTL](crate::Builder::ttl_max). Locks that the node
-/// holds are still extended and released. A [minimum hold time](crate::LockGuard::at_least) that
-/// this locker used before the restart lengthens the quarantine only for its own resource.
+/// holds are still extended and released. A request's unusually long TTL, or a [minimum hold
+/// time](crate::LockGuard::at_least), lengthens the quarantine only for its own resource.
 ///
 /// A node that fails over loses the locks that were not replicated. On a plain node, every policy
 /// treats a promotion like a restart without persistence.

@@ -137,6 +137,7 @@ pub(super) fn unobserved_driver(config: &Config, now: Time) -> Result<Driver, Co
         failover_window: STALE_MASTER_WINDOW,
         repair: config.repair,
         longest_ttl: config.ttl_max.unwrap_or(Ttl::NONE),
+        ordinary_ttl_max: Ttl::round_up(config.ttl.max(Duration::from_secs(60))),
         wait_queue: config.wait_queue,
         send_window: SendWindow::default(),
     };

@@ -203,8 +203,9 @@ impl Driver {
         let (now, nodes) = (clock::now(), self.engine.nodes());
         for (node, id) in stats.nodes.iter_mut().zip(nodes) {
             if let Some(cluster) = self.clusters.get(id) {
-                let policy = self.engine.quarantine_rule(now);
+                let policy = self.engine.quarantine_rule();
                 node.stays_away = cluster.router.quarantine_remaining(now, policy);
+                node.is_dated_on_arrival = cluster.router.is_dated_on_arrival(now);
                 node.restarts = cluster.router.restarts();
                 node.stale_certificates = cluster.stale_certificates(&self.network);
             } else {
@@ -333,10 +334,10 @@ impl Driver {
 
     #[inline(never)] // Keeps `flush` small.
     fn write_with_clusters(&mut self) {
-        let rule = self.engine.quarantine_rule(self.checked_at);
-        self.engine.write_output(self.checked_at, |node, bytes, min_holds| {
+        let rule = self.engine.quarantine_rule();
+        self.engine.write_output(self.checked_at, |node, bytes, key_ttls| {
             match self.clusters.get_mut(node) {
-                Some(cluster) => cluster.router.write(clock::now(), bytes, rule, min_holds),
+                Some(cluster) => cluster.router.write(clock::now(), bytes, rule, key_ttls),
                 None => self.network.write(node, bytes),
             }
         });

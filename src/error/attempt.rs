@@ -38,6 +38,34 @@ pub(crate) enum Ending {
     TooManyReaders(u8),
     /// The request's deadline passed before the nodes had used up their time to reply.
     CutShort,
+    /// A node is quarantined for this many milliseconds after its restart or failover.
+    Quarantined { cause: QuarantineCause, millis: u32 },
+}
+
+/// The source of the time that a quarantine must outlast.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum QuarantineCause {
+    Ttl,
+    TtlMax,
+    MinHold,
+}
+
+impl QuarantineCause {
+    /// Names this cause of a quarantine of `millis` milliseconds, and its remedy.
+    fn describe(self, millis: u32) -> String {
+        let units = [(3_600_000, "h"), (60_000, "m"), (1000, "s")];
+        let (unit, name) = units.into_iter().find(|(it, _)| millis % it == 0).unwrap_or((1, "ms"));
+        let time = format!("{}{name}", millis / unit);
+        match self {
+            Self::Ttl => {
+                format!("a TTL of {time}: wait for it, or use keep-alive with a shorter TTL")
+            }
+            Self::TtlMax => {
+                format!("ttl_max, {time}: wait for it, or lower ttl_max on all clients")
+            }
+            Self::MinHold => format!("a minimum hold of {time}, and only for this resource"),
+        }
+    }
 }
 
 impl Attempt {
@@ -131,7 +159,7 @@ impl Attempt {
 
     /// Returns `true` if the lock has as many holders as it admits.
     pub(crate) fn has_met_limit(&self) -> bool {
-        !matches!(self.ending, Ending::Voted | Ending::CutShort)
+        !matches!(self.ending, Ending::Voted | Ending::CutShort | Ending::Quarantined { .. })
     }
 
     /// Describes what other clients were doing if the attempt [is contended](Self::is_contended).
@@ -144,7 +172,7 @@ impl Attempt {
             Ending::TooManyReaders(limit) => {
                 format!("the resource has too many readers (the limit is {limit})")
             }
-            Ending::Voted | Ending::CutShort => ALREADY_LOCKED.into(),
+            Ending::Voted | Ending::CutShort | Ending::Quarantined { .. } => ALREADY_LOCKED.into(),
         }
     }
 
@@ -179,11 +207,18 @@ impl fmt::Display for Attempt {
         if self.failed() > 0 {
             write!(f, ", {} failed", self.failed())?;
         }
-        write!(f, " (need {}) in {:.1?}", self.quorum(), self.elapsed)?;
+        write!(f, " (need {})", self.quorum())?;
+        // An attempt that could not be sent has taken no time.
+        if !self.elapsed.is_zero() {
+            write!(f, " in {:.1?}", self.elapsed)?;
+        }
         for (name, vote) in self.names.iter().zip(self.votes.iter()) {
             if vote.error().is_some() {
                 write!(f, "; {name}: {vote}")?;
             }
+        }
+        if let Ending::Quarantined { cause, millis } = self.ending {
+            write!(f, "; the quarantine lasts for {}", cause.describe(millis))?;
         }
         Ok(())
     }

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use crate::{
-    error::NodeError,
+    config::RestartGuard,
+    error::{NodeError, QuarantineCause},
     redlock::{
         kind::Verb,
-        rules::{ExtendedTtls, MinHolds, QuarantinePolicy, Restarts},
+        request::Request,
+        rules::{ExtendedTtls, KeyTtl, KeyTtls, QuarantinePolicy, Restarts},
         settings::Settings,
         util::NodeId,
         wire::handshake::Identity,
@@ -16,12 +18,15 @@ use crate::{
 
 /// Each node's restart history, and the TTLs of the locks that a node may have forgotten.
 ///
-/// A node's quarantine lasts until those TTLs have run out. A minimum hold time counts only for its
-/// own keys, so each query names the `keys` of the lock in question.
+/// A node's quarantine lasts until those TTLs have run out. A long TTL or a minimum hold time
+/// counts only for its own keys, so each query names the `keys` of the lock in question.
 #[derive(Debug)]
 pub(super) struct Quarantines {
     rule: QuarantinePolicy,
-    min_holds: MinHolds,
+    key_ttls: KeyTtls,
+    /// The longest requested TTL that counts for all keys.
+    ordinary_ttl_max: Ttl,
+    ttl_max: Option<Ttl>,
     nodes: Vec<Restarts>,
 }
 
@@ -30,35 +35,50 @@ impl Quarantines {
         let rule = QuarantinePolicy {
             longest_ttl: settings.longest_ttl,
             extended_ttls: ExtendedTtls::default(),
-            min_hold: None,
+            key_ttl: KeyTtl::default(),
             drift: settings.drift,
             stale_master_window: settings.failover_window,
             has_other_nodes: settings.names.len() > 1,
         };
         let restarts = |_| Restarts::new(settings.restart_guard, now);
         let nodes = settings.names.iter().map(restarts).collect();
-        Self { rule, min_holds: MinHolds::new(settings.longest_ttl), nodes }
+        let ttl_max = (settings.longest_ttl != Ttl::NONE).then_some(settings.longest_ttl);
+        let ordinary_ttl_max = settings.ordinary_ttl_max.max(settings.longest_ttl);
+        Self { rule, key_ttls: KeyTtls::new(ttl_max), ordinary_ttl_max, ttl_max, nodes }
     }
 
     /// Returns the rule for a lock on `keys`.
-    pub(super) fn rule<'a>(&self, now: Time, keys: impl Keys<'a>) -> QuarantinePolicy {
-        QuarantinePolicy { min_hold: self.min_holds.of(now, keys), ..self.rule }
+    pub(super) fn rule<'a>(&self, keys: impl Keys<'a>) -> QuarantinePolicy {
+        QuarantinePolicy { key_ttl: self.key_ttls.of(keys), ..self.rule }
     }
 
-    pub(super) fn min_holds(&self) -> &MinHolds {
-        &self.min_holds
+    pub(super) fn key_ttls(&self) -> &KeyTtls {
+        &self.key_ttls
     }
 
-    /// Records the TTL of an acquire. The quarantine of a restarted node then lasts for at least
-    /// that TTL from the restart.
+    pub(super) fn key_ttls_mut(&mut self) -> &mut KeyTtls {
+        &mut self.key_ttls
+    }
+
+    /// Records the TTL of `request`. The quarantine of a restarted node then lasts for at least that
+    /// TTL from the restart. A long TTL counts only for the request's keys.
     ///
     /// This also applies to nodes that have already restarted, because other clients probably used
     /// the same TTL earlier.
-    pub(super) fn record_acquire(&mut self, ttl: Ttl) {
-        self.rule.longest_ttl = self.rule.longest_ttl.max(ttl);
+    pub(super) fn record_acquire(&mut self, now: Time, request: &Request) {
+        let ttl = request.spec().ttl;
+        if ttl <= self.ordinary_ttl_max {
+            self.rule.longest_ttl = self.rule.longest_ttl.max(ttl);
+            return;
+        }
+        request.keys().for_each(|key| self.key_ttls.record_request(now, key, ttl));
+        // An adoption may extend a lock that its rivals request with a shorter TTL.
+        if request.spec().token.is_some() {
+            self.record_extension(now, ttl);
+        }
     }
 
-    /// Records that a lock is extended to `ttl` at `now`.
+    /// Records that a lock is extended at `now` to `ttl`, which is longer than its request's.
     ///
     /// A node that restarts after `now` may forget that lock, so it is quarantined until the lock
     /// would have expired. Earlier restarts are not affected.
@@ -78,7 +98,7 @@ impl Quarantines {
         if min_hold > self.rule.longest_ttl {
             let ends = held_since.after(max_lifetime(min_hold, self.rule.drift));
             for key in keys {
-                self.min_holds.record(now, key, min_hold, ends);
+                self.key_ttls.record_min_hold(now, key, min_hold, ends);
             }
         }
     }
@@ -113,7 +133,7 @@ impl Quarantines {
     ) -> Option<Duration> {
         let restarts =
             Some(&self.nodes[node.index()]).filter(|it| it.is_subject_to_quarantine())?;
-        self.rule(now, keys).quarantine_remaining(now, restarts)
+        self.rule(keys).quarantine_remaining(now, restarts)
     }
 
     /// Returns the [`error`](Self::error) that an acquire of `key` for `ttl` would meet, without
@@ -125,10 +145,8 @@ impl Quarantines {
         key: &[u8],
         ttl: Ttl,
     ) -> Option<NodeError> {
-        let rule = QuarantinePolicy {
-            longest_ttl: self.rule.longest_ttl.max(ttl),
-            ..self.rule(now, [key])
-        };
+        let rule =
+            QuarantinePolicy { longest_ttl: self.rule.longest_ttl.max(ttl), ..self.rule([key]) };
         let stays_away = rule.quarantine_remaining(now, &self.nodes[node.index()])?;
         Some(NodeError::Restarted { stays_away })
     }
@@ -141,6 +159,23 @@ impl Quarantines {
         keys: impl Keys<'a>,
     ) -> Option<NodeError> {
         self.remaining(now, node, keys).map(|stays_away| NodeError::Restarted { stays_away })
+    }
+
+    /// Returns the time that determines the quarantine of `node` for `keys`, and its source.
+    pub(super) fn cause<'a>(
+        &self,
+        now: Time,
+        node: NodeId,
+        keys: impl Keys<'a>,
+    ) -> (QuarantineCause, Ttl) {
+        // Only its router knows when a cluster has failed over, so every recorded time may apply.
+        let recent = Restarts::after_failover(RestartGuard::Always, Duration::ZERO, now);
+        let restarts = &self.nodes[node.index()];
+        let restarts = if restarts.is_subject_to_quarantine() { restarts } else { &recent };
+        match self.rule(keys).cause(now, restarts) {
+            (_, ttl) if Some(ttl) == self.ttl_max => (QuarantineCause::TtlMax, ttl),
+            cause => cause,
+        }
     }
 
     /// Returns an error if `node` failed over so recently that it cannot be trusted to confirm that
@@ -158,7 +193,7 @@ impl Quarantines {
     ) -> Option<NodeError> {
         let restarts = &self.nodes[node.index()];
         let is_checked = matches!(verb, Verb::Confirm | Verb::Extend) && restarts.fails_over();
-        is_checked.then(|| self.rule(now, keys).failover_error(now, restarts))?
+        is_checked.then(|| self.rule(keys).failover_error(now, restarts))?
     }
 }
 

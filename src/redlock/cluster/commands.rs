@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     redlock::{
-        rules::{MinHold, MinHolds},
+        rules::{KeyTtl, KeyTtls},
         wire::cluster::{CLAIM, POSTPONED, RESUMED},
     },
     types::Time,
@@ -25,8 +25,8 @@ use crate::{
 pub(super) struct Command {
     pub(super) target: Target,
     pub(super) effect: Effect,
-    /// The minimum hold time of the command's keys, which can lengthen a quarantine for it.
-    pub(super) min_hold: Option<MinHold>,
+    /// The long TTLs of the command's keys, which can lengthen a quarantine for it.
+    pub(super) key_ttl: KeyTtl,
     /// The ID of the locker, if the command joins a wait queue.
     pub(super) joiner: Option<u64>,
     pub(super) status: Status,
@@ -145,18 +145,17 @@ impl Commands {
     }
 
     /// Parses and queues the next command. Returns `None` if no complete command is left.
-    pub(super) fn next(&mut self, now: Time, min_holds: &MinHolds) -> Option<CommandNumber> {
+    pub(super) fn next(&mut self, key_ttls: &KeyTtls) -> Option<CommandNumber> {
         let is_claim = self.bytes.get(self.at(self.end)) == Some(&CLAIM);
         let start = self.end + u64::from(is_claim);
         let parsed = ParsedCommand::read(&self.bytes[self.at(start)..])?;
         let effect = if is_claim { Effect::Acquires } else { parsed.effect() };
-        let (target, min_hold) =
-            (parsed.target(), min_holds.of(now, parsed.keys().iter().copied()));
+        let (target, key_ttl) = (parsed.target(), key_ttls.of(parsed.keys().iter().copied()));
         self.end = start + count(parsed.len);
         self.commands.push_back(Command {
             target,
             effect,
-            min_hold,
+            key_ttl,
             joiner: parsed.joiner(),
             status: Status::Unsent,
             is_detoured: false,
@@ -445,7 +444,7 @@ mod tests {
         let mut bytes = BytesMut::new();
         keys.iter().for_each(|key| command(&mut bytes, &[b"GET", key.as_bytes()]));
         commands.add(&bytes);
-        std::iter::from_fn(|| commands.next(Time::default(), &MinHolds::default())).collect()
+        std::iter::from_fn(|| commands.next(&KeyTtls::default())).collect()
     }
 
     #[test]

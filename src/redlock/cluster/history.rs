@@ -4,9 +4,13 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use crate::{
     config::RestartGuard,
-    redlock::wire::{
-        cluster::{probe::Findings, slot_record::SlotRecord},
-        failover::marker::Marker,
+    redlock::{
+        rules::restart::UPTIME_PRECISION,
+        wire::{
+            cluster::{probe::Findings, slot_record::SlotRecord},
+            failover::marker::Marker,
+            handshake::Identity,
+        },
     },
     types::Time,
 };
@@ -21,7 +25,7 @@ impl Moment {
         Self(millis(time) + 1)
     }
 
-    fn before(self, age: Duration) -> Self {
+    pub(super) fn before(self, age: Duration) -> Self {
         Self(self.0.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX)))
     }
 
@@ -57,6 +61,8 @@ pub(super) struct History {
     /// The ID of the server's current run as master, and the time at which clients first saw that
     /// run. Both come from the last read of the failover marker.
     run: Option<(Box<str>, Moment)>,
+    /// The time by which the server's process was running, if it reports its uptime.
+    pub(super) started_by: Option<Moment>,
     /// The server's `run_id` when its role was last checked.
     process: Box<str>,
     /// The server's `master_replid` when its role was last checked.
@@ -73,23 +79,26 @@ pub(super) struct History {
 impl History {
     /// Updates the history with the `findings` of one probe.
     ///
-    /// `process` is the server's `run_id`. The probe ran at some time in the range `during`.
+    /// `identity` is from the connection's handshake. The probe ran at some time in the range `during`.
     pub(super) fn update(
         &mut self,
         findings: Findings,
-        process: &str,
+        identity: &Identity,
         during: RangeInclusive<Time>,
         guard: RestartGuard,
     ) {
         let (now, clock) = (Moment::at(*during.end()), findings.clock_ms);
         self.clock_offset =
             (clock.saturating_sub(now.0), clock.saturating_sub(millis(*during.start()) - 1));
+        let process = identity.run_id.as_deref().unwrap_or("-");
         let is_strict = matches!(guard, RestartGuard::Always | RestartGuard::TrustPersisted);
         let was_restarted = self.replication_id.is_some() && *self.process != *process;
         let replication_id = findings.replication.id().unwrap_or_default();
         if was_restarted || self.replication_id.as_deref() != Some(replication_id) {
             (self.process, self.has_marker) = (process.into(), false);
             self.replication_id = Some(replication_id.into());
+            let uptime = identity.uptime_secs.map(Duration::from_secs);
+            self.started_by = uptime.map(|it| now.before(it.saturating_sub(UPTIME_PRECISION)));
             if findings.replication.is_promoted() || was_restarted || is_strict {
                 self.assumed_failover = Some(now);
             }
@@ -119,6 +128,12 @@ impl History {
         }
         self.run = Some((marker.run, since));
         (self.has_marker, self.assumed_failover) = (true, is_strict.then_some(since));
+    }
+
+    /// Returns when clients first met the server, if nothing shows a failover or restart.
+    pub(super) fn first_met(&self) -> Option<Moment> {
+        let (_, since) = self.run.as_ref()?;
+        (self.has_marker && self.failover.is_none()).then_some(*since)
     }
 
     pub(super) fn has_record(&self) -> bool {

@@ -11,6 +11,7 @@
 //! route, so a release never overtakes its acquire.
 
 mod commands;
+mod dating;
 mod discovery;
 mod history;
 mod ids;
@@ -24,7 +25,10 @@ mod stalls;
 mod survey;
 mod trust;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use bytes::BytesMut;
 
@@ -45,7 +49,7 @@ use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
         connection::{Closing, Input, State, Urgency},
-        rules::{MinHolds, QuarantinePolicy},
+        rules::{KeyTtl, KeyTtls, QuarantinePolicy},
         wire::{
             cluster::{map::parse_shards, probe::Step},
             handshake::{HandshakeConfig, NodeCapabilities, Progress},
@@ -121,6 +125,9 @@ pub struct Cluster {
     /// The time of the latest failover that this client has found on any master. It comes from the
     /// failover marker.
     latest_failover: Option<Moment>,
+    /// The long TTLs of the keys whose queues were joined, by hash slot. They apply to the grants
+    /// that a server publishes.
+    joined_ttls: BTreeMap<u16, KeyTtl>,
     actions: VecDeque<IoAction>,
     event: Option<Event>,
     /// Encoded replies and push messages that the router's caller has yet to read.
@@ -259,21 +266,21 @@ impl Cluster {
     /// accepted. Returns zero if the cluster is not open, or if a server's write buffer is too
     /// full.
     ///
-    /// `quarantine_policy` determines how long a server is quarantined, and `min_holds` lengthens
+    /// `quarantine_policy` determines how long a server is quarantined, and `key_ttls` lengthens
     /// that time for some keys.
     pub fn write(
         &mut self,
         now: Time,
         bytes: &[u8],
         quarantine_policy: QuarantinePolicy,
-        min_holds: &MinHolds,
+        key_ttls: &KeyTtls,
     ) -> usize {
         if self.stage != Stage::Open || self.is_full() {
             return 0;
         }
         self.quarantine_policy = quarantine_policy;
         self.commands.add(bytes);
-        while let Some(number) = self.commands.next(now, min_holds) {
+        while let Some(number) = self.commands.next(key_ttls) {
             self.route(now, number);
         }
         self.advance(now);

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     redlock::{
+        rules::KeyTtl,
         util::hash_slot::slot_of,
         wire::{
             queue::{self, Message},
@@ -87,6 +88,14 @@ impl Cluster {
         Some(number)
     }
 
+    /// Records that a server may publish a grant for a key in `slot` that has `key_ttl`.
+    pub(super) fn record_join(&mut self, slot: u16, key_ttl: KeyTtl) {
+        if key_ttl != KeyTtl::default() {
+            let known = self.joined_ttls.entry(slot).or_default();
+            *known = known.merge(key_ttl);
+        }
+    }
+
     /// Sends the join `number` to the server `id`, with `channel` as its `wake` argument.
     pub(super) fn send_join(
         &mut self,
@@ -127,8 +136,12 @@ impl Cluster {
             }
             ShardPush::Notice { slot, raw } => {
                 let route = Route { slot, owner: id, importer: None, sent_at: now };
+                let key_ttl = self.joined_ttls.get(&slot).copied().unwrap_or_default();
                 let is_trusted = self.owner(slot) == Some(id)
-                    && matches!(self.verdict(route, Effect::Acquires, None, now), Verdict::Counts);
+                    && matches!(
+                        self.verdict(route, Effect::Acquires, key_ttl, now),
+                        Verdict::Counts
+                    );
                 let rest = raw.strip_prefix(UNTRUSTED).filter(|_| is_trusted);
                 let trusted = rest.map(|rest| [TRUSTED, rest].concat());
                 self.commands.forward_push(&trusted.unwrap_or(raw), &mut self.replies);

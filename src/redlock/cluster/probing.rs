@@ -136,8 +136,8 @@ impl Cluster {
             findings.marker = None;
             server.connection.handshake_mut().set_replication(findings.replication.clone());
         }
-        let process = server.connection.capabilities().identity.run_id.as_deref().unwrap_or("-");
-        server.history.update(findings, process, sent_at..=now, self.settings.restart_guard);
+        let identity = &server.connection.capabilities().identity;
+        server.history.update(findings, identity, sent_at..=now, self.settings.restart_guard);
         if !server.history.has_marker && server.probe.keys.is_some() {
             return Ok(());
         }

@@ -136,10 +136,13 @@ impl Cluster {
     /// unavailable and waiting would not help, the command is answered with an error.
     fn send(&mut self, number: CommandNumber, route: Route) {
         let (now, to, effect) = (route.sent_at, route.server(), self.commands.get(number).effect);
-        let min_hold = self.commands.get(number).min_hold;
+        let key_ttl = self.commands.get(number).key_ttl;
+        if self.commands.get(number).joiner.is_some() {
+            self.record_join(route.slot, key_ttl);
+        }
         let available = self.check_available(to, effect);
         let available = available
-            .and_then(|()| self.prepare(route, effect, min_hold).map_err(|reason| (None, reason)));
+            .and_then(|()| self.prepare(route, effect, key_ttl).map_err(|reason| (None, reason)));
         if let Err((until, reason)) = available {
             self.drop_prefix();
             let redirected_by = route.importer.map(|_| route.owner);
@@ -250,7 +253,7 @@ impl Cluster {
     /// evidence is missing that it counts as a vote, for example that the server is still a master.
     pub(super) fn answered(&mut self, now: Time, number: CommandNumber, answer: Answer) {
         let command = self.commands.get(number);
-        let (effect, min_hold) = (command.effect, command.min_hold);
+        let (effect, key_ttl) = (command.effect, command.key_ttl);
         match (command.status, answer) {
             (Status::Sent(route), Answer::Reply(reply)) => {
                 // A refused acquire is judged too, to report a quarantine instead of contention.
@@ -262,7 +265,7 @@ impl Cluster {
                 if is_harmless {
                     return self.settle(now, number, &reply);
                 }
-                match self.verdict(route, effect, min_hold, now) {
+                match self.verdict(route, effect, key_ttl, now) {
                     Verdict::Counts => self.settle(now, number, &reply),
                     Verdict::Pending(..) => self.commands.hold(now, number, route, &reply),
                     Verdict::Rejected(reason) => self.reject(now, number, &reason),

@@ -99,10 +99,10 @@ impl Cluster {
             };
             self.servers.iter_mut().for_each(|server| server.abandon(number));
             let command = self.commands.get(number);
-            let min_hold = command.min_hold;
+            let key_ttl = command.key_ttl;
             match (command.status, command.effect) {
                 (Status::Held(route, answered_at), effect) => {
-                    let reason = match self.verdict(route, effect, min_hold, answered_at) {
+                    let reason = match self.verdict(route, effect, key_ttl, answered_at) {
                         Verdict::Pending(id, missing) => unavailable(self.describe(id, missing)),
                         Verdict::Rejected(reason) => reason,
                         Verdict::Counts => NodeError::Timeout,

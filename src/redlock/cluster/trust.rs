@@ -17,6 +17,7 @@ use std::time::Duration;
 use super::{
     Cluster,
     commands::{Route, Status},
+    dating::Origin,
     history::Moment,
     ids::{CommandNumber, ServerId},
     parse::Effect,
@@ -24,7 +25,7 @@ use super::{
 use crate::{
     config::RestartGuard,
     error::NodeError,
-    redlock::rules::{MinHold, QuarantinePolicy, ROLE_VALIDITY, Restarts, STALE_MASTER_WINDOW},
+    redlock::rules::{KeyTtl, QuarantinePolicy, ROLE_VALIDITY, Restarts, STALE_MASTER_WINDOW},
     types::Time,
 };
 
@@ -60,7 +61,7 @@ impl Cluster {
         &self,
         route: Route,
         effect: Effect,
-        min_hold: Option<MinHold>,
+        key_ttl: KeyTtl,
         answered_at: Time,
     ) -> Verdict {
         for id in route.servers() {
@@ -83,10 +84,24 @@ impl Cluster {
         if !self.servers[route.owner.index()].history.lists_slot(route.slot) {
             return Verdict::Pending(route.owner, Missing::SlotHistory);
         }
+        let quarantine = |failover| self.quarantine(failover, effect, key_ttl, route.sent_at);
         let assumed = route.servers().map(|id| self.servers[id.index()].history.assumed_failover);
-        let failover = self.known_failover(route).max(assumed.max().flatten());
-        self.quarantine(failover, effect, min_hold, route.sent_at)
-            .map_or(Verdict::Counts, Verdict::Rejected)
+        let (known, assumed) = (self.known_failover(route), assumed.max().flatten());
+        let Some(error) = quarantine(known.max(assumed)) else {
+            return Verdict::Counts;
+        };
+        match self.origin() {
+            Origin::Started(at)
+                if route.servers().all(|id| self.servers[id.index()].is_master()) =>
+            {
+                quarantine(known.max(assumed.min(Some(at))))
+                    .map_or(Verdict::Counts, Verdict::Rejected)
+            }
+            Origin::Unprobed(id) if quarantine(known).is_none() => {
+                Verdict::Pending(id, Missing::Probe)
+            }
+            _ => Verdict::Rejected(error),
+        }
     }
 
     /// Prepares to send a command along `route`. Requests new evidence that the route's servers are
@@ -98,7 +113,7 @@ impl Cluster {
         &mut self,
         route: Route,
         effect: Effect,
-        min_hold: Option<MinHold>,
+        key_ttl: KeyTtl,
     ) -> Result<(), NodeError> {
         if effect == Effect::None {
             return Ok(());
@@ -113,7 +128,7 @@ impl Cluster {
         }
         // An extension is always sent, so that the key survives the quarantine.
         let failover = self.known_failover(route).filter(|_| effect == Effect::Acquires);
-        self.quarantine(failover, effect, min_hold, now).map_or(Ok(()), Err)
+        self.quarantine(failover, effect, key_ttl, now).map_or(Ok(()), Err)
     }
 
     /// Calls `review` for each held-back reply.
@@ -133,11 +148,11 @@ impl Cluster {
         let Some(command) = self.commands.find(number) else {
             return;
         };
-        let (effect, min_hold) = (command.effect, command.min_hold);
+        let (effect, key_ttl) = (command.effect, command.key_ttl);
         let Status::Held(route, answered_at) = command.status else {
             return;
         };
-        match self.verdict(route, effect, min_hold, answered_at) {
+        match self.verdict(route, effect, key_ttl, answered_at) {
             Verdict::Counts => {
                 let reply = self.commands.take_reply(number);
                 self.settle(now, number, &reply);
@@ -167,22 +182,17 @@ impl Cluster {
     }
 
     /// Returns the longest remaining quarantine of any master or hash slot, or `None` if none is
-    /// known.
-    ///
-    /// A failover can be assumed without proof, for example if a master appears to have been
-    /// promoted. Such a failover counts here only once that master's failover marker has been read.
+    /// known. An assumed or inherited failover counts only once that master's marker has been read.
     pub fn quarantine_remaining(
         &self,
         now: Time,
         quarantine_policy: QuarantinePolicy,
     ) -> Option<Duration> {
-        let masters = self.servers.iter().filter(|server| server.is_master());
-        let failovers = masters.flat_map(|server| {
-            let history = &server.history;
-            let assumed = history.assumed_failover.filter(|_| history.has_marker);
-            [history.failover, assumed, history.latest_inherited().filter(|_| history.has_marker)]
+        let starts = self.quarantine_starts().filter_map(|(server, start)| {
+            if server.history.has_marker { Some(start) } else { server.history.failover }
         });
-        quarantine_policy.quarantine_remaining(now, &self.restart_state(failovers.max()?, now)?)
+        let latest = starts.max();
+        quarantine_policy.quarantine_remaining(now, &self.restart_state(latest, now)?)
     }
 
     /// Returns the time of the latest recorded failover that affects `route`. This covers failovers
@@ -200,11 +210,11 @@ impl Cluster {
         &self,
         failover: Option<Moment>,
         effect: Effect,
-        min_hold: Option<MinHold>,
+        key_ttl: KeyTtl,
         at: Time,
     ) -> Option<NodeError> {
         let restarts = self.restart_state(failover, at)?;
-        let policy = QuarantinePolicy { min_hold, ..self.quarantine_policy };
+        let policy = QuarantinePolicy { key_ttl, ..self.quarantine_policy };
         if effect == Effect::Keeps {
             return policy.failover_error(at, &restarts);
         }

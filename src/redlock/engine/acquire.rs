@@ -17,16 +17,27 @@ impl Engine {
     /// Starts a request to acquire a lock. The outcome is reported as [`Event::Acquired`] or
     /// [`Event::NotAcquired`].
     pub fn acquire(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
-        self.quarantines.record_acquire(spec.ttl);
         self.offers.record_node_timeout(spec.node_timeout);
         let (id, request) = self.requests.claim();
         request.begin(&self.settings.key_prefix, spec, now);
         if self.settings.max_handoffs > 0 && !self.groups.token_reads.are_common() {
             request.allow_sharing();
         }
+        self.quarantines.record_acquire(now, request);
+        if self.quarantines.key_ttls().needs_trim() {
+            self.trim_key_ttls(now);
+        }
         let step = self.waiting().request_started(now, id);
         self.take_step(now, id, step);
         id
+    }
+
+    /// Forgets the long TTLs of old keys, except those that are requested or held.
+    #[cold]
+    pub(super) fn trim_key_ttls(&mut self, now: Time) {
+        let requested = self.requests.iter_mut().flat_map(|request| request.keys());
+        let held = self.leases.iter_mut().flat_map(|lease| lease.keys());
+        self.quarantines.key_ttls_mut().trim(now, requested.chain(held));
     }
 
     /// Cancels a request for a lock, and releases any keys that its current attempt has set. The
@@ -337,6 +348,7 @@ impl Engine {
             let (attempt, number) = (self.waiters.limit_met(request), request.attempts());
             *cause = attempt.map(|attempt| Box::new(Attempt { number, ..attempt.clone() }));
         }
+        self.explain_quarantine(now, id, &mut error);
         self.stats.timed_out += u64::from(matches!(error, AcquireError::DeadlineExceeded(_)));
         self.emit(Event::NotAcquired { request: id, error });
         self.end_request(now, id, None);

@@ -301,15 +301,15 @@ impl Engine {
     }
 
     /// Returns the time until the quarantine of `node` ends, or `None` if it is not quarantined. A
-    /// resource with a minimum hold time may have to wait for longer.
+    /// resource with a long TTL or a minimum hold time may have to wait for longer.
     pub fn quarantine_remaining(&self, now: Time, node: NodeId) -> Option<Duration> {
         self.quarantines.remaining(now, node, [])
     }
 
     /// Returns the current quarantine policy. In a cluster node, it applies to each server
     /// separately.
-    pub fn quarantine_rule(&self, now: Time) -> QuarantinePolicy {
-        self.quarantines.rule(now, [])
+    pub fn quarantine_rule(&self) -> QuarantinePolicy {
+        self.quarantines.rule([])
     }
 
     /// Schedules the replacement of unresponsive connections, so that pending releases can finish

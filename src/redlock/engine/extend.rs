@@ -27,9 +27,11 @@ impl Engine {
         ttl: Ttl,
         node_timeout: Duration,
     ) -> Result<(), ExtendError> {
-        self.quarantines.record_extension(now, ttl);
         let node_timeout = widen(node_timeout, self.distance(), ttl.duration());
         let lease = self.leases.get_mut(id).ok_or(ExtendError::Expired)?;
+        if ttl > lease.longest_ttl() {
+            self.quarantines.record_extension(now, ttl);
+        }
         lease.request_extension(now, ttl, node_timeout)?;
         if lease.phase() == Phase::Held {
             self.next_extension(now, id);

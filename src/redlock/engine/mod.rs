@@ -66,7 +66,7 @@ use crate::{
         quarantines::Quarantines,
         quorum::Quorum,
         request::Request,
-        rules::MinHolds,
+        rules::KeyTtls,
         util::{LeaseId, LeaseTag, NodeId, NodeSet, RequestTag, Slab, Timers, TokenSource},
         wait::{Waiters, Waiting},
         wire::handshake::HandshakeConfig,
@@ -261,17 +261,17 @@ impl Engine {
 
     /// Calls `write` with the outgoing bytes of each node that has some, after merging its releases
     /// and extensions into batches. `write` returns the number of bytes that it has written. It
-    /// also gets the minimum hold times, which a cluster router needs for its quarantines.
+    /// also gets the TTLs of single keys, which a cluster router needs for its quarantines.
     #[inline]
     pub fn write_output(
         &mut self,
         now: Time,
-        mut write: impl FnMut(NodeId, &[u8], &MinHolds) -> usize,
+        mut write: impl FnMut(NodeId, &[u8], &KeyTtls) -> usize,
     ) {
         for (node, session) in self.nodes().zip(&mut self.sessions) {
             if !session.outgoing().is_empty() {
                 session.form_batches(now);
-                let written = write(node, session.outgoing(), self.quarantines.min_holds());
+                let written = write(node, session.outgoing(), self.quarantines.key_ttls());
                 session.wrote(written);
             }
         }
@@ -332,6 +332,7 @@ impl Engine {
             node.ready = session.is_ready();
             node.tells = session.sends_notifications();
             node.identified = session.identity().can_detect_restart();
+            node.is_dated_on_arrival = session.is_dated_on_arrival();
             node.evicts = session.identity().evicts;
             node.restarts = self.quarantines.restarts_seen(id);
             node.missing_rights = session.denied_permissions().map(|it| it.rule().into()).collect();

@@ -106,6 +106,9 @@ impl Engine {
             kind.write_keys(&mut self.scratch, &self.settings.key_prefix, resource, b"");
             let since = self.leases.get(id).map_or(now, Lease::held_since);
             self.quarantines.record_min_hold(now, kind.split(&self.scratch), since, min_hold);
+            if self.quarantines.key_ttls().needs_trim() {
+                self.trim_key_ttls(now);
+            }
         }
     }
 

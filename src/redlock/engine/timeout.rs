@@ -30,7 +30,30 @@ impl Engine {
         resource: &[u8],
     ) -> Option<AcquireError> {
         let id = self.first_waiter(kind, resource)?;
-        self.timeout_error(now, id)
+        let mut error = self.timeout_error(now, id)?;
+        self.explain_quarantine(now, id, &mut error);
+        Some(error)
+    }
+
+    /// Adds the cause of a quarantine to the `error` of request `id`, if it lacks a quorum.
+    pub(super) fn explain_quarantine(&self, now: Time, id: RequestId, error: &mut AcquireError) {
+        let (AcquireError::NoQuorum(attempt) | AcquireError::DeadlineExceeded(Some(attempt))) =
+            error
+        else {
+            return;
+        };
+        if attempt.ending != Ending::Voted || !attempt.lacks_quorum() {
+            return;
+        }
+        let request = self.requests.get(id).expect("a failing request exists");
+        let votes = self.nodes().zip(attempt.votes.iter());
+        let causes = votes
+            .filter(|(_, vote)| matches!(vote.error(), Some(NodeError::Restarted { .. })))
+            .map(|(node, _)| self.quarantines.cause(now, node, request.keys()));
+        if let Some((cause, ttl)) = causes.max_by_key(|(_, ttl)| *ttl) {
+            let millis = u32::try_from(ttl.millis()).unwrap_or(u32::MAX);
+            attempt.ending = Ending::Quarantined { cause, millis };
+        }
     }
 
     /// Fails a request whose deadline has passed between attempts.

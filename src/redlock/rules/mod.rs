@@ -6,8 +6,8 @@ pub(crate) mod counter_start;
 pub mod fence;
 pub mod handoff_streak;
 pub mod keep_alive;
+pub mod key_ttls;
 pub mod master;
-pub mod min_holds;
 pub mod offer;
 pub mod quarantine;
 pub mod restart;
@@ -21,8 +21,8 @@ pub(crate) use self::{
     fence::{Fence, TokenBlock},
     handoff_streak::HandoffStreak,
     keep_alive::{KeepAliveParams, RepairTimer, Schedule, Supervision},
+    key_ttls::{KeyTtl, KeyTtls},
     master::MasterReports,
-    min_holds::{MinHold, MinHolds},
     offer::Offering,
     quarantine::{ExtendedTtls, QuarantinePolicy},
     restart::{ROLE_VALIDITY, Restarts, STALE_MASTER_WINDOW},

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{
-    MinHold,
+    KeyTtl,
     restart::{Restarts, STALE_MASTER_WINDOW},
 };
 use crate::{
-    error::NodeError,
+    error::{NodeError, QuarantineCause},
     types::{Drift, Time, Ttl, max_lifetime},
 };
 
@@ -16,12 +16,12 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub struct QuarantinePolicy {
     /// The longest TTL that any client is assumed to use: the configured maximum, or the longest
-    /// TTL with which this client has requested a lock.
+    /// ordinary TTL with which this client has requested a lock.
     pub longest_ttl: Ttl,
     /// The longest TTLs to which this client has extended locks.
     pub extended_ttls: ExtendedTtls,
-    /// The minimum hold time that this client has used for the keys in question.
-    pub min_hold: Option<MinHold>,
+    /// The longer times that this client has used for the keys in question.
+    pub key_ttl: KeyTtl,
     pub drift: Drift,
     /// The longest time for which clients may keep using a master after a failover has replaced it.
     pub stale_master_window: Duration,
@@ -35,7 +35,7 @@ impl Default for QuarantinePolicy {
         Self {
             longest_ttl: Ttl::NONE,
             extended_ttls: ExtendedTtls::default(),
-            min_hold: None,
+            key_ttl: KeyTtl::default(),
             drift: Drift::default(),
             stale_master_window: STALE_MASTER_WINDOW,
             has_other_nodes: true,
@@ -47,7 +47,7 @@ impl QuarantinePolicy {
     /// Returns the time left in the node's quarantine, or `None` if it is not quarantined.
     #[inline]
     pub fn quarantine_remaining(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
-        restarts.is_subject_to_quarantine().then(|| self.remaining(now, restarts, true))?
+        restarts.is_subject_to_quarantine().then(|| self.remaining(now, restarts))?
     }
 
     /// Returns an error if the node has failed over too recently for its vote to count. This
@@ -68,34 +68,68 @@ impl QuarantinePolicy {
         if !restarts.fails_over() {
             return None;
         }
-        let stays_away = self.remaining(now, restarts, self.has_other_nodes)?;
+        let stays_away = match self.has_other_nodes {
+            true => self.remaining(now, restarts)?,
+            false => self.outlast(now, restarts, Ttl::NONE)?,
+        };
         Some(NodeError::Restarted { stays_away })
     }
 
-    /// Returns the time until no client can still be using the server that the node had before its
-    /// restart or failover. If `includes_ttl` is set, the time also lasts until every lock granted
-    /// by that server has expired. Returns `None` if no time remains.
-    fn remaining(&self, now: Time, restarts: &Restarts, includes_ttl: bool) -> Option<Duration> {
-        // After a failover, the old master can grant locks until the last client has switched.
-        // Their TTL starts only then.
-        let window = if restarts.fails_over() { self.stale_master_window } else { Duration::ZERO };
-        let may_be_lost = |(since, _): &(Time, Ttl)| {
-            restarts.quarantine_remaining(now, now.since(*since) + window + TICK).is_some()
-        };
-        let min_hold = self.min_hold.map(|hold| (hold.since, hold.ttl));
-        let used = self.extended_ttls.0.into_iter().chain(min_hold);
-        let extended = used.filter(may_be_lost).map(|(_, ttl)| ttl);
-        let outlast = |ttl: Ttl| {
-            let ttl = Ttl::round_up(ttl.duration() + window);
-            restarts.quarantine_remaining(now, max_lifetime(ttl, self.drift))
-        };
-        if !includes_ttl {
-            return outlast(Ttl::NONE);
+    /// Returns the time that determines the length of the node's quarantine, and its source.
+    pub(crate) fn cause(&self, now: Time, restarts: &Restarts) -> (QuarantineCause, Ttl) {
+        let (cause, ttl) = self.longest_lost(now, restarts);
+        match self.key_ttl.min_hold {
+            Some(hold) if self.own_hold(now, restarts) > self.outlast(now, restarts, ttl) => {
+                (QuarantineCause::MinHold, hold.own.longest)
+            }
+            _ => (cause, ttl),
         }
-        let own = self.min_hold.map(|hold| hold.own);
-        let own = own.filter(|own| now < own.ends && may_be_lost(&(own.since, own.longest)));
-        let own = own.and_then(|own| Some(outlast(own.longest)?.min(own.ends.since(now))));
-        outlast(extended.fold(self.longest_ttl, Ttl::max)).max(own)
+    }
+
+    /// Returns the time until every lock that the node may have lost has ended, if any remains.
+    fn remaining(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
+        let (_, ttl) = self.longest_lost(now, restarts);
+        self.outlast(now, restarts, ttl).max(self.own_hold(now, restarts))
+    }
+
+    /// Returns the longest TTL of a lock that the node may have lost, and its source.
+    fn longest_lost(&self, now: Time, restarts: &Restarts) -> (QuarantineCause, Ttl) {
+        let extended = self.extended_ttls.0.into_iter();
+        let extended = extended.filter(|(since, _)| self.may_be_lost(now, restarts, *since));
+        let used = extended.map(|(_, ttl)| ttl).chain(self.key_ttl.requested);
+        let ttl = used.fold(self.longest_ttl, Ttl::max);
+        match self.key_ttl.min_hold {
+            Some(hold) if hold.ttl > ttl && self.may_be_lost(now, restarts, hold.since) => {
+                (QuarantineCause::MinHold, hold.ttl)
+            }
+            _ => (QuarantineCause::Ttl, ttl),
+        }
+    }
+
+    /// Returns the rest of this client's own minimum hold, if the node may have lost it.
+    fn own_hold(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
+        let own = self.key_ttl.min_hold?.own;
+        if own.ends <= now || !self.may_be_lost(now, restarts, own.since) {
+            return None;
+        }
+        Some(self.outlast(now, restarts, own.longest)?.min(own.ends.since(now)))
+    }
+
+    /// Returns `true` if the node may have lost what was written at `time`.
+    fn may_be_lost(&self, now: Time, restarts: &Restarts, time: Time) -> bool {
+        restarts.quarantine_remaining(now, now.since(time) + self.window(restarts) + TICK).is_some()
+    }
+
+    /// Returns the time until all locks with `ttl` from the node's previous server have expired.
+    fn outlast(&self, now: Time, restarts: &Restarts, ttl: Ttl) -> Option<Duration> {
+        let ttl = Ttl::round_up(ttl.duration() + self.window(restarts));
+        restarts.quarantine_remaining(now, max_lifetime(ttl, self.drift))
+    }
+
+    /// Returns for how long the node's previous server can go on granting locks. After a failover,
+    /// it can until the last client has switched.
+    fn window(&self, restarts: &Restarts) -> Duration {
+        if restarts.fails_over() { self.stale_master_window } else { Duration::ZERO }
     }
 }
 

@@ -192,6 +192,15 @@ impl Restarts {
     }
 }
 
+/// Returns `true` if a quarantine of this `age` was started a moment ago by a client's arrival. The
+/// server has been the master for at most `bound`, which would otherwise have dated it.
+pub fn is_dated_on_arrival(age: Duration, bound: Option<Duration>) -> bool {
+    age <= ARRIVAL_WINDOW && bound.is_none_or(|bound| bound > age + UPTIME_PRECISION * 2)
+}
+
+/// The time within which clients count as having arrived together.
+const ARRIVAL_WINDOW: Duration = Duration::from_secs(5);
+
 /// The longest time for which a client may keep using a master after its sentinels or its cluster
 /// have named another one.
 ///
@@ -205,7 +214,7 @@ pub const ROLE_VALIDITY: Duration = Duration::from_millis(500);
 
 /// The amount to subtract from a server's reported uptime. The uptime can be up to one second too
 /// high, because it is the difference of two whole-second timestamps.
-const UPTIME_PRECISION: Duration = Duration::from_secs(1);
+pub const UPTIME_PRECISION: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

@@ -142,7 +142,7 @@ pub(super) fn hold(world: &mut World, spec: Spec<'_>, min_hold: Duration) {
 }
 
 /// Restarts node 0 without its data, and waits until the quarantine for `TTL` has ended.
-fn restart(world: &mut World) {
+pub(super) fn restart(world: &mut World) {
     world.nodes[0].run_id = "another".into();
     world.nodes[0].keys.clear();
     world.cut(0);

@@ -20,6 +20,7 @@ mod keep_alive;
 mod late;
 mod load;
 mod min_hold;
+mod mixed_ttls;
 mod permits;
 mod release;
 mod repair;

@@ -61,6 +61,7 @@ fn every_statistic_is_updated() {
     let unknown = [
         "cached",
         "evicts",
+        "is_dated_on_arrival",
         "login_error",
         "master",
         "not_locks",
@@ -136,6 +137,15 @@ fn hold_among_the_forgetful(mode: Mode, only: Check, first: u64) -> Tally {
     let tally = hold_this(mode, only, first);
     assert!(tally.crashes_amnesia > tally.schedules / 4, "{tally}");
     tally
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn data_loss_with_mixed_ttls_keeps_exclusion() {
+    for first in [0, COMPANY] {
+        let tally = hold_among_the_forgetful(Mode::MixedTtls, Check::Exclusion, first);
+        assert!(tally.acquired > tally.schedules, "{tally}");
+    }
 }
 
 /// Nodes restart without their data, and clients quarantine them.

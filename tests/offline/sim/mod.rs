@@ -218,6 +218,7 @@ fn cache_hits_among_faults_and_rivals() {
 fn restarts_and_failovers() {
     for (mode, check) in [
         (Mode::Guarded, Check::Exclusion),
+        (Mode::MixedTtls, Check::Exclusion),
         (Mode::FencedAmnesia, Check::Fencing),
         (Mode::FailedOver, Check::Exclusion),
         (Mode::FencedFailover, Check::Fencing),

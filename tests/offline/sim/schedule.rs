@@ -30,6 +30,8 @@ pub enum Mode {
     FencedAmnesia,
     /// Nodes restart without their data, and clients quarantine them.
     Guarded,
+    /// Like `Guarded`, but clients have no `ttl_max`, and only the first resource has a long TTL.
+    MixedTtls,
     /// Nodes fail over and lose unreplicated writes, and clients quarantine them. The old master
     /// keeps granting locks, but clients leave it within the assumed time.
     FailedOver,
@@ -207,13 +209,14 @@ impl Mode {
     }
 
     pub fn fails_over(self) -> bool {
-        matches!(self, Self::Unguarded) || self.is_held_back() && self != Self::Guarded
+        matches!(self, Self::Unguarded)
+            || self.is_held_back() && !matches!(self, Self::Guarded | Self::MixedTtls)
     }
 
     /// Returns `true` if clients quarantine nodes after a restart or failover.
     fn is_held_back(self) -> bool {
-        use Mode::{Divided, FailedOver, FencedFailover, Guarded};
-        matches!(self, Guarded | FailedOver | FencedFailover | Divided)
+        use Mode::{Divided, FailedOver, FencedFailover, Guarded, MixedTtls};
+        matches!(self, Guarded | MixedTtls | FailedOver | FencedFailover | Divided)
     }
 }
 
@@ -418,7 +421,9 @@ fn faults(mode: Mode, rng: &mut Random) -> Vec<Fault> {
         return Vec::new();
     }
     let possible = Fault::ALL.into_iter().filter(|fault| match fault {
-        Fault::CrashAmnesia => matches!(mode, Mode::Amnesia | Mode::FencedAmnesia | Mode::Guarded),
+        Fault::CrashAmnesia => {
+            matches!(mode, Mode::Amnesia | Mode::FencedAmnesia | Mode::Guarded | Mode::MixedTtls)
+        }
         Fault::FailOver => mode.fails_over(),
         Fault::Delete => mode == Mode::Deleted,
         Fault::Lose => mode == Mode::Repaired,
@@ -433,7 +438,9 @@ fn faults(mode: Mode, rng: &mut Random) -> Vec<Fault> {
         faults.swap_remove(rng.below(faults.len() as u64) as usize);
     }
     match mode {
-        Mode::Amnesia | Mode::FencedAmnesia | Mode::Guarded => faults.push(Fault::CrashAmnesia),
+        Mode::Amnesia | Mode::FencedAmnesia | Mode::Guarded | Mode::MixedTtls => {
+            faults.push(Fault::CrashAmnesia)
+        }
         Mode::Store { .. } => faults.extend([Fault::ClockJump, Fault::ClockJump, Fault::Pause]),
         Mode::Deleted => faults.push(Fault::Delete),
         _ if mode.fails_over() => faults.push(Fault::FailOver),

@@ -34,6 +34,37 @@ fn assert_available(locker: &Locker, name: &str) {
     locker.lock(name).timeout(secs(30)).acquire().unwrap().release().unwrap();
 }
 
+/// Returns a builder with `always`, after `cluster` has run for longer than its quarantine.
+fn strict_when_old(cluster: &Cluster) -> Builder {
+    std::thread::sleep(secs(11));
+    builder(cluster).restart_guard(RestartGuard::Always).ttl(secs(3))
+}
+
+#[test]
+fn unused_cluster_is_dated_by_its_uptime() {
+    let cluster = Cluster::start(3, &[]);
+    let builder = strict_when_old(&cluster);
+    for master in 0..3 {
+        let (locker, name) = (builder.clone().connect().unwrap(), cluster.name_at(master));
+        locker.lock(&name).try_acquire().unwrap().release().unwrap();
+        assert_eq!(locker.stats().unwrap().nodes[0].stays_away, None);
+        let daily = locker.lock(format!("{{{name}}}daily")).ttl(secs(86_400)).try_acquire();
+        assert!(is_quarantine(&daily.unwrap_err()));
+        locker.lock(&name).try_acquire().unwrap().release().unwrap();
+    }
+}
+
+/// An old master without a marker may have taken the place of a dead one.
+#[test]
+fn unmarked_master_of_a_used_cluster_is_not_dated_by_its_uptime() {
+    let cluster = Cluster::start(3, &[]);
+    let name = cluster.name_at(0);
+    assert_available(&builder(&cluster).connect().unwrap(), &name);
+    let builder = strict_when_old(&cluster);
+    cluster.servers[0].command(&["FLUSHALL"]).unwrap();
+    assert!(is_quarantine(&builder.connect().unwrap().lock(&name).try_acquire().unwrap_err()));
+}
+
 /// Covers fault S25.
 #[test]
 fn idle_client_notices_a_failback() {

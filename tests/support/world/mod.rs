@@ -92,6 +92,7 @@ impl World {
             restart_guard: RestartGuard::default(),
             failover_window: STALE_MASTER_WINDOW,
             longest_ttl: Ttl::NONE,
+            ordinary_ttl_max: Ttl::round_up(secs(60)),
             wait_queue: true,
             send_window: SendWindow::default(),
             repair: false,

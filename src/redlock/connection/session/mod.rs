@@ -41,6 +41,7 @@ use crate::{
     error::NodeError,
     redlock::{
         kind::{Verb, script::Script},
+        rules::restart::is_dated_on_arrival,
         util::LeaseId,
         wire::{
             ballot::{Ballot, strip_grant},
@@ -262,6 +263,15 @@ impl Session {
     /// Returns the server's identity as read by the latest handshake.
     pub fn identity(&self) -> &Identity {
         &self.connection.capabilities().identity
+    }
+
+    /// Returns `true` if the latest handshake found a failover marker that a client's arrival had
+    /// just dated.
+    pub fn is_dated_on_arrival(&self) -> bool {
+        let Identity { marker, promotion_age, uptime_secs, .. } = self.identity();
+        let age = marker.as_ref().map(|marker| marker.age).or(*promotion_age);
+        let bounds = [uptime_secs.map(Duration::from_secs), self.connection.handshake().tenure()];
+        age.is_some_and(|age| is_dated_on_arrival(age, bounds.into_iter().flatten().min()))
     }
 
     /// Returns an identifier of the server's current run. A run is the lifetime of one server

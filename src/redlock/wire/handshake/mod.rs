@@ -155,6 +155,11 @@ impl Handshake {
         self.tenure = tenure;
     }
 
+    /// Returns the time from [`set_tenure`](Self::set_tenure), if it is known.
+    pub fn tenure(&self) -> Option<Duration> {
+        (!self.tenure.is_zero()).then_some(self.tenure)
+    }
+
     /// Sets the credentials for later handshakes and logins.
     pub fn set_credentials(&mut self, credentials: Credentials) {
         self.config.credentials = credentials;

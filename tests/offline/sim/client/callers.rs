@@ -125,6 +125,15 @@ impl World {
         Ttl::parse(Duration::from_millis(ms), self.plan.drift).unwrap()
     }
 
+    /// Returns `ttl`, unless each resource of this schedule has its own.
+    fn ttl_for(&self, lock: Lock, ttl: Ttl) -> Ttl {
+        match self.plan.mode {
+            Mode::MixedTtls if lock.keys & 1 != 0 => self.longest_ttl(),
+            Mode::MixedTtls => Ttl::round_up(Duration::from_millis(self.plan.ttls_ms[1])),
+            _ => ttl,
+        }
+    }
+
     /// Draws how a lock is supervised.
     pub(super) fn care(&mut self, ttl: Ttl) -> Supervision {
         let steps = || KeepAliveParams { ttl, interval: ttl.duration() / 3, max_hold: None };
@@ -191,8 +200,14 @@ impl World {
         lock: Lock,
         resource: &'a [u8],
         ttl: Ttl,
-        supervision: Supervision,
+        mut supervision: Supervision,
     ) -> Spec<'a> {
+        let (drawn, ttl) = (ttl, self.ttl_for(lock, ttl));
+        if let (Supervision::Engine { keep_alive: Some(steps) }, true) =
+            (&mut supervision, ttl != drawn)
+        {
+            (steps.ttl, steps.interval) = (ttl, ttl.duration() / 3);
+        }
         Spec {
             kind: lock.kind,
             max_holders: self.most(lock),
@@ -341,6 +356,7 @@ impl World {
     pub fn extend(&mut self, c: usize, i: usize, ttl: Ttl) {
         let hold = self.clients[c].holds[i];
         let now = self.clients[c].time(self.now);
+        let ttl = self.ttl_for(hold.lock, ttl);
         trace!(self, "c{c} extends t{} by {ttl:?}", hold.token);
         let result = self.clients[c].engine.extend(now, hold.lease, ttl, self.plan.node_timeout);
         match result {

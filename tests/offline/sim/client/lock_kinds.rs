@@ -10,6 +10,7 @@ use super::{Hold, Lock};
 use crate::sim::{
     clock::MS,
     oracle::Check,
+    schedule::Mode,
     world::{World, trace},
 };
 
@@ -37,6 +38,10 @@ impl World {
         ]);
         let first = 1 << self.rng.below(resources);
         let others = if kind == MultiResource { self.rng.below(1 << resources) as u8 } else { 0 };
+        if self.plan.mode == Mode::MixedTtls && (first | others) & 1 != 0 {
+            // The resource with the long TTL is never locked together with another.
+            return Lock { kind, keys: 1 };
+        }
         Lock { kind, keys: first | others }
     }
 

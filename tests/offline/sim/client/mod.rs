@@ -238,7 +238,7 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         counter_ttl: plan.counter_ttl.unwrap_or(NEVER),
         max_handoffs: plan.hand_overs,
         restart_guard: match plan.mode {
-            Mode::Guarded => RestartGuard::Always,
+            Mode::Guarded | Mode::MixedTtls => RestartGuard::Always,
             Mode::Endpoint(guard) => guard,
             Mode::Unguarded => RestartGuard::Off,
             mode if mode.fails_over() => RestartGuard::AfterChange,
@@ -246,7 +246,11 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         },
         failover_window: Duration::from_nanos(plan.left_within),
         repair: plan.repair,
-        longest_ttl: Ttl::parse(Duration::from_millis(plan.ttls_ms[2]), plan.drift).unwrap(),
+        longest_ttl: match plan.mode {
+            Mode::MixedTtls => Ttl::NONE,
+            _ => Ttl::round_up(Duration::from_millis(plan.ttls_ms[2])),
+        },
+        ordinary_ttl_max: Ttl::round_up(Duration::from_millis(plan.ttls_ms[1])),
         wait_queue: plan.queues(c),
         send_window: match plan.crowded {
             true => SendWindow { bytes_per_ms: 0, bytes_min: 1, bytes_max: 200 },

@@ -72,6 +72,7 @@ impl World {
             restart_guard: RestartGuard::Off,
             failover_window: Duration::ZERO,
             longest_ttl: self.ttl(),
+            ordinary_ttl_max: self.ttl(),
             repair: true,
             wait_queue: self.plan.has_queue,
             send_window: SendWindow::default(),

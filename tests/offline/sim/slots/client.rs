@@ -17,8 +17,8 @@ use quorlock::{
         command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
         handshake::HandshakeConfig,
         hash_slot::sibling_key,
+        key_ttls::KeyTtls,
         kind::LockKind,
-        min_holds::MinHolds,
         quarantine::QuarantinePolicy,
         random::TokenSource,
         resp::decode::{self, Decoder, Limits},
@@ -264,7 +264,7 @@ impl World {
                 ..QuarantinePolicy::default()
             };
             let written =
-                client.cluster.write(now, &client.written, forgotten, &MinHolds::default());
+                client.cluster.write(now, &client.written, forgotten, &KeyTtls::default());
             client.written.drain(..written);
             let since = client.waiting_since.unwrap_or(self.now);
             client.waiting_since = (!client.expected.is_empty()).then_some(since);

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use quorlock::internal::{
     cluster::{Cluster, IoAction, ServerId},
     command::Invocation,
+    key_ttls::KeyTtls,
     kind::Sharing,
-    min_holds::MinHolds,
     quarantine::QuarantinePolicy,
     queue::{self, Call, Entry, Offer, Operation, Peer, Ticket},
     time::Time,
@@ -72,6 +72,10 @@ impl Scene {
     }
 
     fn offer(&mut self) -> String {
+        self.offer_with(&KeyTtls::default())
+    }
+
+    fn offer_with(&mut self, key_ttls: &KeyTtls) -> String {
         let (time, mut bytes) = (Duration::from_secs(5), Vec::new());
         let (ttl, token) = (Ttl::round_up(time), Token::NONE);
         let entry = Entry { sharing: Sharing::None, max_holders: 1, queue_ttl: time, label: "" };
@@ -94,7 +98,7 @@ impl Scene {
         };
         queue::encode(&mut bytes, call, &queue::queue_key(KEY, true).unwrap(), peer);
         let policy = QuarantinePolicy { longest_ttl: ttl, ..QuarantinePolicy::default() };
-        assert!(self.router.write(self.now, &bytes, policy, &MinHolds::default()) > 0);
+        assert!(self.router.write(self.now, &bytes, policy, key_ttls) > 0);
         self.exchange()
     }
 
@@ -126,6 +130,19 @@ fn quarantined_master_grants_nothing() {
     let mut scene = Scene::new(true);
     let reply = scene.offer();
     assert!(reply.contains(" restarted "), "{reply}");
+    assert!(!scene.trusts_grant_from(scene.owner));
+}
+
+#[test]
+fn published_grant_is_quarantined_for_the_ttl_of_its_key() {
+    let (mut scene, mut key_ttls) = (Scene::new(true), KeyTtls::default());
+    for _ in 0..12 {
+        scene.now = scene.now.after(Duration::from_secs(1));
+        scene.offer();
+    }
+    assert!(scene.trusts_grant_from(scene.owner));
+    key_ttls.record_request(scene.now, KEY, Ttl::round_up(Duration::from_secs(3600)));
+    assert!(scene.offer_with(&key_ttls).contains(" restarted "));
     assert!(!scene.trusts_grant_from(scene.owner));
 }
 
