@@ -264,7 +264,7 @@ fn refused_credentials_end_the_wait() {
 #[test]
 fn restart_guard_always_quarantines_new_nodes() {
     let servers = servers(3);
-    let args = ["--restart-guard", "always", "-t", "1h", "--no-wait", "r", "--", "true"];
+    let args = ["--restart-guard", "always", "-t", "4m", "--no-wait", "r", "--", "true"];
     let first = output(&mut run(&servers, &args));
     assert_code(&first, 69);
     assert!(stderr(&first).contains("quarantined for another"), "{first:?}");

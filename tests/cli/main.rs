@@ -22,6 +22,7 @@ mod lock_kinds;
 mod lost;
 mod manual;
 mod operating;
+mod quarantine;
 mod queue_status;
 mod recipes;
 mod report;

@@ -10,6 +10,7 @@ use rustix::process::Signal;
 
 use super::{
     lock_args::LockArgs,
+    quarantine,
     report::RunRecord,
     wait::{Backoff, CHECK_INTERVAL, Wait},
 };
@@ -86,8 +87,8 @@ pub(super) fn acquire(
     let mut check_permits = |attempt: Option<&Attempt>| {
         has_warned = has_warned || warn_about_permits(locker, target, attempt);
     };
-    let result =
-        try_then_wait(locker, &request, wait, || check_permits(None)).map_err(interrupted)?;
+    let result = try_then_wait(locker, &request, lock_args, wait, || check_permits(None))
+        .map_err(interrupted)?;
     let attempt = result.as_ref().map_or_else(AcquireError::attempt, |guard| Some(guard.attempt()));
     check_permits(attempt);
     attempt.into_iter().for_each(|attempt| record.record_votes(attempt));
@@ -100,7 +101,7 @@ pub(super) fn acquire(
             Ok(Err(error))
         }
         Err(error) => {
-            let hint = quarantine_hint(&error).unwrap_or_default();
+            let hint = quarantine::hint(&error).unwrap_or_default();
             let message = format!("cannot lock {}: {error}{hint}", target.quoted());
             Err(Failure::new(exit::NO_QUORUM, message))
         }
@@ -128,23 +129,6 @@ fn warn_about_permits(locker: &Locker, target: &Target, last: Option<&Attempt>) 
     true
 }
 
-/// Returns a hint that suggests a `--wait` long enough to outlast a node's quarantine. A quarantine
-/// is the time after a restart or failover in which a node may not vote.
-///
-/// Returns `None` if no node was quarantined.
-fn quarantine_hint(error: &AcquireError) -> Option<String> {
-    let votes = error.attempt()?.votes();
-    let remaining = votes.filter_map(|(_, vote)| match vote.error()? {
-        NodeError::Restarted { stays_away } => Some(stays_away.as_secs() + 1),
-        _ => None,
-    });
-    Some(format!(
-        "; a node is quarantined for ttl_max after a restart, and for 5s longer after a failover, \
-         where the time may start when the first client connects; retry with --wait {}s",
-        remaining.max()?
-    ))
-}
-
 /// Acquires the lock within the wait's time limit, if it has one.
 ///
 /// A request's deadline also cuts its attempts short, so a short wait could miss a free lock on
@@ -152,13 +136,14 @@ fn quarantine_hint(error: &AcquireError) -> Option<String> {
 fn try_then_wait(
     locker: &Locker,
     request: &LockRequest<'_, Locker>,
+    lock_args: &LockArgs,
     wait: &Wait,
     on_check: impl FnMut(),
 ) -> Result<Result<LockGuard, AcquireError>, Signal> {
     if wait.limit.is_none() {
         return wait_for_lock(locker, request, wait, on_check);
     }
-    let first = match wait.block_on(request.clone().try_acquire_async())? {
+    let first = match quarantine::first_attempt(locker, request, lock_args, wait)? {
         Err(error) if error.attempt().is_some() && wait.remaining() != Some(Duration::ZERO) => {
             error
         }

@@ -11,6 +11,7 @@ pub(crate) mod lock_args;
 mod mark;
 pub(crate) mod options;
 mod policy;
+mod quarantine;
 mod relay;
 pub(crate) mod report;
 mod supervise;

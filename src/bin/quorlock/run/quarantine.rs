@@ -1,0 +1,85 @@
+//! Waiting out a quarantine that the command's own arrival has started.
+//!
+//! If the time of a failover is unknown, its quarantine starts when the first client connects. A
+//! scheduled job would then fail on every host, however long ago the failover was.
+
+use std::{
+    future::pending,
+    io::{IsTerminal, stderr},
+    pin::pin,
+    time::{Duration, Instant},
+};
+
+use quorlock::{AcquireError, LockGuard, LockRequest, Locker, NodeError, NodeStats};
+use rustix::process::Signal;
+
+use super::{
+    lock_args::LockArgs,
+    policy::time_until,
+    wait::{CHECK_INTERVAL, Wait},
+};
+use crate::output::log;
+
+/// Tries to acquire the lock. Repeats the try for as long as only such a quarantine prevents a
+/// quorum, unless `wait` outlasts that anyway.
+pub(super) fn first_attempt(
+    locker: &Locker,
+    request: &LockRequest<'_, Locker>,
+    lock_args: &LockArgs,
+    wait: &Wait,
+) -> Result<Result<LockGuard, AcquireError>, Signal> {
+    let mut result = wait.block_on(request.clone().try_acquire_async())?;
+    if !matches!(result, Err(AcquireError::NoQuorum(_))) {
+        return Ok(result);
+    }
+    let nodes = locker.stats().expect("the locker is open").nodes;
+    let deadline = Instant::now() + WAIT_MAX;
+    // Output from a scheduled job that succeeds would make cron send mail.
+    let mut should_log = lock_args.verbose || stderr().is_terminal();
+    while let Some(left) = time_to_quorum(&result, &nodes) {
+        if left > time_until(deadline) || wait.remaining() > Some(left + CHECK_INTERVAL) {
+            break;
+        }
+        if std::mem::take(&mut should_log) {
+            log(format_args!("waiting {left:.1?} for the quarantine after a restart or failover"));
+        }
+        wait.block_on_timeout(pin!(pending::<()>()), left.min(CHECK_INTERVAL))?;
+        result = wait.block_on(request.clone().try_acquire_async())?;
+    }
+    Ok(result)
+}
+
+/// Returns the time until the end of such quarantines gives the failed try a quorum, if it will.
+fn time_to_quorum(
+    result: &Result<LockGuard, AcquireError>,
+    nodes: &[NodeStats],
+) -> Option<Duration> {
+    let Err(AcquireError::NoQuorum(attempt)) = result else {
+        return None;
+    };
+    let mut times = Vec::new();
+    for ((_, vote), node) in attempt.votes().zip(nodes) {
+        match vote.error() {
+            None => times.push(Duration::ZERO),
+            Some(NodeError::Restarted { stays_away }) if node.__is_dated_on_arrival() => {
+                times.push(*stays_away);
+            }
+            Some(_) => {}
+        }
+    }
+    times.sort_unstable();
+    times.get(attempt.quorum() - 1).copied().filter(|time| !time.is_zero())
+}
+
+/// Suggests a `--wait` that outlasts the quarantines in `error`, if it has any.
+pub(super) fn hint(error: &AcquireError) -> Option<String> {
+    let votes = error.attempt()?.votes();
+    let remaining = votes.filter_map(|(_, vote)| match vote.error()? {
+        NodeError::Restarted { stays_away } => Some(stays_away.as_secs() + 1),
+        _ => None,
+    });
+    Some(format!("; retry with --wait {}s", remaining.max()?))
+}
+
+/// The longest quarantine that a command waits for without being asked to.
+const WAIT_MAX: Duration = Duration::from_secs(300);

@@ -1,0 +1,52 @@
+//! `--no-wait` during a quarantine whose start is unknown.
+
+use test_support::{endpoint::Endpoint, secs};
+
+use crate::*;
+
+/// Returns an endpoint whose primary was promoted, and is too old for its uptime to date that.
+fn promoted() -> Endpoint {
+    let mut endpoint = Endpoint::start();
+    endpoint.wait_for_replica();
+    endpoint.fail_over();
+    std::thread::sleep(secs(5));
+    endpoint
+}
+
+fn job(endpoint: &Endpoint, flags: &[&str]) -> Command {
+    let mut command = quorlock(&["run", "-N", &endpoint.url(), "--restart-guard", "always", "-n"]);
+    command.args(["--node-timeout", "1s"]).args(flags).args(["job", "--", "echo", "ran"]);
+    command
+}
+
+#[test]
+fn hosts_wait_silently_for_a_quarantine_that_they_start() {
+    let endpoint = promoted();
+    let flags = ["-t", "4s", "-E", "0", "--at-least", "1h"];
+    let outputs = [(); 3].map(|()| start(&mut job(&endpoint, &flags))).map(Running::output);
+    for output in &outputs {
+        assert_code(output, 0);
+        assert_eq!(stderr(output), "");
+    }
+    assert_eq!(outputs.iter().map(stdout).collect::<String>(), "ran\n");
+}
+
+#[test]
+fn later_host_fails_at_once_and_a_signal_ends_the_wait() {
+    let (endpoint, scratch) = (promoted(), Scratch::new("arrival"));
+    let first = start_telling(&mut job(&endpoint, &["-t", "4m", "-v"]), &scratch);
+    scratch.wait_until_told("for the quarantine after a restart or failover");
+    std::thread::sleep(secs(6));
+    let later = output(&mut job(&endpoint, &["-t", "4m"]));
+    assert_code(&later, 69);
+    assert!(stderr(&later).contains("; retry with --wait "), "{later:?}");
+    first.signal(Signal::TERM);
+    assert_ended_by(&first.output(), Signal::TERM);
+}
+
+#[test]
+fn quarantine_of_more_than_five_minutes_is_not_awaited() {
+    let output = output(&mut job(&promoted(), &["--ttl-max", "6m"]));
+    assert_code(&output, 69);
+    assert!(stderr(&output).contains("ttl_max, 6m"), "{output:?}");
+}
