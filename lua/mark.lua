@@ -21,6 +21,9 @@
 -- The argument "plain" is for a promoted server behind a plain address. Its run is named by master_replid, which is new at every
 -- promotion.
 --
+-- The arguments "replicated" and "alone" are for a plain node whose only ID is master_replid. Only another server's marker
+-- reveals its promotion, so its first marker is "first". A server without replicas is "alone", and creates no marker.
+--
 -- Some services forbid INFO in scripts. The second argument then supplies the IDs, as the client has just read them.
 local function info(section)
   local text = ARGV[2] and redis.pcall('INFO', section)
@@ -39,6 +42,10 @@ local run = name .. string.sub(before or own or '', 1, 20)
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local marker = redis.call('GET', KEYS[1])
+if ARGV[1] == 'alone' and not marker then
+  return run .. ' 0 first'
+end
+has_taken_over = has_taken_over and ARGV[1] ~= 'replicated'
 local known, since, kind = string.match(marker or '', '^run (%w+) (%d+) (%l+)$')
 local is_same_process = string.sub(known or '', 1, 20) == name
 local is_backlog_freed = is_same_process and not has_taken_over and string.find(replication, 'repl_backlog_active:0')
