@@ -125,6 +125,7 @@ impl Session {
         let known = &self.identity().replication;
         match found {
             Some(found) if found.is_promoted_since(known) => return Err(changed_role("master")),
+            Some(found) if found.replaces(known) => return Err(changed_role("master")),
             Some(found) if found.is_replica && !known.is_replica => {
                 return Err(changed_role("replica"));
             }
@@ -174,6 +175,7 @@ pub(super) fn parse(
     match reply.kind() {
         ReplyKind::Bulk(text) | ReplyKind::Verbatim(text) => {
             let mut found = Replication::default();
+            found.has_run_id = known.has_run_id;
             found.read(&String::from_utf8_lossy(text));
             Ok(Some(found))
         }

@@ -15,7 +15,9 @@ pub struct Replication {
     /// `master_replid2`, or empty. A promotion sets it, and freeing the backlog resets it to zeros.
     previous_id: SmallVec<[u8; 40]>,
     has_backlog: bool,
-    has_replicas: bool,
+    pub has_replicas: bool,
+    /// Whether `INFO server` has a `run_id`.
+    pub has_run_id: bool,
 }
 
 impl Replication {
@@ -28,6 +30,7 @@ impl Replication {
                 "master_replid2" => self.previous_id = value.as_bytes().into(),
                 "repl_backlog_active" => self.has_backlog = value != "0",
                 "connected_slaves" => self.has_replicas = value != "0",
+                "run_id" => self.has_run_id = true,
                 _ => {}
             }
         }
@@ -38,6 +41,25 @@ impl Replication {
         std::str::from_utf8(&self.id).ok().filter(|_| is_set(&self.id))
     }
 
+    /// Returns `master_replid` if the server reports neither `run_id` nor `master_replid2`. It then
+    /// takes the place of the run ID: Dragonfly chooses it at its start, and keeps it when promoted.
+    pub fn sole_id(&self) -> Option<&str> {
+        self.id().filter(|_| !self.has_run_id && !self.reports_promotions())
+    }
+
+    /// Returns `true` if the server reports `master_replid2`, even as zeros.
+    pub fn reports_promotions(&self) -> bool {
+        !self.previous_id.is_empty()
+    }
+
+    /// Returns `true` if the [sole ID](Self::sole_id) shows another master than `earlier`.
+    pub fn replaces(&self, earlier: &Self) -> bool {
+        match (self.sole_id(), earlier.sole_id()) {
+            (Some(id), Some(known)) => !self.is_replica && !earlier.is_replica && id != known,
+            _ => false,
+        }
+    }
+
     /// Returns `true` if the server is a master that has been a replica. It forgets that after
     /// `repl-backlog-ttl` without replicas of its own.
     pub fn is_promoted(&self) -> bool {
@@ -45,7 +67,12 @@ impl Replication {
     }
 
     /// Returns `true` if the server has been promoted since the node reported `earlier`.
+    ///
+    /// A new sole ID can also mean a restart. It counts unless neither server has a replica.
     pub fn is_promoted_since(&self, earlier: &Self) -> bool {
+        if self.replaces(earlier) {
+            return earlier.has_replicas || self.has_replicas;
+        }
         !self.is_replica && (earlier.is_replica || self.is_promoted() && self.id != earlier.id)
     }
 

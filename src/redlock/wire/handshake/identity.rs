@@ -26,6 +26,8 @@ pub struct Identity {
     /// A lower bound on the time since the server of a plain node was promoted. `None` if it was
     /// not, or if the user cannot use the failover marker.
     pub promotion_age: Option<Duration>,
+    /// Whether the marker script has succeeded on a plain node.
+    pub can_use_plain_marker: bool,
     /// Whether a script's keys must share a hash slot, because the server is in cluster mode or is
     /// the proxy of a sharded database.
     pub is_cluster_mode: bool,
@@ -37,6 +39,14 @@ impl Identity {
     /// Returns `true` if the server has reported a run ID or uptime, which reveal a restart.
     pub fn can_detect_restart(&self) -> bool {
         self.run_id.is_some() || self.uptime_secs.is_some()
+    }
+
+    /// Records the reply of the marker script on a plain node.
+    pub(super) fn record_plain_marker(&mut self, marker: &Marker) {
+        self.can_use_plain_marker = true;
+        if marker.is_successor || self.replication.is_promoted() {
+            self.promotion_age = Some(marker.age);
+        }
     }
 
     /// Records the fields in one section of an `INFO` reply. Returns a reason to fail the handshake

@@ -107,7 +107,7 @@ pub struct Handshake {
 /// A further pipeline of a handshake.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Pass {
-    /// The extra commands for a server that is in cluster mode or has been promoted.
+    /// The extra commands for a server that is in cluster mode or may have been promoted.
     FollowUp,
     /// The main pipeline again, with a different set of commands.
     Main,
@@ -477,7 +477,7 @@ impl Handshake {
                 let marker = Marker::parse(text).ok_or(ProtocolError::UnexpectedReply)?;
                 match self.config.marker {
                     Some(_) => found.identity.marker = Some(marker),
-                    None => found.identity.promotion_age = Some(marker.age),
+                    None => found.identity.record_plain_marker(&marker),
                 }
             }
             _ => return Err(ProtocolError::UnexpectedReply),

@@ -37,8 +37,8 @@ pub struct HandshakeConfig {
     /// The name of the failover marker. `None` if the handshake must not update that key, for
     /// example because the node does not fail over.
     pub marker: Option<Box<[u8]>>,
-    /// The name of the failover marker of a plain node. The handshake uses it only on a promoted
-    /// server, and succeeds without it.
+    /// The name of the failover marker of a plain node. The handshake uses it only on a server
+    /// that is promoted or has only a replication ID, and succeeds without it.
     pub plain_marker: Option<Box<[u8]>>,
 }
 
@@ -232,15 +232,16 @@ impl HandshakeConfig {
         if identity.is_cluster_mode {
             self.emit_cluster_steps(emit);
         }
+        let replication = &identity.replication;
         let (key, mode): (_, &[u8]) = match self.is_cluster_member {
             true => (self.marker.as_ref(), b"part"),
-            false => (
-                self.plain_marker.as_ref().filter(|_| identity.replication.is_promoted()),
-                b"plain",
-            ),
+            false if replication.is_promoted() => (self.plain_marker.as_ref(), b"plain"),
+            false if replication.is_replica || replication.sole_id().is_none() => return,
+            false if replication.has_replicas => (self.plain_marker.as_ref(), b"replicated"),
+            false => (self.plain_marker.as_ref(), b"alone"),
         };
         if let Some(key) = key {
-            let ids = identity.replication.describe(identity.run_id.as_deref());
+            let ids = replication.describe(identity.run_id.as_deref());
             emit(Step::Mark, &[b"EVAL", MARKER_SCRIPT.as_bytes(), b"1", key, mode, &ids]);
         }
     }
