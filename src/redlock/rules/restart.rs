@@ -12,7 +12,7 @@
 //! - If it implies that the process was already running when its predecessor last replied, the age
 //!   is taken to be zero.
 //!
-//! A new process is recognised by its `run_id`, or by its uptime alone if it reports no `run_id`.
+//! A new process is recognised by its `run_id`, or else by its replication ID or its uptime.
 //!
 //! After a failover, the new master lacks the locks that were not replicated, however long its
 //! process has been running. The age of such a master comes from the failover marker that clients
@@ -97,14 +97,17 @@ impl Restarts {
         }
         if identity.replication.is_replica {
             // A replica grants nothing, and its promotion leads to another handshake.
-            if self.replication.as_ref().is_none_or(|known| known.id().is_none()) {
+            let hides_failback = |it: &Replication| it.id().is_none() || it.sole_id().is_some();
+            if self.replication.as_ref().is_none_or(hides_failback) {
                 self.replication = Some(identity.replication.clone());
             }
             return false;
         }
         let known = self.replication.replace(identity.replication.clone());
+        let is_replaced = known.as_ref().is_some_and(|known| identity.replication.replaces(known));
         let is_promoted = known.is_some_and(|known| identity.replication.is_promoted_since(&known));
-        if !identity.can_detect_restart() && !is_promoted && identity.promotion_age.is_none() {
+        let is_new_master = is_promoted || is_replaced;
+        if !identity.can_detect_restart() && !is_new_master && identity.promotion_age.is_none() {
             // Restarts of this server cannot be detected, so it is trusted.
             return false;
         }
@@ -114,6 +117,7 @@ impl Restarts {
         self.record_reply(now);
         let changed = match (&self.run_id, &identity.run_id) {
             (Some(known), Some(run_id)) => known != run_id,
+            _ if is_replaced => true,
             // Without a run ID on both sides, assume a restart if the process may have started
             // after the node's latest reply.
             _ => self.is_identified && age < silence,
