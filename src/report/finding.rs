@@ -98,7 +98,8 @@ pub enum FindingKind {
     /// A node's TLS certificate expires soon.
     Certificate,
     /// A node can lose locks in a failover, and the [`RestartGuard`](crate::RestartGuard) is off or
-    /// cannot date the failover. The new master can then vote while those locks are still held.
+    /// cannot detect or date the failover. The new master can then vote while those locks are still
+    /// held.
     Failover,
     /// A node requires a replica for writes (`min-replicas-to-write`) but has at most one. A
     /// failover promotes that replica, and the node then cannot vote until another one is attached.

@@ -110,6 +110,9 @@ pub struct NodeReport {
     /// Whether the server is a promoted replica on which the failover marker cannot be used.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) has_undated_promotion: bool,
+    /// Whether neither `INFO` nor a plain node's marker would show a promotion to a new client.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) hides_promotions: bool,
     /// The fencing counters in the node's database. They are sampled only if memory is nearly full.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) counters: Option<Counters>,

@@ -260,6 +260,8 @@ fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
     report.run_ids.dedup();
     report.has_undated_promotion =
         identity.replication.is_promoted() && identity.promotion_age.is_none();
+    report.hides_promotions =
+        !identity.replication.reports_promotions() && !identity.can_use_plain_marker;
     let now = clock::now();
     let mut restarts = Restarts::new(config.restart_guard, now);
     restarts.record_handshake(now, identity);

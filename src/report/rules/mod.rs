@@ -90,6 +90,7 @@ fn node_findings(node: &NodeReport, config: &Config) -> impl Iterator<Item = Fin
         persistence(node, config),
         unguarded_failover(node, config),
         undated_promotion(node, config),
+        hidden_failover(node, config),
         lone_replica(node),
     ];
     let found = found.into_iter().flatten().chain(missing_permissions(node));
@@ -480,9 +481,40 @@ fn undated_promotion(node: &NodeReport, config: &Config) -> Option<Finding> {
             Kind::Failover,
             "the server was promoted, but the failover marker cannot record when",
             "A client that starts after a failover does not quarantine the node, and can get a lock that is still held.",
-            "Grant +eval +time and a key pattern that covers the whole key prefix. Scripts must be able to call TIME.",
+            MARKER_REMEDY,
         )
     })
+}
+
+const MARKER_REMEDY: &str = "Grant +eval +time and a key pattern that covers the whole key prefix. Scripts must be able to call TIME.";
+
+/// Reports a plain node whose promotion a new client cannot detect, unless a missing permission for
+/// `INFO` explains that. It is a warning only if the node has a replica, and the [`RestartGuard`]
+/// would miss a failover that it should cover.
+fn hidden_failover(node: &NodeReport, config: &Config) -> Option<Finding> {
+    let is_usable_plain_node = node.master.is_none() && node.error.is_none();
+    if !is_usable_plain_node || !node.hides_promotions || lacks(node, Permission::Info) {
+        return None;
+    }
+    let has_id = !node.run_ids.is_empty() || node.replication_id.is_some();
+    let defeats_guard = match config.restart_guard {
+        RestartGuard::Off => false,
+        RestartGuard::AfterChange => !has_id,
+        RestartGuard::Always | RestartGuard::TrustPersisted => true,
+    };
+    let has_replica = node.replicas.is_some_and(|replicas| replicas > 0);
+    let severity = if has_replica && defeats_guard { Severity::Warning } else { Severity::Remark };
+    let avoid =
+        "If the node can fail over: use fencing tokens, or independent nodes without replicas.";
+    let (what, remedy) = if !has_id {
+        ("failovers cannot be detected, because INFO reports no server ID", avoid)
+    } else if node.run_ids.is_empty() {
+        ("new clients cannot detect a failover, because they cannot use its marker", MARKER_REMEDY)
+    } else {
+        ("new clients cannot detect a failover, because INFO lacks master_replid2", avoid)
+    };
+    let means = "A promoted replica can grant locks that are still held, with any `restart_guard`.";
+    Some(finding(severity, Kind::Failover, what, means, remedy))
 }
 
 /// Warns about a cluster in which each master is the only witness for the other.

@@ -9,11 +9,11 @@ use std::{
 };
 
 use quorlock::{
-    Fencing, FindingKind, KeepAlive, KeyState, LockRequest, Locker,
+    Fencing, FindingKind, KeepAlive, KeyState, LockRequest, Locker, Severity,
     testing::{Answer, Data, Server, ServerBuilder, Servers},
 };
 use test_support::{
-    calls, eventually, is_ready,
+    calls, eventually, info, is_ready,
     kinds::{hold_every_kind, key_of},
     ms, patient_shared, secs, unhurried, values,
 };
@@ -169,11 +169,26 @@ fn restart_is_detected_by_uptime() {
 
 #[test]
 #[ignore = "needs Kvrocks: `make matrix`"]
-fn check_reports_only_that_waiters_poll() {
+fn check_only_remarks_on_failovers_and_polling() {
     let servers = Servers::start_each(1, kvrocks()).unwrap();
     let report = unhurried().nodes(servers.tcp_urls()).inspect().unwrap();
-    let kinds: Vec<_> = report.findings.iter().map(|finding| finding.kind).collect();
-    assert_eq!((report.votes, kinds), (1, vec![FindingKind::SlowHandoff]), "{report:?}");
+    let kinds: Vec<_> = report.findings.iter().map(|it| (it.severity, it.kind)).collect();
+    let remarks =
+        [FindingKind::Failover, FindingKind::SlowHandoff].map(|it| (Severity::Remark, it));
+    assert_eq!((report.votes, kinds), (1, remarks.to_vec()), "{report:?}");
     assert_eq!(report.nodes[0].interleaves_scripts, Some(false));
     assert_eq!(servers[0].command(&["KEYS", "*"]).unwrap(), Answer::Array(Vec::new()));
+}
+
+#[test]
+#[ignore = "needs Kvrocks: `make matrix`"]
+fn check_warns_about_failovers_if_there_is_a_replica() {
+    let [master, replica] = [(); 2].map(|()| kvrocks().start().unwrap());
+    replica.command(&["SLAVEOF", "127.0.0.1", &master.port().to_string()]).unwrap();
+    eventually("the replica is connected", || {
+        info(&master, "replication").contains("connected_slaves:1")
+    });
+    let report = unhurried().node(master.tcp_url()).inspect().unwrap();
+    let worst = &report.findings[0];
+    assert_eq!((worst.severity, worst.kind), (Severity::Warning, FindingKind::Failover));
 }
