@@ -35,6 +35,7 @@ mod closed;
 mod failback;
 mod hidden_info;
 mod lookups;
+mod missing_ids;
 mod node;
 mod promotion;
 mod released_acl;
