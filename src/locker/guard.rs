@@ -183,7 +183,8 @@ impl LockGuard {
     /// Blocks for one round trip to the fastest quorum, at most for the node timeout or the
     /// remaining validity. The extension first waits for any earlier extension of this lock, and
     /// for any backlog of unanswered commands to shrink. Shortening the lock takes a second round
-    /// trip, with its own node timeout.
+    /// trip, with its own node timeout. If that fails, the nodes keep the longer TTL until the
+    /// release.
     #[doc(alias("renew", "refresh"))]
     pub fn extend(&self, ttl: Duration) -> Result<Duration, ExtendError> {
         self.begin_extension(ttl, false, CallerKind::Blocking).wait()

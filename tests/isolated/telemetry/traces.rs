@@ -276,9 +276,12 @@ fn subscriber_panic_does_not_affect_locks() {
     let short = locker.lock(UNBEARABLE).ttl(secs(3600)).try_acquire().unwrap();
     drop(short.extend_async(ms(200)));
     let waiting = locker.lock(UNBEARABLE).timeout(secs(60)).acquire_async();
-    let next = block_on(waiting).unwrap();
+    eventually("the loss is reported", || !losses(UNBEARABLE).is_empty());
     assert!(!short.is_valid());
     assert_eq!(losses(UNBEARABLE), ["expired"]);
+    // The nodes keep the longer TTL if the lock expires between the two steps of the shortening.
+    drop(short);
+    let next = block_on(waiting).unwrap();
     next.release().unwrap();
     assert!(guard.is_valid());
     guard.release().unwrap();
