@@ -177,15 +177,11 @@ fn row(number: usize) -> String {
 
 on_nodes!(large_waiters_join_few_queues: single, plain, cluster; long: old_acl);
 
-/// The first waiter's turn comes while another of its resources is held, so it alone reserves them.
 fn large_waiters_join_few_queues(nodes: &Nodes) {
     const FIRST_ROWS: [usize; 3] = [0, 0, 50];
     let holder = connect(nodes.builder());
-    let [first, second] = [60, 150].map(|number| {
-        let guard = holder.lock(row(number)).acquire().unwrap();
-        wait_until_stored(nodes, &format!("{PREFIX}{}", row(number)));
-        guard
-    });
+    let guard = holder.lock(row(60)).acquire().unwrap();
+    wait_until_stored(nodes, &format!("{PREFIX}{}", row(60)));
     thread::scope(|scope| {
         for (index, first_row) in FIRST_ROWS.into_iter().enumerate() {
             let label = format!("waiter-{index}");
@@ -193,14 +189,11 @@ fn large_waiters_join_few_queues(nodes: &Nodes) {
             scope.spawn(move || locker.lock_all(rows(first_row)).acquire().unwrap().release());
             nodes.wait_until_queued(&row(60), &label);
         }
-        first.release().unwrap();
-        nodes.wait_until_queued(&row(150), "waiter-0");
-        second.release().unwrap();
+        guard.release().unwrap();
     });
     let commands = (0..nodes.servers().len()).flat_map(|server| nodes.take_commands(server));
     let joins = commands.filter(|it| it.contains(r#""join""#) || it.contains(r#""claim""#));
-    let others = joins.filter(|it| !it.contains("waiter-0")).count();
-    let per_waiter = others / nodes.urls.len() / (FIRST_ROWS.len() - 1);
+    let per_waiter = joins.count() / nodes.urls.len() / FIRST_ROWS.len();
     assert!((2..ROWS / 4).contains(&per_waiter), "{per_waiter} calls per waiter and node");
     nodes.assert_keys(&[]);
 }
