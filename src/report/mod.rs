@@ -13,7 +13,10 @@ use std::{
 pub use self::finding::{Finding, FindingKind, Severity};
 use crate::{
     config::{Builder, Config},
-    driver::{inspect::visit::visit, sentinels::start_census},
+    driver::{
+        inspect::visit::{date_by_uptime, visit},
+        sentinels::start_census,
+    },
     error::ConfigError,
     locker::Locker,
     service::Promise,
@@ -167,7 +170,10 @@ fn spawn_inspection(
 fn inspect(config: &Config, quarantines: &[Option<Duration>]) -> Report {
     let census = |node| start_census(node, config.connect_timeout_of(node));
     let censuses: Vec<_> = config.nodes.iter().map(census).collect();
-    let worst = |masters| rules::worst_master(masters, config);
+    let worst = |mut masters: Vec<_>| {
+        date_by_uptime(&mut masters, config);
+        rules::worst_master(masters, config)
+    };
     let mut nodes: Vec<_> = visit(config).into_iter().map(worst).collect();
     for (node, remaining) in nodes.iter_mut().zip(quarantines) {
         node.stays_away = *remaining;

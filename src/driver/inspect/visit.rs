@@ -27,7 +27,7 @@ use crate::{
     },
     error::NodeError,
     redlock::{
-        rules::{Restarts, STALE_MASTER_WINDOW},
+        rules::{ROLE_VALIDITY, Restarts, STALE_MASTER_WINDOW, restart::UPTIME_PRECISION},
         wire::{
             acl::{LONG_QUEUES, Permission, WAIT_QUEUE},
             atomicity_query,
@@ -262,12 +262,32 @@ fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
         identity.replication.is_promoted() && identity.promotion_age.is_none();
     report.hides_promotions =
         !identity.replication.reports_promotions() && !identity.can_use_plain_marker;
+    let marker = identity.marker.as_ref().filter(|it| identity.is_cluster_mode && !it.is_successor);
+    report.first_marker_age = marker.map(|marker| marker.age);
     let now = clock::now();
     let mut restarts = Restarts::new(config.restart_guard, now);
     restarts.record_handshake(now, identity);
     let failover_window = if restarts.fails_over() { STALE_MASTER_WINDOW } else { Duration::ZERO };
     report.stays_away =
         restarts.quarantine_remaining(now, config.max_lock_lifetime() + failover_window);
+}
+
+/// Counts the quarantine of a cluster's `masters` from the start of the youngest, if clients first
+/// met them all together. `redlock/cluster/dating.rs` has the rule.
+pub(crate) fn date_by_uptime(masters: &mut [NodeReport], config: &Config) {
+    // A master that lacks the value makes the minimum `None`.
+    let ages = || masters.iter().map(|master| master.first_marker_age);
+    let uptime = masters.iter().map(|master| master.uptime).min().flatten();
+    let (Some(newest), Some(oldest), Some(uptime)) =
+        (ages().min().flatten(), ages().max().flatten(), uptime)
+    else {
+        return;
+    };
+    if oldest - newest <= ROLE_VALIDITY {
+        let length = config.max_lock_lifetime() + STALE_MASTER_WINDOW;
+        let left = length.checked_sub(uptime.saturating_sub(UPTIME_PRECISION));
+        masters.iter_mut().for_each(|master| master.stays_away = master.stays_away.min(left));
+    }
 }
 
 /// Records in `report` which permissions the user lacks. A failed lock would reveal only the first,

@@ -52,6 +52,7 @@ fn unused_cluster_is_dated_by_its_uptime() {
         assert!(is_quarantine(&daily.unwrap_err()));
         locker.lock(&name).try_acquire().unwrap().release().unwrap();
     }
+    assert_eq!(builder.inspect().unwrap().nodes[0].stays_away, None);
 }
 
 /// An old master without a marker may have taken the place of a dead one.
