@@ -16,14 +16,14 @@ use quorlock::{
     testing::{Answer, Server, ServerBuilder},
 };
 
-use super::{eventually, info};
+use super::{info, poll_slowly};
 
 /// The values of `cluster-node-timeout`, in milliseconds.
 const SHORT_TIMEOUT: &str = "1000";
 const LONG_TIMEOUT: &str = "60000";
 
 pub struct Cluster {
-    /// The masters, followed by the replicas.
+    /// The masters, followed by the replicas and any added masters.
     pub servers: Vec<Server>,
     ids: Vec<String>,
 }
@@ -59,6 +59,23 @@ impl Cluster {
         Self::form(&vec![server.clone(); masters], slots, &[], LONG_TIMEOUT)
     }
 
+    /// Starts one [patient](Self::patient) master for each list of slots.
+    pub fn patient_with_slots(slots: Vec<Vec<u16>>, replicated: &[usize]) -> Self {
+        let members = vec![Server::builder(); slots.len() + replicated.len()];
+        Self::form(&members, slots, replicated, LONG_TIMEOUT)
+    }
+
+    /// Adds a [patient](Self::patient) master without slots, and returns its index.
+    pub fn add_master(&mut self) -> usize {
+        let (index, server) = (self.servers.len(), member(Server::builder(), LONG_TIMEOUT));
+        ok(&server, &["CLUSTER", "SET-CONFIG-EPOCH", &(index + 1).to_string()]);
+        self.ids.push(text(&server, &["CLUSTER", "MYID"]));
+        self.servers.push(server);
+        self.meet();
+        self.await_ok();
+        index
+    }
+
     fn form(
         members: &[ServerBuilder],
         slots: Vec<Vec<u16>>,
@@ -77,11 +94,11 @@ impl Cluster {
         }
         cluster.meet();
         for (replica, master) in cluster.servers[masters..].iter().zip(replicated) {
-            eventually("the master is known", || {
+            poll_slowly("the master is known", || {
                 let words = ["CLUSTER", "REPLICATE", &cluster.ids[*master]];
                 replica.command(&words).unwrap() == Answer::Text("OK".into())
             });
-            eventually("it copies", || {
+            poll_slowly("it copies", || {
                 info(replica, "replication").contains("master_link_status:up")
             });
         }
@@ -92,7 +109,7 @@ impl Cluster {
     /// Introduces the servers to each other and waits until each knows all the others.
     fn meet(&self) {
         let mut requested_at: Option<Instant> = None;
-        eventually("all know each other", || {
+        poll_slowly("all know each other", || {
             // A server abandons a handshake that outlasts the node timeout.
             let is_due = requested_at.is_none_or(|at| at.elapsed().as_secs() >= 3);
             if is_due {
@@ -116,7 +133,7 @@ impl Cluster {
 
     /// Waits until every running server reports `cluster_state:ok`.
     pub fn await_ok(&self) {
-        eventually("the cluster is well", || {
+        poll_slowly("the cluster is well", || {
             let states = self.servers.iter().filter_map(|it| it.command(&["CLUSTER", "INFO"]).ok());
             states.into_iter().all(|state| format!("{state:?}").contains("cluster_state:ok"))
         });
@@ -139,11 +156,11 @@ impl Cluster {
             })
         };
         let server = &self.servers[replica];
-        eventually("the replica is in sync", || {
+        poll_slowly("the replica is in sync", || {
             all_see("slave") && info(server, "replication").contains("master_link_status:up")
         });
         let mut requested_at: Option<Instant> = None;
-        eventually("the failover succeeds", || {
+        poll_slowly("the failover succeeds", || {
             // The server gives up after 5 s.
             if requested_at.is_none_or(|at| at.elapsed().as_secs() > 10) {
                 requested_at = Some(Instant::now());
@@ -151,7 +168,7 @@ impl Cluster {
             }
             info(server, "replication").contains("role:master")
         });
-        eventually("the replica is promoted", || all_see("master"));
+        poll_slowly("the replica is promoted", || all_see("master"));
         self.await_ok();
     }
 

@@ -11,6 +11,7 @@ pub mod extending;
 pub mod fake;
 pub mod features;
 pub mod files;
+pub mod fleet;
 pub mod kinds;
 pub mod markdown;
 pub mod occupancy;
@@ -288,11 +289,22 @@ pub fn reset_calls(servers: &[Server]) {
 
 /// Polls `done` until it returns `true`. Panics after two minutes.
 #[track_caller]
-pub fn eventually(what: &str, mut done: impl FnMut() -> bool) {
+pub fn eventually(what: &str, done: impl FnMut() -> bool) {
+    poll(ms(2), what, done);
+}
+
+/// Like [`eventually`], but uses less CPU time. For states that servers take seconds to reach.
+#[track_caller]
+pub fn poll_slowly(what: &str, done: impl FnMut() -> bool) {
+    poll(ms(50), what, done);
+}
+
+#[track_caller]
+fn poll(interval: Duration, what: &str, mut done: impl FnMut() -> bool) {
     let start = Instant::now();
     while !done() {
         assert!(start.elapsed() < secs(120), "waited in vain: {what}");
-        thread::sleep(ms(2));
+        thread::sleep(interval);
     }
 }
 

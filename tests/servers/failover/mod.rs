@@ -3,7 +3,6 @@
 mod addresses;
 mod distant;
 mod fake_sentinels;
-pub(crate) mod fleet;
 mod held;
 mod idle;
 mod quarantine;
@@ -12,3 +11,5 @@ mod repair;
 mod tls;
 mod under_load;
 mod unreplicated;
+
+pub(crate) use test_support::fleet;
