@@ -49,6 +49,8 @@ fn example_crontab_runs_the_job_on_one_host() {
     let crontab = include_str!("../../examples/crontab");
     // Skip the five schedule fields and the user.
     let job = crontab.lines().last().and_then(|line| line.splitn(7, ' ').last()).expect("a job");
+    // The hosts that do not run the job wait until their timeout.
+    let job = job.replace("--wait 2m", "--wait 2");
     let job = job.replace("quorlock", env!("CARGO_BIN_EXE_quorlock"));
     let servers = servers(3);
     let does = |command: &str, hosts: usize| {

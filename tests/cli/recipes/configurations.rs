@@ -1,10 +1,16 @@
 //! Reads the configurations that the documentation recommends.
 
+use std::time::Duration;
+
+use quorlock::Settings;
 use test_support::markdown::Page;
 use toml::Table;
 
 const GUARANTEES: &str = include_str!("../../../src/manual/guarantees.md");
 const RUNBOOK: &str = include_str!("../../../docs/operating.md");
+
+/// The time by which the recommended timeout exceeds the longest TTL.
+pub(super) const TIMEOUT_MARGIN: Duration = Duration::from_secs(60);
 
 /// Returns each recommended configuration as a group of a configuration file.
 pub(super) fn recommended() -> Vec<Table> {
@@ -20,6 +26,11 @@ pub(super) fn recommended() -> Vec<Table> {
     }
     all.extend([runbook, group_in("docs/command-line.md")]);
     all
+}
+
+/// Returns the settings in the runbook's file.
+pub(super) fn runbook() -> Settings {
+    group_in("docs/operating.md").try_into().expect("settings")
 }
 
 /// Returns the runbook's ACL user name, followed by its rules.

@@ -1,20 +1,24 @@
 //! Copies of the manual's Rust recipes, each with a function that runs it.
 
 /// Connects a new locker, which stands for another host.
-type Connect<'a> = &'a (dyn Fn() -> quorlock::Locker + Sync);
+pub(super) type Connect<'a> = &'a (dyn Fn() -> quorlock::Locker + Sync);
 
 pub(super) const ALL: [fn(Connect<'_>); 6] =
     [once::run, cache::run, takeover::run, shutdown::run, passing::run, election::run];
 
-mod once {
-    use std::{error::Error, time::Duration};
+pub(super) mod once {
+    use std::{error::Error, thread::sleep, time::{Duration, Instant}};
     use quorlock::{KeepAlive, Locker};
 
     /// Returns `true` if this host ran the job.
     fn nightly(locker: &Locker, job: fn() -> std::io::Result<()>) -> Result<bool, Box<dyn Error>> {
-        let mut guard = match locker.lock("nightly").keep_alive(KeepAlive::default()).try_acquire() {
-            Err(error) if error.is_contended() => return Ok(false),
-            result => result?, // In an outage, no host may have run the job.
+        let deadline = Instant::now() + Duration::from_secs(120);
+        let mut guard = loop {
+            match locker.lock("nightly").keep_alive(KeepAlive::default()).try_acquire() {
+                Err(error) if error.is_contended() => return Ok(false),
+                Err(error) if error.is_unavailable() && Instant::now() < deadline => sleep(Duration::from_secs(1)),
+                result => break result?, // After a longer outage, no host may have run the job.
+            }
         };
         job()?; // A failure frees the lock for another host.
         guard.at_least(Duration::from_secs(3600))?;
@@ -27,13 +31,19 @@ mod once {
         let ran = [(); 3].map(|()| nightly(&connect(), || Ok(())).expect("success"));
         assert_eq!(ran, [true, false, false]);
     }
+
+    /// Returns `true` if this host ran a job that succeeds.
+    pub(in crate::recipes) fn run_host(locker: &Locker) -> bool {
+        nightly(locker, || Ok(())).expect("the job runs here or elsewhere")
+    }
 }
 
 mod cache {
-    use std::time::Duration;
+    use std::{thread::sleep, time::{Duration, Instant}};
     use quorlock::{Error, KeepAlive, Locker};
 
     fn report(locker: &Locker, read: impl Fn() -> Option<u64>, fill: impl Fn() -> u64) -> Result<u64, Error> {
+        let (start, timeout) = (Instant::now(), Duration::from_secs(120));
         loop {
             if let Some(entry) = read() {
                 return Ok(entry);
@@ -41,7 +51,8 @@ mod cache {
             match locker.lock("fill/report").keep_alive(KeepAlive::default()).try_acquire() {
                 // Another process may have finished since the read above.
                 Ok(_guard) => return Ok(read().unwrap_or_else(fill)),
-                Err(error) if error.is_contended() => locker.wait_until_free("fill/report", Duration::from_secs(60))?,
+                Err(error) if error.is_contended() => locker.wait_until_free("fill/report", timeout)?,
+                Err(error) if error.is_unavailable() && start.elapsed() < timeout => sleep(Duration::from_secs(1)),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -50,7 +61,7 @@ mod cache {
     pub(super) fn run(connect: super::Connect<'_>) {
         let entry = std::sync::OnceLock::new();
         let fill = || {
-            std::thread::sleep(Duration::from_millis(200));
+            sleep(Duration::from_millis(200));
             entry.set(7).expect("one fill");
             7
         };
@@ -76,14 +87,14 @@ mod takeover {
 
 mod shutdown {
     use std::{error::Error, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
-    use quorlock::Locker;
+    use quorlock::{AcquireError, Locker};
 
     fn work(locker: Locker, job: fn()) -> Result<(), Box<dyn Error>> {
         let stop = Arc::new(AtomicBool::new(false));
         signal_hook::flag::register(signal_hook::consts::SIGTERM, stop.clone())?;
         while !stop.load(Ordering::Relaxed) {
             let _guard = match locker.lock("jobs").timeout(Duration::from_secs(1)).acquire() {
-                Err(error) if error.is_contended() => continue,
+                Err(AcquireError::DeadlineExceeded(_)) => continue, // The lock is busy or unavailable.
                 result => result?,
             };
             job();
@@ -101,11 +112,19 @@ mod shutdown {
 }
 
 mod passing {
+    use std::{thread::sleep, time::{Duration, Instant}};
     use quorlock::Locker;
 
     fn pass(first: &Locker, second: &Locker) -> Result<(), Box<dyn std::error::Error>> {
-        let token = first.lock("deploy").acquire()?.into_token();
-        Ok(second.lock("deploy").adopt(&token)?.release()?)
+        let (start, timeout) = (Instant::now(), Duration::from_secs(120));
+        let token = first.lock("deploy").timeout(timeout).acquire()?.into_token();
+        loop {
+            match second.lock("deploy").adopt(&token) {
+                // A quarantine can end a little later for the second locker.
+                Err(error) if error.is_unavailable() && start.elapsed() < timeout => sleep(Duration::from_millis(100)),
+                result => return Ok(result?.release()?),
+            }
+        }
     }
 
     pub(super) fn run(connect: super::Connect<'_>) {

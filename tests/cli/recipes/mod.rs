@@ -7,11 +7,13 @@ mod copies;
 
 use std::sync::Arc;
 
-use quorlock::{Builder, Settings};
-use test_support::{markdown::Page, on_all, preload::Preload};
+use quorlock::{Builder, RestartGuard, Settings};
+use test_support::{markdown::Page, on_all, preload::Preload, secs, unhurried};
 use toml::Table;
 
 use crate::*;
+
+const EXAMPLE_CRONTAB: &str = include_str!("../../../examples/crontab");
 
 #[test]
 fn every_recipe_works_under_every_recommended_configuration() {
@@ -27,6 +29,9 @@ fn every_recipe_works_under_every_recommended_configuration() {
                 site.run_scripts();
             };
             thread.spawn_scoped(scope, run).expect("a thread");
+        }
+        for recipe in copies::ALL {
+            scope.spawn(move || run_during_quarantine(recipe));
         }
     });
     // The shutdown recipe would otherwise leave this process ignoring the signal.
@@ -47,6 +52,23 @@ fn every_rust_recipe_has_a_copy() {
             assert!(copies.contains(&normalize(code)), "copy from {}:\n{code}", page.path);
         }
     }
+}
+
+#[test]
+fn recommended_timeouts_exceed_the_longest_ttl_by_a_minute() {
+    let runbook = configurations::runbook();
+    let timeout = runbook.ttl_max.expect("a limit") + configurations::TIMEOUT_MARGIN;
+    assert_eq!(runbook.timeout, Some(timeout));
+    let wait = format!("--wait {}m", timeout.as_secs().div_ceil(60));
+    assert!(EXAMPLE_CRONTAB.contains(&wait), "examples/crontab lacks {wait}");
+}
+
+/// Runs `recipe` on a server that has just started.
+fn run_during_quarantine(recipe: fn(copies::Connect<'_>)) {
+    let servers = servers(1);
+    let builder = unhurried().nodes(servers.tcp_urls());
+    let builder = builder.restart_guard(RestartGuard::Always).ttl_max(secs(4));
+    recipe(&|| builder.clone().connect().expect("a locker"));
 }
 
 /// Three servers whose quarantine is over, and a client configuration for them.
@@ -97,13 +119,10 @@ impl Site {
 
     /// Runs each crontab twice, as two hosts with different clocks would.
     fn run_crontabs(&self) {
-        // A line starts with five schedule fields. In /etc/cron.d, the user follows them.
-        let example = (include_str!("../../../examples/crontab").to_owned(), 6);
-        for (crontab, fields) in blocks("crontab").into_iter().map(|it| (it, 5)).chain([example]) {
-            let variables = crontab.lines().filter(|line| line.starts_with("QUORLOCK_"));
-            let exports: String = variables.map(|line| format!("export {line}\n")).collect();
-            let line = crontab.lines().last().and_then(|it| it.splitn(fields + 1, ' ').last());
-            let line = line.expect("a command line");
+        // The second host waits until its timeout.
+        let example = EXAMPLE_CRONTAB.replace("--wait 2m", "--wait 1");
+        for crontab in blocks("crontab").into_iter().chain([example]) {
+            let (exports, line) = parse_crontab(&crontab);
             let job = last_program(line);
             assert_ran(&self.run(&format!("{exports}{line}\n{line}"), &[job]), &[job]);
         }
@@ -153,6 +172,16 @@ fn blocks(language: &str) -> Vec<String> {
     let blocks: Vec<_> = blocks.filter(|it| it.contains("quorlock run")).map(Into::into).collect();
     assert!(!blocks.is_empty(), "no page has a block in {language}");
     blocks
+}
+
+/// Returns a script that exports the crontab's settings, and the command line of its job.
+fn parse_crontab(crontab: &str) -> (String, &str) {
+    let variables = crontab.lines().filter(|line| line.starts_with("QUORLOCK_"));
+    let exports = variables.map(|line| format!("export {line}\n")).collect();
+    // A line starts with five schedule fields. In /etc/cron.d, the user follows them.
+    let line = crontab.lines().last().expect("a job");
+    let command = line.splitn(6, ' ').last().expect("a command line");
+    (exports, command.trim_start_matches("root "))
 }
 
 fn last_program(line: &str) -> &str {
