@@ -4,6 +4,7 @@
 mod configurations;
 #[rustfmt::skip]
 mod copies;
+mod drill;
 
 use std::sync::Arc;
 
