@@ -36,10 +36,10 @@ pub(super) struct Command {
     pub(super) is_detoured: bool,
     /// Whether the command has followed an `ASK` redirection since its last `TRYAGAIN`.
     pub(super) followed_ask: bool,
-    /// Whether the command was resent to its slot's owner after `MOVED`, or after an `ASK` that
+    /// How often the command was resent to its slot's owner after `MOVED`, or after an `ASK` that
     /// could not be followed. An `ASK` is followed only if it comes from the slot's owner, and only
     /// once per try.
-    pub(super) followed_moved: bool,
+    pub(super) resends: u8,
     /// Whether the command was retried after `TRYAGAIN`.
     pub(super) was_retried: bool,
     /// Whether the command is a read that must follow `CLIENT CACHING` wherever it is sent.
@@ -160,7 +160,7 @@ impl Commands {
             status: Status::Unsent,
             is_detoured: false,
             followed_ask: false,
-            followed_moved: false,
+            resends: 0,
             was_retried: false,
             is_tracked: false,
             is_postponed: false,
@@ -268,7 +268,8 @@ impl Commands {
     pub(super) fn is_overtaken(&self, number: CommandNumber) -> bool {
         let key = |command: &Command| {
             let parsed = ParsedCommand::read(&self.bytes[self.at(command.start)..])?;
-            parsed.keys().first().copied()
+            // Serving a queue again is harmless in any order.
+            parsed.keys().first().copied().filter(|_| !parsed.only_serves_queue())
         };
         let index = self.index(number);
         let (own, slot) = (&self.commands[index], self.commands[index].target);
@@ -437,7 +438,10 @@ fn count(len: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redlock::wire::resp::encode::command;
+    use crate::redlock::{
+        kind::script::Script,
+        wire::{queue::Ticket, resp::encode::command},
+    };
 
     /// Queues one `GET` for each key and returns the commands' sequence numbers.
     fn written(commands: &mut Commands, keys: &[&str]) -> Vec<CommandNumber> {
@@ -477,6 +481,20 @@ mod tests {
         assert!(!commands.waits_for_another(b, other));
         commands.settle(a, b"+", &mut replies);
         assert!(!commands.has_detoured() && !commands.waits_for_another(again, slot));
+    }
+
+    #[test]
+    fn call_that_only_serves_the_queue_overtakes_nothing() {
+        for (ticket, overtakes) in [(Ticket::NONE, false), (Ticket::new(1, 1, 1), true)] {
+            let (commands, mut bytes) = (&mut Commands::default(), BytesMut::new());
+            let (script, ticket) = (Script::Queue.source().as_bytes(), ticket.to_string());
+            command(&mut bytes, &[b"SET", b"a", b"token"]);
+            command(&mut bytes, &[b"EVAL", script, b"1", b"a", b"leave", ticket.as_bytes(), b""]);
+            commands.add(&bytes);
+            let [acquire, call] = written(commands, &[])[..] else { panic!() };
+            commands.settle(call, b"+", &mut bytes);
+            assert_eq!(commands.is_overtaken(acquire), overtakes);
+        }
     }
 
     #[test]

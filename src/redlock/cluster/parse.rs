@@ -87,6 +87,11 @@ impl<'a> ParsedCommand<'a> {
         Some(Ticket::parse(std::str::from_utf8(ticket).ok()?)?.locker)
     }
 
+    /// Returns `true` if the command serves a wait queue, and concerns no entry of this client.
+    pub(super) fn only_serves_queue(&self) -> bool {
+        matches!(self.script_args(), [b"leave", ticket, ..] if ticket.iter().all(|it| *it == b'0'))
+    }
+
     /// Returns the words of a command that has a [`joiner`](Self::joiner), with another `wake`.
     pub(super) fn with_wake(mut self, wake: &'a [u8]) -> SmallVec<[&'a [u8]; 12]> {
         let index = self.args.len() - self.script_args().len() + WAKE_ARG;

@@ -312,9 +312,9 @@ impl Cluster {
     /// Follows a redirection, or fails the command if it was redirected too often or if resending
     /// it could reorder the commands on a lock.
     ///
-    /// A command may follow one `ASK`, be resent once to the slot's owner and be retried once after
-    /// `TRYAGAIN`, because a slot's migration is normally brief. After `TRYAGAIN`, one more `ASK`
-    /// is allowed.
+    /// A command may follow one `ASK`, be resent a few times to the slot's owner and be retried once
+    /// after `TRYAGAIN`, because a slot's migration is normally brief. After `TRYAGAIN`, one more
+    /// `ASK` is allowed.
     fn follow(&mut self, now: Time, route: Route, number: CommandNumber, redirection: Redirection) {
         let (by, Route { slot, sent_at, .. }) = (route.server(), route);
         let is_owner = self.owner(slot) == Some(by);
@@ -353,8 +353,8 @@ impl Cluster {
                 self.detour(number, Status::Paused(now.after(RETRY_DELAY)));
             }
             // The sender does not own the slot, or no longer does, so retry at the current owner.
-            Redirection::Ask(_) | Redirection::Moved(_) if !command.followed_moved => {
-                command.followed_moved = true;
+            Redirection::Ask(_) | Redirection::Moved(_) if command.resends < RESENDS_MAX => {
+                command.resends += 1;
                 self.send_again(now, number, slot);
             }
             _ => self.abort_redirect(now, number, &redirection),
@@ -466,6 +466,10 @@ fn cross_slot_error(command: &[u8]) -> NodeError {
     let text = format!("{} are in different slots of the cluster", keys.join(" and "));
     NodeError::Config(text.into())
 }
+
+/// The most times that a command is resent to its slot's owner. Just after a migration, another
+/// server's outdated slot map can send it back to the previous owner.
+const RESENDS_MAX: u8 = 3;
 
 /// The delay before retrying a command after `TRYAGAIN`. It is long enough for a few keys to
 /// migrate. It is kept short because replies are delivered in order, so the replies to all later

@@ -147,6 +147,18 @@ fn published_grant_is_quarantined_for_the_ttl_of_its_key() {
 }
 
 #[test]
+fn offer_follows_two_redirections() {
+    let mut scene = Scene::new(false);
+    let [first, second, third] = [0, 1, 2].map(|step| (scene.owner + step) % 3);
+    for (server, owner) in [(first, second), (second, third), (third, third)] {
+        scene.servers[server].owners[block_of(KEY)] = owner;
+    }
+    scene.now = scene.now.after(Duration::from_millis(1));
+    let reply = scene.offer();
+    assert!(reply.contains(" grant "), "{reply}");
+}
+
+#[test]
 fn lost_subscription_is_reported_and_replaced_before_the_map_changes() {
     let mut scene = Scene::new(false);
     scene.offer();
