@@ -44,6 +44,20 @@ fn later_host_fails_at_once_and_a_signal_ends_the_wait() {
     assert_ended_by(&first.output(), Signal::TERM);
 }
 
+/// The key stands for the try of another host, which waits for the silent node too.
+#[test]
+fn refusal_by_a_minority_does_not_end_the_wait() {
+    let (servers, endpoint, scratch) = (servers(2), promoted(), Scratch::new("minority"));
+    std::thread::sleep(secs(6));
+    servers[1].pause().unwrap();
+    let urls = servers.tcp_urls();
+    let flags = ["-N", &urls[0], "-N", &urls[1], "-t", "8s", "--connect-timeout", "60", "-v"];
+    let host = start_telling(&mut job(&endpoint, &flags), &scratch);
+    scratch.wait_until_told("for the quarantine after a restart or failover");
+    servers[0].command(&["SET", "job", "other", "PX", "3000"]).unwrap();
+    assert_eq!(stdout(&host.output()), "ran\n", "{}", scratch.told());
+}
+
 #[test]
 fn quarantine_of_more_than_five_minutes_is_not_awaited() {
     let output = output(&mut job(&promoted(), &["--ttl-max", "6m"]));

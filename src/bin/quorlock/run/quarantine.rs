@@ -54,21 +54,22 @@ fn time_to_quorum(
     result: &Result<LockGuard, AcquireError>,
     nodes: &[NodeStats],
 ) -> Option<Duration> {
-    let Err(AcquireError::NoQuorum(attempt)) = result else {
+    // Until then, a refusal may only be due to the try of another host that has no quorum either.
+    let Err(AcquireError::NoQuorum(attempt) | AcquireError::Contended(attempt)) = result else {
         return None;
     };
-    let mut times = Vec::new();
+    let (mut usable, mut longest) = (0, None);
     for ((_, vote), node) in attempt.votes().zip(nodes) {
         match vote.error() {
-            None => times.push(Duration::ZERO),
+            None => usable += 1,
             Some(NodeError::Restarted { stays_away }) if node.__is_dated_on_arrival() => {
-                times.push(*stays_away);
+                usable += 1;
+                longest = longest.max(Some(*stays_away));
             }
             Some(_) => {}
         }
     }
-    times.sort_unstable();
-    times.get(attempt.quorum() - 1).copied().filter(|time| !time.is_zero())
+    longest.filter(|_| usable >= attempt.quorum() && attempt.refused() < attempt.quorum())
 }
 
 /// Suggests a `--wait` that outlasts the quarantines in `error`, if it has any.
