@@ -47,6 +47,7 @@ pub(crate) enum Ending {
 pub(crate) enum QuarantineCause {
     Ttl,
     TtlMax,
+    Extension,
     MinHold,
 }
 
@@ -58,12 +59,15 @@ impl QuarantineCause {
         let time = format!("{}{name}", millis / unit);
         match self {
             Self::Ttl => {
-                format!("a TTL of {time}: wait for it, or use keep-alive with a shorter TTL")
+                format!("a TTL of {time}: wait for it, or use a shorter TTL with keep-alive")
             }
             Self::TtlMax => {
                 format!("ttl_max, {time}: wait for it, or lower ttl_max on all clients")
             }
-            Self::MinHold => format!("a minimum hold of {time}, and only for this resource"),
+            Self::Extension => {
+                format!("an extension or adoption for {time}: use a shorter TTL with keep-alive")
+            }
+            Self::MinHold => format!("a minimum hold of {time} on this resource"),
         }
     }
 }
@@ -218,7 +222,7 @@ impl fmt::Display for Attempt {
             }
         }
         if let Ending::Quarantined { cause, millis } = self.ending {
-            write!(f, "; the quarantine lasts for {}", cause.describe(millis))?;
+            write!(f, "; the quarantine must outlast {}", cause.describe(millis))?;
         }
         Ok(())
     }

@@ -69,12 +69,8 @@ impl Quarantines {
         let ttl = request.spec().ttl;
         if ttl <= self.ordinary_ttl_max {
             self.rule.longest_ttl = self.rule.longest_ttl.max(ttl);
-            return;
-        }
-        request.keys().for_each(|key| self.key_ttls.record_request(now, key, ttl));
-        // An adoption may extend a lock that its rivals request with a shorter TTL.
-        if request.spec().token.is_some() {
-            self.record_extension(now, ttl);
+        } else {
+            request.keys().for_each(|key| self.key_ttls.record_request(now, key, ttl));
         }
     }
 

@@ -284,6 +284,10 @@ impl Engine {
         let (Some(lease), Some(request)) = (self.leases.get(id), self.requests.get(by)) else {
             return;
         };
+        // An adoption may extend a lock that its rivals request with a shorter TTL.
+        if lease.is_adopted() {
+            self.quarantines.record_extension(request.requested_at(), request.spec().ttl);
+        }
         self.stats.acquired += 1;
         self.stats.queue_grants += u64::from(is_queue_grant);
         self.stats.waits.add(now.since(request.requested_at()));

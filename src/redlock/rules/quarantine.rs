@@ -94,16 +94,17 @@ impl QuarantinePolicy {
 
     /// Returns the longest TTL of a lock that the node may have lost, and its source.
     fn longest_lost(&self, now: Time, restarts: &Restarts) -> (QuarantineCause, Ttl) {
-        let extended = self.extended_ttls.0.into_iter();
-        let extended = extended.filter(|(since, _)| self.may_be_lost(now, restarts, *since));
-        let used = extended.map(|(_, ttl)| ttl).chain(self.key_ttl.requested);
-        let ttl = used.fold(self.longest_ttl, Ttl::max);
-        match self.key_ttl.min_hold {
-            Some(hold) if hold.ttl > ttl && self.may_be_lost(now, restarts, hold.since) => {
-                (QuarantineCause::MinHold, hold.ttl)
+        let requested =
+            self.key_ttl.requested.map_or(self.longest_ttl, |it| it.max(self.longest_ttl));
+        let extended = self.extended_ttls.0.map(|used| (QuarantineCause::Extension, used));
+        let held = self.key_ttl.min_hold.map(|it| (QuarantineCause::MinHold, (it.since, it.ttl)));
+        let mut longest = (QuarantineCause::Ttl, requested);
+        for (cause, (since, ttl)) in extended.into_iter().chain(held) {
+            if ttl > longest.1 && self.may_be_lost(now, restarts, since) {
+                longest = (cause, ttl);
             }
-            _ => (QuarantineCause::Ttl, ttl),
         }
+        longest
     }
 
     /// Returns the rest of this client's own minimum hold, if the node may have lost it.

@@ -61,6 +61,20 @@ fn extension_counts_for_all_resources_only_if_it_exceeds_its_request() {
 }
 
 #[test]
+fn adoption_counts_as_an_extension_only_if_it_succeeds() {
+    for (resource, counts) in [("r", true), ("wrong", false)] {
+        let mut world = World::new(1);
+        let grant = world.acquired("r");
+        world.engine.detach(world.now, grant.lease);
+        world.acquire(Spec { token: Some(grant.token), ..daily(resource) });
+        world.settle();
+        restart(&mut world);
+        world.events.clear();
+        assert_eq!(is_quarantined(&mut world, spec("other")), counts, "{resource}");
+    }
+}
+
+#[test]
 fn many_new_names_neither_block_other_locks_nor_free_those_in_use() {
     let mut world = World::new(1);
     world.acquired_by(daily("held"));
@@ -91,7 +105,7 @@ fn error_names_the_cause_of_the_quarantine() {
     restart(&mut world);
     let text = message(&mut world, daily("r"));
     assert!(text.contains("(need 1); "), "{text}");
-    let remedy = "a TTL of 24h: wait for it, or use keep-alive with a shorter TTL";
+    let remedy = "a TTL of 24h: wait for it, or use a shorter TTL with keep-alive";
     assert!(text.ends_with(remedy), "{text}");
     let deadline = Some(world.now.after(secs(1)));
     let text = message(&mut world, Spec { deadline, ..spec("r") });
