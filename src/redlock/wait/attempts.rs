@@ -117,7 +117,8 @@ impl Waiting<'_> {
         let had_timeout = std::mem::replace(&mut waiter.had_timeout, has_timeout);
         let is_excused = self.settings.wait_queue && !had_timeout;
         let is_failing = |(node, vote): &(NodeId, &Vote)| match vote {
-            Vote::NotSent(NodeError::Restarted { .. }) => false,
+            // The waiter knows when a quarantine ends, unless a cluster's router keeps track of it.
+            Vote::NotSent(NodeError::Restarted { .. }) => self.sessions[node.index()].is_cluster(),
             Vote::NotSent(_) | Vote::Unknown(_) if !self.sessions[node.index()].is_ready() => false,
             Vote::NotSent(_) | Vote::Failed(_) => true,
             vote => is_timeout(vote) && !is_excused,
