@@ -66,4 +66,11 @@ if known ~= run or tonumber(since) > now then
   since = math.min(tonumber(since), now)
   redis.call('SET', KEYS[1], string.format('run %s %.0f %s', run, since, kind))
 end
+-- A cluster master replies "unflushed" in place of "first" if no flush can have erased an earlier marker.
+if kind == 'first' and ARGV[1] == 'part' then
+  local calls = redis.pcall('INFO', 'commandstats')
+  if type(calls) == 'string' and string.find(calls, 'cmdstat_') and not string.find(calls, 'cmdstat_flush') then
+    kind = 'unflushed'
+  end
+end
 return string.format('%s %.0f %s', run, now - since, kind)

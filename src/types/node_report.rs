@@ -113,7 +113,7 @@ pub struct NodeReport {
     /// Whether neither `INFO` nor a plain node's marker would show a promotion to a new client.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) hides_promotions: bool,
-    /// The age of a cluster master's failover marker, if that shows no failover or restart.
+    /// The age of a cluster master's failover marker, if that shows no failover, restart or flush.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) first_marker_age: Option<Duration>,
     /// The fencing counters in the node's database. They are sampled only if memory is nearly full.

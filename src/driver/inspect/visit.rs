@@ -262,7 +262,7 @@ fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
         identity.replication.is_promoted() && identity.promotion_age.is_none();
     report.hides_promotions =
         !identity.replication.reports_promotions() && !identity.can_use_plain_marker;
-    let marker = identity.marker.as_ref().filter(|it| identity.is_cluster_mode && !it.is_successor);
+    let marker = identity.marker.as_ref().filter(|marker| marker.is_unflushed);
     report.first_marker_age = marker.map(|marker| marker.age);
     let now = clock::now();
     let mut restarts = Restarts::new(config.restart_guard, now);

@@ -2,9 +2,9 @@
 //!
 //! A strict restart guard assumes that a master has lost locks until clients first met it. The
 //! master's uptime is no substitute, because an old server can be given the slots of a dead one.
-//! But a client marks every master. If all markers date from one moment, any earlier lock therefore
-//! predates the start of a master, and the youngest master dates the cluster as it would a plain
-//! node.
+//! But a client marks every master. If all markers date from one moment and no master was flushed,
+//! any earlier lock therefore predates the start of a master. The youngest master then dates the
+//! cluster as it would a plain node.
 
 use super::{Cluster, history::Moment, ids::ServerId, server::Server};
 use crate::{

@@ -61,6 +61,8 @@ pub(super) struct History {
     /// The ID of the server's current run as master, and the time at which clients first saw that
     /// run. Both come from the last read of the failover marker.
     run: Option<(Box<str>, Moment)>,
+    /// Whether the last read of that marker showed that the server has never been flushed.
+    is_unflushed: bool,
     /// The time by which the server's process was running, if it reports its uptime.
     pub(super) started_by: Option<Moment>,
     /// The server's `run_id` when its role was last checked.
@@ -126,14 +128,14 @@ impl History {
                 self.failover = (marker.is_successor || has_changed).then_some(since);
             }
         }
-        self.run = Some((marker.run, since));
+        (self.run, self.is_unflushed) = (Some((marker.run, since)), marker.is_unflushed);
         (self.has_marker, self.assumed_failover) = (true, is_strict.then_some(since));
     }
 
-    /// Returns when clients first met the server, if nothing shows a failover or restart.
+    /// Returns when clients first met the server, if nothing shows a failover, restart or flush.
     pub(super) fn first_met(&self) -> Option<Moment> {
         let (_, since) = self.run.as_ref()?;
-        (self.has_marker && self.failover.is_none()).then_some(*since)
+        (self.has_marker && self.is_unflushed && self.failover.is_none()).then_some(*since)
     }
 
     pub(super) fn has_record(&self) -> bool {

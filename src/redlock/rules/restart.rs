@@ -332,7 +332,7 @@ mod tests {
     }
 
     fn marker(run: &str, age: u64, is_successor: bool) -> Identity {
-        let marker = Marker { run: run.into(), age: secs(age), is_successor };
+        let marker = Marker { run: run.into(), age: secs(age), is_successor, is_unflushed: false };
         // A promoted replica has a long uptime.
         Identity { marker: Some(marker), ..identity("a", 1000) }
     }

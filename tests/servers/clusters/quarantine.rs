@@ -62,8 +62,32 @@ fn unmarked_master_of_a_used_cluster_is_not_dated_by_its_uptime() {
     let name = cluster.name_at(0);
     assert_available(&builder(&cluster).connect().unwrap(), &name);
     let builder = strict_when_old(&cluster);
-    cluster.servers[0].command(&["FLUSHALL"]).unwrap();
+    for words in [&["FLUSHALL"][..], &["CONFIG", "RESETSTAT"]] {
+        cluster.servers[0].command(words).unwrap();
+    }
     assert!(is_quarantine(&builder.connect().unwrap().lock(&name).try_acquire().unwrap_err()));
+}
+
+#[test]
+fn flushed_cluster_is_not_dated_by_its_uptime() {
+    let cluster = Cluster::start(3, &[]);
+    let builder = strict_when_old(&cluster);
+    cluster.servers.iter().for_each(|server| drop(server.command(&["FLUSHALL"]).unwrap()));
+    assert!(is_quarantine(&builder.connect().unwrap().lock("r").try_acquire().unwrap_err()));
+}
+
+#[test]
+fn quarantined_waiter_reserves_no_other_resource() {
+    let cluster = Cluster::start(3, &[0]);
+    let [long, free] = ["long", "free"].map(|it| format!("{{{}}}{it}", cluster.name_at(0)));
+    cluster.promote(3);
+    let locker = builder(&cluster).ttl(secs(3)).connect().unwrap();
+    assert!(is_quarantine(&locker.lock(&long).ttl(secs(3600)).try_acquire().unwrap_err()));
+    assert_available(&locker, &free);
+    let queued = locker.stats().unwrap().queued;
+    let error = locker.lock_all([&long, &free]).timeout(secs(1)).acquire().unwrap_err();
+    assert!(is_quarantine(&error), "{error}");
+    assert_eq!(locker.stats().unwrap().queued, queued);
 }
 
 /// Covers fault S25.

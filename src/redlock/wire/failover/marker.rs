@@ -29,6 +29,8 @@ pub struct Marker {
     /// Whether there is evidence that the server became the master through a failover or restart,
     /// and so may lack locks that were granted before.
     pub is_successor: bool,
+    /// Whether the server is a cluster master that is known not to have been flushed since its start.
+    pub is_unflushed: bool,
 }
 
 impl Marker {
@@ -46,19 +48,24 @@ impl Marker {
         self.belongs_to(run) && self.run.bytes().skip(RUN_ID_PREFIX_LEN).all(|digit| digit == b'0')
     }
 
-    /// Parses the reply of the script that updates the failover marker: `RUN AGE first` or
-    /// `RUN AGE again`. Returns `None` if the reply is malformed.
+    /// Parses the reply of the script that updates the failover marker: `RUN AGE` and one of
+    /// `first`, `unflushed` and `again`. Returns `None` if the reply is malformed.
     pub(in crate::redlock::wire) fn parse(reply: &[u8]) -> Option<Self> {
         let mut fields = std::str::from_utf8(reply).ok()?.split(' ');
         let (run, age, kind) = (fields.next()?, fields.next()?, fields.next()?);
         let is_successor = match kind {
             "again" => true,
-            "first" => false,
+            "first" | "unflushed" => false,
             _ => return None,
         };
         let is_valid = !run.is_empty() && fields.next().is_none();
         let age = Duration::from_millis(age.parse().ok()?);
-        is_valid.then(|| Self { run: run.into(), age, is_successor })
+        is_valid.then(|| Self {
+            run: run.into(),
+            age,
+            is_successor,
+            is_unflushed: kind == "unflushed",
+        })
     }
 }
 
@@ -73,7 +80,9 @@ mod tests {
     #[test]
     fn malformed_replies_are_rejected() {
         let age = Duration::from_millis(1500);
-        let marker = |is_successor| Some(Marker { run: "ab12".into(), age, is_successor });
+        let marker = |is_successor| {
+            Some(Marker { run: "ab12".into(), age, is_successor, is_unflushed: false })
+        };
         assert_eq!(Marker::parse(b"ab12 1500 first"), marker(false));
         assert_eq!(Marker::parse(b"ab12 1500 again"), marker(true));
         for reply in [
