@@ -20,9 +20,10 @@ test: setup-tests
 check: test
 
 # Adds the long tests and searches, and lints each feature alone, the tests, the benchmarks, the other packages and the scripts.
+# BESIDE is a further command to run meanwhile.
 test-all: test
 	scripts/setup.sh cargo-tools shellcheck luacheck
-	scripts/test-all.sh
+	scripts/test-all.sh $(BESIDE)
 
 # Checks the API, the command and the stored formats against earlier releases, which it builds from git history.
 compat:

@@ -30,7 +30,11 @@ for package in benches/peers examples/service fuzz; do
     step cargo fmt --manifest-path "$package/Cargo.toml" --check
 done
 step cargo clippy --workspace --all-features --all-targets -- -D warnings
-step cargo hack clippy --each-feature --exclude-all-features --exclude-features default -- -D warnings
+step cargo clippy -- -D warnings
+step cargo clippy --features cli -- -D warnings
+# Those runs have linted all code, so the compiler's own warnings are enough for each feature alone.
+step cargo hack rustc --profile check --lib --each-feature --exclude-all-features \
+    --exclude-no-default-features --exclude-features default,cli -- -D warnings
 RUSTDOCFLAGS='-D warnings' step cargo doc --all-features --no-deps --document-private-items
 for package in benches/peers examples/service; do
     step cargo clippy --manifest-path "$package/Cargo.toml" --all-targets -- -D warnings

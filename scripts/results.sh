@@ -82,17 +82,22 @@ step() { # command...
     printf '   %s s\n' $((SECONDS - started))
 }
 
+# The log file of each background command, by its process ID.
+background_logs=()
+
 # Starts a command whose output and status `wait_for_background` reports.
 start_in_background() { # log file, command...
-    background_log=$1
-    with_default_signals "${@:2}" >"$background_log" 2>&1 </dev/null &
-    background_pid=$!
+    with_default_signals "${@:2}" >"$1" 2>&1 </dev/null &
+    background_logs[$!]=$1
 }
 
 wait_for_background() {
-    local status=0
-    wait "$background_pid" || status=$?
-    cat "$background_log"
+    local pid status=0
+    for pid in "${!background_logs[@]}"; do
+        wait "$pid" || status=$?
+        cat "${background_logs[pid]}"
+    done
+    background_logs=()
     return $status
 }
 

@@ -5,6 +5,7 @@
 mod architecture;
 mod corpus;
 mod engine;
+mod features;
 mod fencing_model;
 mod group_model;
 mod holders_model;
