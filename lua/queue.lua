@@ -116,6 +116,11 @@ local function update_entry()
   if value and token ~= '-' and is_new ~= '1' and find(value, token, 1, true) then
     return
   end
+  -- A claim for a choice of slots only replaces its copy. Once that was dropped, leaving the line would not remove it.
+  local claims_copy = operation == 'claim' and mode ~= 'x1' and sub(mode, 1, 1) == 'x'
+  if claims_copy and not find(queue.text, '\n' .. ticket, 1, true) then
+    return
+  end
   local can_remove, old, ahead
   if tail then
     can_remove, old = tail.take(ticket, is_new == '0')

@@ -17,7 +17,8 @@ use test_support::{
 
 use super::requests::assert_quarantined;
 
-/// A proxy that answers `INFO` itself. Its keys outlast a change of identity, as replicated keys do.
+/// A proxy that answers `INFO` itself. Its keys outlast a change of identity, as replicated keys
+/// do.
 struct Service {
     proxy: Fake,
     server: Server,

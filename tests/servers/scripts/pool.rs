@@ -54,7 +54,8 @@ impl Pair {
             }
             37..65 => self.call(count - 1, ticket, Some(("join", count))),
             65..69 => self.call(slot, ticket, Some(("join", 1))),
-            69..73 => self.call(slot, ticket, Some(("claim", 1))),
+            69..71 => self.call(slot, ticket, Some(("claim", 1))),
+            71..73 => self.call(slot, ticket, Some(("claim", count))),
             73..90 => self.call(count - 1, ticket, None),
             _ => self.call(slot, ticket, None),
         }
@@ -81,7 +82,7 @@ impl Pair {
         let keys = keys.map(|suffix| key(slot) + suffix).join(" ");
         let arguments = match entry {
             Some(("join", count)) => format!("join {ticket} run x{count} push 5000 label -"),
-            Some(_) => format!("claim {ticket} run x1 push 5000 label {HOLDER}"),
+            Some((_, limit)) => format!("claim {ticket} run x{limit} push 5000 label {HOLDER}"),
             None => format!("leave {ticket} run"),
         };
         let words = [Script::Queue.source(), "4"].into_iter().chain(keys.split(' '));

@@ -241,6 +241,10 @@ impl<'a> Run<'a> {
             return;
         }
         let (ticket, queue) = (self.call.ticket, &mut self.queue);
+        let is_claim = matches!(self.call.operation, Operation::Claim(_));
+        if is_claim && waiter.mode.slots().is_some() && queue.locate(ticket).is_err() {
+            return;
+        }
         let is_long = !queue.tail.is_empty() || queue.is_longer(queue.entries.len(), FRONT_BYTES);
         let in_tail = queue.tail.binary_search_by_key(&ticket, |entry| entry.ticket).ok();
         let in_tail = in_tail.map(|index| queue.tail.remove(index));

@@ -111,7 +111,9 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 36] = [
+const HAZARDS: [(u64, Scene); 37] = [
+    // A thawed waiter claims a slot after its entries were dropped.
+    (1_798_741_229_643_330_357, Scene::Crowd),
     // Two leaders of a tie for permits each fill a node with their permit and their queue entry.
     (1_798_728_449_249_723_995, Scene::Tie),
     // Requests for slots go on queueing behind each other after the contention has ended.
