@@ -254,8 +254,9 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         wait_queue: plan.queues(c),
         send_window: match plan.crowded {
             true => SendWindow { bytes_per_ms: 0, bytes_min: 1, bytes_max: 200 },
+            // These schedules allow no time for a backlog, so the window must never fill.
             // Scripts are long, and many are sent in full when a node does not have them yet.
-            false => SendWindow { bytes_min: 1 << 18, ..SendWindow::default() },
+            false => SendWindow { bytes_min: 1 << 20, bytes_max: 1 << 20, ..SendWindow::default() },
         },
     };
     let greeting = || HandshakeConfig {
