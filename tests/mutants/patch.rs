@@ -98,7 +98,11 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 const SOURCES: [&str; 4] = ["lua", "src", "tests/offline/sim", "tests/support/watchdog.rs"];
 
 /// The patch files that need other schedules, each with the variable that selects those.
-pub const FAMILIES: [(&str, &str); 3] =
-    [("lock_kinds.toml", "COMPANY"), ("cache.toml", "CACHING"), ("endpoint.toml", "ENDPOINTS")];
+pub const FAMILIES: [(&str, &str); 4] = [
+    ("lock_kinds.toml", "COMPANY"),
+    ("cache.toml", "CACHING"),
+    ("endpoint.toml", "ENDPOINTS"),
+    ("mixed_ttls.toml", "MIXED_TTLS"),
+];
 
 pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");

@@ -3,7 +3,7 @@
 use std::panic::{catch_unwind, set_hook, take_hook};
 
 use crate::sim::{
-    endpoints, mode, number,
+    Mode, endpoints, mode, number,
     oracle::{Check, Violation},
     progress, slots,
     world::{CACHING, COMPANY, World},
@@ -15,7 +15,14 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
     let first = if std::env::var_os("COMPANY").is_some() { COMPANY } else { 0 };
     let caching = if std::env::var_os("CACHING").is_some() { CACHING } else { 0 };
     let is_endpoint = std::env::var_os("ENDPOINTS").is_some();
-    let mode = if is_endpoint { endpoints::mode } else { mode };
+    let has_mixed_ttls = std::env::var_os("MIXED_TTLS").is_some();
+    // Nodes that lose their data keep no other guarantee.
+    let only = if has_mixed_ttls { Some(Check::Exclusion) } else { only };
+    let mode = |seed| match (is_endpoint, has_mixed_ttls) {
+        (true, _) => endpoints::mode(seed),
+        (_, true) => Mode::MixedTtls,
+        _ => mode(seed),
+    };
     (0..seeds).find_map(|seed| {
         let result = catch_unwind(|| {
             if only.is_none() && first == 0 && !is_endpoint && seed < PROGRESS_SCHEDULES {
@@ -46,6 +53,7 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
 /// Prints `caught N CHECK` if schedule N fails a check, and with the `WRITE` variable, `doubled N`
 /// if schedule N has two simultaneous holders. With `COMPANY`, schedules use all lock kinds.
 /// With `CACHING`, they use the lease cache. With `ENDPOINTS`, their nodes are managed endpoints.
+/// With `MIXED_TTLS`, their nodes restart empty, and one resource has a long TTL.
 #[test]
 #[ignore = "for mutated builds: `make mutants`"]
 fn report_first_violation() {
