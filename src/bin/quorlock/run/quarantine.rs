@@ -4,13 +4,14 @@
 //! scheduled job would then fail on every host, however long ago the failover was.
 
 use std::{
+    collections::BTreeSet,
     future::pending,
     io::{IsTerminal, stderr},
     pin::pin,
     time::{Duration, Instant},
 };
 
-use quorlock::{AcquireError, LockGuard, LockRequest, Locker, NodeError, NodeStats};
+use quorlock::{AcquireError, LockGuard, LockRequest, Locker, NodeError};
 use rustix::process::Signal;
 
 use super::{
@@ -32,11 +33,11 @@ pub(super) fn first_attempt(
     if !matches!(result, Err(AcquireError::NoQuorum(_))) {
         return Ok(result);
     }
-    let nodes = locker.stats().expect("the locker is open").nodes;
+    let mut awaited: BTreeSet<_> = dated_on_arrival(locker).collect();
     let deadline = Instant::now() + WAIT_MAX;
     // Output from a scheduled job that succeeds would make cron send mail.
     let mut should_log = lock_args.verbose || stderr().is_terminal();
-    while let Some(left) = time_to_quorum(&result, &nodes) {
+    while let Some(left) = time_to_quorum(&result, &awaited) {
         if left > time_until(deadline) || wait.remaining() > Some(left + CHECK_INTERVAL) {
             break;
         }
@@ -45,24 +46,32 @@ pub(super) fn first_attempt(
         }
         wait.block_on_timeout(pin!(pending::<()>()), left.min(CHECK_INTERVAL))?;
         result = wait.block_on(request.clone().try_acquire_async())?;
+        // A slow node may have connected meanwhile.
+        awaited.extend(dated_on_arrival(locker));
     }
     Ok(result)
 }
 
-/// Returns the time until the end of such quarantines gives the failed try a quorum, if it will.
+/// Iterates over the indices of the nodes whose quarantine a client's arrival has just started.
+fn dated_on_arrival(locker: &Locker) -> impl Iterator<Item = usize> {
+    let nodes = locker.stats().unwrap_or_default().nodes.into_iter().enumerate();
+    nodes.filter(|(_, node)| node.__is_dated_on_arrival()).map(|(index, _)| index)
+}
+
+/// Returns the time until the `awaited` nodes can vote, if the failed try then has a quorum.
 fn time_to_quorum(
     result: &Result<LockGuard, AcquireError>,
-    nodes: &[NodeStats],
+    awaited: &BTreeSet<usize>,
 ) -> Option<Duration> {
     // Until then, a refusal may only be due to the try of another host that has no quorum either.
     let Err(AcquireError::NoQuorum(attempt) | AcquireError::Contended(attempt)) = result else {
         return None;
     };
     let (mut usable, mut longest) = (0, None);
-    for ((_, vote), node) in attempt.votes().zip(nodes) {
+    for (index, (_, vote)) in attempt.votes().enumerate() {
         match vote.error() {
             None => usable += 1,
-            Some(NodeError::Restarted { stays_away }) if node.__is_dated_on_arrival() => {
+            Some(NodeError::Restarted { stays_away }) if awaited.contains(&index) => {
                 usable += 1;
                 longest = longest.max(Some(*stays_away));
             }
