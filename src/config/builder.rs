@@ -362,8 +362,8 @@ impl Builder {
     /// - An acquire uses a longer TTL than before. This can put a recently restarted node back into
     ///   quarantine. A TTL above both one minute and [`ttl`](Self::ttl) counts only for the
     ///   request's own resources.
-    /// - An extension exceeds the TTL of its request, or an adoption uses a long TTL. This lengthens
-    ///   the quarantine for all resources, but only on nodes that restart later.
+    /// - An extension exceeds the TTL of its request, or an adoption uses a long TTL. This
+    ///   lengthens the quarantine for all resources, but only on nodes that restart later.
     ///
     /// This setting does not limit a [minimum hold time](crate::LockGuard::at_least).
     pub fn ttl_max(mut self, ttl: Duration) -> Self {

@@ -250,8 +250,8 @@ impl LockGuard {
     /// If a node restarts later, this locker [quarantines](crate::RestartGuard) it until the hold
     /// ends, but only for this resource or group of slots. Without
     /// [`ttl_max`](crate::Builder::ttl_max), up to 24 h of `hold` also count as a TTL of that
-    /// resource. A locker keeps track of 16,384 resources. If more are held this way at once, it can
-    /// forget the holds that end first.
+    /// resource. A locker keeps track of 16,384 resources. If more are held this way at once, it
+    /// can forget the holds that end first.
     ///
     /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
     /// another client can retry a failed job.

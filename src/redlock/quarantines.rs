@@ -60,8 +60,8 @@ impl Quarantines {
         &mut self.key_ttls
     }
 
-    /// Records the TTL of `request`. The quarantine of a restarted node then lasts for at least that
-    /// TTL from the restart. A long TTL counts only for the request's keys.
+    /// Records the TTL of `request`. The quarantine of a restarted node then lasts for at least
+    /// that TTL from the restart. A long TTL counts only for the request's keys.
     ///
     /// This also applies to nodes that have already restarted, because other clients probably used
     /// the same TTL earlier.

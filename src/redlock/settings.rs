@@ -34,8 +34,8 @@ pub struct Settings {
     ///
     /// The estimate determines the length of a restarted node's quarantine.
     pub longest_ttl: Ttl,
-    /// The longest requested TTL that raises that estimate. A longer one lengthens a quarantine only
-    /// for its own keys.
+    /// The longest requested TTL that raises that estimate. A longer one lengthens a quarantine
+    /// only for its own keys.
     pub ordinary_ttl_max: Ttl,
     /// `true` if held locks are repaired.
     pub repair: bool,

@@ -81,7 +81,8 @@ pub(super) struct History {
 impl History {
     /// Updates the history with the `findings` of one probe.
     ///
-    /// `identity` is from the connection's handshake. The probe ran at some time in the range `during`.
+    /// `identity` is from the connection's handshake. The probe ran at some time in the range
+    /// `during`.
     pub(super) fn update(
         &mut self,
         findings: Findings,

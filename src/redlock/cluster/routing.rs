@@ -312,9 +312,9 @@ impl Cluster {
     /// Follows a redirection, or fails the command if it was redirected too often or if resending
     /// it could reorder the commands on a lock.
     ///
-    /// A command may follow one `ASK`, be resent a few times to the slot's owner and be retried once
-    /// after `TRYAGAIN`, because a slot's migration is normally brief. After `TRYAGAIN`, one more
-    /// `ASK` is allowed.
+    /// A command may follow one `ASK`, be resent a few times to the slot's owner and be retried
+    /// once after `TRYAGAIN`, because a slot's migration is normally brief. After `TRYAGAIN`, one
+    /// more `ASK` is allowed.
     fn follow(&mut self, now: Time, route: Route, number: CommandNumber, redirection: Redirection) {
         let (by, Route { slot, sent_at, .. }) = (route.server(), route);
         let is_owner = self.owner(slot) == Some(by);

@@ -24,8 +24,8 @@ impl Waiting<'_> {
         let waiter = self.waiters.by_request.at(id.slot());
         let is_chance = waiter.timers.is_due(Timer::Chance, now);
         let survey = waiter.state.survey().filter(|_| is_chance && request.needs_any_key());
-        // The last slot is preferred. All relayed waiters are in its queue, which notifies several of
-        // them at each turn for as long as that slot is free.
+        // The last slot is preferred. All relayed waiters are in its queue, which notifies several
+        // of them at each turn for as long as that slot is free.
         let best = survey.and_then(|survey| {
             let outlooks = survey.outlooks(self.quorum, &waiter.pace);
             outlooks.min_by_key(|(index, outlook)| (outlook.rank(), Reverse(*index)))

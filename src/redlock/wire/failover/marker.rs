@@ -29,7 +29,8 @@ pub struct Marker {
     /// Whether there is evidence that the server became the master through a failover or restart,
     /// and so may lack locks that were granted before.
     pub is_successor: bool,
-    /// Whether the server is a cluster master that is known not to have been flushed since its start.
+    /// Whether the server is a cluster master that is known not to have been flushed since its
+    /// start.
     pub is_unflushed: bool,
 }
 

@@ -42,7 +42,8 @@ impl Replication {
     }
 
     /// Returns `master_replid` if the server reports neither `run_id` nor `master_replid2`. It then
-    /// takes the place of the run ID: Dragonfly chooses it at its start, and keeps it when promoted.
+    /// takes the place of the run ID: Dragonfly chooses it at its start, and keeps it when
+    /// promoted.
     pub fn sole_id(&self) -> Option<&str> {
         self.id().filter(|_| !self.has_run_id && !self.reports_promotions())
     }
