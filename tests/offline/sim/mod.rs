@@ -155,6 +155,11 @@ fn lost_grant_and_extension_are_no_refusal() {
 }
 
 #[test]
+fn detached_lease_removes_its_stamp_after_the_token_has_returned() {
+    hold(STAMP_AFTER_RETURN);
+}
+
+#[test]
 fn interrupted_tie_does_not_start_again() {
     hold(TIE_INTERRUPTED);
 }
@@ -301,6 +306,9 @@ const TRIES_IN_TIES: [u64; 2] = [13_327_833_218_281_614_432, 11_021_991_447_740_
 
 /// A schedule in which one connection loses the replies to an acquire and its extension.
 const GRANT_AND_EXTENSION_LOST: u64 = 1_798_623_102_270_118_783;
+
+/// A schedule in which a client reads a stamp after it has passed on, adopted and released a lock.
+const STAMP_AFTER_RETURN: u64 = 13_327_957_258_816_983_873;
 
 /// A schedule in which a connection closes during the third retry of a tie.
 const TIE_INTERRUPTED: u64 = 6_410_417_581_459_801_245;

@@ -33,9 +33,6 @@ impl World {
     /// Returns what the latest reply on link `l` means for the current owner of its token.
     pub(super) fn for_current_owner(&self, l: usize, said: Said) -> Said {
         let link = &self.links[l];
-        let precedes_adoption = |t| {
-            link.adoptions.iter().any(|(adopted, before)| *adopted == t && link.answered <= *before)
-        };
         match said {
             // An adopter sends no acquire, even if the token has returned to its first owner.
             Said::Refused(t) if self.oracle.tokens[t].adopted => Said::Courtesy,
@@ -48,12 +45,19 @@ impl World {
             | Said::Refused(t)
             | Said::Repaired(t)
             | Said::SetFailed(t)
-                if self.has_passed_on(link.client, t) || precedes_adoption(t) =>
+                if self.has_passed_on(link.client, t) || self.precedes_adoption(l, t) =>
             {
                 Said::Courtesy
             }
             _ => said,
         }
+    }
+
+    /// Returns `true` if the latest reply on link `l` answers a command from before its client
+    /// adopted token `t`.
+    pub(super) fn precedes_adoption(&self, l: usize, t: usize) -> bool {
+        let link = &self.links[l];
+        link.adoptions.iter().any(|(adopted, before)| *adopted == t && link.answered <= *before)
     }
 
     /// Returns `true` if a client other than `c` has adopted token `t`.

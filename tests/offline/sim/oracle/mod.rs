@@ -181,6 +181,8 @@ pub struct Token {
     heard_absent: u8,
     /// The nodes that have reported a stamp since the last extension was written to them.
     heard_stamped: u8,
+    /// Those of them whose stamp answers an extension from before the adoption.
+    stamped_before_adoption: u8,
     /// The nodes whose grant the client may have rejected, because it took them for replicas.
     discarded: u8,
     /// Whether a quorum had denied the lock before a repair. A loss is permanent.

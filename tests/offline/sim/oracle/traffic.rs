@@ -49,6 +49,12 @@ impl World {
                 }
             }
             Command::Run { script: Script::Repair, .. } => self.check_repair(c, n, t),
+            // The client's detached lease removes its stamp, even if the token has returned since.
+            Command::Run { script: Script::Extend, .. }
+                if token.stamped_before_adoption & bit != 0 =>
+            {
+                token.stamped_before_adoption &= !bit;
+            }
             Command::Run { script: Script::Extend, by_source, .. } => {
                 let queued = &self.links[l].queued_before_denial;
                 let was_queued = queued.iter().any(|(of, until)| *of == t && end <= *until);
@@ -220,6 +226,9 @@ impl World {
     fn note_vote(&mut self, l: usize, said: Said) {
         self.note_host_entry(self.links[l].node, said);
         match said {
+            Said::Stamped(t) if self.precedes_adoption(l, t) => {
+                self.oracle.tokens[t].stamped_before_adoption |= 1 << self.links[l].node;
+            }
             Said::Refused(_) => self.allow_for_tie(self.links[l].client),
             Said::Granted(t)
             | Said::Admitted(t, _)
