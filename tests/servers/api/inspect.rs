@@ -69,8 +69,9 @@ fn inspect_uses_the_latest_credentials() {
 #[test]
 fn inspect_reports_a_quarantined_node() {
     let mut servers = good(3);
-    let locker = patient_shared(servers.tcp_urls());
-    locker.lock("r").ttl(secs(3600)).try_acquire().unwrap().release().unwrap();
+    let locker = unhurried().nodes(servers.tcp_urls()).ttl(secs(3600)).connect().unwrap();
+    eventually("all nodes are connected", || test_support::is_ready(&locker));
+    locker.lock("r").try_acquire().unwrap().release().unwrap();
     servers[2].kill().unwrap();
     servers[2].restart(Data::Keep).unwrap();
     eventually("it is held back", || locker.stats().unwrap().nodes[2].stays_away.is_some());
