@@ -116,11 +116,6 @@ local function update_entry()
   if value and token ~= '-' and is_new ~= '1' and find(value, token, 1, true) then
     return
   end
-  -- A claim for a choice of slots only replaces its copy. Once that was dropped, leaving the line would not remove it.
-  local claims_copy = operation == 'claim' and mode ~= 'x1' and sub(mode, 1, 1) == 'x'
-  if claims_copy and not find(queue.text, '\n' .. ticket, 1, true) then
-    return
-  end
   local can_remove, old, ahead
   if tail then
     can_remove, old = tail.take(ticket, is_new == '0')
@@ -133,6 +128,9 @@ local function update_entry()
   if from < to then
     old = parse_entry(queue.text, from)
     record_choice(old)
+  elseif operation == 'claim' and mode ~= 'x1' and sub(mode, 1, 1) == 'x' then
+    -- A claim for a choice of slots only replaces its copy. Leaving the line would not remove a new entry.
+    return
   elseif #queue.text > QUEUE_BYTES_MAX or (ahead or 0) >= TAIL_LEN_MAX then
     own.is_left_out = true
     return

@@ -242,9 +242,6 @@ impl<'a> Run<'a> {
         }
         let (ticket, queue) = (self.call.ticket, &mut self.queue);
         let is_claim = matches!(self.call.operation, Operation::Claim(_));
-        if is_claim && waiter.mode.slots().is_some() && queue.locate(ticket).is_err() {
-            return;
-        }
         let is_long = !queue.tail.is_empty() || queue.is_longer(queue.entries.len(), FRONT_BYTES);
         let in_tail = queue.tail.binary_search_by_key(&ticket, |entry| entry.ticket).ok();
         let in_tail = in_tail.map(|index| queue.tail.remove(index));
@@ -254,6 +251,7 @@ impl<'a> Run<'a> {
         let (ahead, found) = (queue.count_before(ticket), queue.locate(ticket));
         let (index, old) = match found {
             Ok(index) => (index, Some(queue.entries.remove(index))),
+            Err(_) if is_claim && waiter.mode.slots().is_some() => return,
             Err(_)
                 if queue.is_longer(queue.entries.len(), QUEUE_BYTES_MAX)
                     || ahead >= TAIL_LEN_MAX =>
