@@ -294,13 +294,20 @@ fn held_lock_takes_less_than_800_bytes() {
     const LOCKS: usize = 4096;
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(1).unwrap();
-    let locker = patient_shared(servers.tcp_urls());
-    let region = Region::new(ALLOCATOR);
-    let acquire = |number| locker.lock(format!("orders/{number}")).ttl(Duration::from_secs(3600));
-    let guards: Vec<_> = (0..LOCKS).map(|number| acquire(number).try_acquire().unwrap()).collect();
-    let change = region.change();
-    let each = change.bytes_allocated.saturating_sub(change.bytes_deallocated) / guards.len();
-    assert!(each < 800, "{each} bytes per lock");
+    let hour = Duration::from_secs(3600);
+    let [ordinary, long] = [hour, 2 * hour].map(|ttl| {
+        let builder = unhurried().nodes(servers.tcp_urls()).ttl(hour);
+        let locker = builder.connect().unwrap();
+        let region = Region::new(ALLOCATOR);
+        let acquire = |number| locker.lock(format!("orders/{number}")).ttl(ttl).try_acquire();
+        let guards: Vec<_> = (0..LOCKS).map(|number| acquire(number).unwrap()).collect();
+        let change = region.change();
+        locker.close(hour).unwrap();
+        change.bytes_allocated.saturating_sub(change.bytes_deallocated) / guards.len()
+    });
+    assert!(ordinary < 800, "{ordinary} bytes per lock");
+    // A TTL above the locker's is also recorded for the quarantine of its key.
+    assert!(long < ordinary + 100, "{long} bytes per lock with a long TTL, against {ordinary}");
 }
 
 /// The error for a contended lock holds all node votes in one box.

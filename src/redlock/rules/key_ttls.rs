@@ -95,10 +95,18 @@ pub struct KeyTtls {
     ttl_max: Option<Ttl>,
 }
 
+/// The times of one key. Each held lock with a long TTL has an entry, so it is kept small.
 #[derive(Debug, Default)]
 struct Entry {
-    times: KeyTtl,
+    requested: Option<Ttl>,
+    min_hold: Option<Box<MinHold>>,
     used_at: Time,
+}
+
+impl Entry {
+    fn times(&self) -> KeyTtl {
+        KeyTtl { requested: self.requested, min_hold: self.min_hold.as_deref().copied() }
+    }
 }
 
 impl KeyTtls {
@@ -121,7 +129,11 @@ impl KeyTtls {
 
     fn record(&mut self, now: Time, key: &[u8], times: KeyTtl) {
         let entry = self.by_key.entry(names::hash(key)).or_default();
-        *entry = Entry { times: entry.times.merge(times), used_at: now };
+        let KeyTtl { requested, min_hold } = entry.times().merge(times);
+        (entry.requested, entry.used_at) = (requested, now);
+        if let Some(min_hold) = min_hold {
+            **entry.min_hold.get_or_insert_with(|| Box::new(min_hold)) = min_hold;
+        }
     }
 
     /// Returns `true` if enough keys were added since the latest [`trim`](Self::trim) to pay for
@@ -140,7 +152,7 @@ impl KeyTtls {
         let mut others: Vec<_> = self.by_key.drain().collect();
         if others.len() > KEYS_MAX {
             others.select_nth_unstable_by_key(KEYS_MAX, |(_, entry)| {
-                let hold_ends = entry.times.min_hold.map_or(now, |hold| hold.own.ends.max(now));
+                let hold_ends = entry.min_hold.as_ref().map_or(now, |hold| hold.own.ends.max(now));
                 Reverse((hold_ends, entry.used_at))
             });
             others.truncate(KEYS_MAX);
@@ -155,11 +167,11 @@ impl KeyTtls {
             return KeyTtl::default();
         }
         let entries = keys.into_iter().filter_map(|key| self.by_key.get(&names::hash(key)));
-        entries.map(|entry| entry.times).fold(KeyTtl::default(), KeyTtl::merge)
+        entries.map(Entry::times).fold(KeyTtl::default(), KeyTtl::merge)
     }
 }
 
-/// The number of unused keys that are always remembered. A full record takes about 3 MiB.
+/// The number of unused keys that are always remembered. A full record takes up to 3 MiB.
 const KEYS_MAX: usize = 16_384;
 
 #[cfg(test)]
