@@ -14,8 +14,9 @@ alone='test(/(^|::)long_alone_/)'
 
 rm -rf "$results"
 mkdir -p "$results"
-# The compilers get only the CPU time that the tests leave, so that no test misses a deadline.
-start_in_background "$results/lint.log" nice -n 19 scripts/lint.sh
+# The compilers get only the CPU time that the tests leave, so that no test misses a deadline. The
+# linters rank above the build, because they can use only one core.
+start_in_background "$results/lint.log" nice -n 12 scripts/lint.sh
 step nextest "$results/long.xml" "${long[@]}" -E "not $alone"
 [ $# = 0 ] || start_in_background "$results/command.log" "$@"
 step nice -n 19 cargo test "${optimized[@]}" --no-run
