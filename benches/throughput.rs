@@ -27,6 +27,7 @@ use tokio::runtime::Runtime;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
+const CALLERS: usize = 256;
 const SLICE: Duration = Duration::from_millis(500);
 const TTL: Duration = Duration::from_secs(30);
 
@@ -36,45 +37,42 @@ fn main() -> Result<()> {
     let memory = memory_per_lock(locks)?;
     let mut section = Section::new("throughput", "Capacity");
     section.paragraph(format!(
-        "Tokio tasks or threads share one `Locker` and take plain locks on distinct resources. \
-         The `Builder::runtime` rows use tasks. The baseline pipelines as many locks in one loop. \
-         Each figure is the median of {slices} alternating runs of {} ms, including the ratio of \
-         a run's rate to the baseline's. CPU times are per pair and server. They are lowest with \
-         many callers, whose commands wake a server together. Other lock kinds, lower rates and \
-         separate lockers cost more; see the [load check](#load-check).",
+        "{CALLERS} tokio tasks or threads share one `Locker` and take plain locks on distinct \
+         resources. `Builder::runtime` uses tasks. The baseline pipelines as many locks in one \
+         loop. Each figure is the median of {slices} alternating runs of {} ms, including the \
+         ratio of a run's rate to the baseline's. CPU times are per pair and server. They are \
+         lowest with many callers, whose commands wake a server together. Other lock kinds, lower \
+         rates and separate lockers cost more; see the [load check](#load-check).",
         SLICE.as_millis()
     ));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let mut rows = Vec::new();
-    for callers in [1, 16, 256] {
-        let servers = Servers::start(5)?;
-        let urls = servers.tcp_urls();
-        // Loads the release script that the baseline needs.
-        drop(LocalLocker::connect(&urls)?);
-        let mut baseline = Pipelined::connect(&urls, callers)?;
-        let locker = Locker::connect(&urls)?;
-        let mut all =
-            ["baseline", "tasks", "threads", "Builder::runtime"].map(|name| (name, Vec::new()));
-        let inside = Locker::builder().nodes(&urls).runtime(runtime.handle().clone()).connect()?;
-        for _ in 0..slices {
-            all[0].1.push(measured(&servers, || baseline.run(SLICE))?);
-            all[1].1.push(measured(&servers, || tasks(&runtime, &locker, callers))?);
-            all[2].1.push(measured(&servers, || threads(&locker, callers))?);
-            all[3].1.push(measured(&servers, || tasks(&runtime, &inside, callers))?);
-        }
-        for (name, slices) in &all {
-            let ratios = slices.iter().zip(&all[0].1).map(|(it, base)| it.0.rate() / base.0.rate());
-            rows.push(vec![
-                name.to_string(),
-                callers.to_string(),
-                format!("{:.0}", median(slices.iter().map(|(pairs, _)| pairs.rate()))),
-                format!("{:.2}x", median(ratios)),
-                format!("{:.1}", median(slices.iter().map(|(pairs, _)| pairs.cost()))),
-                format!("{:.1}", median(slices.iter().map(|(_, server_cost)| *server_cost))),
-            ]);
-        }
+    let servers = Servers::start(5)?;
+    let urls = servers.tcp_urls();
+    // Loads the release script that the baseline needs.
+    drop(LocalLocker::connect(&urls)?);
+    let mut baseline = Pipelined::connect(&urls, CALLERS)?;
+    let locker = Locker::connect(&urls)?;
+    let mut all =
+        ["baseline", "tasks", "threads", "Builder::runtime"].map(|name| (name, Vec::new()));
+    let inside = Locker::builder().nodes(&urls).runtime(runtime.handle().clone()).connect()?;
+    for _ in 0..slices {
+        all[0].1.push(measured(&servers, || baseline.run(SLICE))?);
+        all[1].1.push(measured(&servers, || tasks(&runtime, &locker))?);
+        all[2].1.push(measured(&servers, || threads(&locker))?);
+        all[3].1.push(measured(&servers, || tasks(&runtime, &inside))?);
     }
-    let columns = ["client", "callers", "pairs/s", "ratio", "client CPU (µs)", "server CPU (µs)"];
+    let mut rows = Vec::new();
+    for (name, slices) in &all {
+        let ratios = slices.iter().zip(&all[0].1).map(|(it, base)| it.0.rate() / base.0.rate());
+        rows.push(vec![
+            name.to_string(),
+            format!("{:.0}", median(slices.iter().map(|(pairs, _)| pairs.rate()))),
+            format!("{:.2}x", median(ratios)),
+            format!("{:.1}", median(slices.iter().map(|(pairs, _)| pairs.cost()))),
+            format!("{:.1}", median(slices.iter().map(|(_, server_cost)| *server_cost))),
+        ]);
+    }
+    let columns = ["client", "pairs/s", "ratio", "client CPU (µs)", "server CPU (µs)"];
     section.table(&columns, &rows);
     section.paragraph(format!(
         "One `Locker` holds {locks} locks with names like `lock-12345` on one node. The figures are \
@@ -125,9 +123,9 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
     values[values.len() / 2]
 }
 
-fn tasks(runtime: &Runtime, locker: &Locker, callers: usize) -> Result<u64> {
+fn tasks(runtime: &Runtime, locker: &Locker) -> Result<u64> {
     let stop = Arc::new(AtomicBool::new(false));
-    let tasks: Vec<_> = (0..callers)
+    let tasks: Vec<_> = (0..CALLERS)
         .map(|caller| {
             let (locker, stop) = (locker.clone(), stop.clone());
             runtime.spawn(async move {
@@ -150,7 +148,7 @@ fn tasks(runtime: &Runtime, locker: &Locker, callers: usize) -> Result<u64> {
     Ok(pairs)
 }
 
-fn threads(locker: &Locker, callers: usize) -> Result<u64> {
+fn threads(locker: &Locker) -> Result<u64> {
     let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let stop = &stop;
@@ -164,7 +162,7 @@ fn threads(locker: &Locker, callers: usize) -> Result<u64> {
             pairs
         };
         let threads: Vec<_> =
-            (0..callers).map(|caller| scope.spawn(move || work(caller))).collect();
+            (0..CALLERS).map(|caller| scope.spawn(move || work(caller))).collect();
         thread::sleep(SLICE);
         stop.store(true, Ordering::Relaxed);
         let mut pairs = 0;

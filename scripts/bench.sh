@@ -3,7 +3,7 @@
 #
 #   scripts/bench.sh [quick|build] [NAME]...
 #
-# A full run needs an idle machine. It takes at most 12 minutes, plus 10 for the load check, without building. `quick` only shows that
+# A full run needs an idle machine. It takes at most 15 minutes, plus 10 for the load check, without building. `quick` only shows that
 # everything runs, and leaves its pages in target/bench/quick. `build` only builds and installs.
 #
 # With names, only those benchmarks run, and the others keep their results. A failed benchmark does not stop the others.
@@ -14,7 +14,8 @@ export CRITERION_HOME=$PWD/target/criterion
 
 # Each benchmark, in the order of the page: its name, and the arguments of a quick and of a full run.
 criterion='--bench --nresamples 1000 --warm-up-time'
-benchmarks="peers|--test|
+benchmarks="service|--test|
+peers|--test|
 latency|--test|
 contention|seconds=0.6|
 throughput|--test|
@@ -57,6 +58,7 @@ peers_package=(--manifest-path benches/peers/Cargo.toml --target-dir target/pack
 for name in "${names[@]}"; do
     echo "== building $name" >&2
     case $name in
+    service) build service "${peers_package[@]}" --bin service ;;
     peers)
         scripts/peers.sh
         require node-redlock target/peers/node/node_modules/redlock

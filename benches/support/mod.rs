@@ -2,6 +2,7 @@
 #![allow(clippy::as_conversions)] // Casts only compute printed statistics.
 #![allow(dead_code, unreachable_pub)] // Each benchmark uses a different subset.
 
+pub mod arguments;
 pub mod baseline;
 pub mod contenders;
 pub mod estimates;

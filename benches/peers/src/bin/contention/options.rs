@@ -1,8 +1,11 @@
 //! The command-line arguments.
 
-use std::time::Duration;
-
-use crate::{Result, cell::Cell, contender::Contender};
+use crate::{
+    Result,
+    cell::Cell,
+    contender::Contender,
+    support::arguments::{list, time},
+};
 
 pub struct Options {
     /// The selected cells, with their measured times.
@@ -35,20 +38,4 @@ impl Options {
         let timed = |cell: Cell| Cell { time: seconds.unwrap_or(cell.time), ..cell };
         Ok(Self { cells: cells.into_iter().flatten().map(timed).collect(), bursts, contenders })
     }
-}
-
-fn time(seconds: &str) -> Result<Duration> {
-    let time = seconds.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    Ok(time.filter(|time| !time.is_zero()).ok_or("seconds= must be a positive number")?)
-}
-
-fn list<T: Copy>(names: &str, known: &[(&str, T)]) -> Result<Vec<T>> {
-    names.split(',').map(|name| named(name, known)).collect()
-}
-
-fn named<T: Copy>(name: &str, known: &[(&str, T)]) -> Result<T> {
-    known.iter().find(|entry| entry.0 == name).map(|entry| entry.1).ok_or_else(|| {
-        let names: Vec<_> = known.iter().map(|entry| entry.0).collect();
-        format!("unknown name '{name}'; expected one of {}", names.join(", ")).into()
-    })
 }
