@@ -9,6 +9,7 @@
 //! [`Driver::handle_timeouts`]; [`Driver::flush`] never feeds it. The engine's events can thus be
 //! handled before the thread sleeps or writes the commands that follow from them.
 
+mod alarm;
 #[doc(hidden)]
 pub mod clock;
 mod clusters;
@@ -32,11 +33,14 @@ use std::{io, mem, time::Duration};
 pub use self::network::IoCounts;
 #[cfg(feature = "tokio")]
 pub(crate) use self::poller::RuntimePoller;
-pub(crate) use self::poller::{Poller, PollerWaker};
 #[cfg(feature = "testing")]
 pub(crate) use self::socket::in_process;
 #[cfg(all(feature = "internals", feature = "tls"))]
 pub use self::tls::CertificateReading;
+pub(crate) use self::{
+    alarm::{Alarm, WakeOn},
+    poller::{Poller, PollerWaker},
+};
 use self::{
     clusters::Clusters,
     link::LinkConfig,
@@ -285,11 +289,23 @@ impl Driver {
 
     /// Returns the time by which the loop must run again. It is in the past if I/O events are
     /// pending.
-    pub(crate) fn due(&self) -> Option<Time> {
+    fn due(&self) -> Option<Time> {
+        if self.has_io_events() { Some(Time::from_nanos(0)) } else { self.next_timer() }
+    }
+
+    /// Returns `true` if I/O events are pending that would not wake a [`Poller`].
+    pub(crate) fn has_io_events(&self) -> bool {
+        self.network.has_pending()
+    }
+
+    /// Returns `true` if a node has yet to reply to a command.
+    pub(crate) fn expects_replies(&self) -> bool {
+        self.engine.is_awaiting()
+    }
+
+    /// Returns the time of the earliest timer.
+    pub(crate) fn next_timer(&self) -> Option<Time> {
         debug_assert!(!self.engine.has_events(), "engine events must be handled before sleeping");
-        if self.network.has_pending() {
-            return Some(Time::from_nanos(0));
-        }
         let others = Time::earliest(self.network.timeout(), self.clusters.timeout());
         Time::earliest(self.engine.poll_timeout(), others)
     }

@@ -28,7 +28,6 @@ pub(crate) struct Poller {
     events: Events,
     /// File descriptor of the event loop's poll instance, which is readable while it has events.
     loop_fd: RawFd,
-    is_watching: bool,
     /// `true` if a socket event ended the last sleep.
     had_event: bool,
 }
@@ -37,22 +36,38 @@ pub(crate) struct Poller {
 #[derive(Debug)]
 pub(crate) struct PollerWaker {
     waker: Waker,
+}
+
+/// A handle that selects whether socket events end the sleep of one [`Poller`], even a sleep that is
+/// in progress.
+#[derive(Debug)]
+pub(super) struct SocketWatch {
     registry: Registry,
     loop_fd: RawFd,
+    is_watching: bool,
 }
 
 impl Poller {
     pub(super) fn new(loop_poll: &Poll) -> io::Result<Self> {
         let (poll, loop_fd) = (Poll::new()?, loop_poll.as_raw_fd());
-        register_loop(poll.registry(), loop_fd)?;
-        let events = Events::with_capacity(2);
-        Ok(Self { poll, events, loop_fd, is_watching: true, had_event: false })
+        poll.registry().register(&mut SourceFd(&loop_fd), LOOP, Interest::READABLE)?;
+        let events = Events::with_capacity(3);
+        Ok(Self { poll, events, loop_fd, had_event: false })
     }
 
     /// Creates the waker for this poller. Call it at most once.
     pub(crate) fn waker(&self) -> io::Result<PollerWaker> {
-        let registry = self.poll.registry().try_clone()?;
-        Ok(PollerWaker { waker: Waker::new(&registry, WAKER)?, registry, loop_fd: self.loop_fd })
+        Ok(PollerWaker { waker: Waker::new(self.registry(), WAKER)? })
+    }
+
+    /// Creates the handle that selects whether this poller watches the sockets. Call it at most once.
+    pub(super) fn socket_watch(&self) -> io::Result<SocketWatch> {
+        let registry = self.registry().try_clone()?;
+        Ok(SocketWatch { registry, loop_fd: self.loop_fd, is_watching: true })
+    }
+
+    pub(super) fn registry(&self) -> &Registry {
+        self.poll.registry()
     }
 
     /// Sleeps until a socket event arrives, the waker is used or `timeout` elapses.
@@ -64,33 +79,19 @@ impl Poller {
     /// an event while the kernel is reporting it to another poller. Events are edge-triggered, so
     /// it would not be reported again.
     pub(crate) fn sleep(&mut self, timeout: Option<Duration>) {
-        if self.had_event && self.is_watching {
+        if self.had_event {
             let mut source = SourceFd(&self.loop_fd);
-            // This fails only if the loop no longer exists, in which case there are no more events.
+            // This fails only if the loop no longer exists or is no longer watched.
             let _ = self.poll.registry().reregister(&mut source, LOOP, Interest::READABLE);
         }
+        self.wait(timeout);
+    }
+
+    /// Sleeps without rechecking the sockets, for a poller that does not watch them.
+    pub(crate) fn wait(&mut self, timeout: Option<Duration>) {
         // This fails only if it is interrupted, which is a harmless early wakeup.
         let _ = self.poll.poll(&mut self.events, timeout);
         self.had_event = self.events.iter().any(|event| event.token() == LOOP);
-        // `PollerWaker::watch_sockets` may have registered the loop from another thread.
-        self.is_watching |= self.had_event;
-    }
-
-    /// Makes socket events, including those already pending, wake this poller from
-    /// [`sleep`](Self::sleep). Returns `false` if the kernel had no resources for the registration.
-    pub(crate) fn watch_sockets(&mut self) -> bool {
-        self.is_watching =
-            self.is_watching || register_loop(self.poll.registry(), self.loop_fd).is_ok();
-        self.is_watching
-    }
-
-    /// Stops socket events from waking this poller, for use while another thread watches the
-    /// sockets.
-    pub(crate) fn ignore_sockets(&mut self) {
-        if self.is_watching {
-            let _ = self.poll.registry().deregister(&mut SourceFd(&self.loop_fd));
-            self.is_watching = false;
-        }
     }
 }
 
@@ -100,26 +101,26 @@ impl PollerWaker {
         // pending.
         let _ = self.waker.wake();
     }
-
-    /// Makes socket events wake the poller from now on, even from a sleep that is already in
-    /// progress. If the registration fails, wakes the poller immediately instead.
-    pub(crate) fn watch_sockets(&self) {
-        if register_loop(&self.registry, self.loop_fd).is_err() {
-            self.wake();
-        }
-    }
 }
 
-/// Registers the event loop's poll descriptor `loop_fd` with `registry`. If it is already
-/// registered, re-arms it. Either way, events that are already pending will be reported. Fails if
-/// the kernel has no resources for the registration.
-fn register_loop(registry: &Registry, loop_fd: RawFd) -> io::Result<()> {
-    let mut source = SourceFd(&loop_fd);
-    match registry.register(&mut source, LOOP, Interest::READABLE) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            registry.reregister(&mut source, LOOP, Interest::READABLE)
+impl SocketWatch {
+    /// Makes socket events, including those already pending, wake the poller. Fails if the kernel has
+    /// no resources for the registration.
+    pub(super) fn start(&mut self) -> io::Result<()> {
+        if !self.is_watching {
+            self.registry.register(&mut SourceFd(&self.loop_fd), LOOP, Interest::READABLE)?;
+            self.is_watching = true;
         }
-        registered => registered,
+        Ok(())
+    }
+
+    /// Stops socket events from waking the poller.
+    pub(super) fn stop(&mut self) {
+        if self.is_watching {
+            // This fails only if the loop no longer exists.
+            let _ = self.registry.deregister(&mut SourceFd(&self.loop_fd));
+            self.is_watching = false;
+        }
     }
 }
 
@@ -165,6 +166,8 @@ impl RuntimePoller {
 
 const LOOP: Token = Token(0);
 const WAKER: Token = Token(1);
+#[cfg(target_os = "linux")]
+pub(super) const TIMER: Token = Token(2);
 
 #[cfg(test)]
 mod tests {

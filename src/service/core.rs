@@ -15,6 +15,7 @@ use super::{
     held::{Held, Released, Releaser},
     inbox::Inbox,
     message::{Acquirer, Acquisition, Answered, Extended, Flush, Granted, Message},
+    ownership::{Outcome, Replies},
     pool::ArcPool,
 };
 use crate::{
@@ -47,19 +48,6 @@ pub(super) enum Iteration {
     /// The one iteration that a caller runs when it creates a future. It writes commands, then
     /// polls the sockets once.
     Single,
-}
-
-/// The result of an event loop iteration. The thread or task that ran the iteration needs it to
-/// decide how long to sleep, or whether another must take over the loop.
-pub(super) struct Outcome {
-    /// How long the thread that runs the event loop may sleep if no event arrives. Zero means not
-    /// at all, and `None` indefinitely.
-    pub(super) timeout: Option<Duration>,
-    /// Time by which the loop must run again even if no event arrives.
-    pub(super) due: Option<Time>,
-    /// `true` if some thread or task must keep running the event loop, so that the nodes' replies
-    /// are read as they arrive.
-    pub(super) is_awaited: bool,
 }
 
 /// A locker's engine and sockets, with the callers that wait for results. Its mutex is held for one
@@ -153,11 +141,13 @@ impl Core {
         self.driver.flush();
         if writes_first {
             // Handle the events that the previous owner left, while the nodes process the new
-            // commands.
-            if iteration == Iteration::Single {
+            // commands. A caller that leaves now also polls, because it postpones the takeover.
+            if iteration == Iteration::Single || is_done() {
                 self.driver.poll_now();
+                self.handle_io(|| false);
+            } else {
+                self.handle_io(&is_done);
             }
-            self.handle_io(&is_done);
             self.driver.flush();
         }
         self.queue_commits(inbox);
@@ -165,7 +155,7 @@ impl Core {
         if may_sleep && iteration != Iteration::InRuntime {
             self.driver.spin(self.flushes.deadline(), || !inbox.is_empty());
         }
-        Some(self.outcome(may_sleep))
+        Some(self.outcome())
     }
 
     /// Takes `message` out of its `Option` and handles it, if it needs no I/O. Returns `true` if
@@ -198,23 +188,28 @@ impl Core {
         let Some(message) = message.take_if(|_| is_inline) else {
             return false;
         };
-        let due = |core: &Self| core.due().unwrap_or(Time::NEVER);
-        let before = due(self);
+        let (due, had_events) = (self.due(), self.driver.has_io_events());
         self.handle_message(message);
         self.dispatch_events();
         self.driver.flush();
-        due(self) < before
+        self.due() < due || !had_events && self.driver.has_io_events()
     }
 
-    fn outcome(&self, may_sleep: bool) -> Outcome {
-        let due = self.due();
-        let timeout = if may_sleep { due.map(clock::nap_until) } else { Some(Duration::ZERO) };
-        Outcome { timeout, due, is_awaited: self.is_awaited() }
+    fn outcome(&self) -> Outcome {
+        let replies = if self.is_awaited() {
+            Replies::Awaited
+        } else if self.driver.expects_replies() {
+            Replies::Unawaited
+        } else {
+            Replies::None
+        };
+        let has_backlog = self.driver.has_io_events() || !self.messages.is_empty();
+        Outcome { due: self.due(), has_backlog, replies }
     }
 
-    fn due(&self) -> Option<Time> {
+    fn due(&self) -> Time {
         let own = Time::earliest(self.flushes.deadline(), self.unclaimed.next());
-        Time::earliest(self.driver.due(), own)
+        Time::earliest(self.driver.next_timer(), own).unwrap_or(Time::NEVER)
     }
 
     /// Returns `true` if the nodes' replies must be read as they arrive.
@@ -659,7 +654,7 @@ mod tests {
 
     fn inbox(core: &Core) -> Inbox {
         let poller = || core.driver.poller().unwrap();
-        Inbox::new(poller(), poller().waker().unwrap()).unwrap()
+        Inbox::new(poller(), &poller()).unwrap()
     }
 
     /// The runtime task must not busy-poll the sockets, because that would block the runtime's

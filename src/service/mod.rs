@@ -40,12 +40,11 @@
 //!   commands. If callers have recently overlapped, it only queues its message, so that writes are
 //!   batched.
 //! - The **background thread**, one per locker, owns the loop whenever work remains and no caller
-//!   owns it: pending futures, releases from dropped guards, timers. While callers run the loop, it
-//!   ignores the sockets and checks on them every millisecond. It takes over once the loop has been
-//!   unused for a whole interval, or if one caller has kept it for about six.
+//!   owns it: pending futures, releases from dropped guards, timers. While others run the loop, it
+//!   ignores the sockets and sleeps until an [`Alarm`](crate::driver::Alarm), which they keep
+//!   postponing. It takes over if the loop misses a timer or has not run for five milliseconds.
 //! - The **runtime task**, which exists only with `Builder::runtime`, runs the loop inside a tokio
-//!   runtime in place of the background thread while callers are waiting. The background thread
-//!   takes over if the task makes no progress for an interval.
+//!   runtime in place of the background thread.
 //!
 //! Ownership decides who must run the loop and who must be woken. It is not what makes access
 //! exclusive; the core's mutex does that. An owner sleeps on a separate

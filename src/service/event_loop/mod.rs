@@ -12,14 +12,13 @@ use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
 };
 
 use super::{
-    core::{Core, Iteration, Outcome},
+    core::{Core, Iteration},
     inbox::Inbox,
     message::Message,
-    ownership::{Action, CallerStep, MONITOR_INTERVAL},
+    ownership::{Action, CallerStep, Outcome},
 };
 use crate::{
     callbacks,
@@ -39,7 +38,7 @@ impl EventLoop {
     /// Creates the event loop. A caller that runs the loop sleeps on `caller_poller`, and the
     /// background thread sleeps on `poller`.
     pub(super) fn new(core: Core, caller_poller: Poller, poller: &Poller) -> io::Result<Self> {
-        let inbox = Inbox::new(caller_poller, poller.waker()?)?;
+        let inbox = Inbox::new(caller_poller, poller)?;
         Ok(Self { inbox, core: Mutex::new(Some(core)) })
     }
 
@@ -67,17 +66,16 @@ impl EventLoop {
         let mut iteration = Iteration::First;
         loop {
             let Some(outcome) = self.iterate(iteration, &is_done) else {
-                return self.inbox.release(poller, false, None);
+                return self.inbox.release(poller, Outcome::IDLE);
             };
             let step = if is_done() { CallerStep::Release } else { self.inbox.caller_next_step() };
             match step {
-                CallerStep::Sleep if outcome.timeout != Some(Duration::ZERO) => {
-                    poller.sleep(outcome.timeout)
+                CallerStep::Sleep if !outcome.has_backlog => {
+                    poller
+                        .sleep((outcome.due != Time::NEVER).then(|| clock::nap_until(outcome.due)));
                 }
                 CallerStep::Sleep | CallerStep::Run => {}
-                CallerStep::Release => {
-                    return self.inbox.release(poller, outcome.is_awaited, outcome.due);
-                }
+                CallerStep::Release => return self.inbox.release(poller, outcome),
             }
             iteration = Iteration::Next;
         }
@@ -92,41 +90,20 @@ impl EventLoop {
         let Some(poller) = message.and_then(|message| self.inbox.send_async(message)) else {
             return;
         };
-        match self.iterate(Iteration::Single, || false) {
-            Some(outcome) => self.inbox.release(poller, outcome.is_awaited, outcome.due),
-            None => self.inbox.release(poller, false, None),
-        }
+        let outcome = self.iterate(Iteration::Single, || false);
+        self.inbox.release(poller, outcome.unwrap_or(Outcome::IDLE));
     }
 
     /// Runs the locker's background thread until the locker is closed.
     pub(super) fn run_background(&self, mut poller: Poller) {
         loop {
             match self.inbox.background_check() {
-                Action::Run(_) => {}
-                Action::Wait => {
-                    // Stop watching before publishing the new state. Otherwise this could undo a
-                    // `watch_sockets` request from a caller that saw that state.
-                    poller.ignore_sockets();
-                    if self.inbox.background_try_monitor(clock::now().after(MONITOR_INTERVAL)) {
-                        poller.sleep(Some(MONITOR_INTERVAL));
-                    }
-                    continue;
-                }
+                Action::Run(_) => match self.iterate(Iteration::Next, || false) {
+                    Some(outcome) => self.inbox.background_sleep(&mut poller, Some(outcome)),
+                    None => return,
+                },
+                Action::Wait => self.inbox.background_sleep(&mut poller, None),
                 Action::Exit => return,
-            }
-            let is_watching = poller.watch_sockets();
-            let Some(outcome) = self.iterate(Iteration::Next, || false) else {
-                return;
-            };
-            // If the sockets cannot be watched, poll them on a timer instead.
-            let limit = (!is_watching).then_some(MONITOR_INTERVAL);
-            let timeout = outcome.timeout.into_iter().chain(limit).min();
-            if timeout == Some(Duration::ZERO) {
-                continue;
-            }
-            let until = timeout.map_or(Time::NEVER, |timeout| clock::now().after(timeout));
-            if self.inbox.background_try_poll(outcome.is_awaited, until) {
-                poller.sleep(timeout);
             }
         }
     }
@@ -190,7 +167,7 @@ impl EventLoop {
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::Arc, thread};
+    use std::{sync::Arc, thread, time::Duration};
 
     use super::*;
     use crate::{
@@ -213,14 +190,12 @@ mod tests {
         let servers = Servers::start(1).unwrap();
         let config = Builder::new().nodes(servers.tcp_urls()).parse().unwrap();
         let driver = connect::quorum(&config).unwrap();
-        let (caller_poller, poller) = (driver.poller().unwrap(), driver.poller().unwrap());
+        let (caller_poller, mut poller) = (driver.poller().unwrap(), driver.poller().unwrap());
         let event_loop = EventLoop::new(Core::new(driver, LONG), caller_poller, &poller).unwrap();
         // This test has no background thread, so put the loop in the state in which that thread
         // would leave it.
-        assert!(
-            !event_loop.inbox.background_try_poll(false, Time::NEVER)
-                && event_loop.inbox.background_try_monitor(Time::NEVER)
-        );
+        let due = clock::now().after(Duration::from_secs(1));
+        event_loop.inbox.background_sleep(&mut poller, Some(Outcome { due, ..Outcome::IDLE }));
         let (message, answer) = stats();
         event_loop.send_blocking(message, || answer.is_done());
         assert!(answer.is_done());

@@ -8,7 +8,6 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
-    time::Duration,
 };
 
 use tokio::runtime::Handle;
@@ -52,9 +51,7 @@ impl Future for RuntimeTask {
         let Some(outcome) = self.event_loop.iterate(Iteration::InRuntime, || false) else {
             return Poll::Ready(());
         };
-        let has_more = outcome.timeout == Some(Duration::ZERO);
-        let may_idle = self.event_loop.inbox.runtime_try_idle(outcome.is_awaited || has_more);
-        if has_more || !may_idle {
+        if !self.event_loop.inbox.runtime_try_idle(outcome) {
             context.waker().wake_by_ref();
         }
         Poll::Pending

@@ -2,6 +2,7 @@
 //!
 //! See [`crate::service`] for the threading model. [`LoopOwnership`] does no I/O and wakes no
 //! thread itself: its methods update the state and return a [`Wake`] for the inbox to carry out.
+//! The inbox also keeps the background thread's alarm equal to [`LoopOwnership::alarm`].
 //!
 //! | Event | Method | New owner |
 //! | --- | --- | --- |
@@ -10,16 +11,17 @@
 //! | Any other message, if no caller owns it | `enqueue` | runtime task or background thread |
 //! | The owning caller returns and work remains | `release` | runtime task or background thread |
 //! | The owning caller returns and no work remains | `release` | none |
-//! | The background thread has no caller to serve | `background_try_poll` | none |
+//! | The background thread has no caller to serve | `background_try_sleep` | none |
 //! | The runtime task has no caller to serve | `runtime_try_idle` | none |
-//! | The loop is unused, or its owner makes no progress | `background_check` | background thread |
+//! | A socket event finds the loop free and monitored | `runtime_check` | runtime task |
+//! | The loop is abandoned, or misses a deadline | `background_check` | background thread |
 //!
 //! The message queue is part of the same value, under the same mutex, as the ownership state. An
 //! owner that sleeps or releases the loop has therefore seen every message, or is woken for it.
 
 use std::{collections::VecDeque, mem, time::Duration};
 
-use crate::types::Time;
+use crate::{driver::WakeOn, types::Time};
 
 /// The message queue of an event loop, and the record of who owns that loop.
 ///
@@ -43,17 +45,14 @@ pub(super) struct LoopOwnership<M, P> {
     is_caller_asleep: bool,
     /// `true` if the owning caller must run another iteration before it sleeps. Set when another
     /// thread handles a message inline, because doing so may have produced the result that this
-    /// caller waits for.
+    /// caller waits for. Also set when the runtime task leaves a socket event to this caller.
     is_caller_notified: bool,
     background: BackgroundState,
     runtime: RuntimeState,
-    /// `true` if the event loop counts as recently used, usually because a caller or the runtime
-    /// task has used it. The background thread then does not take the loop over at its next check.
-    has_activity: bool,
-    /// Number of checks in a row in which the background thread found no new activity on the event
-    /// loop. Checks are not counted while that thread runs the loop itself. If a caller is running
-    /// the loop, the count shows for how long.
-    quiet_checks: u32,
+    /// `true` if the background thread must run another iteration before it sleeps.
+    is_background_notified: bool,
+    /// `true` if a caller has run the event loop since the background thread last took it over.
+    has_recent_caller: bool,
 }
 
 /// The thread or task that is responsible for running the event loop.
@@ -63,16 +62,17 @@ enum Owner {
     Caller,
     Background,
     /// The runtime task. Invariant: while this task owns the event loop, the background thread is
-    /// `Awake` or `Monitoring`, so that the thread notices a stalled runtime.
+    /// `Monitoring`, so that the thread notices a stalled runtime.
     Runtime,
 }
 
 /// The sleep state of the background thread.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 enum BackgroundState {
+    /// Running or woken. Invariant: the thread then owns the event loop.
     Awake,
-    /// Asleep until the given time, when the thread next checks whether it must take over the event
-    /// loop. Socket events do not wake the thread.
+    /// Asleep until the given time, when the thread takes over the event loop. Other owners postpone
+    /// that time as they run the loop. Socket events do not wake the thread.
     Monitoring(Time),
     /// Asleep until the given time or the next socket event.
     Polling(Time),
@@ -99,8 +99,37 @@ pub(super) struct Wake {
     pub(super) caller: bool,
     pub(super) background: bool,
     pub(super) runtime: bool,
-    /// Makes socket events wake the background thread from now on, without waking it now.
-    pub(super) watch_sockets: bool,
+}
+
+/// The work that remains after an iteration of the event loop.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(super) struct Outcome {
+    /// The time of the loop's earliest timer.
+    pub(super) due: Time,
+    /// `true` if the iteration took socket events or messages that it has not handled.
+    pub(super) has_backlog: bool,
+    pub(super) replies: Replies,
+}
+
+/// The input that an event loop expects from the nodes.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub(super) enum Replies {
+    None,
+    /// Replies that no caller waits for, such as those that follow a quorum.
+    Unawaited,
+    /// Input that must be read as it arrives.
+    Awaited,
+}
+
+impl Outcome {
+    /// The outcome of a loop that has no work.
+    pub(super) const IDLE: Self =
+        Self { due: Time::NEVER, has_backlog: false, replies: Replies::None };
+
+    /// Returns `true` if another iteration would find work without waiting.
+    fn is_ready(self, now: Time) -> bool {
+        self.has_backlog || self.due <= now
+    }
 }
 
 /// The next step for a caller that owns the event loop while it waits for its own result.
@@ -118,11 +147,10 @@ pub(super) enum CallerStep {
 /// The next step after waking up, for the background thread or for the runtime task.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Action {
-    /// Run an iteration of the event loop. If the loop was just taken away from a sleeping caller,
-    /// the [`Wake`] wakes that caller.
+    /// Run an iteration of the event loop. If the loop was just taken from a sleeping owner, the
+    /// [`Wake`] wakes that owner.
     Run(Wake),
-    /// Do not run the event loop now. The background thread checks again after
-    /// [`MONITOR_INTERVAL`]; the runtime task waits until it is woken.
+    /// Sleep again without running the event loop.
     Wait,
     /// Stop, because the locker is closed.
     Exit,
@@ -141,25 +169,26 @@ impl<M, P> LoopOwnership<M, P> {
             is_caller_notified: false,
             background: BackgroundState::Awake,
             runtime: RuntimeState::Absent,
-            has_activity: false,
-            quiet_checks: 0,
+            is_background_notified: false,
+            has_recent_caller: false,
         }
     }
 
     /// Queues a message, and makes sure that some thread or task will run the event loop to handle
     /// it. Returns the message as an error if the locker is closed.
-    pub(super) fn enqueue(&mut self, message: M) -> Result<Wake, M> {
+    pub(super) fn enqueue(&mut self, now: Time, message: M) -> Result<Wake, M> {
         if self.is_closed {
             return Err(message);
         }
         self.is_contended |= self.has_other_callers();
         self.messages.push_back(message);
         if self.owner != Owner::Caller {
-            return Ok(self.delegate());
+            return Ok(self.delegate(now));
         }
         // The sender now depends on the owning caller, so the background thread must monitor that
         // caller.
-        Ok(Wake { background: self.ensure_monitoring(), ..self.wake_caller() })
+        self.ensure_monitoring(now);
+        Ok(self.wake_caller())
     }
 
     /// Queues a blocking caller's message. If the event loop is free, also lends that caller the
@@ -168,18 +197,21 @@ impl<M, P> LoopOwnership<M, P> {
     ///
     /// The loop is free if it has no owner, or if the runtime task owns it but is between
     /// iterations. It is not free while an earlier caller still has the poller.
-    pub(super) fn enqueue_blocking(&mut self, message: M) -> Result<(Option<P>, Wake), M> {
+    pub(super) fn enqueue_blocking(
+        &mut self,
+        now: Time,
+        message: M,
+    ) -> Result<(Option<P>, Wake), M> {
         let is_free = match self.owner {
             Owner::Vacant => true,
             Owner::Runtime => self.runtime != RuntimeState::Running,
             Owner::Caller | Owner::Background => false,
         };
         if self.is_closed || !is_free || self.caller_poller.is_none() {
-            return self.enqueue(message).map(|wake| (None, wake));
+            return self.enqueue(now, message).map(|wake| (None, wake));
         }
         self.messages.push_back(message);
         self.owner = Owner::Caller;
-        self.has_activity = true;
         Ok((self.caller_poller.take(), Wake::default()))
     }
 
@@ -190,12 +222,12 @@ impl<M, P> LoopOwnership<M, P> {
     /// It returns no poller if the loop is busy, if the runtime task owns the loop, or if several
     /// callers have recently used the loop at the same time. In these cases one thread or task
     /// handles the messages of several callers, so that their commands can share a write.
-    pub(super) fn enqueue_async(&mut self, message: M) -> Result<(Option<P>, Wake), M> {
+    pub(super) fn enqueue_async(&mut self, now: Time, message: M) -> Result<(Option<P>, Wake), M> {
         let is_contended = self.owner == Owner::Vacant && mem::take(&mut self.is_contended);
         if is_contended || self.owner == Owner::Runtime {
-            return self.enqueue(message).map(|wake| (None, wake));
+            return self.enqueue(now, message).map(|wake| (None, wake));
         }
-        self.enqueue_blocking(message)
+        self.enqueue_blocking(now, message)
     }
 
     /// Records that a thread has handled its own message inline. Returns the threads to wake.
@@ -204,21 +236,22 @@ impl<M, P> LoopOwnership<M, P> {
     /// `is_awaited` is `true` if callers are still waiting for replies.
     ///
     /// A caller that owns the loop is always notified, because the message may have produced the
-    /// result that it waits for. The background thread is woken only to meet the earlier deadline,
-    /// or to monitor a caller that owns the loop.
-    pub(super) fn after_inline(&mut self, is_due_earlier: bool, is_awaited: bool) -> Wake {
+    /// result that it waits for. Otherwise the loop runs only to learn of an earlier deadline.
+    pub(super) fn after_inline(
+        &mut self,
+        now: Time,
+        is_due_earlier: bool,
+        is_awaited: bool,
+    ) -> Wake {
         match self.owner {
             Owner::Caller => {
-                self.is_caller_notified = !self.is_caller_asleep;
-                let background = (is_due_earlier || is_awaited) && self.ensure_monitoring();
-                Wake { background, ..self.wake_caller() }
+                self.is_caller_notified |= !self.is_caller_asleep;
+                if is_due_earlier || is_awaited {
+                    self.ensure_monitoring(now);
+                }
+                self.wake_caller()
             }
-            // If the runtime task is the owner, the background thread checks within one interval
-            // anyway.
-            Owner::Vacant | Owner::Background if is_due_earlier => {
-                self.has_activity = true;
-                self.assign_to_background()
-            }
+            _ if is_due_earlier => self.delegate(now),
             _ => {
                 if !is_awaited && matches!(self.background, BackgroundState::Polling(_)) {
                     self.owner = Owner::Vacant;
@@ -268,10 +301,12 @@ impl<M, P> LoopOwnership<M, P> {
 impl<M, P> LoopOwnership<M, P> {
     /// Decides what the owning caller does next, after an iteration that did not produce that
     /// caller's result.
-    pub(super) fn caller_next_step(&mut self) -> CallerStep {
+    pub(super) fn caller_next_step(&mut self, now: Time) -> CallerStep {
         if self.is_preempted() {
             return CallerStep::Release;
         }
+        // This caller wakes for the loop's timers itself.
+        self.postpone_takeover(now, Time::NEVER);
         self.is_caller_asleep =
             !mem::take(&mut self.is_caller_notified) && self.messages.is_empty();
         if self.is_caller_asleep { CallerStep::Sleep } else { CallerStep::Run }
@@ -284,40 +319,42 @@ impl<M, P> LoopOwnership<M, P> {
     ///
     /// - the background thread, if it has taken over from this caller;
     /// - otherwise the runtime task or the background thread, if messages are queued or other
-    ///   callers are waiting (`others_wait`);
+    ///   callers are waiting;
     /// - otherwise nobody.
     ///
-    /// The background thread is woken if it has work to do now, or must start to monitor the
-    /// runtime task. It is also woken if it would sleep past `due`, the loop's next deadline.
-    pub(super) fn release(&mut self, poller: P, others_wait: bool, due: Option<Time>) -> Wake {
+    /// The next owner is woken only if it has work to do now.
+    pub(super) fn release(&mut self, now: Time, poller: P, outcome: Outcome) -> Wake {
         self.caller_poller = Some(poller);
-        (self.is_caller_asleep, self.is_caller_notified) = (false, false);
-        self.has_activity = true;
+        self.is_caller_asleep = false;
+        self.has_recent_caller = true;
+        let is_notified = mem::take(&mut self.is_caller_notified);
         if self.is_preempted() {
             // The preempted caller may have taken messages or socket events that it has not
             // handled.
             return self.assign_to_background();
         }
-        // The runtime task has ignored socket events while the caller owned the loop, so it needs
-        // an explicit notification.
-        if !self.messages.is_empty() || others_wait && self.is_runtime_available() {
-            return self.delegate();
+        let others_wait = outcome.replies == Replies::Awaited;
+        if !self.messages.is_empty() || others_wait && (is_notified || outcome.is_ready(now)) {
+            if self.is_runtime_available() {
+                self.postpone_takeover(now, outcome.due);
+            }
+            return self.delegate(now);
         }
-        self.owner = if others_wait { Owner::Background } else { Owner::Vacant };
-        let is_due = |until| due.is_some_and(|due| due < until);
-        match self.background {
-            BackgroundState::Monitoring(_) if !others_wait => Wake::default(),
-            BackgroundState::Monitoring(until) | BackgroundState::Polling(until)
-                if is_due(until) =>
+        self.owner = match self.runtime {
+            _ if !others_wait => Owner::Vacant,
+            RuntimeState::Idle => Owner::Runtime,
+            _ => Owner::Background,
+        };
+        match (self.owner, self.background) {
+            (Owner::Background, BackgroundState::Monitoring(until))
+            | (Owner::Background | Owner::Vacant, BackgroundState::Polling(until))
+                if !outcome.has_backlog =>
             {
-                self.wake_background()
+                self.background = BackgroundState::Polling(until.min(outcome.due));
             }
-            BackgroundState::Monitoring(until) => {
-                self.background = BackgroundState::Polling(until);
-                Wake { watch_sockets: true, ..Wake::default() }
-            }
-            BackgroundState::Polling(_) | BackgroundState::Awake => Wake::default(),
+            _ => self.postpone_takeover(now, outcome.due),
         }
+        Wake::default()
     }
 
     fn is_preempted(&self) -> bool {
@@ -331,83 +368,78 @@ impl<M, P> LoopOwnership<M, P> {
 
 // Methods for the background thread.
 impl<M, P> LoopOwnership<M, P> {
-    /// Returns `true` if the background thread, after an iteration, may sleep until `until` or the
-    /// next socket event. If it returns `false`, the thread must call `background_check` again.
-    ///
-    /// If no replies are awaited (`is_awaited` is `false`), the thread also gives up ownership of
-    /// the event loop, so that the next caller can run the loop itself.
-    pub(super) fn background_try_poll(&mut self, is_awaited: bool, until: Time) -> bool {
-        if self.has_activity || !self.messages.is_empty() {
-            return false;
+    /// Returns the condition that must end the background thread's sleep, or `None` if it is awake.
+    pub(super) fn alarm(&self) -> Option<WakeOn> {
+        match self.background {
+            BackgroundState::Awake => None,
+            BackgroundState::Monitoring(until) => Some(WakeOn::Time(until)),
+            BackgroundState::Polling(until) => Some(WakeOn::EventOr(until)),
         }
-        if !is_awaited {
+    }
+
+    /// Marks the background thread as asleep after an iteration, unless it has more work.
+    ///
+    /// If no replies are awaited, the thread also gives up ownership of the event loop, so that the
+    /// next caller can run the loop itself.
+    pub(super) fn background_try_sleep(&mut self, now: Time, outcome: Outcome) {
+        if self.is_background_notified || !self.messages.is_empty() || outcome.is_ready(now) {
+            return;
+        }
+        if outcome.replies != Replies::Awaited {
             self.owner = Owner::Vacant;
-            if self.quiet_checks == 0 && !self.is_contended {
-                // A single caller was active recently and will probably return and read the
-                // remaining replies itself. Monitor the loop instead of waking for those replies.
-                self.has_activity = true;
-                return false;
+        }
+        if outcome.replies == Replies::Unawaited && self.has_recent_caller && !self.is_contended {
+            // A single caller will probably return and read the remaining replies itself.
+            self.postpone_takeover(now, outcome.due);
+        } else {
+            self.background = BackgroundState::Polling(outcome.due);
+        }
+    }
+
+    /// Decides what the background thread does next. It takes over the event loop when it has
+    /// monitored the loop until the set time, or was watching the sockets of a free loop.
+    pub(super) fn background_check(&mut self, now: Time) -> Action {
+        let wake = match (self.owner, self.background) {
+            _ if self.is_closed => return Action::Exit,
+            (_, BackgroundState::Monitoring(until)) if now < until => return Action::Wait,
+            (Owner::Caller, BackgroundState::Polling(_)) => {
+                self.ensure_monitoring(now);
+                return Action::Wait;
             }
-        }
-        self.background = BackgroundState::Polling(until);
-        true
-    }
-
-    /// Returns `true` if the background thread may sleep until its next check on the event loop, at
-    /// the time `until`. Returns `false` if the thread must run the loop now, or if the locker is
-    /// closed.
-    ///
-    /// The thread must stop watching the sockets before it calls this.
-    pub(super) fn background_try_monitor(&mut self, until: Time) -> bool {
-        let may_sleep = !self.is_closed && self.owner != Owner::Background;
-        if may_sleep {
-            self.background = BackgroundState::Monitoring(until);
-        }
-        may_sleep
-    }
-
-    /// Marks the background thread as awake and decides what it does next.
-    ///
-    /// If there was no activity since the previous check, the thread takes over the event loop,
-    /// provided that the loop has no owner or belongs to the runtime task. If a caller owns the
-    /// loop, the thread takes over only after more than [`MAX_QUIET_CHECKS`] checks without
-    /// activity.
-    pub(super) fn background_check(&mut self) -> Action {
+            (Owner::Caller, _) => self.wake_caller(),
+            // The runtime may be blocked. Its task gets no more work until it has responded.
+            (Owner::Runtime, _) => self.notify_runtime(),
+            (Owner::Vacant | Owner::Background, _) => Wake::default(),
+        };
+        self.has_recent_caller &= self.owner == Owner::Background;
+        self.owner = Owner::Background;
         self.background = BackgroundState::Awake;
-        let is_quiet = !mem::take(&mut self.has_activity);
-        match self.owner {
-            _ if !is_quiet => self.quiet_checks = 0,
-            Owner::Background => {}
-            _ => self.quiet_checks = self.quiet_checks.saturating_add(1),
-        }
-        match self.owner {
-            _ if self.is_closed => Action::Exit,
-            Owner::Background => Action::Run(Wake::default()),
-            Owner::Vacant | Owner::Runtime if is_quiet => {
-                self.owner = Owner::Background;
-                Action::Run(Wake::default())
-            }
-            Owner::Caller if self.quiet_checks > MAX_QUIET_CHECKS => {
-                self.owner = Owner::Background;
-                Action::Run(self.wake_caller())
-            }
-            _ => Action::Wait,
+        self.is_background_notified = false;
+        Action::Run(wake)
+    }
+
+    /// Makes the background thread take over the event loop unless another owner runs it in time.
+    /// This never postpones a takeover, because a stream of messages would then hide a stalled owner.
+    fn ensure_monitoring(&mut self, now: Time) {
+        if let BackgroundState::Polling(_) = self.background {
+            self.background = BackgroundState::Monitoring(now.after(ABANDONED_AFTER));
         }
     }
 
-    /// Makes sure that the background thread checks on the event loop periodically, so that it can
-    /// take over from a stalled caller or runtime task. Returns `true` if the thread must be woken
-    /// for that.
-    fn ensure_monitoring(&mut self) -> bool {
-        matches!(self.background, BackgroundState::Polling(_)) && self.wake_background().background
+    /// Records an iteration, after which the loop's next timer is `due`. The background thread takes
+    /// over if the loop misses that timer or is abandoned.
+    fn postpone_takeover(&mut self, now: Time, due: Time) {
+        let latest = now.after(ABANDONED_AFTER).min(due.max(now).after(SLACK));
+        match self.background {
+            BackgroundState::Monitoring(until) if (until..until.after(SLACK)).contains(&latest) => {
+            }
+            _ => self.background = BackgroundState::Monitoring(latest),
+        }
     }
 
     fn assign_to_background(&mut self) -> Wake {
         self.owner = Owner::Background;
-        self.wake_background()
-    }
-
-    fn wake_background(&mut self) -> Wake {
+        self.is_background_notified = true;
         let before = mem::replace(&mut self.background, BackgroundState::Awake);
         Wake { background: before != BackgroundState::Awake, ..Wake::default() }
     }
@@ -427,19 +459,24 @@ impl<M, P> LoopOwnership<M, P> {
         if self.is_closed {
             return Action::Exit;
         }
-        if self.owner == Owner::Runtime {
-            self.runtime = RuntimeState::Running;
-            return Action::Run(Wake::default());
+        match (self.owner, self.background) {
+            (Owner::Runtime, _) | (Owner::Vacant, BackgroundState::Monitoring(_)) => {
+                self.owner = Owner::Runtime;
+                self.runtime = RuntimeState::Running;
+                return Action::Run(Wake::default());
+            }
+            // The task is not woken again for the same socket event.
+            (Owner::Caller, _) => self.is_caller_notified = true,
+            (Owner::Vacant | Owner::Background, _) => {}
         }
         self.runtime = RuntimeState::Idle;
         Action::Wait
     }
 
     /// Marks the runtime task as idle after it has run an event loop iteration. The task remains
-    /// the owner only if callers are still waiting (`others_wait`). Returns `None` if the task was
-    /// notified of new work during the iteration and must run again.
-    pub(super) fn runtime_try_idle(&mut self, others_wait: bool) -> Option<Wake> {
-        self.has_activity = true;
+    /// the owner only if callers are still waiting. Returns `None` if the task has more work and
+    /// must run again.
+    pub(super) fn runtime_try_idle(&mut self, now: Time, outcome: Outcome) -> Option<Wake> {
         if self.owner != Owner::Runtime {
             // The task was preempted during its iteration. It may have taken messages or socket
             // events that it has not handled, and `take_messages` may have marked a sleeping caller
@@ -447,10 +484,12 @@ impl<M, P> LoopOwnership<M, P> {
             self.runtime = RuntimeState::Idle;
             return Some(Wake { caller: true, ..self.assign_to_background() });
         }
-        if self.runtime == RuntimeState::Notified {
+        self.postpone_takeover(now, outcome.due);
+        if self.runtime == RuntimeState::Notified || outcome.is_ready(now) {
+            self.runtime = RuntimeState::Notified;
             return None;
         }
-        if !others_wait {
+        if outcome.replies != Replies::Awaited {
             self.owner = Owner::Vacant;
         }
         self.runtime = RuntimeState::Idle;
@@ -466,19 +505,18 @@ impl<M, P> LoopOwnership<M, P> {
 
     /// Assigns the event loop to the runtime task. Assigns it to the background thread instead if
     /// that thread is already running the loop or the task is unavailable.
-    fn delegate(&mut self) -> Wake {
-        let is_background_running =
-            self.owner == Owner::Background && self.background == BackgroundState::Awake;
-        if is_background_running || !self.is_runtime_available() {
+    fn delegate(&mut self, now: Time) -> Wake {
+        if self.background == BackgroundState::Awake || !self.is_runtime_available() {
             return self.assign_to_background();
         }
         self.owner = Owner::Runtime;
-        let background = self.ensure_monitoring();
-        // Give the task one interval to start, but only when monitoring begins. Otherwise a stream
-        // of messages could hide a stalled runtime for ever.
-        self.has_activity |= background;
+        self.ensure_monitoring(now);
+        self.notify_runtime()
+    }
+
+    fn notify_runtime(&mut self) -> Wake {
         let before = mem::replace(&mut self.runtime, RuntimeState::Notified);
-        Wake { background, runtime: before == RuntimeState::Idle, ..Wake::default() }
+        Wake { runtime: before == RuntimeState::Idle, ..Wake::default() }
     }
 
     /// Returns `true` if the event loop can be assigned to the runtime task.
@@ -491,15 +529,14 @@ impl<M, P> LoopOwnership<M, P> {
     }
 }
 
-/// Interval at which the background thread checks whether it must take over the event loop from a
-/// caller or the runtime task. Socket events can go unread for about two intervals after the last
-/// caller returns.
-pub(super) const MONITOR_INTERVAL: Duration = Duration::from_millis(1);
+/// The time without an iteration after which the background thread takes over the event loop. By
+/// then the owner has left, has stalled or is in a long wait. Input that no caller waits for can go
+/// unread for this long.
+const ABANDONED_AFTER: Duration = Duration::from_millis(5);
 
-/// Limits how long one caller may run the event loop. The background thread checks on the loop
-/// periodically, and takes it away after more than this many checks in a row find no activity. By
-/// then the caller is either in a long wait or suspended.
-const MAX_QUIET_CHECKS: u32 = 5;
+/// The smallest step by which a takeover is postponed, because each step costs a system call. Also
+/// the time that a busy owner has to handle a timer before the background thread does.
+const SLACK: Duration = Duration::from_millis(1);
 
 #[cfg(test)]
 mod tests;

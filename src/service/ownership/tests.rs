@@ -26,12 +26,9 @@ const ACTORS: usize = SENDERS + 2;
 const RUNTIME_ENDS: usize = ACTORS;
 
 const NOW: Time = Time::from_nanos(0);
-/// Time at which the background thread next checks whether it must take over the event loop.
-const SOON: Time = Time::from_nanos(1);
 /// Deadline of every request except that of caller 1, which has [`EARLIER`].
-const DEADLINE: Time = Time::from_nanos(3);
-const EARLIER: Time = Time::from_nanos(2);
-const NEVER: Time = Time::from_nanos(u64::MAX);
+const DEADLINE: Time = Time::from_nanos(30_000_000);
+const EARLIER: Time = Time::from_nanos(20_000_000);
 
 /// A deliberate protocol bug that the model checker must detect.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -46,8 +43,8 @@ enum Mutant {
     AbandonsWaiters,
     /// The background thread never takes the event loop away from a stalled caller.
     NeverPreempts,
-    /// The background thread is not woken to monitor the owning caller, although other callers
-    /// depend on that caller.
+    /// The background thread does not monitor the owning caller, although other callers depend on
+    /// that caller.
     NeverMonitors,
     /// A caller that stops running the event loop does not report the socket events that it has
     /// polled but not handled.
@@ -57,15 +54,13 @@ enum Mutant {
     /// The background thread does not resume watching the sockets when a caller hands the event
     /// loop over to it.
     NeverWatches,
-    /// The background thread swaps two steps: it first enters the `Monitoring` state, and then
-    /// stops watching the sockets. If a caller requests between the two that the sockets be
-    /// watched, the second step undoes that request.
-    UnwatchesLate,
     /// The background thread is not woken for a deadline earlier than the end of its sleep.
     SleepsTooLong,
     /// A caller that stops running the event loop does not wake the runtime task that should take
     /// over, although other callers are waiting for results.
     LeavesRuntimeAsleep,
+    /// The runtime task does not tell the owning caller of a socket event that it leaves unread.
+    SwallowsEvent,
     /// The background thread never takes the event loop away from a stalled runtime task.
     TrustsRuntime,
     /// The background thread is not woken to take over the event loop when the tokio runtime shuts
@@ -93,12 +88,10 @@ enum At {
     /// runtime task has just woken up.
     Start,
     Iterate {
-        has_slept: bool,
+        reads_first: bool,
     },
     Iterated {
-        /// The earliest deadline of a waiting request, if there is one.
-        due: Option<Time>,
-        has_events: bool,
+        outcome: Outcome,
         /// `true` if the thread that ran the iteration now has the result of its own call.
         is_done: bool,
     },
@@ -108,10 +101,6 @@ enum At {
         is_awaited: bool,
     },
     Sleep,
-    /// The background thread has stopped watching the sockets and is about to sleep.
-    Unwatched,
-    /// The background thread sleeps until it next checks whether it must take over the event loop.
-    Monitor,
     Finished,
 }
 
@@ -197,7 +186,7 @@ impl World {
     }
 
     /// Returns the possible next states of the model. One transition is left to `explore`: the
-    /// firing of the background thread's periodic timer.
+    /// firing of the background thread's alarm.
     fn next(&self, mutant: Mutant, stopped: Option<usize>) -> Vec<Self> {
         let mut next = Vec::new();
         for actor in [1, DROP] {
@@ -211,6 +200,12 @@ impl World {
             let is_asleep =
                 self.at[actor] == At::Sleep || (actor, self.at[actor]) == (RUNTIME, At::Start);
             if !(is_asleep && Some(actor) == stopped) && world.step(actor, mutant) {
+                if mutant == Mutant::NeverMonitors && world.state.owner == Owner::Caller {
+                    world.state.background = self.state.background;
+                }
+                if actor == BACKGROUND || mutant != Mutant::NeverWatches || world.is_watching {
+                    world.adjust_alarm();
+                }
                 next.push(world);
             }
         }
@@ -247,9 +242,6 @@ impl World {
             self.is_woken[0] |= wakes_due.caller;
             self.is_woken[1] |= wakes_due.background;
             self.is_woken[2] |= wakes_due.runtime;
-            if wakes_due.watch_sockets && mutant != Mutant::NeverWatches {
-                self.watch_sockets();
-            }
             return true;
         }
         if actor == RUNTIME {
@@ -262,40 +254,33 @@ impl World {
         let has_arrived = self.arrived.iter().any(|count| *count > 0);
         let poller = usize::from(actor == BACKGROUND);
         self.at[actor] = match self.at[actor] {
-            At::Start if actor == BACKGROUND => self.background_check(mutant),
+            At::Start if actor == BACKGROUND => self.background_check(NOW, mutant),
             At::Start => self.send(actor, mutant),
-            At::Iterate { has_slept } => self.iterate(actor, has_slept),
-            At::Iterated { due, has_events, .. } if actor == BACKGROUND => {
-                assert!(!has_events);
+            At::Iterate { reads_first } => self.iterate(actor, reads_first),
+            At::Iterated { outcome, .. } if actor == BACKGROUND => {
+                assert!(!outcome.has_backlog);
                 let messages = self.hide_messages(mutant == Mutant::SleepsWithMessages);
-                let sleeps = self.state.background_try_poll(due.is_some(), due.unwrap_or(NEVER));
+                self.state.is_background_notified &= messages.is_empty();
+                self.state.background_try_sleep(NOW, outcome);
                 self.state.messages.extend(messages);
-                if sleeps { At::Sleep } else { At::Start }
+                if self.state.alarm().is_some() { At::Sleep } else { At::Start }
             }
-            At::Iterated { due, has_events, is_done } => {
+            At::Iterated { outcome, is_done } => {
                 let step = self.caller_next_step(actor, is_done, mutant);
-                step.unwrap_or_else(|| self.release(actor, due, has_events, mutant))
+                step.unwrap_or_else(|| self.release(actor, outcome, mutant))
             }
-            at @ (At::Sleep | At::Monitor) if self.is_woken[poller] || self.has_event[poller] => {
+            At::Sleep if self.is_woken[poller] || self.has_event[poller] => {
                 let wakes = self.is_woken[poller] || has_arrived;
                 (self.is_woken[poller], self.has_event[poller]) = (false, false);
                 match wakes {
                     // The kernel rechecks readiness and does not wake the thread if nothing is
                     // left.
-                    false => at,
+                    false => At::Sleep,
                     true if actor == BACKGROUND => At::Start,
-                    true => At::Iterate { has_slept: true },
+                    true => At::Iterate { reads_first: true },
                 }
             }
-            At::Unwatched => {
-                let is_late = mutant == Mutant::UnwatchesLate;
-                if is_late {
-                    self.ignore_sockets();
-                }
-                let sleeps = is_late || self.state.background_try_monitor(SOON);
-                if sleeps { At::Monitor } else { At::Start }
-            }
-            At::Sleep | At::Monitor | At::Finished | At::Inlined { .. } => return false,
+            At::Sleep | At::Finished | At::Inlined { .. } => return false,
         };
         true
     }
@@ -309,18 +294,15 @@ impl World {
             self.state.runtime = RuntimeState::Absent;
         }
         let (caller_poller, wake) = match actor {
-            DROP => (None, self.state.enqueue(actor).unwrap()),
-            TASK => self.state.enqueue_async(actor).unwrap(),
-            _ => self.state.enqueue_blocking(actor).unwrap(),
+            DROP => (None, self.state.enqueue(NOW, actor).unwrap()),
+            TASK => self.state.enqueue_async(NOW, actor).unwrap(),
+            _ => self.state.enqueue_blocking(NOW, actor).unwrap(),
         };
         if keeps {
             self.state.runtime = before;
         }
         self.wakes_due[actor] = wake;
-        if mutant == Mutant::NeverMonitors && self.state.owner == Owner::Caller {
-            self.wakes_due[actor].background = false;
-        }
-        if caller_poller.is_some() { At::Iterate { has_slept: false } } else { At::Finished }
+        if caller_poller.is_some() { At::Iterate { reads_first: false } } else { At::Finished }
     }
 
     /// Models `EventLoop::try_inline` when the `Core`'s mutex is free. The actor `DROP` hands its
@@ -347,7 +329,7 @@ impl World {
 
     fn after_inline(&mut self, actor: usize, is_due: bool, is_awaited: bool, mutant: Mutant) {
         let is_due = is_due && mutant != Mutant::InlineHidesDeadline;
-        self.wakes_due[actor] = self.state.after_inline(is_due, is_awaited);
+        self.wakes_due[actor] = self.state.after_inline(NOW, is_due, is_awaited);
         self.wakes_due[actor].caller &= mutant != Mutant::InlineSkipsWake;
         self.state.is_caller_notified &= mutant != Mutant::InlineSkipsNotify;
         self.at[actor] = At::Finished;
@@ -360,17 +342,20 @@ impl World {
         self.at[RUNTIME] = match self.at[RUNTIME] {
             At::Start => {
                 self.is_woken[2] = false;
-                match self.state.runtime_check() {
-                    Action::Run(_) => At::Iterate { has_slept: true },
+                let was_notified = self.state.is_caller_notified;
+                let action = self.state.runtime_check();
+                self.state.is_caller_notified &= was_notified || mutant != Mutant::SwallowsEvent;
+                match action {
+                    Action::Run(_) => At::Iterate { reads_first: true },
                     _ => At::Sleep,
                 }
             }
-            At::Iterate { has_slept } => self.iterate(RUNTIME, has_slept),
-            At::Iterated { due, .. } => {
+            At::Iterate { reads_first } => self.iterate(RUNTIME, reads_first),
+            At::Iterated { outcome, .. } => {
                 if mutant == Mutant::SleepsWithMessages {
                     self.state.runtime = RuntimeState::Running;
                 }
-                match self.state.runtime_try_idle(due.is_some()) {
+                match self.state.runtime_try_idle(NOW, outcome) {
                     Some(wake) => {
                         self.wakes_due[RUNTIME] = wake;
                         At::Sleep
@@ -386,9 +371,9 @@ impl World {
 
     /// Models `EventLoop::iterate` as one atomic step, because that method holds the `Core`'s mutex
     /// throughout.
-    fn iterate(&mut self, actor: usize, has_slept: bool) -> At {
+    fn iterate(&mut self, actor: usize, reads_first: bool) -> At {
         let is_done = |world: &Self| actor < TASK && world.is_answered(actor);
-        if has_slept {
+        if reads_first {
             self.poll_sockets();
             self.handle_replies(is_done);
         }
@@ -402,8 +387,16 @@ impl World {
             self.handle_replies(is_done);
         }
         let due = self.due(|sender| self.is_awaited(sender));
-        let has_events = self.polled.iter().any(|count| *count > 0);
-        At::Iterated { due, has_events, is_done: is_done(self) }
+        let has_backlog = self.polled.iter().any(|count| *count > 0);
+        let replies = match due {
+            Some(_) => Replies::Awaited,
+            None if [self.in_flight, self.arrived, self.polled] == [[0; SENDERS]; 3] => {
+                Replies::None
+            }
+            None => Replies::Unawaited,
+        };
+        let outcome = Outcome { due: due.unwrap_or(Time::NEVER), has_backlog, replies };
+        At::Iterated { outcome, is_done: is_done(self) }
     }
 
     fn poll_sockets(&mut self) {
@@ -426,28 +419,28 @@ impl World {
     fn caller_next_step(&mut self, actor: usize, is_done: bool, mutant: Mutant) -> Option<At> {
         let messages = self.hide_messages(mutant == Mutant::SleepsWithMessages && !is_done);
         let leaves = is_done || actor == TASK;
-        let step = if leaves { CallerStep::Release } else { self.state.caller_next_step() };
+        let step = if leaves { CallerStep::Release } else { self.state.caller_next_step(NOW) };
         self.state.messages.extend(messages);
         match step {
             CallerStep::Sleep => Some(At::Sleep),
-            CallerStep::Run => Some(At::Iterate { has_slept: false }),
+            CallerStep::Run => Some(At::Iterate { reads_first: true }),
             CallerStep::Release => None,
         }
     }
 
-    fn release(&mut self, actor: usize, due: Option<Time>, has_events: bool, mutant: Mutant) -> At {
-        let is_awaited = due.is_some() && mutant != Mutant::AbandonsWaiters;
-        let due = match () {
-            () if has_events && mutant != Mutant::LeavesEvents => Some(NOW),
-            () if is_awaited && mutant != Mutant::SleepsTooLong => due,
-            () => None,
-        };
+    fn release(&mut self, actor: usize, mut outcome: Outcome, mutant: Mutant) -> At {
+        match mutant {
+            Mutant::AbandonsWaiters => outcome.replies = Replies::None,
+            Mutant::LeavesEvents => outcome.has_backlog = false,
+            Mutant::SleepsTooLong => outcome.due = Time::NEVER,
+            _ => {}
+        }
         let messages = self.hide_messages(mutant == Mutant::LeavesMessages);
         let owner = self.state.owner;
         if mutant == Mutant::RenotifiesRuntime && self.state.runtime == RuntimeState::Notified {
             self.state.runtime = RuntimeState::Idle;
         }
-        self.wakes_due[actor] = self.state.release((), is_awaited, due);
+        self.wakes_due[actor] = self.state.release(NOW, (), outcome);
         self.wakes_due[actor].runtime &= mutant != Mutant::LeavesRuntimeAsleep;
         self.state.messages.extend(messages);
         if mutant == Mutant::KeepsOwnership {
@@ -457,41 +450,31 @@ impl World {
     }
 
     /// Models the start of the loop in `EventLoop::run_background`.
-    fn background_check(&mut self, mutant: Mutant) -> At {
-        if mutant == Mutant::NeverPreempts {
-            self.state.quiet_checks = 0;
-        }
-        self.state.has_activity |=
-            mutant == Mutant::TrustsRuntime && self.state.owner == Owner::Runtime;
-        let action = self.state.background_check();
-        self.state.quiet_checks = self.state.quiet_checks.min(MAX_QUIET_CHECKS + 1);
-        match action {
+    fn background_check(&mut self, now: Time, mutant: Mutant) -> At {
+        let now = match (mutant, self.state.owner) {
+            (Mutant::NeverPreempts, Owner::Caller) | (Mutant::TrustsRuntime, Owner::Runtime) => NOW,
+            _ => now,
+        };
+        match self.state.background_check(now) {
             Action::Run(wake) => {
                 self.wakes_due[BACKGROUND] = wake;
-                if !self.is_watching {
-                    self.watch_sockets();
-                }
-                At::Iterate { has_slept: true }
+                At::Iterate { reads_first: true }
             }
-            Action::Wait if mutant == Mutant::UnwatchesLate => {
-                if self.state.background_try_monitor(SOON) { At::Unwatched } else { At::Start }
-            }
-            Action::Wait => {
-                self.ignore_sockets();
-                At::Unwatched
-            }
+            Action::Wait => At::Sleep,
             Action::Exit => unreachable!("the model never closes the locker"),
         }
     }
 
-    fn watch_sockets(&mut self) {
-        self.is_watching = true;
-        self.has_event[1] |= self.arrived.iter().any(|count| *count > 0);
-    }
-
-    fn ignore_sockets(&mut self) {
-        self.is_watching = false;
-        self.has_event[1] = false;
+    /// Models the inbox's change to the alarm, which is atomic with the change of the state.
+    fn adjust_alarm(&mut self) {
+        match self.state.alarm() {
+            Some(WakeOn::Time(_)) => (self.is_watching, self.has_event[1]) = (false, false),
+            Some(WakeOn::EventOr(_)) if !self.is_watching => {
+                self.is_watching = true;
+                self.has_event[1] = self.arrived.iter().any(|count| *count > 0);
+            }
+            _ => {}
+        }
     }
 
     /// Returns `true` if a waiting request would time out late, because every thread that could
@@ -517,7 +500,8 @@ impl World {
         let is_sent = before.messages.len() < after.messages.len();
         match before.runtime {
             RuntimeState::Notified => {
-                before.owner != Owner::Runtime && after.owner == Owner::Runtime
+                let is_owner = before.owner != Owner::Runtime && after.owner == Owner::Runtime;
+                is_owner && self.at[RUNTIME] == next.at[RUNTIME]
             }
             RuntimeState::Idle => is_sent && is_asleep && after.owner == Owner::Background,
             RuntimeState::Absent | RuntimeState::Running => false,
@@ -551,9 +535,9 @@ fn explore(world: World, mutant: Mutant, stopped: Option<usize>) -> Result<usize
         if only_time_helps || misuses_runtime || world.is_overslept() {
             return Err(worlds.swap_remove(i).into());
         }
-        if world.at[BACKGROUND] == At::Monitor {
+        if let Some(WakeOn::Time(until)) = world.state.alarm() {
             let mut later = world.clone();
-            later.at[BACKGROUND] = At::Start;
+            later.at[BACKGROUND] = later.background_check(until, mutant);
             next.push(later);
         }
         if next.is_empty() && world.is_done(stopped) {
@@ -631,14 +615,8 @@ fn long_model_detects_every_mutant() {
     let is_seen = |has_runtime, mutant, stopped| explore_all(has_runtime, mutant, stopped).is_err();
     let seen_by_all =
         [SleepsWithMessages, KeepsOwnership, AbandonsWaiters, LeavesEvents, LeavesMessages];
-    let others = [
-        NeverWatches,
-        UnwatchesLate,
-        SleepsTooLong,
-        InlineSkipsWake,
-        InlineSkipsNotify,
-        InlineHidesDeadline,
-    ];
+    let others =
+        [NeverWatches, SleepsTooLong, InlineSkipsWake, InlineSkipsNotify, InlineHidesDeadline];
     for mutant in seen_by_all.into_iter().chain(others) {
         assert!(is_seen(false, mutant, None), "{mutant:?}");
     }
@@ -648,6 +626,7 @@ fn long_model_detects_every_mutant() {
     for (mutant, stopped) in [
         (SleepsWithMessages, None),
         (LeavesRuntimeAsleep, None),
+        (SwallowsEvent, None),
         (TrustsRuntime, Some(RUNTIME)),
         (IgnoresRuntimeExit, Some(RUNTIME_ENDS)),
         (RenotifiesRuntime, Some(RUNTIME)),
@@ -657,24 +636,72 @@ fn long_model_detects_every_mutant() {
     }
 }
 
+const AWAITED: Outcome = Outcome { replies: Replies::Awaited, ..Outcome::IDLE };
+
+/// Returns the state of a loop that nobody has used for a while.
+fn idle() -> LoopOwnership<usize, ()> {
+    let mut state = LoopOwnership::new(());
+    state.background_try_sleep(NOW, Outcome::IDLE);
+    state
+}
+
+/// Creates a future on a free loop, and checks that this wakes nobody.
+fn create_future(state: &mut LoopOwnership<usize, ()>, now: Time) {
+    assert_eq!(state.enqueue_async(now, TASK), Ok((Some(()), Wake::default())));
+    state.take_messages(&mut VecDeque::new());
+    assert_eq!(state.release(now, (), AWAITED), Wake::default());
+}
+
 #[test]
 fn inline_handoff_wakes_only_the_next_holder() {
-    let mut state = LoopOwnership::new(());
-    assert!(
-        !state.background_try_poll(false, NEVER)
-            && state.background_check() == Action::Wait
-            && state.background_try_monitor(SOON)
-    );
-    assert_eq!(state.enqueue_blocking(0), Ok((Some(()), Wake::default())));
+    let mut state = idle();
+    assert_eq!(state.enqueue_blocking(NOW, 0), Ok((Some(()), Wake::default())));
     state.take_messages(&mut VecDeque::new());
-    assert_eq!(state.caller_next_step(), CallerStep::Sleep);
-    assert_eq!(state.after_inline(false, false), Wake { caller: true, ..Wake::default() });
-    assert_eq!(state.release((), false, None), Wake::default());
+    assert_eq!(state.caller_next_step(NOW), CallerStep::Sleep);
+    assert_eq!(state.after_inline(NOW, false, false), Wake { caller: true, ..Wake::default() });
+    assert_eq!(state.release(NOW, (), Outcome::IDLE), Wake::default());
     // The waiter is now a future, which the background thread serves.
-    let _ = state.enqueue(0).unwrap();
-    assert_eq!(state.background_check(), Action::Run(Wake::default()));
+    let _ = state.enqueue(NOW, 0).unwrap();
+    assert_eq!(state.background_check(NOW), Action::Run(Wake::default()));
     state.take_messages(&mut VecDeque::new());
-    assert!(state.background_try_poll(true, NEVER));
-    assert_eq!(state.after_inline(false, false), Wake::default());
-    assert_eq!(state.enqueue_blocking(0), Ok((Some(()), Wake::default())));
+    state.background_try_sleep(NOW, AWAITED);
+    assert_eq!(state.after_inline(NOW, false, false), Wake::default());
+    assert_eq!(state.enqueue_blocking(NOW, 0), Ok((Some(()), Wake::default())));
+}
+
+#[test]
+fn working_runtime_postpones_the_takeover_up_to_the_next_timer() {
+    let mut state = idle();
+    state.attach_runtime();
+    for millis in (0..30).step_by(3) {
+        let now = NOW.after(Duration::from_millis(millis));
+        create_future(&mut state, now);
+        assert_eq!(state.alarm(), Some(WakeOn::Time(now.after(ABANDONED_AFTER))));
+        assert_eq!(state.runtime_check(), Action::Run(Wake::default()));
+        let outcome = Outcome { due: DEADLINE, ..Outcome::IDLE };
+        assert_eq!(state.runtime_try_idle(now, outcome), Some(Wake::default()));
+    }
+    assert_eq!(state.alarm(), Some(WakeOn::Time(DEADLINE.after(SLACK))));
+}
+
+#[test]
+fn messages_do_not_hide_a_blocked_runtime() {
+    let mut state = idle();
+    state.attach_runtime();
+    for millis in 0..10 {
+        let _ = state.enqueue(NOW.after(Duration::from_millis(millis)), DROP).unwrap();
+        assert_eq!(state.alarm(), Some(WakeOn::Time(NOW.after(ABANDONED_AFTER))));
+    }
+}
+
+#[test]
+fn blocked_runtime_delays_only_the_first_future() {
+    let mut state = idle();
+    state.attach_runtime();
+    create_future(&mut state, NOW);
+    let now = NOW.after(ABANDONED_AFTER);
+    assert_eq!(state.background_check(now), Action::Run(Wake { runtime: true, ..Wake::default() }));
+    state.background_try_sleep(now, Outcome::IDLE);
+    create_future(&mut state, now);
+    assert_eq!(state.alarm(), Some(WakeOn::EventOr(Time::NEVER)));
 }
