@@ -220,6 +220,12 @@ impl Engine {
                 self.session(node).update_marker(now, key, message.notice);
                 let lease = self.offer_lease(&token).and_then(|id| self.leases.get(id));
                 let releasing = lease.filter(|it| matches!(it.phase(), Phase::Releasing { .. }));
+                // A notice that precedes the release's reply on one connection shows that the grant
+                // ran first. A second release would only add to the work of a lagging node.
+                let is_in_order = !self.sessions[node.index()].is_cluster();
+                if is_in_order && releasing.is_some_and(|lease| lease.is_freeing(node, key)) {
+                    return;
+                }
                 let releasing = releasing.map(|lease| (lease.kind(), lease.keep_until()));
                 match self.offers.released(&token).or(releasing) {
                     Some(release) => self.release_orphan(now, node, key, token, release),

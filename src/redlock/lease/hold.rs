@@ -170,6 +170,12 @@ impl Lease {
         }
     }
 
+    /// Returns `true` if `node` has yet to answer a release that makes room on `key`.
+    pub fn is_freeing(&self, node: NodeId, key: &[u8]) -> bool {
+        let unanswered = self.nodes.release_pending().within(self.nodes.changing());
+        self.frees(Verb::Release, unanswered).contains(node) && self.keys().any(|own| own == key)
+    }
+
     /// Removes `key` and its fencing counter from a multi-resource lock.
     pub fn remove_key(&mut self, key: &[u8]) {
         let index = self.keys().position(|other| other == key);

@@ -107,6 +107,22 @@ fn late_grant_joins_the_lock() {
     world.extended_by(lease, &[1, 2]).unwrap();
 }
 
+#[test]
+fn grant_that_precedes_the_release_costs_no_second_release() {
+    let (mut world, token) = offered();
+    grant_on(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    world.release_as_other(2);
+    assert_eq!(world.held_by(token), [0, 1, 2]);
+    let notice = std::mem::take(&mut world.nodes[2].outbox);
+    world.engine.release(world.now, lease, false);
+    world.carry();
+    world.feed(2, &notice);
+    assert_eq!(world.engine.releasing(), 1);
+    world.settle();
+    assert_eq!(world.held_by(token), [0; 0]);
+}
+
 /// The previous holder's release reaches node 0 after the new holder's first extension.
 #[test]
 fn grant_after_a_refused_extension_is_not_reported_as_a_vote() {
