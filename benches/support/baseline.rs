@@ -56,7 +56,7 @@ impl Baseline {
         let token = [b'f'; 40];
         let (mut acquire, mut release) = (Vec::new(), Vec::new());
         command(&mut acquire, &[b"SET", resource.as_bytes(), &token, b"NX", b"PX", b"30000"]);
-        // This script serves no wait queue. A locker's handshake must have loaded it.
+        // This script serves no wait queue.
         let digest = quorlock::internal::script::Script::Release.digest();
         command(&mut release, &[b"EVALSHA", digest, b"1", resource.as_bytes(), &token]);
         [acquire, release]
@@ -126,14 +126,30 @@ impl Node {
 
 fn connect(url: &str) -> io::Result<Box<dyn Stream>> {
     if let Some(path) = url.strip_prefix("unix:") {
-        let stream = UnixStream::connect(path.trim_start_matches("//"))?;
+        let mut stream = UnixStream::connect(path.trim_start_matches("//"))?;
+        load_release_script(&mut stream)?;
         stream.set_nonblocking(true)?;
         return Ok(Box::new(mio::net::UnixStream::from_std(stream)));
     }
-    let stream = TcpStream::connect(url.trim_start_matches("redis://"))?;
+    let mut stream = TcpStream::connect(url.trim_start_matches("redis://"))?;
     stream.set_nodelay(true)?;
+    load_release_script(&mut stream)?;
     stream.set_nonblocking(true)?;
     Ok(Box::new(mio::net::TcpStream::from_std(stream)))
+}
+
+/// Loads the release script over a blocking `stream`.
+pub fn load_release_script(stream: &mut (impl Read + Write)) -> io::Result<()> {
+    let source = quorlock::internal::script::Script::Release.source();
+    let mut load = Vec::new();
+    command(&mut load, &[b"SCRIPT", b"LOAD", source.as_bytes()]);
+    stream.write_all(&load)?;
+    let mut header = [0; 5];
+    stream.read_exact(&mut header)?;
+    if header != *b"$40\r\n" {
+        return Err(io::Error::other("the server refused SCRIPT LOAD"));
+    }
+    stream.read_exact(&mut [0; 42])
 }
 
 fn command(out: &mut Vec<u8>, args: &[&[u8]]) {

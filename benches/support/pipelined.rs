@@ -39,14 +39,14 @@ struct Lock {
 }
 
 impl Pipelined {
-    /// Connects to `urls`, each of the form `redis://host:port`. The release script must already be
-    /// loaded.
+    /// Connects to `urls`, each of the form `redis://host:port`.
     pub fn connect(urls: &[String], callers: usize) -> Result<Self> {
         let poll = Poll::new()?;
         let mut nodes = Vec::new();
         for (i, url) in urls.iter().enumerate() {
-            let stream = TcpStream::connect(url.trim_start_matches("redis://"))?;
+            let mut stream = TcpStream::connect(url.trim_start_matches("redis://"))?;
             stream.set_nodelay(true)?;
+            super::baseline::load_release_script(&mut stream)?;
             stream.set_nonblocking(true)?;
             let mut stream = net::TcpStream::from_std(stream);
             poll.registry().register(&mut stream, Token(i), Interest::READABLE)?;
