@@ -199,6 +199,7 @@ impl ClusterNode {
     /// Passes the replies and connection events from `self.router` to `engine`. To the engine, the
     /// whole cluster looks like one server.
     fn forward_to_engine(&mut self, now: Time, engine: &mut Engine) {
+        engine.add_missing_scripts(self.node, self.router.take_missing_scripts());
         let replies = self.router.replies();
         if !replies.is_empty() {
             engine.handle_input(now, self.node, replies);

@@ -198,7 +198,7 @@ fn wait_outlasts_an_outage() {
     let args = ["-w", "600", "r", "--", "echo", "done"];
     let waiter = start_telling(&mut run(&servers, &args), &scratch);
     scratch.wait_until_told("trying again");
-    // Only handshakes load scripts, and every retry does a handshake with this server.
+    // Each handshake tests `SCRIPT LOAD`, and every retry does a handshake with this server.
     let greeted = || calls(&servers[2], &["script", "script|load"]);
     let before = greeted();
     eventually("more tries", || greeted() > before);

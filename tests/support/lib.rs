@@ -268,7 +268,7 @@ pub fn handshake_passes(server: &Server) -> u64 {
 /// queue, plus one probe per handshake pass.
 ///
 /// If the server cannot show that a connection is direct, a call of the queue script follows each
-/// release. Those are not counted. Each reads the time once, and the first is an `EVAL`.
+/// release. Those are not counted. Each reads the time once.
 pub fn releases(server: &Server) -> u64 {
     match can(server, REDIRECTION) {
         true => calls(server, "evalsha"),

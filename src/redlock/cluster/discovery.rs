@@ -227,6 +227,7 @@ impl Cluster {
             capabilities.identity.evicts |= other.identity.evicts;
             capabilities.identity.replaces_other_types |= other.identity.replaces_other_types;
             capabilities.supports_tracking &= other.supports_tracking;
+            capabilities.cached_scripts &= other.cached_scripts;
             capabilities.denied.merge(&other.denied);
             if capabilities.compare_delete_support != other.compare_delete_support {
                 capabilities.compare_delete_support = CompareDeleteSupport::default();

@@ -130,6 +130,8 @@ pub struct Cluster {
     joined_ttls: BTreeMap<u16, KeyTtl>,
     actions: VecDeque<IoAction>,
     event: Option<Event>,
+    /// See [`take_missing_scripts`](Self::take_missing_scripts).
+    missing_scripts: u32,
     /// Encoded replies and push messages that the router's caller has yet to read.
     replies: BytesMut,
     /// The cached time of the next timeout. It excludes the deadlines for abandoning slow commands
@@ -329,6 +331,12 @@ impl Cluster {
         std::mem::take(&mut self.is_interrupted)
     }
 
+    /// Returns the bit set of the scripts that a master's handshake has not found since the last
+    /// call. A restarted or promoted master may lack scripts that the others have.
+    pub(crate) fn take_missing_scripts(&mut self) -> u32 {
+        std::mem::take(&mut self.missing_scripts)
+    }
+
     /// Takes the next I/O action. The driver must perform the actions in order.
     pub fn poll_action(&mut self) -> Option<IoAction> {
         self.actions.pop_front()
@@ -429,6 +437,9 @@ impl Cluster {
             Input::Handshake(Progress::Waiting | Progress::Again) => {}
             Input::Handshake(Progress::Done) => {
                 server.error = None;
+                if server.has_master_handshake {
+                    self.missing_scripts |= !server.connection.capabilities().cached_scripts;
+                }
                 self.handle_ready(now, id);
             }
             Input::Push(push) => match ShardPush::parse(push) {

@@ -274,6 +274,9 @@ impl Server {
     /// Starts the handshake, which on a master tests the user's permissions on a key.
     pub(super) fn start_handshake(&mut self, since: Time, config: &HandshakeConfig) {
         self.has_master_handshake = self.is_master();
+        if self.is_master() {
+            self.connection.handshake_mut().find_scripts();
+        }
         let key = config.probe_key.as_ref().and_then(|key| key_in_slots(&self.slots, key));
         self.connection.handshake_mut().set_keys(key, None);
         self.probe.set_slots(&self.slots, config.marker.as_deref());

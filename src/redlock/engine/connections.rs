@@ -42,6 +42,11 @@ impl Engine {
         }
     }
 
+    /// Records that a master of the cluster `node` lacks the bit set `scripts`.
+    pub(crate) fn add_missing_scripts(&mut self, node: NodeId, scripts: u32) {
+        self.sessions[node.index()].add_missing_scripts(scripts);
+    }
+
     /// Reports that the event loop has not run since `polled_at`. Replies may have waited unread,
     /// so the round trips in progress cannot be measured.
     pub fn interrupt_measurements(&mut self, polled_at: Time) {

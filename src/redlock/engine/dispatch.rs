@@ -4,7 +4,7 @@ use super::{Engine, Stamped};
 use crate::{
     error::{NodeError, ProtocolError, Vote},
     redlock::{
-        connection::session::{Command, Delivery},
+        connection::session::{Command, Delivery, Session},
         kind::{Verb, exclusive, script::Script, stamp::ExtendStep},
         lease::{Lease, Phase},
         util::{LeaseId, NodeId, NodeSet},
@@ -71,12 +71,8 @@ impl Engine {
             let serves = serving.contains(node) && session.may_queue();
             let by = if serves && is_deletion && session.supports_batches(now) {
                 Invocation::Serving
-            } else if knows_value {
-                session.compare_delete_support().method_for(command.kind, verb)
-            } else if checks_key && Script::of(command.kind, verb).is_none() {
-                Invocation::Source // A script takes the place of `SET`.
             } else {
-                Invocation::Digest
+                single_invocation(session, command, knows_value)
             };
             // The name of a fencing counter, and the way to increment it, depend on the server.
             let counter =
@@ -93,7 +89,10 @@ impl Engine {
                 run_id_len = session.run().len();
             }
             // A batch always serves the queues, and lowers no expiry.
-            let may_batch = may_serve && step == ExtendStep::Raise && batchable.contains(node);
+            let may_batch = may_serve
+                && by != Invocation::Source
+                && step == ExtendStep::Raise
+                && batchable.contains(node);
             let delivery = session.deliver(now, &self.scratch, command, by, may_batch, overdue);
             if !matches!(delivery, Delivery::Sent) {
                 sent.remove(node);
@@ -171,7 +170,8 @@ impl Engine {
             Some(stamp) => lease.second_step(stamp),
             None => lease.first_step(command, session, &mut self.random),
         };
-        lease.encode(&mut self.scratch, now, command, (by, step), session, &self.settings);
+        let form = (session.permitted_form(by), step);
+        lease.encode(&mut self.scratch, now, command, form, session, &self.settings);
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         session.check_role(now);
         match session.send(&self.scratch, command, by, false, overdue) {
@@ -551,4 +551,22 @@ fn is_other_data(command: Command, error: &NodeError) -> bool {
 /// Formats a list of keys for an error message.
 fn list_keys<'a>(keys: impl Iterator<Item = &'a [u8]>) -> String {
     keys.map(quoted).collect::<Vec<_>>().join(", ")
+}
+
+/// Chooses the form of a command that serves no queue. `knows_value` is `true` for a release whose
+/// key has a known value.
+#[inline(always)] // Lets the loop over the nodes look up the script only once.
+fn single_invocation(session: &Session, command: Command, knows_value: bool) -> Invocation {
+    if knows_value {
+        let by = session.compare_delete_support().method_for(command.kind, command.verb);
+        if by.is_native() {
+            return by;
+        }
+    }
+    match Script::of(command.kind, command.verb) {
+        Some(script) if session.needs_eval(script) => session.permitted_form(Invocation::Source),
+        // A script takes the place of `SET`.
+        None if session.identity().replaces_other_types => Invocation::Source,
+        _ => Invocation::Digest,
+    }
 }

@@ -51,15 +51,15 @@ impl Script {
         Self::RepairListed,
     ];
 
-    /// The scripts that the handshake loads. Any other is loaded with the first command that uses
-    /// it.
-    pub const LOADED: [Self; 5] =
-        [Self::Acquire, Self::Confirm, Self::Extend, Self::Release, Self::Repair];
+    /// Returns the script's position in [`ALL`](Self::ALL).
+    #[allow(clippy::as_conversions)] // The only way to get a discriminant.
+    pub(crate) const fn index(self) -> usize {
+        self as usize
+    }
 
     /// Returns the script's bit in a set of scripts.
-    #[allow(clippy::as_conversions)] // The only way to get a discriminant.
     pub const fn bit(self) -> u32 {
-        1 << self as u32
+        1 << self.index()
     }
 
     /// Returns `true` if the script's `KEYS` include the fencing counters of a lock that uses

@@ -35,7 +35,7 @@ pub enum ServerError {
     EvalshaRejected,
     /// The script is not in the server's cache, for example after a restart or `SCRIPT FLUSH`.
     NoScript,
-    /// The server rejects `EVAL`. After a reconnect, the handshake loads the scripts so that
+    /// The server rejects `EVAL`. After a reconnect, the session loads missing scripts so that
     /// `EVALSHA` can run them, provided that `SCRIPT LOAD` is allowed.
     EvalRejected,
     /// The lock's key or its fencing counter has the wrong Redis type (`WRONGTYPE`).

@@ -4,7 +4,10 @@ use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use quorlock::{
     Fencing, NodeError, Vote,
-    internal::{Credentials, Secret, engine::Event, handshake::HandshakeConfig, request::Spec},
+    internal::{
+        Credentials, Secret, engine::Event, handshake::HandshakeConfig, request::Spec,
+        script::Script,
+    },
 };
 use test_support::world::{Command, World, ms, secs, spec};
 
@@ -29,7 +32,7 @@ fn greeting(user: Option<&str>, password: Option<&str>, db: u32) -> HandshakeCon
 }
 
 /// Runs one node's handshake, with `instead` overriding replies. Returns the commands other than
-/// `SCRIPT`, the connection's state as a vote, and the world.
+/// those for the script cache, the connection's state as a vote, and the world.
 fn handshake(
     greeting: HandshakeConfig,
     mut instead: impl FnMut(&Command) -> Option<Vec<u8>> + 'static,
@@ -39,7 +42,9 @@ fn handshake(
     let mut world = World::with_greetings(vec![greeting]);
     world.nodes[0].instead = Some(Box::new(move |command| {
         let words: Vec<_> = command.iter().map(|word| String::from_utf8_lossy(word)).collect();
-        log.borrow_mut().push(words.join(" "));
+        if command[0] != b"EVALSHA" || Script::named(&command[1]).is_none() {
+            log.borrow_mut().push(words.join(" "));
+        }
         instead(command)
     }));
     world.pass(Duration::ZERO);
@@ -58,7 +63,7 @@ const PROBE: [&str; 9] = [
     "EVAL return 1 0",
     "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0",
     "EVAL return 1 2 nobody0 nobody1",
-    concat!("EVAL ", include_str!("../../../lua/hidden.lua"), " 1 nobody"),
+    concat!("EVAL ", include_str!(concat!(env!("OUT_DIR"), "/hidden.lua")), " 1 nobody"),
 ];
 
 /// The commands that identify the client library to the server.

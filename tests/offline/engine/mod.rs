@@ -26,6 +26,7 @@ mod release;
 mod repair;
 mod replies;
 mod reuse;
+mod script_cache;
 mod slots;
 mod slow_nodes;
 mod stalls;

@@ -8,6 +8,7 @@ use quorlock::{
         command::{Invocation, Verb},
         engine::Event,
         request::Spec,
+        script::Script,
     },
 };
 use test_support::world::{NODE_TIMEOUT, TTL, World, command, ms, queue_call, spec, ttl};
@@ -183,6 +184,7 @@ fn a_lost_script_is_sent_in_full_once() {
     let grant = world.acquired("r");
     world.take_logs();
     for node in &mut world.nodes {
+        node.scripts.insert(Script::Queue.digest().to_vec());
         node.instead = Some(Box::new(|it| (it[0] == b"SCRIPT").then(|| b"-ERR no\r\n".into())));
     }
     world.release(grant.lease);

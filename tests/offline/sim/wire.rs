@@ -4,7 +4,10 @@
 //! role.
 
 use quorlock::internal::{
-    failover::marker::MARKER_SCRIPT, lease::COUNTER_SUFFIX, queue::Ticket, script::Script,
+    failover::marker::MARKER_SCRIPT,
+    lease::COUNTER_SUFFIX,
+    queue::Ticket,
+    script::{PROBE, Script},
 };
 
 use crate::sim::model::{
@@ -57,6 +60,8 @@ pub enum Command {
     },
     /// The failover marker script, which returns the current master's run and its age.
     Mark,
+    /// The call that shows whether the node has a script.
+    Find(Script),
     /// The probe for scripting support.
     Probe,
     /// An optional command that the simulated servers do not support.
@@ -131,6 +136,10 @@ impl Command {
         Some(match *words {
             [b"DELEX" | b"DELIFEQ", ..] | [b"SET", _, _, b"IFEQ", ..] => Self::Unknown,
             [b"EVAL", script, ..] if script == MARKER_SCRIPT.as_bytes() => Self::Mark,
+            [b"EVALSHA", digest, b"0"] => Self::Find(Script::named(digest)?),
+            [b"SCRIPT", _, script] if script == PROBE.as_bytes() => {
+                Self::Permission("$3\r\nsha\r\n")
+            }
             [b"GET" | b"HGET", PROBE_KEY, ..] => Self::Permission("$-1\r\n"),
             [b"HMGET", PROBE_KEY, ..] => Self::Permission("*1\r\n$-1\r\n"),
             [b"HINCRBY" | b"HSET", PROBE_KEY, ..] => Self::Permission("-ERR invalid arguments\r\n"),

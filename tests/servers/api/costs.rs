@@ -79,9 +79,7 @@ fn acquire_sends_one_set_and_release_one_evalsha() {
         let proxy = Proxy::start(server.url()).unwrap();
         let locker = unhurried().node(proxy.url()).wait_queue(wait_queue).connect_local().unwrap();
         let mut load = Vec::new();
-        if wait_queue {
-            command(&mut load, &[b"SCRIPT", b"LOAD", script.source().as_bytes()]);
-        }
+        command(&mut load, &[b"SCRIPT", b"LOAD", script.source().as_bytes()]);
         for load in [std::str::from_utf8(&load).unwrap(), ""] {
             let before = proxy.sent()[0].len();
             let guard = locker.lock("orders/42").ttl(secs(10)).try_acquire().unwrap();

@@ -26,6 +26,7 @@ mod outages;
 mod queue_status;
 #[cfg(feature = "tokio")]
 mod runtime;
+mod script_cache;
 mod sharded;
 mod shortening;
 mod shutdown;

@@ -184,8 +184,10 @@ fn r7_noscript_falls_back_to_eval_once() {
     let fake = Fake::with_scripts(servers[0].tcp_url(), |_| Act::Forward).unwrap();
     let proxy = Proxy::start(fake.url()).unwrap();
     let locker = unhurried().node(proxy.url()).connect_local().unwrap();
-    // The first release loads its script, which the server is to forget as well.
-    locker.lock("warm-up").try_acquire().unwrap().release().unwrap();
+    // The first calls load their scripts, which the server is to forget.
+    let guard = locker.lock("warm-up").try_acquire().unwrap();
+    guard.extend(secs(60)).unwrap();
+    guard.release().unwrap();
     let before = locker.reply_counts();
     let guard = locker.lock("r").ttl(secs(10)).try_acquire().unwrap();
     let token = guard.token().to_string();

@@ -10,6 +10,7 @@ use quorlock::internal::{
     command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
     kind::LockKind,
     queue::{self, CHANNEL_PREFIX, Call, Peer, queue_key},
+    script::{PROBE, Script},
     time::Time,
     token::Token,
     ttl::Ttl,
@@ -26,6 +27,10 @@ use crate::model::{
 /// The numbers of the engine's connection and of all other clients' in the server's subscriptions.
 pub const ENGINE: usize = 0;
 const OTHERS: usize = 1;
+
+/// The scripts that a new node has, so that tests can inject replies to their first calls.
+const CACHED: [Script; 5] =
+    [Script::Acquire, Script::Confirm, Script::Extend, Script::Release, Script::Repair];
 
 /// A command as its name followed by its arguments.
 pub type Command = Vec<Vec<u8>>;
@@ -48,6 +53,8 @@ pub struct Node {
     pub commands: usize,
     /// The digests of the scripts in the server's script cache.
     pub scripts: HashSet<Vec<u8>>,
+    /// The scripts whose sources the server has received, in order.
+    pub sources: Vec<Script>,
     tracking: Tracking,
     /// The keys that the server tracks for invalidation notifications.
     pub watched: HashSet<Vec<u8>>,
@@ -65,7 +72,8 @@ impl Node {
             log: Vec::new(),
             writes: 0,
             commands: 0,
-            scripts: HashSet::new(),
+            scripts: CACHED.iter().map(|script| script.digest().to_vec()).collect(),
+            sources: Vec::new(),
             tracking: Tracking::default(),
             watched: HashSet::new(),
             instead: None,
@@ -156,13 +164,17 @@ impl Node {
             [b"PTTL", key] | [b"MGET", _, key] if is_remembered => {
                 self.watched.insert(key.to_vec());
             }
+            [b"EVALSHA", digest, ..]
+                if Script::named(digest).is_some() && !self.scripts.contains(digest) =>
+            {
+                return model::NO_SCRIPT.into();
+            }
+            [b"SCRIPT", b"LOAD", source] if source == PROBE.as_bytes() => {}
             // Handshake scripts, such as the probe for scripting support, bypass the script cache.
             [_, _, b"0"] | [_, _, b"1", _] | [_, _, b"2", _, _] => {}
             [b"SCRIPT", b"LOAD", source] | [b"EVAL", source, ..] => {
+                self.sources.push(script(source));
                 self.scripts.insert(script(source).digest().to_vec());
-            }
-            [b"EVALSHA", digest, ..] if !self.scripts.contains(digest) => {
-                return model::NO_SCRIPT.into();
             }
             _ => {}
         }

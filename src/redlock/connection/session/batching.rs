@@ -99,7 +99,7 @@ impl Session {
             let (segment, after) = rest.split_at_mut(len);
             if members.len() > 1 {
                 if mem::take(&mut may_overtake_load) {
-                    self.current.loaded_scripts &= !Script::Batch.bit();
+                    self.current.scripts.forget(Script::Batch);
                 }
                 self.queue_batch(segment, &members, stream);
             }
@@ -121,7 +121,7 @@ impl Session {
 
     /// Queues the commands at the indices `members` of `segment` as one batch, and marks them.
     fn queue_batch(&mut self, segment: &mut [Expected], members: &[usize], stream: Stream<'_>) {
-        self.load_script(Script::Batch, segment[members[0]].deadline);
+        self.provide_script(Script::Batch, segment[members[0]].deadline);
         let mut order = Members::from_slice(members);
         let member = |entry: &Expected| match entry.purpose {
             Purpose::Command(command) => Member::of(command.verb, stream.of(entry)),
@@ -163,7 +163,10 @@ impl Session {
     /// Stores the reply to the oldest batch.
     pub(super) fn batch_answered(&mut self, now: Time, results: Results) {
         self.current.batching.results = Some(results);
-        if let Results::Rejected { .. } = results {
+        if let Results::Rejected { lacks_script } = results {
+            if lacks_script {
+                self.record_miss(Script::Batch);
+            }
             self.pause_batches(now);
         }
     }
@@ -174,7 +177,6 @@ impl Session {
     /// pause keeps that rare if the cause persists.
     pub(super) fn pause_batches(&mut self, now: Time) {
         self.current.batching.resumes_at = now.after(PAUSE);
-        self.current.loaded_scripts &= !Script::Batch.bit();
     }
 
     /// Returns the result for the next member of a batch that has been answered, if there is one.

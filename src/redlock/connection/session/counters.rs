@@ -63,7 +63,7 @@ impl Session {
     /// Sends the call of `lua/align.lua` that `write` encodes.
     pub fn align_counters(&mut self, now: Time, deadline: Time, write: impl FnOnce(&mut BytesMut)) {
         if self.begin_optional_command(now) {
-            self.load_script(Script::Align, deadline);
+            self.provide_script(Script::Align, deadline);
             self.expect(Purpose::Alignment, Invocation::Digest, deadline, write);
         }
     }

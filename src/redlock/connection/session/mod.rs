@@ -11,6 +11,7 @@ mod parked;
 mod postponed;
 mod queue;
 mod role;
+mod scripts;
 mod sending;
 mod tracking;
 mod watch;
@@ -27,6 +28,7 @@ use self::{
     parked::Parked,
     queue::{QueueCalls, QueueErrors, Subscription},
     role::RoleChecks,
+    scripts::ScriptCache,
     tracking::Tracking,
     watch::PendingRead,
 };
@@ -110,9 +112,7 @@ struct PerConnection {
     /// The watched locks whose queues this client has not served since its read, by key hash. Each
     /// has the time until which its queue lasts, which is in the past unless the read created it.
     watched_queues: BTreeMap<u64, Time>,
-    /// The Lua scripts loaded on this connection in addition to those that the handshake loads, as
-    /// a bit set.
-    loaded_scripts: u32,
+    scripts: ScriptCache,
     batching: Batching,
     /// The number of changes to tracked keys that the server failed to report. Each invalidation
     /// message from the server resets it to zero.
@@ -126,16 +126,15 @@ struct PerConnection {
     arrival: ArrivalClock,
     /// The commands whose replies a cluster's router has postponed, oldest first.
     postponed: VecDeque<Expected>,
-    /// The scripts whose sources were sent most recently, as a bit set, and the stream offset at
-    /// which the last of them ends.
-    sources: (u32, u64),
 }
 
 impl Session {
     /// Creates a disconnected session whose first connection attempt is due at `now`.
     pub fn new(config: HandshakeConfig, connect_timeout: Duration, now: Time) -> Self {
+        let mut handshake = Handshake::new(config);
+        handshake.find_scripts();
         Self {
-            connection: Connection::new(Handshake::new(config), Limits::default(), now),
+            connection: Connection::new(handshake, Limits::default(), now),
             parked: Parked::default(),
             connect_timeout,
             connect_deadline: now,
@@ -484,6 +483,7 @@ impl Session {
     /// Marks the session as ready without a handshake, for a cluster node. `Cluster` has already
     /// run the handshake with each server, and `capabilities` combines the results.
     pub fn cluster_connected(&mut self, now: Time, capabilities: NodeCapabilities) {
+        self.current.scripts = ScriptCache::new(&capabilities);
         self.connection.handshake_mut().set_capabilities(capabilities);
         self.connection.skip_handshake(now);
         (self.is_cluster, self.login_error) = (true, None);
@@ -689,6 +689,7 @@ impl Session {
             Progress::Waiting => {}
             Progress::Again => self.record_next_pass(now),
             Progress::Done => {
+                self.current.scripts = ScriptCache::new(self.connection.capabilities());
                 self.start_role_checks();
                 if std::mem::take(&mut self.needs_login) {
                     self.log_in(now);
@@ -715,7 +716,13 @@ impl Session {
     fn record_output(&mut self, now: Time, output: &Output) {
         match output {
             Output::Reply { by: Invocation::Serving, ballot: Ballot::NoScript, .. } => {
+                self.record_miss(Script::Batch);
                 self.pause_batches(now);
+            }
+            Output::Reply { command, by: Invocation::Digest, ballot: Ballot::NoScript } => {
+                if let Some(script) = Script::of(command.kind, command.verb) {
+                    self.record_miss(script);
+                }
             }
             Output::Reply { command, ballot, .. } => self.update_health(now, command.verb, ballot),
             Output::Permission { permission, is_denied } => {
@@ -723,7 +730,7 @@ impl Session {
             }
             Output::Clock(micros) => self.clock_answered(now, *micros),
             // The server may have lost the script.
-            Output::AlignmentFailed => self.current.loaded_scripts &= !Script::Align.bit(),
+            Output::AlignmentFailed => self.record_miss(Script::Align),
             Output::QueueCreated => self.queue_created(),
             Output::Login(result) => self.login_error = result.clone().err(),
             Output::Tracking { is_refused: true } => self.current.tracking = Tracking::Refused,

@@ -29,12 +29,10 @@ use crate::{
 pub(super) struct QueueCalls {
     /// The unanswered calls, oldest first.
     pending: VecDeque<PendingCall>,
-    /// The time from which calls use `EVALSHA`, or `None` if the next call must send the script.
-    is_cached_from: Option<Time>,
-    /// `true` if `EVALSHA` has failed since it last succeeded.
-    has_missed: bool,
-    /// The number of unanswered calls that have sent the script.
-    sources: usize,
+    /// The time before which every call carries the script, because the peer does not keep it.
+    digests_resume_at: Time,
+    /// `true` if a call has used `EVAL`, and no `EVALSHA` has succeeded since.
+    is_cache_doubted: bool,
     pub(super) subscription: Subscription,
     /// The hash of the key whose contention marker was last set, and when that was.
     marked: Option<(u64, Time)>,
@@ -70,6 +68,7 @@ struct PendingCall {
     deadline: Time,
     /// `true` if the script's source was sent with the call or just before it.
     has_source: bool,
+    by: Invocation,
     has_offer: bool,
     /// The lock's key and what the session must do after the reply, if anything.
     follow_up: Option<(SmallVec<[u8; 64]>, FollowUp)>,
@@ -89,15 +88,6 @@ impl QueueCalls {
     /// Returns `true` if an unanswered call offers a token, so that it can take a lock.
     pub(super) fn has_offer(&self) -> bool {
         self.pending.iter().any(|call| call.has_offer)
-    }
-
-    /// Records that the server lacked the script. One copy serves all calls that were in flight.
-    /// Each call gets its own only if that has not helped.
-    fn record_miss(&mut self, now: Time) {
-        if self.sources == 0 && self.is_cached_from.is_some() {
-            self.is_cached_from = self.has_missed.then(|| now.after(SOURCE_PERIOD));
-        }
-        self.has_missed = true;
     }
 }
 
@@ -177,11 +167,6 @@ impl Session {
             self.check_role_for_claim(now);
             self.subscribe(call.ticket.locker, deadline);
         }
-        // Try `EVALSHA` first. Otherwise many new clients would each send the script's source,
-        // which the server usually has.
-        if matches!(call.operation, Operation::Time) && !self.current.queue.has_missed {
-            self.current.queue.is_cached_from.get_or_insert(now);
-        }
         let (by, has_source) = self.queue_invocation(now, deadline);
         // A cluster's router subscribes, and names its channel in the call.
         let is_subscribed = self.is_subscribed() && !self.is_cluster;
@@ -191,6 +176,7 @@ impl Session {
         self.expect(Purpose::Queue, by, deadline, |out| queue::encode(out, call, &key, peer));
         if by == Invocation::Source {
             self.record_source(Script::Queue);
+            self.current.queue.is_cache_doubted = true;
         }
         let has_offer = matches!(call.operation, Operation::Join(_, Some(_)));
         let follow_up = match (call.operation, caller) {
@@ -206,9 +192,9 @@ impl Session {
             _ => None,
         };
         let follow_up = follow_up.map(|follow_up| (call.key.into(), follow_up));
-        let call = PendingCall { caller, sent_at: now, deadline, has_source, has_offer, follow_up };
+        let call =
+            PendingCall { caller, sent_at: now, deadline, has_source, by, has_offer, follow_up };
         self.current.queue.pending.push_back(call);
-        self.current.queue.sources += usize::from(has_source);
         true
     }
 
@@ -283,34 +269,39 @@ impl Session {
         }
     }
 
-    /// Chooses between `EVAL` and `EVALSHA`, and returns whether the source is sent. The first call
-    /// on a connection, unless it only reads the clock, uses `EVAL`. That also works behind a proxy
-    /// that lacks `SCRIPT LOAD`.
+    /// Chooses between `EVAL` and `EVALSHA`, and returns whether the source is sent.
     fn queue_invocation(&mut self, now: Time, deadline: Time) -> (Invocation, bool) {
-        let denied = &self.connection.capabilities().denied;
-        let is_cached_from = &mut self.current.queue.is_cached_from;
-        let is_cached = is_cached_from.is_some_and(|from| from <= now);
-        is_cached_from.get_or_insert(now);
-        if is_cached && !denied.contains(Permission::Evalsha) {
-            (Invocation::Digest, false)
-        } else if denied.contains(Permission::Eval) {
-            self.send_script(Script::Queue, deadline);
-            (Invocation::Digest, true)
-        } else {
-            (Invocation::Source, true)
+        if now < self.current.queue.digests_resume_at || self.is_denied(Permission::Evalsha) {
+            return (Invocation::Source, true);
         }
+        let has_source = self.current.scripts.is_missing(Script::Queue);
+        (self.provide_script(Script::Queue, deadline), has_source)
+    }
+
+    /// Records that a call sent `by` did not find the script. Returns `false` if another call
+    /// would fail too.
+    fn record_queue_miss(&mut self, now: Time, by: Invocation, has_source: bool) -> bool {
+        self.record_miss(Script::Queue);
+        if by == Invocation::Source || self.is_denied(Permission::Eval) {
+            return !has_source;
+        }
+        // Each call gets its own copy only if a single one has not helped.
+        if has_source || self.current.queue.is_cache_doubted && !self.is_loading(Script::Queue) {
+            self.current.queue.digests_resume_at = now.after(SOURCE_PERIOD);
+        }
+        true
     }
 
     /// Handles the reply to the oldest unanswered call of the queue script.
     pub(super) fn queue_answered(&mut self, now: Time, answer: Answer) -> Option<Output> {
-        let PendingCall { caller, sent_at, deadline, has_source, follow_up, .. } =
+        let PendingCall { caller, sent_at, deadline, has_source, by, follow_up, .. } =
             self.current.queue.pending.pop_front()?;
-        self.current.queue.sources -= usize::from(has_source);
-        let answer = if answer == Answer::NoScript && has_source { Answer::Failed } else { answer };
+        let is_final = answer == Answer::NoScript && !self.record_queue_miss(now, by, has_source);
+        let answer = if is_final { Answer::Failed } else { answer };
         let deadline = now.after(deadline.since(sent_at));
         match answer {
             Answer::Notice { micros: server, notice } => {
-                self.current.queue.has_missed &= has_source;
+                self.current.queue.is_cache_doubted &= by == Invocation::Source;
                 // The script ran between `sent_at` and `now`. A reply that is read late leaves a
                 // wide range, so the estimate moves only as far as it must.
                 let offset = |at| signed(server) - signed(micros(at));
@@ -332,7 +323,6 @@ impl Session {
                 }
             }
             Answer::NoScript => {
-                self.current.queue.record_miss(now);
                 if let Some((key, FollowUp::Time)) = &follow_up {
                     let call = Call { key, ticket: Ticket::NONE, operation: Operation::Time };
                     if self.call_queue(now, call, caller, deadline) {

@@ -105,9 +105,10 @@ impl Session {
         if limited && self.has_backlog() {
             return Err(NodeError::Backlog);
         }
-        match (by, Script::of(command.kind, command.verb)) {
-            (Invocation::Serving, _) => self.load_script(Script::Batch, deadline),
-            (Invocation::Digest, Some(script)) => self.load_script(script, deadline),
+        let (form, script) = (self.permitted_form(by), Script::of(command.kind, command.verb));
+        match (form, script) {
+            (Invocation::Serving, _) => _ = self.provide_script(Script::Batch, deadline),
+            (Invocation::Digest, Some(script)) => _ = self.provide_script(script, deadline),
             _ => {}
         }
         let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
@@ -117,6 +118,9 @@ impl Session {
             }
             out.extend_from_slice(bytes);
         });
+        if let (Invocation::Source, Some(script)) = (form, script) {
+            self.record_source(script);
+        }
         let role = if may_batch && !by.is_native() { Role::Candidate } else { Role::Single };
         if role == Role::Candidate {
             self.current.batching.add_candidate(start);
@@ -190,43 +194,6 @@ impl Session {
             self.silent_since = now;
         }
         self.check_role(now);
-    }
-
-    /// Sends `SCRIPT LOAD` before the first call of a script that the handshake does not load.
-    /// Otherwise each call in a burst would fail and resend the script's source.
-    #[inline]
-    pub(super) fn load_script(&mut self, script: Script, deadline: Time) {
-        let preloaded = Script::LOADED.iter().fold(0, |bits, script| bits | script.bit());
-        if (preloaded | self.current.loaded_scripts) & script.bit() == 0 {
-            self.current.loaded_scripts |= script.bit();
-            self.send_script(script, deadline);
-        }
-    }
-
-    #[cold]
-    pub(super) fn send_script(&mut self, script: Script, deadline: Time) {
-        let args: &[&[u8]] = &[b"SCRIPT", b"LOAD", script.source().as_bytes()];
-        self.send_args(Purpose::ScriptLoad, deadline, args);
-        self.record_source(script);
-    }
-
-    /// Records that the command just queued contains the source of `script`.
-    pub(super) fn record_source(&mut self, script: Script) {
-        let scripts = self.unanswered_sources() | script.bit();
-        self.current.sources = (scripts, self.connection.position());
-    }
-
-    /// Returns the bit set of the scripts whose sources may be among the unanswered commands.
-    fn unanswered_sources(&self) -> u32 {
-        let (scripts, end) = self.current.sources;
-        if self.oldest().is_some_and(|oldest| oldest.start < end) { scripts } else { 0 }
-    }
-
-    /// Returns the size of one copy of each script that is being loaded.
-    #[cold]
-    pub(super) fn source_bytes(&self) -> u64 {
-        let scripts = Script::ALL.iter().filter(|it| self.unanswered_sources() & it.bit() != 0);
-        scripts.map(|script| u64::try_from(script.source().len()).unwrap_or(0)).sum()
     }
 
     /// Encodes and queues a command that does not act on a lock.

@@ -14,7 +14,7 @@ pub const MARKER_KEY: &[u8] = b"quorlock:run";
 pub const PLAIN_MARKER_KEY: &[u8] = b"quorlock:run:fencing-counter:somebody-waits";
 
 /// Source of the Lua script that updates and returns the failover marker.
-pub const MARKER_SCRIPT: &str = include_str!("../../../../lua/mark.lua");
+pub const MARKER_SCRIPT: &str = include_str!(concat!(env!("OUT_DIR"), "/mark.lua"));
 
 /// The contents of the failover marker. It describes the server's current *run*: its uninterrupted
 /// period as the master.

@@ -1,5 +1,5 @@
 //! The handshake that makes a new connection usable. It authenticates, selects the database, names
-//! the client, probes permissions, loads scripts and identifies the server.
+//! the client, probes permissions, finds the cached scripts and identifies the server.
 //!
 //! All commands are pipelined in one write. If the server does not support `HELLO` (Redis 5, some
 //! proxies), the handshake is repeated in RESP2. The repeat starts only after every reply to the
@@ -47,6 +47,7 @@ use super::{
 use crate::{
     config::Credentials,
     error::{NodeError, ProtocolError},
+    redlock::kind::script::Script,
 };
 
 /// The progress and results of the handshake with one server. It persists across reconnects to
@@ -54,6 +55,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct Handshake {
     config: HandshakeConfig,
+    /// The scripts to look for in the server's cache.
+    scripts: &'static [Script],
     /// Time for which sentinels have named this server as the master. Zero if unknown.
     tenure: Duration,
     /// The handshake commands that await a reply, in order. Each is paired with the number of bytes
@@ -123,6 +126,8 @@ pub struct NodeCapabilities {
     pub compare_delete_support: CompareDeleteSupport,
     /// The permissions that the user was found to lack. Not all permissions are tested.
     pub denied: Denied,
+    /// The scripts that the server is known to have, as a bit set.
+    pub(crate) cached_scripts: u32,
 }
 
 /// The state of the handshake after a reply.
@@ -140,6 +145,12 @@ pub enum Progress {
 impl Handshake {
     pub fn new(config: HandshakeConfig) -> Self {
         Self { config, ..Self::default() }
+    }
+
+    /// Makes later handshakes find out which scripts the server has. Only a connection that
+    /// carries lock commands needs that.
+    pub(crate) fn find_scripts(&mut self) {
+        self.scripts = &Script::ALL;
     }
 
     /// Forgets which commands the server supports, because the next handshake is with a different
@@ -284,7 +295,7 @@ impl Handshake {
         if is_follow_up {
             config.emit_follow_up(&capabilities.identity, &mut emit);
         } else {
-            config.emit_steps(use_resp2, self.tenure, &mut emit);
+            config.emit_steps(use_resp2, self.tenure, self.scripts, &mut emit);
         }
         let end = out.len();
         steps.iter_mut().for_each(|(_, following)| *following = end - *following);
@@ -461,6 +472,7 @@ impl Handshake {
             | (Step::Expire, ReplyKind::Integer(0))
             | (Step::Hidden, ReplyKind::Integer(1))
             | (Step::CrossSlot | Step::RunDigest | Step::RunSource, ReplyKind::Integer(1)) => {}
+            (Step::Find(script), ReplyKind::Integer(1)) => found.cached_scripts |= script.bit(),
             (Step::Delete, ReplyKind::Integer(0)) => self.is_write_allowed = true,
             (Step::DelEx, ReplyKind::Integer(0)) => *delete_command = Some(Invocation::DelEx),
             (Step::DelIfEq, ReplyKind::Integer(0)) => *delete_command = Some(Invocation::DelIfEq),
@@ -636,6 +648,7 @@ impl Handshake {
             | Step::Load
             | Step::Read => vec![step],
             Step::Auth
+            | Step::Find(_)
             | Step::Mark
             | Step::RunDigest
             | Step::RunSource

@@ -70,13 +70,15 @@ pub(super) enum Step {
     Delete,
     /// A test of the permission for `PEXPIRE`, which the scripts call on a lock's key.
     Expire,
+    /// `EVALSHA` of a script without keys, which only tests whether the server has the script.
+    Find(Script),
     Hello,
     /// The script that finds the commands that scripts cannot call, whatever the ACL allows.
     Hidden,
     Info,
     /// `CLIENT SETNAME` or `CLIENT SETINFO`, which are optional.
     ClientInfo,
-    /// `SCRIPT LOAD` for a commonly used script.
+    /// `SCRIPT LOAD` of a no-op script, to test whether scripts can be loaded.
     Load,
     /// The script that reads and updates the failover marker.
     Mark,
@@ -130,7 +132,7 @@ impl Step {
             Self::CrossSlot | Self::Hidden | Self::Mark | Self::RunSource => "EVAL",
             Self::Probe(permission) => permission.command(),
             Self::Read => "GET",
-            Self::RunDigest => "EVALSHA",
+            Self::Find(_) | Self::RunDigest => "EVALSHA",
             Self::Select => "SELECT",
             Self::Shards => "CLUSTER",
         }
@@ -150,22 +152,15 @@ impl HandshakeConfig {
 
     /// Calls `emit` with each command of the handshake's main pipeline. If `use_resp2` is set, the
     /// pipeline omits `HELLO` and the commands that need RESP3. `tenure` is how long sentinels have
-    /// named the server as the master, or zero if unknown.
+    /// named the server as the master, or zero if unknown. `scripts` are looked for in its cache.
     pub(super) fn emit_steps(
         &self,
         use_resp2: bool,
         tenure: Duration,
+        scripts: &[Script],
         emit: &mut impl FnMut(Step, &[&[u8]]),
     ) {
-        if !use_resp2 {
-            self.hello(emit);
-        } else if let Some(login) = login(&self.credentials) {
-            emit(Step::Auth, &login);
-        }
-        if self.db > 0 {
-            let db = Decimal::new(self.db.into());
-            emit(Step::Select, &[b"SELECT", db.as_bytes()]);
-        }
+        self.emit_login(use_resp2, emit);
         if let Some(key) = &self.probe_key {
             emit(Step::Read, &Permission::Get.probe(key));
             emit(Step::Expire, &Permission::Pexpire.probe(key));
@@ -175,6 +170,9 @@ impl HandshakeConfig {
         }
         emit(Step::RunSource, &[b"EVAL", PROBE.as_bytes(), b"0"]);
         emit(Step::RunDigest, &[b"EVALSHA", probe_digest(), b"0"]);
+        for &script in scripts {
+            emit(Step::Find(script), &[b"EVALSHA", script.digest(), b"0"]);
+        }
         if let Some(key) = self.probe_key.as_deref().filter(|_| !self.is_cluster_member) {
             let [one, other] = [b"0", b"1"].map(|suffix| [key, suffix].concat());
             emit(Step::CrossSlot, &[b"EVAL", PROBE.as_bytes(), b"2", &one, &other]);
@@ -196,9 +194,7 @@ impl HandshakeConfig {
             // waiter needs it.
             emit(Step::Track, &[b"CLIENT", b"TRACKING", b"OFF"]);
         }
-        for script in Script::LOADED {
-            emit(Step::Load, &[b"SCRIPT", b"LOAD", script.source().as_bytes()]);
-        }
+        emit(Step::Load, &[b"SCRIPT", b"LOAD", PROBE.as_bytes()]);
         if let Some(key) = &self.probe_key {
             // `INFO` is sent below in any case.
             for permission in Permission::kind_specific().filter(|it| *it != Permission::Info) {
@@ -284,6 +280,19 @@ impl HandshakeConfig {
         }
     }
 
+    /// Calls `emit` with the commands that authenticate and select the database.
+    fn emit_login(&self, use_resp2: bool, emit: &mut impl FnMut(Step, &[&[u8]])) {
+        if !use_resp2 {
+            self.hello(emit);
+        } else if let Some(login) = login(&self.credentials) {
+            emit(Step::Auth, &login);
+        }
+        if self.db > 0 {
+            let db = Decimal::new(self.db.into());
+            emit(Step::Select, &[b"SELECT", db.as_bytes()]);
+        }
+    }
+
     /// Passes `HELLO 3` to `emit`, with the client name and any credentials.
     fn hello(&self, emit: &mut impl FnMut(Step, &[&[u8]])) {
         let name = self.client_name.as_bytes();
@@ -307,4 +316,4 @@ pub fn login(credentials: &Credentials) -> Option<SmallVec<[&[u8]; 3]>> {
     Some([Some(&b"AUTH"[..]), user, Some(password)].into_iter().flatten().collect())
 }
 
-const HIDDEN_SCRIPT: &str = include_str!("../../../../lua/hidden.lua");
+const HIDDEN_SCRIPT: &str = include_str!(concat!(env!("OUT_DIR"), "/hidden.lua"));

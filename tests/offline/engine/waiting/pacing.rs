@@ -9,6 +9,7 @@ use quorlock::{
         names,
         queue::{CALL, Call, Operation, Ticket},
         request::Spec,
+        script::Script,
     },
 };
 use test_support::world::{
@@ -146,7 +147,9 @@ fn waiter_retries_a_failing_queue_at_doubling_intervals() {
 /// Waiters that began to poll would keep overloaded nodes overloaded.
 #[test]
 fn waiter_sends_nothing_more_while_slow_nodes_owe_replies() {
-    let mut world = World::new(3);
+    let mut world = World::unconnected(3);
+    world.nodes[0].scripts.insert(Script::Queue.digest().to_vec());
+    let mut world = world.connected();
     world.taken_until(world.now.after(secs(600)));
     world.acquire(patient(&world));
     world.pass(ms(900));

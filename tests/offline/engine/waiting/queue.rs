@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use quorlock::{
     AcquireError,
-    internal::{engine::Event, ids::RequestId, request::Spec},
+    internal::{engine::Event, ids::RequestId, request::Spec, script::Script},
 };
-use test_support::world::{World, ms, queue_call, secs, watched};
+use test_support::world::{World, ms, secs, watched};
 
 use super::{in_both_modes, world_with};
 
@@ -317,10 +317,9 @@ fn lost_script_is_sent_once_for_all_calls_in_flight() {
     wait_for(&mut world, "r");
     world.live(ms(1));
     world.nodes[0].scripts.clear();
-    world.take_logs();
+    world.nodes[0].sources.clear();
     (0..12).for_each(|name| wait_for(&mut world, &name.to_string()));
     world.live(ms(1));
     assert_eq!(world.entries(0).len(), 13);
-    let log = world.nodes[0].take_log();
-    assert_eq!(log.iter().filter(|it| it[0] == b"EVAL" && queue_call(it).is_some()).count(), 1);
+    assert_eq!(world.nodes[0].sources.iter().filter(|it| **it == Script::Queue).count(), 1);
 }

@@ -100,7 +100,7 @@ impl World {
         if by_source {
             self.tally.by_source += 1;
             // Servers may evict scripts loaded by `EVAL`, so usually forget it at once.
-            // The queue script is sent in full once per connection, so it usually stays.
+            // The queue script is called often, so it usually stays.
             let keeps = match script {
                 Script::Queue => self.calm || self.rng.permille(900),
                 _ => self.rng.permille(200),

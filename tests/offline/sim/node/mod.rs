@@ -28,7 +28,7 @@ use quorlock::internal::time::Time;
 use crate::sim::{
     clock::{At, Clock, MS},
     link::{Said, Sent},
-    model::{bulk, queue::waiters::Queue, server::Server},
+    model::{NO_SCRIPT, bulk, queue::waiters::Queue, server::Server},
     wire::Command,
     world::World,
 };
@@ -229,6 +229,8 @@ impl World {
             Command::Unknown => b"-ERR unknown command\r\n",
             Command::Permission(reply) => reply.as_bytes(),
             Command::Track(told) => self.links[l].tracking.apply(told),
+            Command::Find(script) if self.nodes[n].scripts & script.bit() == 0 => NO_SCRIPT,
+            Command::Find(_) => b":1\r\n",
             Command::Load(script) => {
                 self.nodes[n].scripts |= script.bit();
                 b"$3\r\nsha\r\n"

@@ -64,7 +64,7 @@ impl Refusal {
                 matches!(self, Self::NoAuth | Self::Busy)
             }
             C::Info => matches!(self, Self::NoAuth | Self::Busy | Self::MasterDown),
-            C::Permission(_) | C::Probe | C::Unknown | C::Load(_) => {
+            C::Permission(_) | C::Find(_) | C::Probe | C::Unknown | C::Load(_) => {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
             C::Read { .. } | C::Pttl { .. } | C::Watch { .. } => {

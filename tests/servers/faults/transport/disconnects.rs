@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use quorlock::{
     Builder, LocalLocker, NodeError, Vote,
-    testing::{Network, Server, Servers},
+    internal::script::Script,
+    testing::{Answer, Network, Server, Servers},
 };
 use test_support::{
     all_vote,
@@ -13,7 +14,7 @@ use test_support::{
     child::{black_hole, in_namespace, ip, undo_black_hole},
     connected_by, connections_to, deletes, eventually,
     features::{REDIRECTION, can},
-    handshake_passes, ms, no_quorum,
+    handshake_passes, info, ms, no_quorum,
     proxy::{Cut, Flow, Plan},
     pttl, releases, reset_calls, said, secs, unhurried, values,
 };
@@ -319,9 +320,18 @@ fn t12_set_that_runs_after_the_client_left_is_released() {
 // T13: a release that may overtake its SET.
 
 /// Returns how much one handshake adds to [`releases`]. If that counts `EVAL` too, it includes the
-/// probe with keys in two hash slots.
+/// probe with keys in two hash slots. The probe for a missing script fails, and counts only if the
+/// server does not report failures.
 fn probes_among_releases(server: &Server) -> u64 {
-    handshake_passes(server) * if can(server, REDIRECTION) { 1 } else { 2 }
+    let reports_failures = info(server, "commandstats").contains("failed_calls");
+    let mut scripts = 0;
+    for script in Script::ALL {
+        let digest = script.digest().escape_ascii().to_string();
+        let exists = server.command(&["SCRIPT", "EXISTS", &digest]).unwrap();
+        scripts +=
+            u64::from(!reports_failures || exists == Answer::Array(vec![Answer::Integer(1)]));
+    }
+    handshake_passes(server) * (scripts + if can(server, REDIRECTION) { 1 } else { 2 })
 }
 
 /// The network delivers the SET and its release long after the client closed the connection. A copy

@@ -1,0 +1,67 @@
+//! Which scripts a connection sends, and when.
+
+use quorlock::internal::{engine::Event, request::Spec, script::Script};
+use test_support::world::{World, ms, secs, watched};
+
+#[test]
+fn warm_node_is_sent_no_script() {
+    let mut world = World::unconnected(1);
+    world.nodes[0].scripts.extend(Script::ALL.map(|script| script.digest().to_vec()));
+    let mut world = world.connected();
+    lock_once(&mut world);
+    assert_eq!((&world.nodes[0].sources[..], world.nodes[0].writes), (&[][..], 3));
+}
+
+#[test]
+fn cold_node_is_sent_a_script_once_with_its_first_call() {
+    let mut world = World::unconnected(1);
+    world.nodes[0].scripts.clear();
+    let mut world = world.connected();
+    lock_once(&mut world);
+    lock_once(&mut world);
+    assert_eq!(world.nodes[0].writes, 5);
+    world.cut(0);
+    world.live(secs(1));
+    lock_once(&mut world);
+    assert_eq!(world.nodes[0].sources, [Script::Batch]);
+}
+
+#[test]
+fn each_flush_costs_one_copy_of_the_queue_script() {
+    let mut world = World::new(1);
+    for names in [0..1, 1..2, 2..14] {
+        world.nodes[0].scripts.clear();
+        for name in names.map(|name| name.to_string()) {
+            let until = world.now.after(secs(60));
+            world.nodes[0].keys.insert(format!("lock:{name}").into(), (b"theirs".to_vec(), until));
+            world.acquire(Spec { resource: name.as_bytes(), deadline: Some(until), ..watched("") });
+        }
+        world.live(ms(1));
+    }
+    assert_eq!(world.entries(0).len(), 14);
+    assert_eq!(world.nodes[0].sources.iter().filter(|it| **it == Script::Queue).count(), 3);
+}
+
+#[test]
+fn first_release_on_a_cold_node_needs_no_reply() {
+    for denied in ["nothing", "EVAL", "EVALSHA", "SCRIPT"] {
+        let mut world = World::unconnected(1);
+        world.nodes[0].scripts.clear();
+        world.nodes[0].instead = Some(Box::new(move |command| {
+            (command[0] == denied.as_bytes()).then(|| b"-NOPERM no permissions\r\n".into())
+        }));
+        let mut world = world.connected();
+        let grant = world.acquired("r");
+        world.release(grant.lease);
+        world.carry();
+        world.serve(0);
+        assert!(world.nodes[0].keys.is_empty(), "without {denied}");
+    }
+}
+
+fn lock_once(world: &mut World) {
+    let grant = world.acquired("r");
+    world.release(grant.lease);
+    world.settle();
+    assert!(matches!(world.events.remove(0), Event::Released { result: Ok(()), .. }));
+}
