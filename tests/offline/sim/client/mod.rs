@@ -256,7 +256,7 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
             true => SendWindow { bytes_per_ms: 0, bytes_min: 1, bytes_max: 200 },
             // These schedules allow no time for a backlog, so the window must never fill.
             // Scripts are long, and many are sent in full when a node does not have them yet.
-            false => SendWindow { bytes_min: 1 << 20, bytes_max: 1 << 20, ..SendWindow::default() },
+            false => SendWindow { bytes_min: 1 << 18, ..SendWindow::default() },
         },
     };
     let greeting = || HandshakeConfig {
