@@ -15,14 +15,14 @@ demo: setup
 
 # Every feature on real servers, a short seeded simulation, rustfmt and clippy.
 test: setup-tests
-	scripts/test.sh
+	scripts/test.sh $(if $(filter test-all,$(MAKECMDGOALS)),before-optimized,default)
 
 check: test
 
-# Adds the long tests and searches, and lints each feature alone, the tests, the benchmarks, the other packages and the scripts.
+# Adds the long tests and searches, and lints the tests, the benchmarks, the other packages and the scripts.
 # BESIDE is a further command to run meanwhile.
 test-all: test
-	scripts/setup.sh cargo-tools shellcheck luacheck
+	scripts/setup.sh cargo-nextest shellcheck luacheck
 	scripts/test-all.sh $(BESIDE)
 
 # Checks the API, the command and the stored formats against earlier releases, which it builds from git history.

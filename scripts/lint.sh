@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The checks of `make test-all` that run no tests: each feature alone, the tests and benchmarks, the other
+# The checks of `make test-all` that run no tests: three feature sets, the tests and benchmarks, the other
 # packages, rustdoc, and the shell and Lua scripts.
 #
 # They build in their own directory, so that they can run beside the tests.
@@ -32,9 +32,6 @@ done
 step cargo clippy --workspace --all-features --all-targets -- -D warnings
 step cargo clippy -- -D warnings
 step cargo clippy --features cli -- -D warnings
-# Those runs have linted all code, so the compiler's own warnings are enough for each feature alone.
-step cargo hack rustc --profile check --lib --each-feature --exclude-all-features \
-    --exclude-no-default-features --exclude-features default,cli -- -D warnings
 RUSTDOCFLAGS='-D warnings' step cargo doc --all-features --no-deps --document-private-items
 for package in benches/peers examples/service; do
     step cargo clippy --manifest-path "$package/Cargo.toml" --all-targets -- -D warnings

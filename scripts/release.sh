@@ -51,6 +51,7 @@ copy() { # where to
 # None, each by itself, and each with each other one.
 features() {
     scripts/setup.sh cargo-tools &&
+        PATH=$PATH:$PWD/.tools/bin cargo hack clippy --quiet --each-feature --exclude-features default -- -D warnings &&
         PATH=$PATH:$PWD/.tools/bin cargo hack check --quiet --feature-powerset --depth 2 --exclude-features default
 }
 

@@ -20,6 +20,7 @@ start_in_background "$results/lint.log" nice -n 12 scripts/lint.sh
 step nextest "$results/long.xml" "${long[@]}" -E "not $alone"
 [ $# = 0 ] || start_in_background "$results/command.log" "$@"
 step nice -n 19 cargo test "${optimized[@]}" --no-run
+step nextest "$results/computing.xml" computing "${optimized[@]}"
 step nextest "$results/optimized.xml" optimized "${optimized[@]}" --run-ignored all
 step wait_for_background
 step nextest "$results/alone.xml" "${long[@]}" -E "$alone"

@@ -2,12 +2,15 @@
 # `make test`: runs every test that is not ignored once, with all features, rustfmt, and clippy
 # on the library and the command.
 #
+#   scripts/test.sh [NEXTEST PROFILE]
+#
 # Uses cargo-nextest if it is installed, and the slower `cargo test` otherwise. Results are kept in
 # target/test.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/results.sh
 results=target/test
+profile=${1:-default}
 packages=(--workspace --all-features)
 
 # Runs the examples that have no tests of their own. Each fails if it does not show what it claims.
@@ -30,7 +33,7 @@ tests() {
         # nextest does not run doctests.
         logged "$results/doctests.log" cargo test "${packages[@]}" --doc &
         documentation=$!
-        nextest "$results/tests.xml" default "${packages[@]}" || status=1
+        nextest "$results/tests.xml" "$profile" "${packages[@]}" || status=1
         wait "$documentation" || status=1
     else
         echo 'cargo-nextest is not installed, so the test programs run one after another'
