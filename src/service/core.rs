@@ -675,6 +675,19 @@ mod tests {
         assert_eq!(polls.min(), Some(1));
     }
 
+    /// Otherwise a loop that calls `stats` would keep every reply from being read.
+    #[test]
+    fn blocking_call_that_needs_no_reply_polls_the_sockets() {
+        let servers = Servers::start(1).unwrap();
+        let mut core = connect(&servers, Builder::new());
+        let inbox = inbox(&core);
+        let (answer, stats) = Promise::new();
+        inbox.send(Message::Stats { answer });
+        let before = core.driver.counts().polls;
+        core.iterate(&inbox, Iteration::First, || stats.is_done()).unwrap();
+        assert!(core.driver.counts().polls > before);
+    }
+
     fn run_while(core: &mut Core, condition: impl Fn(&mut Engine) -> bool) {
         while condition(core.driver.engine()) {
             core.driver.run_once(None);

@@ -37,8 +37,7 @@
 //! - A **blocking caller** that finds the loop free owns it until its own result is ready, and
 //!   serves all other callers meanwhile. If the loop is not free, it waits on its completion.
 //! - A **caller that creates a future** owns a free loop for a single iteration, which writes its
-//!   commands. If callers have recently overlapped, it only queues its message, so that writes are
-//!   batched.
+//!   commands. If the loop has an owner, it only queues its message, so that writes are batched.
 //! - The **background thread**, one per locker, owns the loop whenever work remains and no caller
 //!   owns it: pending futures, releases from dropped guards, timers. While others run the loop, it
 //!   ignores the sockets and sleeps until an [`Alarm`](crate::driver::Alarm), which they keep

@@ -610,6 +610,45 @@ fn long_alone_blocking_caller_wakes_no_other_thread() {
     assert!(wakes.any(|wakes| wakes < MORE / 10), "each pair wakes another thread");
 }
 
+/// Each command takes a fork check, a write, a read and at most three polls: one after the write,
+/// the runtime's own, and one for the reply. No other thread is woken.
+#[cfg(feature = "tokio")]
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_alone_system_calls_of_a_pair_in_a_runtime() {
+    const COMMANDS: i64 = 400;
+    let pairs: Work = |urls, count| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+        let locker = unhurried().nodes(urls).runtime(runtime.handle().clone()).connect().unwrap();
+        let task = runtime.spawn(async move {
+            for _ in 0..count {
+                locker.lock("x").acquire_async().await.unwrap().release_async().await.unwrap();
+            }
+        });
+        runtime.block_on(task).unwrap();
+    };
+    if ran_traced(pairs) {
+        return;
+    }
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    if cannot_trace() {
+        return;
+    }
+    let servers = Servers::start(1).unwrap();
+    let calls = |pairs| system_calls(&servers.tcp_urls(), pairs);
+    // On a busy machine the background thread occasionally takes over from the runtime.
+    let is_cheap = |_| {
+        let (few, many) = (calls(100), calls(300));
+        let cost = |name: &str| many.get(name).unwrap_or(&0) - few.get(name).unwrap_or(&0);
+        println!("{few:?}\n{many:?}");
+        assert_eq!([cost("sendto"), cost("getpid")], [COMMANDS; 2]);
+        cost("recvfrom") <= COMMANDS
+            && cost("epoll_wait") <= 3 * COMMANDS
+            && cost("futex") + cost("write") + cost("epoll_ctl") < COMMANDS / 20
+    };
+    assert!((0..20).any(is_cheap));
+}
+
 /// Each command is one TLS record, and each record is one write.
 #[cfg(feature = "tls-ring")]
 #[test]

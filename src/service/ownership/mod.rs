@@ -7,7 +7,7 @@
 //! | Event | Method | New owner |
 //! | --- | --- | --- |
 //! | A blocking call finds the loop free | `enqueue_blocking` | that caller |
-//! | A future finds it free and uncontended | `enqueue_async` | that caller, for one iteration |
+//! | A future finds it without an owner | `enqueue_async` | that caller, for one iteration |
 //! | Any other message, if no caller owns it | `enqueue` | runtime task or background thread |
 //! | The owning caller returns and work remains | `release` | runtime task or background thread |
 //! | The owning caller returns and no work remains | `release` | none |
@@ -33,10 +33,6 @@ pub(super) struct LoopOwnership<M, P> {
     messages: VecDeque<M>,
     is_closed: bool,
     owner: Owner,
-    /// `true` if callers have recently overlapped: a message was queued while the event loop was
-    /// busy with other calls or messages. Cleared when `enqueue_async` next finds that the event
-    /// loop has no owner.
-    is_contended: bool,
     /// The poller on which a caller sleeps while it owns the event loop. `None` while it is lent to
     /// a caller. It stays lent until that caller returns it, even if the background thread has
     /// taken over the loop.
@@ -163,7 +159,6 @@ impl<M, P> LoopOwnership<M, P> {
             messages: VecDeque::new(),
             is_closed: false,
             owner: Owner::Background,
-            is_contended: false,
             caller_poller: Some(caller_poller),
             is_caller_asleep: false,
             is_caller_notified: false,
@@ -180,7 +175,6 @@ impl<M, P> LoopOwnership<M, P> {
         if self.is_closed {
             return Err(message);
         }
-        self.is_contended |= self.has_other_callers();
         self.messages.push_back(message);
         if self.owner != Owner::Caller {
             return Ok(self.delegate(now));
@@ -219,12 +213,10 @@ impl<M, P> LoopOwnership<M, P> {
     /// the caller must run one iteration of the event loop and then call
     /// [`release`](Self::release).
     ///
-    /// It returns no poller if the loop is busy, if the runtime task owns the loop, or if several
-    /// callers have recently used the loop at the same time. In these cases one thread or task
-    /// handles the messages of several callers, so that their commands can share a write.
+    /// It returns no poller if the loop has an owner. That owner then handles the messages of
+    /// several callers, so that their commands can share a write.
     pub(super) fn enqueue_async(&mut self, now: Time, message: M) -> Result<(Option<P>, Wake), M> {
-        let is_contended = self.owner == Owner::Vacant && mem::take(&mut self.is_contended);
-        if is_contended || self.owner == Owner::Runtime {
+        if self.owner == Owner::Runtime {
             return self.enqueue(now, message).map(|wake| (None, wake));
         }
         self.enqueue_blocking(now, message)
@@ -259,19 +251,6 @@ impl<M, P> LoopOwnership<M, P> {
                 Wake::default()
             }
         }
-    }
-
-    /// Returns `true` if the event loop is busy with other calls or has queued messages.
-    ///
-    /// The loop does not count as busy while the background thread is awake and running it, because
-    /// that thread may have just completed every call.
-    fn has_other_callers(&self) -> bool {
-        let is_awaited = match self.owner {
-            Owner::Vacant => false,
-            Owner::Caller | Owner::Runtime => true,
-            Owner::Background => self.background != BackgroundState::Awake,
-        };
-        is_awaited || !self.messages.is_empty()
     }
 
     /// Moves the queued messages into `buffer`, which must be empty. Also marks the owning caller,
@@ -388,8 +367,8 @@ impl<M, P> LoopOwnership<M, P> {
         if outcome.replies != Replies::Awaited {
             self.owner = Owner::Vacant;
         }
-        if outcome.replies == Replies::Unawaited && self.has_recent_caller && !self.is_contended {
-            // A single caller will probably return and read the remaining replies itself.
+        if outcome.replies == Replies::Unawaited && self.has_recent_caller {
+            // A caller will probably return and read the remaining replies itself.
             self.postpone_takeover(now, outcome.due);
         } else {
             self.background = BackgroundState::Polling(outcome.due);

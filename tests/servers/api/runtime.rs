@@ -1,6 +1,6 @@
 //! A locker whose event loop runs on a tokio runtime, including a blocked or stopped runtime.
 
-use std::{thread, time::Instant};
+use std::thread;
 
 use quorlock::{Builder, KeepAlive, Locker, LostReason, testing::Servers};
 use test_support::{
@@ -130,18 +130,35 @@ fn lost_signal_wakes_a_task() {
     }
 }
 
-/// The thread wakes only for its periodic check, at most once a millisecond. Running the loop would
-/// wake it twice per acquire and release.
+#[test]
+fn dropped_guard_and_blocking_call_need_no_runtime() {
+    let [runtime, _] = runtimes();
+    let servers = Servers::start(3).unwrap();
+    let locker = turned_in(runtime.handle(), &servers);
+    let acquire = || runtime.block_on(locker.lock("r").ttl(secs(3600)).acquire_async()).unwrap();
+    for _ in 0..10 {
+        // The runtime's task cannot run outside `block_on`.
+        drop(acquire());
+        eventually("it is released", || values(&servers, "r") == [None, None, None]);
+        acquire().release().unwrap();
+    }
+}
+
+/// The thread may wake before and after the pairs, when the loop is abandoned.
 #[test]
 fn background_thread_is_not_woken_for_tasks() {
     apart(|| {
         for runtime in runtimes() {
             let servers = Servers::start(3).unwrap();
             let locker = turned_in(runtime.handle(), &servers);
-            eventually("it sleeps no more than that", || {
-                let (before, began) = (sleeps(), Instant::now());
-                runtime.block_on(make_pairs(&locker));
-                u128::from(sleeps() - before) < began.elapsed().as_millis() + u128::from(PAIRS / 2)
+            eventually("it sleeps through ten pairs", || {
+                let before = sleeps();
+                for _ in 0..10 {
+                    let guard = runtime.block_on(locker.lock("r").try_acquire_async()).unwrap();
+                    thread::sleep(ms(1));
+                    runtime.block_on(guard.release_async()).unwrap();
+                }
+                sleeps() - before <= 2
             });
         }
     });
