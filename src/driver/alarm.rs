@@ -1,7 +1,8 @@
 //! Changes what wakes a sleeping thread, without waking it.
 //!
 //! On Linux, a timer descriptor keeps the time, and any thread can move it. Elsewhere, the sleeper
-//! uses a timeout. It must then be woken for an earlier time, and it wakes too early for a later one.
+//! uses a timeout. It must then be woken for an earlier time, and it wakes too early for a later
+//! one.
 
 use std::{io, time::Duration};
 
@@ -45,8 +46,8 @@ impl Alarm {
         delay(now, until)
     }
 
-    /// Changes a sleep that another thread has prepared. Returns `true` if that thread must be woken
-    /// to prepare a new one.
+    /// Changes a sleep that another thread has prepared. Returns `true` if that thread must be
+    /// woken to prepare a new one.
     #[must_use]
     pub(crate) fn change(&mut self, now: Time, condition: WakeOn) -> bool {
         let until = self.watch(now, condition);

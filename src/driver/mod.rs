@@ -303,6 +303,11 @@ impl Driver {
         self.engine.is_awaiting()
     }
 
+    /// Returns `true` if a node may report a change to a watched or cached lock.
+    pub(crate) fn expects_notifications(&self) -> bool {
+        self.engine.has_watches()
+    }
+
     /// Returns the time of the earliest timer.
     pub(crate) fn next_timer(&self) -> Option<Time> {
         debug_assert!(!self.engine.has_events(), "engine events must be handled before sleeping");

@@ -38,8 +38,8 @@ pub(crate) struct PollerWaker {
     waker: Waker,
 }
 
-/// A handle that selects whether socket events end the sleep of one [`Poller`], even a sleep that is
-/// in progress.
+/// A handle that selects whether socket events end the sleep of one [`Poller`], even a sleep that
+/// is in progress.
 #[derive(Debug)]
 pub(super) struct SocketWatch {
     registry: Registry,
@@ -60,7 +60,8 @@ impl Poller {
         Ok(PollerWaker { waker: Waker::new(self.registry(), WAKER)? })
     }
 
-    /// Creates the handle that selects whether this poller watches the sockets. Call it at most once.
+    /// Creates the handle that selects whether this poller watches the sockets. Call it at most
+    /// once.
     pub(super) fn socket_watch(&self) -> io::Result<SocketWatch> {
         let registry = self.registry().try_clone()?;
         Ok(SocketWatch { registry, loop_fd: self.loop_fd, is_watching: true })
@@ -104,8 +105,8 @@ impl PollerWaker {
 }
 
 impl SocketWatch {
-    /// Makes socket events, including those already pending, wake the poller. Fails if the kernel has
-    /// no resources for the registration.
+    /// Makes socket events, including those already pending, wake the poller. Fails if the kernel
+    /// has no resources for the registration.
     pub(super) fn start(&mut self) -> io::Result<()> {
         if !self.is_watching {
             self.registry.register(&mut SourceFd(&self.loop_fd), LOOP, Interest::READABLE)?;

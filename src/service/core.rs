@@ -198,6 +198,8 @@ impl Core {
     fn outcome(&self) -> Outcome {
         let replies = if self.is_awaited() {
             Replies::Awaited
+        } else if self.driver.expects_notifications() {
+            Replies::Notifications
         } else if self.driver.expects_replies() {
             Replies::Unawaited
         } else {

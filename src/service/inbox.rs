@@ -5,8 +5,8 @@
 //! arrives during an iteration costs no system call. The methods without documentation forward to
 //! those of the same name on [`LoopOwnership`].
 //!
-//! The background thread's alarm changes under the same mutex, so that an older change cannot undo a
-//! newer one.
+//! The background thread's alarm changes under the same mutex, so that an older change cannot undo
+//! a newer one.
 
 use std::{
     collections::VecDeque,
@@ -44,6 +44,7 @@ struct State {
 
 type Ownership = LoopOwnership<Message, Poller>;
 
+#[allow(clippy::result_large_err)] // Boxing a message would allocate.
 impl Inbox {
     /// Creates an inbox. It lends `caller_poller` to whichever caller runs the event loop. The
     /// background thread sleeps on `poller`.
@@ -122,8 +123,8 @@ impl Inbox {
         self.wake(wake);
     }
 
-    /// Puts the background thread to sleep on `poller`, unless it has work. `outcome` is that of the
-    /// thread's iteration, if it has just run one.
+    /// Puts the background thread to sleep on `poller`, unless it has work. `outcome` is that of
+    /// the thread's iteration, if it has just run one.
     pub(super) fn background_sleep(&self, poller: &mut Poller, outcome: Option<Outcome>) {
         let mut state = self.lock();
         let now = clock::now();

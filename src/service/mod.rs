@@ -41,7 +41,7 @@
 //! - The **background thread**, one per locker, owns the loop whenever work remains and no caller
 //!   owns it: pending futures, releases from dropped guards, timers. While others run the loop, it
 //!   ignores the sockets and sleeps until an [`Alarm`](crate::driver::Alarm), which they keep
-//!   postponing. It takes over if the loop misses a timer or has not run for five milliseconds.
+//!   postponing. It takes over if the loop misses a timer or has not run for a few milliseconds.
 //! - The **runtime task**, which exists only with `Builder::runtime`, runs the loop inside a tokio
 //!   runtime in place of the background thread.
 //!

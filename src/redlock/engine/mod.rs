@@ -378,6 +378,11 @@ impl Engine {
         self.sessions.iter().any(Session::has_pending_replies)
     }
 
+    /// Returns `true` if a lock is watched, as every cached lock is.
+    pub fn has_watches(&self) -> bool {
+        !self.watches.is_empty()
+    }
+
     fn session(&mut self, node: NodeId) -> &mut Session {
         &mut self.sessions[node.index()]
     }

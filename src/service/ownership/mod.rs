@@ -67,8 +67,8 @@ enum Owner {
 enum BackgroundState {
     /// Running or woken. Invariant: the thread then owns the event loop.
     Awake,
-    /// Asleep until the given time, when the thread takes over the event loop. Other owners postpone
-    /// that time as they run the loop. Socket events do not wake the thread.
+    /// Asleep until the given time, when the thread takes over the event loop. Other owners
+    /// postpone that time as they run the loop. Socket events do not wake the thread.
     Monitoring(Time),
     /// Asleep until the given time or the next socket event.
     Polling(Time),
@@ -113,6 +113,8 @@ pub(super) enum Replies {
     None,
     /// Replies that no caller waits for, such as those that follow a quorum.
     Unawaited,
+    /// Notifications about watched or cached locks, and possibly unawaited replies.
+    Notifications,
     /// Input that must be read as it arrives.
     Awaited,
 }
@@ -171,7 +173,18 @@ impl<M, P> LoopOwnership<M, P> {
 
     /// Queues a message, and makes sure that some thread or task will run the event loop to handle
     /// it. Returns the message as an error if the locker is closed.
+    ///
+    /// The sender may go on to block the runtime, as a task can after it has dropped a guard, so
+    /// the runtime task gets little time to respond.
     pub(super) fn enqueue(&mut self, now: Time, message: M) -> Result<Wake, M> {
+        let wake = self.enqueue_for_owner(now, message)?;
+        if self.owner == Owner::Runtime {
+            self.hasten_takeover(now);
+        }
+        Ok(wake)
+    }
+
+    fn enqueue_for_owner(&mut self, now: Time, message: M) -> Result<Wake, M> {
         if self.is_closed {
             return Err(message);
         }
@@ -217,7 +230,7 @@ impl<M, P> LoopOwnership<M, P> {
     /// several callers, so that their commands can share a write.
     pub(super) fn enqueue_async(&mut self, now: Time, message: M) -> Result<(Option<P>, Wake), M> {
         if self.owner == Owner::Runtime {
-            return self.enqueue(now, message).map(|wake| (None, wake));
+            return self.enqueue_for_owner(now, message).map(|wake| (None, wake));
         }
         self.enqueue_blocking(now, message)
     }
@@ -333,6 +346,9 @@ impl<M, P> LoopOwnership<M, P> {
             }
             _ => self.postpone_takeover(now, outcome.due),
         }
+        if outcome.replies == Replies::Notifications {
+            self.hasten_takeover(now);
+        }
         Wake::default()
     }
 
@@ -398,21 +414,28 @@ impl<M, P> LoopOwnership<M, P> {
     }
 
     /// Makes the background thread take over the event loop unless another owner runs it in time.
-    /// This never postpones a takeover, because a stream of messages would then hide a stalled owner.
+    /// This never postpones a takeover, because a stream of messages would then hide a stalled
+    /// owner.
     fn ensure_monitoring(&mut self, now: Time) {
         if let BackgroundState::Polling(_) = self.background {
             self.background = BackgroundState::Monitoring(now.after(ABANDONED_AFTER));
         }
     }
 
-    /// Records an iteration, after which the loop's next timer is `due`. The background thread takes
-    /// over if the loop misses that timer or is abandoned.
+    /// Records an iteration, after which the loop's next timer is `due`. The background thread
+    /// takes over if the loop misses that timer or is abandoned.
     fn postpone_takeover(&mut self, now: Time, due: Time) {
         let latest = now.after(ABANDONED_AFTER).min(due.max(now).after(SLACK));
         match self.background {
             BackgroundState::Monitoring(until) if (until..until.after(SLACK)).contains(&latest) => {
             }
             _ => self.background = BackgroundState::Monitoring(latest),
+        }
+    }
+
+    fn hasten_takeover(&mut self, now: Time) {
+        if let BackgroundState::Monitoring(until) = &mut self.background {
+            *until = now.after(URGENT_AFTER).min(*until);
         }
     }
 
@@ -509,9 +532,13 @@ impl<M, P> LoopOwnership<M, P> {
 }
 
 /// The time without an iteration after which the background thread takes over the event loop. By
-/// then the owner has left, has stalled or is in a long wait. Input that no caller waits for can go
-/// unread for this long.
+/// then the owner has left, has stalled or is in a long wait. Replies that no caller waits for can
+/// go unread for this long.
 const ABANDONED_AFTER: Duration = Duration::from_millis(5);
+
+/// Replaces [`ABANDONED_AFTER`] where the delay could hold up a release or a signal. It is not used
+/// throughout, because the thread would then wake between most requests of a service.
+const URGENT_AFTER: Duration = Duration::from_millis(2);
 
 /// The smallest step by which a takeover is postponed, because each step costs a system call. Also
 /// the time that a busy owner has to handle a timer before the background thread does.

@@ -690,8 +690,18 @@ fn messages_do_not_hide_a_blocked_runtime() {
     state.attach_runtime();
     for millis in 0..10 {
         let _ = state.enqueue(NOW.after(Duration::from_millis(millis)), DROP).unwrap();
-        assert_eq!(state.alarm(), Some(WakeOn::Time(NOW.after(ABANDONED_AFTER))));
+        assert_eq!(state.alarm(), Some(WakeOn::Time(NOW.after(Duration::from_millis(2)))));
     }
+}
+
+#[test]
+fn notification_waits_two_milliseconds_at_most_after_a_blocking_call() {
+    let mut state = idle();
+    let _ = state.enqueue_blocking(NOW, 0).unwrap();
+    state.take_messages(&mut VecDeque::new());
+    assert_eq!(state.caller_next_step(NOW), CallerStep::Sleep);
+    let _ = state.release(NOW, (), Outcome { replies: Replies::Notifications, ..Outcome::IDLE });
+    assert_eq!(state.alarm(), Some(WakeOn::Time(NOW.after(Duration::from_millis(2)))));
 }
 
 #[test]
