@@ -1,6 +1,6 @@
 //! Measures what a lock adds to a tokio service whose requests arrive at random times.
 //!
-//! Run `scripts/bench.sh service`, or `target/packages/release/service` with these arguments:
+//! Run `scripts/bench.sh service`, or the program that it builds, with these arguments:
 //!
 //! | Argument | Values (default: all) |
 //! | --- | --- |
