@@ -167,6 +167,7 @@ fn interrupted_tie_does_not_start_again() {
 #[test]
 fn interrupted_adoption_asks_every_node_again() {
     hold(ADOPTION_REPEATED);
+    hold(ADOPTION_SUPERSEDED);
 }
 
 #[test]
@@ -315,6 +316,9 @@ const TIE_INTERRUPTED: u64 = 6_410_417_581_459_801_245;
 
 /// A schedule in which one node denies an adoption, and the connection to another closes.
 const ADOPTION_REPEATED: u64 = 15_977;
+
+/// A schedule in which a node grants an adoption, and its connection closes during the repeat.
+const ADOPTION_SUPERSEDED: u64 = 6_410_440_423_514_646_882;
 
 /// A schedule in which a client adopts its own lost lock while an extension is unanswered.
 const LOST_AND_ADOPTED: u64 = 1_798_713_584_524_251_807;

@@ -99,7 +99,7 @@ impl World {
         // A client may discount a wait queue's grant, for example if it names an old round.
         let is_there = token.heard_granted
             & !(token.heard_denied | token.read_absent)
-            & !(token.admitted | token.discarded)
+            & !(token.admitted | token.discarded | token.superseded)
             & bit
             != 0;
         let may_come = |link: &Link| {
@@ -123,6 +123,7 @@ impl World {
         let token = &mut self.oracle.tokens[t];
         let may_repeat = token.may_be_late || token.links != self.clients[c].links;
         if token.adopted && token.holders == 0 && may_repeat {
+            token.superseded |= token.heard_granted & (1 << n);
             token.heard_denied &= !(1 << n);
         }
         if excused {
@@ -203,6 +204,7 @@ impl World {
                     tokens[t].extended |= bit;
                     let is_adoption = tokens[t].adopted && tokens[t].holders == 0;
                     tokens[t].heard_granted |= if is_adoption { bit } else { 0 };
+                    tokens[t].superseded &= !bit;
                 }
                 Said::Stamped(t) => tokens[t].heard_stamped |= bit,
                 Said::Refused(t) => tokens[t].heard_refused |= bit,
