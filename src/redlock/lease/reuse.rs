@@ -184,7 +184,7 @@ impl Lease {
 
     /// Returns `true` if no other client is known to want the lock, and a watch would reveal one.
     fn is_unwanted(&self, facts: &ReuseFacts<'_>) -> bool {
-        let nodes = self.watchable().within(facts.notifying);
+        let nodes = self.watchable().within(facts.notifying).without(facts.absent);
         let is_quiet = match facts.watch {
             Some(mut watch) => {
                 watch.confine_to(nodes);

@@ -165,6 +165,11 @@ fn interrupted_tie_does_not_start_again() {
 }
 
 #[test]
+fn lock_that_no_quorum_can_watch_is_not_cached() {
+    hold(DELETED_BEFORE_CACHING);
+}
+
+#[test]
 fn interrupted_adoption_asks_every_node_again() {
     hold(ADOPTION_REPEATED);
     hold(ADOPTION_SUPERSEDED);
@@ -319,6 +324,9 @@ const ADOPTION_REPEATED: u64 = 15_977;
 
 /// A schedule in which a node grants an adoption, and its connection closes during the repeat.
 const ADOPTION_SUPERSEDED: u64 = 6_410_440_423_514_646_882;
+
+/// A schedule in which one node cannot notify, and a read finds the lock deleted on another.
+const DELETED_BEFORE_CACHING: u64 = 13_327_969_689_822_390_463;
 
 /// A schedule in which a client adopts its own lost lock while an extension is unanswered.
 const LOST_AND_ADOPTED: u64 = 1_798_713_584_524_251_807;
