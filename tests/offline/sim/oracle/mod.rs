@@ -185,8 +185,9 @@ pub struct Token {
     stamped_before_adoption: u8,
     /// The nodes whose grant the client may have rejected, because it took them for replicas.
     discarded: u8,
-    /// The nodes that have granted an earlier attempt of the adoption, but not its latest.
-    superseded: u8,
+    /// For each node, the latest link that has carried the adoption, and the number of attempts on
+    /// that link whose grant has not been read.
+    ungranted_adoptions: [(usize, u8); NODES_MAX],
     /// Whether a quorum had denied the lock before a repair. A loss is permanent.
     lost: bool,
     /// The nodes that denied the lock and were then repaired, by the number of extensions that have

@@ -99,7 +99,7 @@ impl World {
         // A client may discount a wait queue's grant, for example if it names an old round.
         let is_there = token.heard_granted
             & !(token.heard_denied | token.read_absent)
-            & !(token.admitted | token.discarded | token.superseded)
+            & !(token.admitted | token.discarded)
             & bit
             != 0;
         let may_come = |link: &Link| {
@@ -107,7 +107,10 @@ impl World {
                 && link.client_open
                 && link.to_come(t).any(|command| command.sets())
         };
-        if is_released || is_there {
+        // Only the latest attempt of an adoption counts, and its link may have closed.
+        let (link, ungranted) = token.ungranted_adoptions[n];
+        let is_superseded = ungranted > 0 && !self.links[link].client_open;
+        if is_released || is_there && !is_superseded {
             let what = format!("c{c} puts t{t} back, released: {is_released}");
             self.violated(Check::Extension, what);
         } else if self.links[..self.links_used].iter().any(may_come) {
@@ -123,8 +126,11 @@ impl World {
         let token = &mut self.oracle.tokens[t];
         let may_repeat = token.may_be_late || token.links != self.clients[c].links;
         if token.adopted && token.holders == 0 && may_repeat {
-            token.superseded |= token.heard_granted & (1 << n);
             token.heard_denied &= !(1 << n);
+        }
+        if token.adopted && token.holders == 0 && !was_decided_earlier {
+            let (link, ungranted) = token.ungranted_adoptions[n];
+            token.ungranted_adoptions[n] = (l, if link == l { ungranted + 1 } else { 1 });
         }
         if excused {
             return; // A full socket may have delayed the command.
@@ -204,7 +210,8 @@ impl World {
                     tokens[t].extended |= bit;
                     let is_adoption = tokens[t].adopted && tokens[t].holders == 0;
                     tokens[t].heard_granted |= if is_adoption { bit } else { 0 };
-                    tokens[t].superseded &= !bit;
+                    let (_, ungranted) = &mut tokens[t].ungranted_adoptions[n];
+                    *ungranted = ungranted.saturating_sub(1);
                 }
                 Said::Stamped(t) => tokens[t].heard_stamped |= bit,
                 Said::Refused(t) => tokens[t].heard_refused |= bit,
