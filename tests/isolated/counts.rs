@@ -669,6 +669,8 @@ fn assert_system_calls(urls: &[String]) {
     if cannot_trace() {
         return;
     }
+    // Only the first run sends the release script, which takes several TLS records.
+    system_calls(urls, 0);
     // The baseline has no further pairs. A busy machine merges replies into fewer reads, and any
     // reads that the baseline saved would be charged to the longer run.
     let (few, many) = (system_calls(urls, 0), system_calls(urls, 200));
