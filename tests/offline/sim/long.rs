@@ -44,7 +44,9 @@ fn every_statistic_is_updated() {
     for seed in (0..COUNTED).chain(CACHING..CACHING + COUNTED) {
         let mut world = World::new(mode(seed), seed, false);
         world.run().unwrap();
-        for client in &world.clients {
+        for client in &mut world.clients {
+            // A lock stays cached if the schedule has muted the nodes that would recall it.
+            client.engine.clear_cache(client.time(world.now));
             let shown = format!("{:#?}", client.engine.stats());
             let fields =
                 shown.lines().filter_map(|line| line.trim().trim_end_matches(',').split_once(": "));
