@@ -2,9 +2,14 @@
 //!
 //! A freed slot keeps its value, so that the next user can reuse the value's buffers. The slot's
 //! generation changes, so a stale ID, such as one attached to a late reply, no longer finds a
-//! value.
+//! value. Code that can meet a stale ID calls `get`. All other code indexes the slab, which panics
+//! on one.
 
-use std::{fmt, marker::PhantomData};
+use std::{
+    fmt,
+    marker::PhantomData,
+    ops::{Index, IndexMut},
+};
 
 use super::ids::Id;
 
@@ -113,6 +118,22 @@ impl<T: Default, Tag> Slab<T, Tag> {
     /// Iterates mutably over the values in all occupied slots.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.slots.iter_mut().filter(|slot| slot.used).map(|slot| &mut slot.value)
+    }
+}
+
+impl<T: Default, Tag> Index<Id<Tag>> for Slab<T, Tag> {
+    type Output = T;
+
+    #[track_caller]
+    fn index(&self, id: Id<Tag>) -> &T {
+        self.get(id).expect("the ID is current")
+    }
+}
+
+impl<T: Default, Tag> IndexMut<Id<Tag>> for Slab<T, Tag> {
+    #[track_caller]
+    fn index_mut(&mut self, id: Id<Tag>) -> &mut T {
+        self.get_mut(id).expect("the ID is current")
     }
 }
 
