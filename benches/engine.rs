@@ -8,7 +8,7 @@ mod support;
 use std::{error::Error, hint::black_box};
 
 use criterion::{BenchmarkId, Criterion};
-use quorlock::internal::engine::Event;
+use quorlock::internal::engine::{Event, Reporting};
 use support::{estimates, report::Section};
 use test_support::world::{World, spec};
 
@@ -37,7 +37,7 @@ fn warm_world(nodes: usize) -> World {
     let Some(Event::Acquired { grant, .. }) = world.events.pop() else {
         panic!("not acquired");
     };
-    world.engine.release(world.now, grant.lease, false);
+    world.engine.release(world.now, grant.lease, Reporting::Unawaited);
     world.carry();
     world.settle();
     world
@@ -52,7 +52,7 @@ fn pair(world: &mut World) {
         panic!("not acquired");
     };
     assert!(!grant.valid_until.since(world.now).is_zero());
-    world.engine.release(world.now, grant.lease, true);
+    world.engine.release(world.now, grant.lease, Reporting::Awaited);
     reply_from_all(world, b":1\r\n");
     let Some(Event::Released { result: Ok(()), .. }) = world.engine.poll_event() else {
         panic!("not released");
@@ -64,14 +64,14 @@ fn pair(world: &mut World) {
 fn reply_from_all(world: &mut World, reply: &[u8]) {
     let World { engine, now, .. } = world;
     for node in engine.nodes() {
-        let len = black_box(engine.outgoing(node)).len();
+        let len = black_box(engine.sessions().outgoing(node)).len();
         assert!(len > 0, "nothing was sent");
-        engine.wrote(node, len);
+        engine.sessions_mut().wrote(node, len);
     }
     black_box(engine.poll_timeout());
     for node in engine.nodes() {
         engine.handle_input(*now, node, black_box(reply));
-        assert!(engine.poll_close().is_none(), "the reply was not understood");
+        assert!(engine.sessions_mut().poll_close().is_none(), "the reply was not understood");
     }
     black_box(engine.poll_timeout());
 }

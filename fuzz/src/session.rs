@@ -253,7 +253,7 @@ impl Model {
         if is_counted {
             kind.write_keys(&mut counter, b"", &key, b"counter");
         }
-        let (token, ttl, count) = (&Token::NONE, Ttl::NONE, choice.into());
+        let (token, ttl, count) = (&Token::NONE, Ttl::ZERO, choice.into());
         let counter_ttl = Duration::from_secs(60);
         let subject = CommandArgs {
             kind,

@@ -104,7 +104,7 @@ impl ClusterNode {
     ) {
         if let IoEvent::PasswordChanged(credentials) = event {
             self.router.set_credentials(&credentials);
-            engine.set_credentials(now, self.node, credentials);
+            engine.sessions_mut().set_credentials(now, self.node, credentials);
         } else if let Some(server) =
             self.links.iter().position(|id| *id == link).and_then(ServerId::at)
         {
@@ -199,7 +199,7 @@ impl ClusterNode {
     /// Passes the replies and connection events from `self.router` to `engine`. To the engine, the
     /// whole cluster looks like one server.
     fn forward_to_engine(&mut self, now: Time, engine: &mut Engine) {
-        engine.add_missing_scripts(self.node, self.router.take_missing_scripts());
+        engine.sessions_mut().add_missing_scripts(self.node, self.router.take_missing_scripts());
         let replies = self.router.replies();
         if !replies.is_empty() {
             engine.handle_input(now, self.node, replies);
@@ -210,13 +210,13 @@ impl ClusterNode {
         }
         match self.router.poll_event() {
             Some(Event::Ready(capabilities)) => {
-                engine.set_cluster_clock(self.node, self.router.clock_offset());
+                engine.sessions_mut().set_cluster_clock(self.node, self.router.clock_offset());
                 engine.handle_cluster_ready(now, self.node, *capabilities)
             }
             Some(Event::Ended(error)) => engine.handle_disconnected(now, self.node, error),
             None => {}
         }
-        engine.set_cluster_distance(self.node, self.router.distance());
+        engine.sessions_mut().set_cluster_distance(self.node, self.router.distance());
     }
 
     /// Returns the error for a timeout now, if any server's connection waits for a DNS lookup.

@@ -64,7 +64,7 @@ impl QuorumWait {
     pub(crate) fn check(&mut self, now: Time, driver: &Driver) -> Option<ConnectResult> {
         let engine = &driver.engine;
         if !self.has_quorum {
-            match engine.connections() {
+            match engine.sessions().connections() {
                 (Verdict::Won, _) => {}
                 (Verdict::Open, _) if now < self.deadline => return None,
                 (_, votes) => {
@@ -80,7 +80,7 @@ impl QuorumWait {
             let grace = now.since(self.started).min(self.grace);
             self.deadline = self.deadline.min(now.after(grace));
         }
-        (now >= self.deadline || !engine.is_connecting()).then_some(Ok(()))
+        (now >= self.deadline || !engine.sessions().is_connecting()).then_some(Ok(()))
     }
 }
 
@@ -136,7 +136,7 @@ pub(super) fn unobserved_driver(config: &Config, now: Time) -> Result<Driver, Co
         restart_guard: config.restart_guard,
         failover_window: STALE_MASTER_WINDOW,
         repair: config.repair,
-        longest_ttl: config.ttl_max.unwrap_or(Ttl::NONE),
+        longest_ttl: config.ttl_max,
         ordinary_ttl_max: Ttl::round_up(config.ttl.max(Duration::from_secs(60))),
         wait_queue: config.wait_queue,
         send_window: SendWindow::default(),
@@ -147,10 +147,10 @@ pub(super) fn unobserved_driver(config: &Config, now: Time) -> Result<Driver, Co
     let mut engine = Engine::new(settings, handshakes, seed, now);
     let timeouts = config.nodes.iter().map(|node| config.connect_timeout_of(node));
     for (node, timeout) in engine.nodes().zip(timeouts.clone()) {
-        engine.set_connect_timeout(node, timeout);
+        engine.sessions_mut().set_connect_timeout(node, timeout);
     }
     for (id, _) in engine.nodes().zip(&config.nodes).filter(|(_, it)| config.adapts_timeout(it)) {
-        engine.adapt_timeout_to(id);
+        engine.sessions_mut().adapt_timeout_to(id);
     }
     // All addresses of a host name are tried within the shortest connect timeout of any node.
     let shortest = timeouts.min().unwrap_or_default();

@@ -110,7 +110,7 @@ impl Driver {
                 cluster.set_credentials(credentials, &mut self.network);
             }
             self.network.forget_password_file(id);
-            self.engine.set_credentials(clock::now(), id, credentials.clone());
+            self.engine.sessions_mut().set_credentials(clock::now(), id, credentials.clone());
         }
     }
 
@@ -126,7 +126,7 @@ impl Driver {
             return;
         }
         self.engine.expedite_releases(now, deadline);
-        for node in self.engine.nodes().filter(|node| !self.engine.has_claim(*node)) {
+        for node in self.engine.nodes().filter(|node| !self.engine.sessions().has_claim(*node)) {
             if let Some(cluster) = self.clusters.get_mut(node) {
                 cluster.router.replace_if_idle(now, deadline);
             }
@@ -228,7 +228,7 @@ impl Driver {
     pub(crate) fn resume(&mut self) {
         let now = clock::now();
         if now.since(self.checked_at) > MAX_POLL_AGE {
-            self.engine.interrupt_measurements(self.checked_at);
+            self.engine.sessions_mut().interrupt_measurements(self.checked_at);
             self.clusters.interrupt_measurements(self.checked_at);
             self.run_once(Some(now));
         }
@@ -300,7 +300,7 @@ impl Driver {
 
     /// Returns `true` if a node has yet to reply to a command.
     pub(crate) fn expects_replies(&self) -> bool {
-        self.engine.is_awaiting()
+        self.engine.sessions().is_awaiting()
     }
 
     /// Returns `true` if a node may report a change to a watched or cached lock.
@@ -330,16 +330,16 @@ impl Driver {
         self.close_abandoned();
         if telemetry::IS_ENABLED {
             self.cache.update(self.engine.counts());
-            while let Some(node) = self.engine.poll_change() {
+            while let Some(node) = self.engine.sessions_mut().poll_change() {
                 self.nodes.changed(node.index(), &self.stats().nodes[node.index()]);
             }
-            while let Some((node, error)) = self.engine.poll_queue_error() {
+            while let Some((node, error)) = self.engine.sessions_mut().poll_queue_error() {
                 let stats = &self.engine.counts().nodes[node.index()];
                 self.nodes.queue_failed(clock::now(), node.index(), stats, error);
             }
         }
         self.network.urgency = self.engine.urgency();
-        while let Some(node) = self.engine.poll_connect() {
+        while let Some(node) = self.engine.sessions_mut().poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),
                 None => self.network.open(node),
@@ -368,7 +368,7 @@ impl Driver {
     /// Closes the connections that the engine has abandoned.
     #[inline]
     fn close_abandoned(&mut self) {
-        while let Some(node) = self.engine.poll_close() {
+        while let Some(node) = self.engine.sessions_mut().poll_close() {
             self.close(node);
         }
     }
@@ -377,10 +377,10 @@ impl Driver {
     fn close(&mut self, node: NodeId) {
         let why = match self.clusters.get_mut(node) {
             Some(cluster) => cluster.close(clock::now(), &mut self.network),
-            None => self.network.close(node, self.engine.last_closing(node)),
+            None => self.network.close(node, self.engine.sessions().last_closing(node)),
         };
         if let Some(why) = why {
-            self.engine.explain_silence(node, why);
+            self.engine.sessions_mut().explain_silence(node, why);
         }
     }
 
@@ -422,21 +422,21 @@ impl Driver {
         match event {
             IoEvent::FilesRead(credentials) => {
                 if let Some(credentials) = credentials {
-                    self.engine.set_credentials(now, node, credentials);
+                    self.engine.sessions_mut().set_credentials(now, node, credentials);
                 }
                 if self.network.resume_after_files(node) {
-                    self.engine.handle_resolved(now, node);
+                    self.engine.sessions_mut().handle_resolved(now, node);
                 }
             }
             IoEvent::PasswordChanged(credentials) => {
-                self.engine.set_credentials(now, node, credentials)
+                self.engine.sessions_mut().set_credentials(now, node, credentials)
             }
             IoEvent::MasterChanged(master) => self.engine.set_master(node, &master),
-            IoEvent::Resolved => self.engine.handle_resolved(now, node),
+            IoEvent::Resolved => self.engine.sessions_mut().handle_resolved(now, node),
             IoEvent::Connected => {
-                self.engine.set_tenure(node, self.network.tenure(node));
-                self.engine.set_lookup_error(node, self.network.lookup_error(node));
-                self.engine.handle_connected(now, node);
+                self.engine.sessions_mut().set_tenure(node, self.network.tenure(node));
+                self.engine.sessions_mut().set_lookup_error(node, self.network.lookup_error(node));
+                self.engine.sessions_mut().handle_connected(now, node);
             }
             IoEvent::Input(len) => self.handle_input(now, node, len),
             IoEvent::Disconnected(error) => {
@@ -448,7 +448,9 @@ impl Driver {
     }
 
     fn record_round_trip(&mut self, node: NodeId) {
-        if let Some(time) = telemetry::IS_ENABLED.then(|| self.engine.round_trip(node)).flatten() {
+        if let Some(time) =
+            telemetry::IS_ENABLED.then(|| self.engine.sessions_mut().round_trip(node)).flatten()
+        {
             self.nodes.record_round_trip(node.index(), time);
         }
     }
@@ -478,14 +480,15 @@ impl Driver {
     /// Informs the engine of the nodes that wait for a DNS lookup, so that no timeout blames them.
     fn report_lookups(&mut self) {
         for node in self.engine.nodes() {
-            self.engine.set_pending_lookup(node, self.pending_lookup(node));
+            let error = self.pending_lookup(node);
+            self.engine.sessions_mut().set_pending_lookup(node, error);
         }
     }
 
     /// Returns the error for a timeout now, if `node` is not ready and waits for a DNS lookup.
     fn pending_lookup(&self, node: NodeId) -> Option<NodeError> {
         match self.clusters.get(node) {
-            _ if self.engine.is_ready(node) => None,
+            _ if self.engine.sessions().is_ready(node) => None,
             Some(cluster) => cluster.pending_lookup(&self.network),
             None => self.network.pending_lookup(node),
         }
@@ -508,7 +511,7 @@ impl Driver {
     /// thread need not sleep and be woken for that reply. Stops early at a socket event, a
     /// deadline, `until`, or when `should_stop` returns `true`.
     pub(crate) fn spin(&mut self, until: Option<Time>, should_stop: impl Fn() -> bool) {
-        if self.spin.is_zero() || !self.engine.is_awaiting() {
+        if self.spin.is_zero() || !self.engine.sessions().is_awaiting() {
             return;
         }
         let spin_end = clock::now().after(self.spin);
@@ -664,7 +667,7 @@ mod tests {
         }
         acquire(&mut driver);
         let Event::Acquired { grant, .. } = next_event(&mut driver) else { panic!() };
-        while driver.engine().is_awaiting() {
+        while driver.engine().sessions().is_awaiting() {
             driver.run_once(None);
         }
         servers[..2].iter_mut().for_each(kill);

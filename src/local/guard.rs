@@ -8,7 +8,7 @@ use crate::{
     error::{Attempt, ExtendError, InvalidRequest, LostReason, ReleaseError},
     lock_request::{GuardState, delivery},
     redlock::{
-        engine::{Event, Grant},
+        engine::{Event, Grant, Reporting},
         kind::LockKind,
         lease::Ownership,
     },
@@ -242,8 +242,12 @@ impl LocalGuard {
             return Err(ReleaseError::Closed);
         }
         driver.resume();
-        let released =
-            driver.engine().release_owned(clock::now(), self.state.lease, self.ownership(), true);
+        let released = driver.engine().release_owned(
+            clock::now(),
+            self.state.lease,
+            self.ownership(),
+            Reporting::Awaited,
+        );
         let event = driver
             .run(|event| matches!(event, Event::Released { lease, .. } if *lease == released));
         match event {
@@ -355,7 +359,12 @@ impl LocalGuard {
             return self.telemetry.take().map_or((), LockTelemetry::forget);
         };
         let _step = OperationSpan::release(&self.shared.config.naming, self.resource());
-        driver.engine().release_owned(clock::now(), self.state.lease, self.ownership(), false);
+        driver.engine().release_owned(
+            clock::now(),
+            self.state.lease,
+            self.ownership(),
+            Reporting::Unawaited,
+        );
         driver.flush();
         self.report_release();
     }

@@ -21,7 +21,7 @@ pub(crate) struct GuardState {
     pub(crate) attempt: Attempt,
     /// How long the resource must stay locked even if the guard is released earlier, measured from
     /// the acquisition. Zero if there is no such minimum.
-    pub(crate) min_hold: Ttl,
+    pub(crate) min_hold: Option<Ttl>,
     /// Whether the lock was already released, or passed on with `into_token`. If so, dropping the
     /// guard must not release the lock.
     pub(crate) released: bool,
@@ -31,7 +31,7 @@ impl GuardState {
     pub(crate) fn new(grant: Grant) -> Self {
         let Grant { lease, kind, slot, token, is_member, fencing_token, attempt, .. } = grant;
         let slot = slot.and_then(|slot| u8::try_from(slot).ok());
-        let (min_hold, released) = (Ttl::NONE, false);
+        let (min_hold, released) = (None, false);
         Self { lease, kind, slot, token, is_member, fencing_token, attempt, min_hold, released }
     }
 

@@ -339,8 +339,8 @@ impl<'a, L> LockRequest<'a, L> {
                 .map_or(Supervision::Holder, |_| Supervision::Engine { keep_alive }),
             fencing: self.fencing.unwrap_or(config.fencing),
             lease_cache: match self.lease_cache.unwrap_or(config.lease_cache) {
-                Duration::ZERO => Ttl::NONE,
-                idle => Ttl::round_up(idle).min(ttl),
+                Duration::ZERO => None,
+                idle => Some(Ttl::round_up(idle).min(ttl)),
             },
         })
     }

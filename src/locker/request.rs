@@ -14,7 +14,7 @@ use crate::{
     lock_request::LockRequest,
     service::{CallerKind, Held, Message, Promise},
     telemetry::OperationSpan,
-    types::{Token, Ttl},
+    types::Token,
 };
 
 impl LockRequest<'_, Locker> {
@@ -262,7 +262,7 @@ impl LockRequest<'_, Locker> {
                     names: held.clone(),
                     token: *token,
                     is_token_known: true,
-                    min_hold: Ttl::NONE,
+                    min_hold: None,
                     answer: Some(answer),
                 };
                 handle.request(message, held.released(), caller);

@@ -33,7 +33,7 @@ pub(super) struct Quarantines {
 impl Quarantines {
     pub(super) fn new(settings: &Settings, now: Time) -> Self {
         let rule = QuarantinePolicy {
-            longest_ttl: settings.longest_ttl,
+            longest_ttl: settings.longest_ttl.unwrap_or(Ttl::ZERO),
             extended_ttls: ExtendedTtls::default(),
             key_ttl: KeyTtl::default(),
             drift: settings.drift,
@@ -42,8 +42,8 @@ impl Quarantines {
         };
         let restarts = |_| Restarts::new(settings.restart_guard, now);
         let nodes = settings.names.iter().map(restarts).collect();
-        let ttl_max = (settings.longest_ttl != Ttl::NONE).then_some(settings.longest_ttl);
-        let ordinary_ttl_max = settings.ordinary_ttl_max.max(settings.longest_ttl);
+        let ttl_max = settings.longest_ttl;
+        let ordinary_ttl_max = settings.ordinary_ttl_max.max(rule.longest_ttl);
         Self { rule, key_ttls: KeyTtls::new(ttl_max), ordinary_ttl_max, ttl_max, nodes }
     }
 

@@ -52,15 +52,15 @@ pub struct Spec<'a> {
     /// The number of permits of a semaphore, or the maximum number of readers of a shared lock.
     /// Other lock kinds ignore it.
     pub max_holders: u32,
-    /// For how long the lease may stay in the cache after its release, or `Ttl::NONE`.
-    pub lease_cache: Ttl,
+    /// For how long the lease may stay in the cache after its release.
+    pub lease_cache: Option<Ttl>,
 }
 
 impl Spec<'_> {
     /// Returns `true` if the request may use the lease cache.
     pub fn is_cached(&self) -> bool {
         // Without supervision, nothing reads the sockets between calls.
-        self.lease_cache != Ttl::NONE
+        self.lease_cache.is_some()
             && self.kind.is_plain()
             && self.token.is_none()
             && matches!(self.supervision, Supervision::Engine { .. })
@@ -241,7 +241,9 @@ impl Request {
     /// Makes `key` the request's current slot, if it is one of its slots.
     pub fn aim_at(&mut self, key: &[u8]) {
         let slot = self.needs_any_key().then(|| self.keys().position(|other| other == key));
-        slot.flatten().into_iter().for_each(|slot| self.slots.aim(slot));
+        if let Some(slot) = slot.flatten() {
+            self.slots.aim(slot);
+        }
     }
 
     pub fn slots_mut(&mut self) -> &mut SlotCursor {
@@ -290,10 +292,14 @@ impl Request {
         self.is_deferred
     }
 
-    /// Records whether the engine postpones the next attempt because the nodes are congested.
-    /// Returns `true` if the flag changed.
-    pub fn set_deferred(&mut self, is_deferred: bool) -> bool {
-        std::mem::replace(&mut self.is_deferred, is_deferred) != is_deferred
+    /// Records that the engine postpones the next attempt because the nodes are congested.
+    pub fn defer(&mut self) {
+        self.is_deferred = true;
+    }
+
+    /// Records that the next attempt is no longer postponed.
+    pub fn resume(&mut self) {
+        self.is_deferred = false;
     }
 
     /// Records the start of the next attempt. `lease` tracks the attempt's votes. A `slots` request

@@ -29,11 +29,11 @@ pub struct Settings {
     pub restart_guard: RestartGuard,
     /// The longest time for which clients may still use a node's old master after a failover.
     pub failover_window: Duration,
-    /// The initial estimate of the longest TTL that any client uses. The engine raises the estimate
-    /// if its own callers use longer TTLs.
+    /// The initial estimate of the longest TTL that any client uses, if one is configured. The
+    /// engine raises the estimate if its own callers use longer TTLs.
     ///
     /// The estimate determines the length of a restarted node's quarantine.
-    pub longest_ttl: Ttl,
+    pub longest_ttl: Option<Ttl>,
     /// The longest requested TTL that raises that estimate. A longer one lengthens a quarantine
     /// only for its own keys.
     pub ordinary_ttl_max: Ttl,

@@ -22,14 +22,14 @@ use crate::{
     driver::{Driver, clock},
     error::{ExtendError, LostReason},
     redlock::{
-        engine::{Event, Grant, Question},
+        engine::{Event, Grant, Question, Reporting},
         kind::LockKind,
         lease::Ownership,
         request::Spec,
         util::{BySlot, LeaseId, RequestId, Timers},
     },
     telemetry::LockTelemetry,
-    types::{Time, Ttl},
+    types::Time,
 };
 
 /// The kind of an event loop iteration. It depends on who runs the loop, and decides whether the
@@ -178,10 +178,7 @@ impl Core {
                         || engine.has_cached(&spec))
             }
             Some(Message::Release {
-                lease: Some(lease),
-                min_hold: Ttl::NONE,
-                is_token_known,
-                ..
+                lease: Some(lease), min_hold: None, is_token_known, ..
             }) => !*is_token_known && engine.releases_locally(clock::now(), *lease),
             _ => false,
         };
@@ -432,11 +429,16 @@ impl Core {
             }
         }
         let (now, engine) = (clock::now(), self.driver.engine());
-        let lease = lease.unwrap_or_else(|| engine.recover(now, ownership));
-        if is_token_known {
-            engine.forbid_reuse(lease);
-        }
-        let lease = engine.release_owned(now, lease, ownership, answer.is_some());
+        let reporting = if answer.is_some() { Reporting::Awaited } else { Reporting::Unawaited };
+        let lease = match lease {
+            Some(lease) => {
+                if is_token_known {
+                    engine.forbid_reuse(lease);
+                }
+                engine.release_owned(now, lease, ownership, reporting)
+            }
+            None => engine.release_token(now, ownership, reporting),
+        };
         self.awaited_results += usize::from(answer.is_some());
         *self.releasing.at(lease.slot()) = answer;
     }
@@ -536,7 +538,7 @@ impl Core {
             self.end(lease, LostReason::Expired);
             match is_adopted {
                 true => self.driver.engine().detach(now, lease),
-                false => self.driver.engine().release(now, lease, false),
+                false => self.driver.engine().release(now, lease, Reporting::Unawaited),
             }
             self.dispatch_events();
         }

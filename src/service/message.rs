@@ -112,7 +112,7 @@ pub(crate) enum Message {
         /// Whether a caller has seen `token`, so that no other guard may get it.
         is_token_known: bool,
         /// Minimum time for which the lock stays taken, counted from its acquisition.
-        min_hold: Ttl,
+        min_hold: Option<Ttl>,
         answer: Option<Releaser>,
     },
     /// Releases one resource of a multi-resource lock.
@@ -120,7 +120,7 @@ pub(crate) enum Message {
         lease: LeaseId,
         resource: Box<[u8]>,
         token: Token,
-        min_hold: Ttl,
+        min_hold: Option<Ttl>,
     },
     /// Announces that a caller needs a reader's token. The promise is kept until the token has an
     /// entry on the nodes, or that has failed.
@@ -155,7 +155,7 @@ impl Message {
         if adopted {
             Self::Detach { lease }
         } else {
-            let (lease, min_hold) = (Some(lease), Ttl::NONE);
+            let (lease, min_hold) = (Some(lease), None);
             Self::Release {
                 lease,
                 kind,

@@ -17,8 +17,8 @@ pub struct Ttl {
 }
 
 impl Ttl {
-    /// A zero placeholder for a TTL that has not been set.
-    pub const NONE: Self = Self { millis: 0 };
+    /// The lower bound of all TTLs, which no lock has.
+    pub const ZERO: Self = Self { millis: 0 };
 
     /// The allowed range of a TTL. With a shorter TTL, the drift allowance and the network round
     /// trip leave no time for work. With a longer one, a crashed holder would block the resource

@@ -16,7 +16,7 @@ use std::{
 use quorlock::{
     Fencing, LocalLocker, RetryPolicy,
     internal::{
-        engine::{Event, Settings},
+        engine::{Event, Reporting, Settings},
         nodes::NodeId,
         request::Spec,
     },
@@ -140,17 +140,17 @@ fn local_locker_with_tls_allocates_only_for_records() {
 /// The `paused` node accepts connections but reads nothing. Every other node replies with `reply`.
 fn turn(world: &mut World, paused: Option<NodeId>, reply: &[u8]) {
     let World { engine, now, .. } = world;
-    while engine.poll_close().is_some() {}
-    while let Some(node) = engine.poll_connect() {
-        engine.handle_connected(*now, node);
+    while engine.sessions_mut().poll_close().is_some() {}
+    while let Some(node) = engine.sessions_mut().poll_connect() {
+        engine.sessions_mut().handle_connected(*now, node);
     }
     for node in engine.nodes().filter(|node| Some(*node) != paused) {
-        engine.form_batches(*now, node);
-        let len = engine.outgoing(node).len();
+        engine.sessions_mut().form_batches(*now, node);
+        let len = engine.sessions().outgoing(node).len();
         assert!(len > 0, "nothing was sent");
         // The first release on a connection follows the loading of its script.
-        let is_loading = engine.outgoing(node).starts_with(b"*3\r\n$6\r\nSCRIPT\r\n");
-        engine.wrote(node, len);
+        let is_loading = engine.sessions().outgoing(node).starts_with(b"*3\r\n$6\r\nSCRIPT\r\n");
+        engine.sessions_mut().wrote(node, len);
         if is_loading {
             engine.handle_input(*now, node, b"$2\r\nab\r\n");
         }
@@ -168,7 +168,7 @@ fn use_a_lock(world: &mut World, paused: Option<NodeId>, pause: Duration) {
     world.engine.extend(world.now, grant.lease, ttl(TTL), NODE_TIMEOUT).unwrap();
     turn(world, paused, b":2\r\n");
     assert!(matches!(world.engine.poll_event(), Some(Event::Extended { result: Ok(_), .. })));
-    world.engine.release(world.now, grant.lease, true);
+    world.engine.release(world.now, grant.lease, Reporting::Awaited);
     turn(world, paused, b":1\r\n");
     assert!(matches!(world.engine.poll_event(), Some(Event::Released { result: Ok(()), .. })));
     world.now = world.now.after(pause);
@@ -190,7 +190,7 @@ fn handoff_sends_nothing_and_allocates_nothing() {
     world.settle();
     assert_allocations(0, "handed over", || {
         world.engine.acquire(world.now, request);
-        world.engine.release(world.now, lease, true);
+        world.engine.release(world.now, lease, Reporting::Awaited);
         let released = world.engine.poll_event();
         assert!(matches!(released, Some(Event::Released { result: Ok(()), .. })));
         let Some(Event::Acquired { grant, .. }) = world.engine.poll_event() else {
@@ -245,11 +245,11 @@ fn send_buffer_of_a_paused_node_is_freed() {
     for _ in 0..2000 {
         use_a_lock(&mut world, Some(paused), Duration::ZERO);
     }
-    let waited = world.engine.outgoing(paused).len();
+    let waited = world.engine.sessions().outgoing(paused).len();
     assert!(waited > 500_000, "{waited}");
     let region = Region::new(ALLOCATOR);
-    while let len @ 1.. = world.engine.outgoing(paused).len() {
-        world.engine.wrote(paused, len.min(100_000));
+    while let len @ 1.. = world.engine.sessions().outgoing(paused).len() {
+        world.engine.sessions_mut().wrote(paused, len.min(100_000));
     }
     let freed = region.change().bytes_deallocated;
     assert!(freed >= waited, "{freed} of {waited}");
@@ -264,7 +264,7 @@ fn node_that_is_down_causes_no_allocation_per_lock() {
     world.cut(4);
     world.pass(Duration::ZERO);
     let down = world.id(4);
-    assert!(world.engine.disconnected_nodes().contains(down));
+    assert!(world.engine.sessions().disconnected_nodes().contains(down));
     assert_allocations(0, "one node down", || use_a_lock(&mut world, Some(down), Duration::ZERO));
 }
 
@@ -278,7 +278,7 @@ fn batch_allocates_nothing() {
         }
         turn(&mut world, None, b"+OK\r\n+OK\r\n+OK\r\n");
         while let Some(Event::Acquired { grant, .. }) = world.engine.poll_event() {
-            world.engine.release(world.now, grant.lease, false);
+            world.engine.release(world.now, grant.lease, Reporting::Unawaited);
         }
         assert_eq!(world.engine.releasing(), 3);
         turn(&mut world, None, b":6\r\n");

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorlock::{
     Fencing, RetryPolicy,
     internal::{
+        engine::Reporting,
         keep_alive::{KeepAliveParams, Supervision},
         kind::LockKind,
         lease::Ownership,
@@ -50,7 +51,7 @@ impl World {
             ttl,
             deadline: patience.map(|patience| self.now.after(patience)),
             initial_delay: Duration::ZERO,
-            lease_cache: Ttl::NONE,
+            lease_cache: None,
             retry: RetryPolicy::jittered(ms(1), ms(if flags & 32 == 0 { 20 } else { 200 })),
             min_validity: if flags & 32 == 0 { Duration::ZERO } else { validity / 2 },
             node_timeout: ms(5 + short % 46),
@@ -143,9 +144,10 @@ impl World {
                 resource,
                 token,
                 node_timeout,
-                min_hold: Ttl::NONE,
+                min_hold: None,
             };
-            lock.id = engine.release_owned(self.now, lock.id, own, reported);
+            let reporting = if reported { Reporting::Awaited } else { Reporting::Unawaited };
+            lock.id = engine.release_owned(self.now, lock.id, own, reporting);
             self.process_output(c, Cause::Caller);
         }
     }

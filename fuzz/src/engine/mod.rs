@@ -329,7 +329,7 @@ fn settings(count: usize, flags: u8, drift: Drift) -> Settings {
         max_handoffs: 0,
         restart_guard: RestartGuard::default(),
         failover_window: STALE_MASTER_WINDOW,
-        longest_ttl: Ttl::NONE,
+        longest_ttl: None,
         ordinary_ttl_max: Ttl::round_up(Duration::from_secs(1)),
         wait_queue: true,
         send_window: if may_congest(flags) { SendWindow::default() } else { WIDE_WINDOW },

@@ -132,7 +132,7 @@ impl World {
         if input.is_empty() {
             return;
         }
-        let has_unwritten = !engine.outgoing(*id).is_empty();
+        let has_unwritten = !engine.sessions().outgoing(*id).is_empty();
         let legal = wire.receive(&input, |input| {
             let is_published = matches!(input, Input::Message(_));
             let notice = match input {
@@ -180,7 +180,7 @@ impl World {
         let Client { engine, nodes, .. } = &mut self.clients[c];
         if nodes[node].link == Link::Connecting {
             match choice % 3 {
-                0 => engine.handle_resolved(self.now, nodes[node].id),
+                0 => engine.sessions_mut().handle_resolved(self.now, nodes[node].id),
                 1 => self.connect(c, node),
                 _ => {
                     nodes[node].hang_up();
@@ -195,7 +195,7 @@ impl World {
     pub(super) fn connect(&mut self, c: usize, node: usize) {
         let Client { engine, nodes, .. } = &mut self.clients[c];
         nodes[node].link = Link::Up;
-        engine.handle_connected(self.now, nodes[node].id);
+        engine.sessions_mut().handle_connected(self.now, nodes[node].id);
     }
 }
 

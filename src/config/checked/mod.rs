@@ -58,11 +58,11 @@ impl Config {
 
     /// Validates the argument of a guard's `at_least` and converts it to a TTL. `hold` is the time
     /// for which the resource must stay locked even if the guard is released earlier.
-    pub(crate) fn parse_at_least(&self, hold: Duration) -> Result<Ttl, InvalidRequest> {
+    pub(crate) fn parse_at_least(&self, hold: Duration) -> Result<Option<Ttl>, InvalidRequest> {
         if hold > MIN_HOLD_MAX {
             return Err(InvalidRequest::AtLeast(hold));
         }
-        Ok(Ttl::round_up(hold))
+        Ok((!hold.is_zero()).then(|| Ttl::round_up(hold)))
     }
 
     /// Returns how long to wait for the nodes' replies about a lock with this TTL. If the nodes
@@ -114,7 +114,7 @@ impl Config {
     /// `ttl` if that is not set) plus the drift allowance.
     pub(crate) fn max_lock_lifetime(&self) -> Duration {
         let ttl = self.ttl_max.or_else(|| self.parse_ttl(self.ttl).ok());
-        max_lifetime(ttl.unwrap_or(Ttl::NONE), self.drift)
+        max_lifetime(ttl.unwrap_or(Ttl::ZERO), self.drift)
     }
 
     /// Returns how long to wait for replies to two kinds of release:

@@ -5,18 +5,29 @@ use crate::{
     error::{AcquireError, Attempt, Vote},
     redlock::{
         kind::{LockKind, Sharing, Verb},
+        lease::Reporting,
         quorum::Verdict,
-        request::{Obstacle, Request, Spec},
+        request::{Obstacle, Spec},
         util::{LeaseId, NodeSet, RequestId},
         wait::{Step, overdue},
     },
-    types::{Time, Ttl},
+    types::Time,
 };
 
+/// The way in which a request has got its lock.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Source {
+    /// The nodes have granted an acquire or adoption.
+    Attempt,
+    /// The wait queues have granted an offer.
+    Queue,
+    /// This engine already held the lock.
+    Local,
+}
+
 impl Engine {
-    /// Starts a request to acquire a lock. The outcome is reported as [`Event::Acquired`] or
-    /// [`Event::NotAcquired`].
-    pub fn acquire(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
+    #[inline]
+    pub(super) fn begin_request(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
         self.offers.record_node_timeout(spec.node_timeout);
         let (id, request) = self.requests.claim();
         request.begin(&self.settings.key_prefix, spec, now);
@@ -35,26 +46,9 @@ impl Engine {
     /// Forgets the long TTLs of old keys, except those that are requested or held.
     #[cold]
     pub(super) fn trim_key_ttls(&mut self, now: Time) {
-        let requested = self.requests.iter_mut().flat_map(|request| request.keys());
-        let held = self.leases.iter_mut().flat_map(|lease| lease.keys());
+        let requested = self.requests.values().flat_map(|request| request.keys());
+        let held = self.leases.values().flat_map(|lease| lease.keys());
         self.quarantines.key_ttls_mut().trim(now, requested.chain(held));
-    }
-
-    /// Cancels a request for a lock, and releases any keys that its current attempt has set. The
-    /// cancellation itself emits no event.
-    ///
-    /// If the request has already ended, the event with its outcome is still delivered. If that
-    /// event grants the lock, the receiver must pass the grant to [`decline`](Self::decline).
-    pub fn cancel(&mut self, now: Time, id: RequestId) {
-        let Some(request) = self.requests.get_mut(id) else {
-            return;
-        };
-        let lease = request.take_lease();
-        self.stats.cancelled += 1;
-        self.end_request(now, id, None);
-        if let Some(lease) = lease {
-            self.abandon_attempt(now, lease);
-        }
     }
 
     /// Returns `true` if `kind` is exclusive and `resource` already has local waiters.
@@ -71,7 +65,7 @@ impl Engine {
     /// Handles the timer of a request that is waiting for a lock, which may start its next attempt
     /// or time it out.
     pub(super) fn request_timeout(&mut self, now: Time, id: RequestId) {
-        if self.requests.get(id).is_some_and(|request| request.is_deferred()) {
+        if self.requests[id].is_deferred() {
             return self.recheck_deferred_request(now, id);
         }
         let step = self.waiting().timer_fired(now, id);
@@ -80,13 +74,12 @@ impl Engine {
 
     pub(super) fn take_step(&mut self, now: Time, id: RequestId, step: Step) {
         // A request can start before the nodes are connected and their distance is known.
-        let distance = self.distance();
+        let distance = self.sessions.distance();
         let asks_nodes = !matches!(step, Step::Wait | Step::TimeOut);
-        if let Some(request) = self.requests.get_mut(id) {
-            request.adapt_node_timeout(distance);
-            if asks_nodes && request.terms().is_some() && self.try_join(now, id) {
-                return;
-            }
+        let request = &mut self.requests[id];
+        request.adapt_node_timeout(distance);
+        if asks_nodes && request.terms().is_some() && self.try_join(now, id) {
+            return;
         }
         if !self.watches.is_empty() && asks_nodes && self.take_idle(now, id) {
             return;
@@ -103,16 +96,14 @@ impl Engine {
     ///
     /// Fails the request instead if its time is up.
     pub(super) fn begin_attempt(&mut self, now: Time, id: RequestId) {
-        if self.requests.get(id).is_some_and(|request| request.is_over(now)) {
+        if self.requests[id].is_over(now) {
             return self.time_out(now, id);
         }
         self.withdraw_offer(now, id, self.nodes().collect());
         self.survey_slots(now, id);
         let (slot, nodes) =
-            (self.waiting().attempt_started(now, id), NodeSet::first_n(self.sessions.len()));
-        let Some(request) = self.requests.get_mut(id) else {
-            return;
-        };
+            (self.waiting().attempt_started(now, id), NodeSet::first_n(self.sessions.all.len()));
+        let request = &mut self.requests[id];
         let token = self.groups.token_for(request, &self.leases, self.random.token());
         let (lease_id, lease) = self.leases.claim();
         self.groups.add_attempt(request, lease_id);
@@ -134,7 +125,6 @@ impl Engine {
         if has_deadline {
             self.waiting().attempt_sent(now, id);
         }
-        self.settle(now, lease_id);
     }
 
     /// Fails the votes of the quarantined ones among `nodes` on the attempt `id` of request `by`.
@@ -148,14 +138,13 @@ impl Engine {
         nodes: NodeSet,
     ) -> NodeSet {
         let mut targets = NodeSet::default();
-        if let Some((lease, request)) = self.leases.get_mut(id).zip(self.requests.get(by)) {
-            let command = lease.command(id, lease.claim_verb());
-            for node in nodes {
-                // All slots of a request count, so that it does not keep choosing a quarantined one.
-                match self.quarantines.error(now, node, request.keys()) {
-                    None => targets.insert(node),
-                    Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
-                }
+        let (lease, request) = (&mut self.leases[id], &self.requests[by]);
+        let command = lease.command(id, lease.claim_verb());
+        for node in nodes {
+            // All slots of a request count, so that it does not keep choosing a quarantined one.
+            match self.quarantines.error(now, node, request.keys()) {
+                None => targets.insert(node),
+                Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
             }
         }
         targets
@@ -164,9 +153,7 @@ impl Engine {
     /// Starts the confirmation round for a fencing token or a semaphore permit. `id` is the lease
     /// that request `by` is acquiring. Returns `false` if no time is left for the round.
     pub(super) fn begin_confirmation(&mut self, now: Time, id: LeaseId, by: RequestId) -> bool {
-        let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get(by)) else {
-            return false;
-        };
+        let (lease, request) = (&mut self.leases[id], &self.requests[by]);
         let Some(targets) = lease.begin_confirmation(now, by, request.attempt_deadline(now)) else {
             return false;
         };
@@ -180,27 +167,22 @@ impl Engine {
     /// - Grants the lock to request `by`.
     /// - Releases the keys of the failed attempt, and then retries or fails the request.
     pub(super) fn settle_claim(&mut self, now: Time, id: LeaseId, by: RequestId, verdict: Verdict) {
-        let Some(lease) = self.leases.get_mut(id) else {
-            return;
-        };
+        let lease = &mut self.leases[id];
         let is_complete = verdict == Verdict::Won && lease.try_complete(self.quorum);
-        let retries =
-            || lease.retries_admission(now) && !self.requests.get(by).is_some_and(Request::is_try);
+        let retries = || lease.retries_admission(now) && !self.requests[by].is_try();
         let needs_round = !is_complete && (verdict == Verdict::Won || retries());
         if needs_round && self.begin_confirmation(now, id, by) {
             return;
         }
-        let (Some(lease), Some(request)) = (self.leases.get_mut(id), self.requests.get_mut(by))
-        else {
-            return;
-        };
+        let (lease, request) = (&mut self.leases[id], &self.requests[by]);
         let mut attempt = lease.end_claim(now, verdict, request.attempts(), &self.settings);
         self.stats.permit_mismatches += u64::from(attempt.permit_mismatch.is_some());
         let validity = lease.valid_until().since(now);
         let is_in_time = request.final_deadline().is_none_or(|deadline| now <= deadline);
         let is_valid = is_in_time && !validity.is_zero() && validity >= request.spec().min_validity;
         if is_complete && is_valid {
-            let (is_queue_grant, sharing) = (lease.is_offer(), lease.kind().sharing());
+            let source = if lease.is_offer() { Source::Queue } else { Source::Attempt };
+            let sharing = lease.kind().sharing();
             lease.acquired(now, attempt.elapsed);
             // The client that made this request wait will probably want the lock again.
             if matches!(request.obstacle(), Obstacle::Holder(_)) {
@@ -208,12 +190,14 @@ impl Engine {
             }
             // The nodes no longer have an earlier lock on these keys, or it has been adopted.
             for earlier in self.waiting().holders_of(id) {
-                self.forbid_reuse(earlier);
+                self.leases[earlier].forbid_reuse();
             }
             self.end_tie(now, id);
             self.count_votes(&attempt);
-            let member = (sharing == Sharing::Readers).then(|| self.share_grant(now, id, by));
-            return self.grant(now, member.flatten().unwrap_or(id), by, attempt, is_queue_grant);
+            if sharing == Sharing::Readers {
+                self.share_grant(now, id, by);
+            }
+            return self.grant(now, id, by, attempt, source);
         }
         lease.name_conflicts(&mut attempt, &self.settings);
         let verdict = self.review_failure(now, by, verdict, &mut attempt);
@@ -223,19 +207,17 @@ impl Engine {
             Verdict::Contended => self.stats.contended += 1,
             Verdict::NoQuorum | Verdict::Open => self.stats.no_quorum += 1,
         }
-        if let Some(request) = self.requests.get_mut(by) {
-            request.end_attempt(attempt.elapsed);
-        }
+        self.requests[by].end_attempt(attempt.elapsed);
         // A grant has removed the request's entries. Its next join or its leave serves the queues.
-        let is_offer = self.leases.get(id).is_some_and(|lease| lease.is_offer());
-        if is_offer {
-            self.report_full_lists(now, id, by);
-        }
-        let joined = match is_offer {
-            true => self.nodes().collect(),
-            false => self.waiting().joins_after(now, by, &attempt),
+        let joined = if self.leases[id].is_offer() {
+            // The permit that the nodes have granted may have been one too many.
+            let lists = self.leases[id].full_lists(self.requests[by].spec().max_holders);
+            self.waiting().semaphore_is_full(now, by, lists);
+            self.nodes().collect()
+        } else {
+            self.waiting().joins_after(now, by, &attempt)
         };
-        self.begin_release(now, id, false, joined);
+        self.begin_release(now, id, Reporting::Unawaited, joined);
         if verdict == Verdict::Contended {
             self.recall_for_try(now, by);
         }
@@ -249,16 +231,12 @@ impl Engine {
     /// queue, so the holder would not notice it. Any try with `lease_cache` does this, even if its
     /// own lock could not be cached.
     fn recall_for_try(&mut self, now: Time, id: RequestId) {
-        let has_failed = |request: &Request| {
-            request.spec().lease_cache != Ttl::NONE
-                && request.is_try()
-                && !request.slots().has_more()
-        };
-        let recalls = self.settings.wait_queue
-            && self.requests.get(id).is_some_and(has_failed)
-            && !self.waiting().is_held_here(id);
-        if let Some(request) = self.requests.get(id).filter(|_| recalls) {
-            for session in &mut self.sessions {
+        let request = &self.requests[id];
+        let has_failed =
+            request.spec().lease_cache.is_some() && request.is_try() && !request.slots().has_more();
+        if self.settings.wait_queue && has_failed && !self.waiting().is_held_here(id) {
+            let request = &self.requests[id];
+            for session in &mut self.sessions.all {
                 session.serve_queues(now, request.keys(), overdue(now, request, &self.settings));
             }
         }
@@ -272,18 +250,17 @@ impl Engine {
     }
 
     /// Reports to the caller that request `by` has acquired the lock with lease `id`, and ends that
-    /// request.
+    /// request. If that lease is a host, the caller gets a member of its group.
     pub(super) fn grant(
         &mut self,
         now: Time,
         id: LeaseId,
         by: RequestId,
         attempt: Attempt,
-        is_queue_grant: bool,
+        source: Source,
     ) {
-        let (Some(lease), Some(request)) = (self.leases.get(id), self.requests.get(by)) else {
-            return;
-        };
+        let (lease, request) = (&self.leases[id], &self.requests[by]);
+        let is_queue_grant = source == Source::Queue;
         // An adoption may extend a lock that its rivals request with a shorter TTL.
         if lease.is_adopted() {
             self.quarantines.record_extension(request.requested_at(), request.spec().ttl);
@@ -291,19 +268,24 @@ impl Engine {
         self.stats.acquired += 1;
         self.stats.queue_grants += u64::from(is_queue_grant);
         self.stats.waits.add(now.since(request.requested_at()));
-        let grant = Grant {
+        let mut grant = Grant {
             lease: id,
             kind: request.target().0,
             slot: request.slots().current(),
             token: *lease.token(),
             adopted: lease.is_adopted(),
             is_queue_grant,
-            is_member: lease.is_member(),
+            is_member: lease.is_host(),
             valid_until: lease.valid_until(),
             fencing_token: lease.fencing_token(),
             attempt,
         };
-        self.emit(Event::Acquired { request: by, grant });
+        if grant.is_member {
+            let (member, share) = self.add_member(now, id, by);
+            (grant.lease, grant.token) = (member, share.token);
+            grant.valid_until = share.valid_until();
+        }
+        self.output.emit(Event::Acquired { request: by, grant });
         if is_queue_grant {
             self.waiting().offer_completed(by);
         }
@@ -313,9 +295,7 @@ impl Engine {
     /// Schedules another attempt for a request whose attempt has failed, or ends the request with
     /// an error if it cannot retry.
     fn retry_or_fail(&mut self, now: Time, id: RequestId, verdict: Verdict, attempt: Attempt) {
-        let Some(request) = self.requests.get_mut(id) else {
-            return;
-        };
+        let request = &mut self.requests[id];
         let waits = request.spec().deadline.is_some()
             && attempt.permanently_failed() <= self.quorum.spare();
         if waits {
@@ -327,13 +307,13 @@ impl Engine {
         if waits && request.latest_retry(now).is_some() {
             let step = self.waiting().attempt_failed(now, id, &attempt);
             if self.output.includes_attempts {
-                self.emit(Event::Attempted { request: id, attempt: Box::new(attempt) });
+                self.output.emit(Event::Attempted { request: id, attempt: Box::new(attempt) });
             }
             return self.take_step(now, id, step);
         }
         let has_time = !request.is_over(now)
             && (request.shared_deadline().is_none_or(|it| now < it)
-                || !self.adaptive_nodes.is_empty());
+                || !self.sessions.adaptive.is_empty());
         if verdict == Verdict::NoQuorum && request.is_interrupted() && has_time {
             request.prepare_repeat(attempt);
             return self.attempt_or_defer(now, id);
@@ -346,30 +326,27 @@ impl Engine {
     /// Ends request `id` with `error`.
     pub(super) fn fail(&mut self, now: Time, id: RequestId, mut error: AcquireError) {
         // A request that has only waited in the local queue reports the limit that the first has met.
-        if let (AcquireError::DeadlineExceeded(cause @ None), Some(request)) =
-            (&mut error, self.requests.get(id))
-        {
+        if let AcquireError::DeadlineExceeded(cause @ None) = &mut error {
+            let request = &self.requests[id];
             let (attempt, number) = (self.waiters.limit_met(request), request.attempts());
             *cause = attempt.map(|attempt| Box::new(Attempt { number, ..attempt.clone() }));
         }
         self.explain_quarantine(now, id, &mut error);
         self.stats.timed_out += u64::from(matches!(error, AcquireError::DeadlineExceeded(_)));
-        self.emit(Event::NotAcquired { request: id, error });
+        self.output.emit(Event::NotAcquired { request: id, error });
         self.end_request(now, id, None);
     }
 
     /// Removes a request from the queues of waiters for its lock, and frees the request. If the
     /// request succeeded, `granted` is the lease that it acquired.
-    fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
+    pub(super) fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         self.waiting().request_ended(now, id, granted);
-        if let Some(offer) = self.requests.get_mut(id).and_then(|it| it.replace_offer(None)) {
+        if let Some(offer) = self.requests[id].replace_offer(None) {
             self.abandon_attempt(now, offer);
         }
         self.request_timers.reset(id.slot());
         // The slab keeps a freed request for reuse, so drop its boxed votes now.
-        if let Some(request) = self.requests.get_mut(id) {
-            *request.obstacle_mut() = Obstacle::Unknown;
-        }
+        *self.requests[id].obstacle_mut() = Obstacle::Unknown;
         self.requests.free(id);
     }
 }

@@ -59,7 +59,7 @@ impl IdleLeases<'_> {
     /// Returns `true` if the lock `key` is an idle lease that no request waits for.
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         let watchers = self.watches.watchers(self.leases, Some(key));
-        watchers.into_iter().filter_map(|id| self.leases.get(id)).any(|lease| {
+        watchers.into_iter().map(|id| &self.leases[id]).any(|lease| {
             lease.is_idle() && lease.key() == key && self.waiters.next_for(lease).is_none()
         })
     }

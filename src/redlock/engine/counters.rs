@@ -5,39 +5,28 @@ use smallvec::SmallVec;
 use super::Engine;
 use crate::{
     redlock::{
-        rules::counter_start::propose_start,
-        util::{LeaseId, NodeId},
-        wire::command::encode_alignment,
+        rules::counter_start::propose_start, util::LeaseId, wire::command::encode_alignment,
     },
     types::Time,
 };
 
 impl Engine {
-    /// Reports the [clock offset](crate::redlock::cluster::Cluster::clock_offset) of a cluster node.
-    pub fn set_cluster_clock(&mut self, node: NodeId, millis: Option<i64>) {
-        self.session(node).set_clock_offset(millis);
-    }
-
     /// Chooses the start that the attempt `id` proposes for a new counter.
     pub(super) fn propose_counter_start(&mut self, now: Time, id: LeaseId) {
-        let clocks = self.sessions.iter().filter_map(|session| session.clock_on_arrival(now));
-        if let Some(lease) = self.leases.get_mut(id) {
-            lease.set_counter_start(propose_start(&clocks.collect::<SmallVec<[u64; 16]>>()));
-        }
+        let clocks = self.sessions.all.iter().filter_map(|session| session.clock_on_arrival(now));
+        self.leases[id].set_counter_start(propose_start(&clocks.collect::<SmallVec<[u64; 16]>>()));
     }
 
     /// Raises the counters that lag behind the highest one that the lock `id` has seen. No caller
     /// waits for that. Also reads the clocks again, because a node may have declined the start.
     pub(super) fn align_counters(&mut self, now: Time, id: LeaseId) {
-        let Some(lease) = self.leases.get_mut(id) else {
-            return;
-        };
+        let lease = &mut self.leases[id];
         let Some((highest, nodes)) = lease.take_lagging() else {
             return;
         };
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for node in nodes {
-            let session = &mut self.sessions[node.index()];
+            let session = &mut self.sessions[node];
             let in_slots = lease.counter_key_in_slots(session);
             let counters = in_slots.as_deref().unwrap_or_else(|| lease.counter_key());
             let keys = lease.kind().split(lease.key()).chain(lease.kind().split(counters));
@@ -45,6 +34,6 @@ impl Engine {
                 encode_alignment(out, keys, lease.token(), highest, self.settings.counter_ttl);
             });
         }
-        self.sessions.iter_mut().for_each(|session| session.read_clock(now, overdue));
+        self.sessions.all.iter_mut().for_each(|session| session.read_clock(now, overdue));
     }
 }

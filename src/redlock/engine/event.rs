@@ -1,12 +1,16 @@
 //! The outcomes that the engine reports to its driver.
 
+use std::collections::VecDeque;
+
+use super::Stamped;
 use crate::{
     error::{AcquireError, Attempt, ExtendError, LostReason, ReleaseError},
     redlock::{
         kind::{LockKind, slots},
+        lease::{Extension, Goal, Reporting},
         util::{LeaseId, RequestId},
     },
-    types::{FencingToken, Time, Token},
+    types::{FencingToken, Stats, Time, Token},
 };
 
 /// The outcome of a request for a lock, or a change to a held lock.
@@ -98,5 +102,48 @@ impl Grant {
     /// encoded list of names if the request was a `slots` request.
     pub fn resource<'a>(&self, requested: &'a [u8]) -> &'a [u8] {
         slots::select(self.kind, requested, self.slot).1
+    }
+}
+
+/// The results that the engine has queued for its driver to collect.
+#[derive(Debug, Default)]
+pub(super) struct Output {
+    pub(super) events: VecDeque<Event>,
+    /// `true` if the engine emits [`Event::Attempted`] and [`Event::Queued`].
+    pub(super) includes_attempts: bool,
+    /// The stamps that await their commits, or `None` if the engine commits at once.
+    pub(super) stamped: Option<Vec<Stamped>>,
+}
+
+impl Output {
+    pub(super) fn emit(&mut self, event: Event) {
+        self.events.push_back(event);
+    }
+
+    /// Counts and reports the `result` of the extension `ended`.
+    pub(super) fn extended(
+        &mut self,
+        stats: &mut Stats,
+        lease: LeaseId,
+        ended: Extension,
+        result: Result<Time, ExtendError>,
+    ) {
+        match result {
+            _ if ended.goal == Goal::Separate => {}
+            Ok(_) => stats.extended += 1,
+            Err(_) => stats.not_extended += 1,
+        }
+        let is_requested = ended.reporting == Reporting::Awaited;
+        self.emit(Event::Extended { lease, is_requested, result });
+    }
+
+    /// Fails `count` requested extensions of a lost lock. This must follow its [`Event::Lost`],
+    /// because only that event says why the lock was lost.
+    pub(super) fn fail_extensions(&mut self, lease: LeaseId, count: usize, reason: LostReason) {
+        for _ in 0..count {
+            let is_closed = reason == LostReason::Closed;
+            let result = Err(if is_closed { ExtendError::Closed } else { ExtendError::Expired });
+            self.emit(Event::Extended { lease, is_requested: true, result });
+        }
     }
 }

@@ -47,13 +47,14 @@ impl ReleaseWait {
         if timeout > PATIENCE_MIN {
             let pending = unconfirmed.iter().map(|id| engine.pending_nodes(*id));
             for node in pending.fold(NodeSet::default(), |all, nodes| all | nodes) {
-                engine.session(node).skip_backoff(now);
+                engine.sessions[node].skip_backoff(now);
             }
         }
         // Two connect timeouts are enough to detect a dead connection and to replace it.
         let longest = engine.settings.connect_timeout.saturating_mul(2);
         let patience = (timeout / PATIENCE_DIVISOR).min(longest).max(PATIENCE_MIN);
-        let lagging = engine.select_leases(|lease| !unwritten(lease).is_empty()).collect();
+        let unwritten = engine.leases.select(|lease| !unwritten(lease).is_empty());
+        let lagging = unwritten.chain(engine.groups.unseparated()).collect();
         Self { deadline, unconfirmed, lagging, confirmed_at: None, patience }
     }
 
@@ -106,24 +107,34 @@ impl ReleaseWait {
 
     /// Returns until when to wait for the nodes that have not acknowledged the release `id`.
     fn awaited_until(&self, now: Time, id: LeaseId, engine: &Engine) -> Option<Time> {
-        let lease = engine.leases.get(id)?;
-        let patience = match lease.phase() {
+        let (nodes, patience) = match engine.leases.get(id) {
+            Some(lease) => (lease.pending_nodes() | unwritten(lease), self.patience_for(lease)),
+            None if engine.groups.share(id)?.awaits_separation() => {
+                (engine.nodes().collect(), Duration::MAX)
+            }
+            None => return None,
+        };
+        let confirmed_at = self.confirmed_at.unwrap_or(now);
+        let waits_since = |node: NodeId| match &engine.sessions[node] {
+            session if session.is_disconnected() && !session.is_due(now) => None,
+            session => Some(session.silent_since().unwrap_or(confirmed_at)),
+        };
+        let latest = nodes.filter_map(waits_since).max()?;
+        // Wait at least `self.patience` after the confirmation. If the quorum was slow too, a node
+        // that has been silent for just as long may be about to reply.
+        let until = latest.after(patience).max(confirmed_at.after(self.patience));
+        (now < until).then_some(until)
+    }
+
+    /// Returns how long a node that owes `lease` a reply may be silent.
+    fn patience_for(&self, lease: &Lease) -> Duration {
+        match lease.phase() {
             // A late acquire or repair could restore the key after the next owner has released it.
             Phase::Detached => Duration::MAX,
             // A distant node that is still connecting needs several round trips to shorten a lock.
             Phase::Held | Phase::Extending { .. } => Duration::MAX,
             _ => self.patience.max(lease.node_timeout()),
-        };
-        let confirmed_at = self.confirmed_at.unwrap_or(now);
-        let waits_since = |node: NodeId| match &engine.sessions[node.index()] {
-            session if session.is_disconnected() && !session.is_due(now) => None,
-            session => Some(session.silent_since().unwrap_or(confirmed_at)),
-        };
-        let latest = (lease.pending_nodes() | unwritten(lease)).filter_map(waits_since).max()?;
-        // Wait at least `self.patience` after the confirmation. If the quorum was slow too, a node
-        // that has been silent for just as long may be about to reply.
-        let until = latest.after(patience).max(confirmed_at.after(self.patience));
-        (now < until).then_some(until)
+        }
     }
 }
 

@@ -140,10 +140,8 @@ impl Inquiries {
     /// The nodes in `untracked` will report no further change.
     pub(super) fn key_changed(&mut self, now: Time, key: Option<&[u8]>, untracked: NodeSet) {
         for id in self.about(key) {
-            if let Some(inquiry) = self.open.get_mut(id) {
-                inquiry.outdate(untracked);
-                self.timers.set(id.slot(), now);
-            }
+            self.open[id].outdate(untracked);
+            self.timers.set(id.slot(), now);
         }
     }
 
@@ -156,7 +154,7 @@ impl Inquiries {
             }
         }
         for id in self.open.ids().collect::<Vec<_>>() {
-            if self.open.get(id).and_then(|it| it.holder).is_some_and(|it| it.node == node) {
+            if self.open[id].holder.is_some_and(|it| it.node == node) {
                 self.open.free(id);
             }
         }
@@ -210,20 +208,19 @@ impl Inquiring<'_> {
             };
             id
         });
-        if let Some(inquiry) = open.get_mut(id) {
-            let deadline = question.timeout.map(|timeout| now.after(timeout));
-            inquiry.callers.insert(caller, Caller { deadline, is_new: true });
-            inquiry.deadline = Time::earliest(inquiry.deadline, deadline);
-            inquiry.next_round = now;
-        }
-        self.settle(now, id);
+        let inquiry = &mut open[id];
+        let deadline = question.timeout.map(|timeout| now.after(timeout));
+        inquiry.callers.insert(caller, Caller { deadline, is_new: true });
+        inquiry.deadline = Time::earliest(inquiry.deadline, deadline);
+        inquiry.next_round = now;
+        self.advance(now, id);
     }
 
     /// Withdraws the question of `caller` about `key`.
     pub fn withdraw(&mut self, now: Time, caller: u64, key: &[u8]) {
         for id in self.inquiries.about(Some(key)) {
-            self.inquiries.open.get_mut(id).and_then(|inquiry| inquiry.callers.remove(&caller));
-            self.settle(now, id);
+            self.inquiries.open[id].callers.remove(&caller);
+            self.advance(now, id);
         }
     }
 
@@ -243,11 +240,10 @@ impl Inquiring<'_> {
         read: InquiryRead,
         state: KeyState,
     ) {
-        let inquiry = self.inquiries.open.get(read.inquiry);
-        let is_cached_here = inquiry.is_some_and(|it| self.idle_leases.contains(&it.key));
         let Some(inquiry) = self.inquiries.open.get_mut(read.inquiry) else {
-            return;
+            return; // The other nodes have answered all of its callers.
         };
+        let is_cached_here = self.idle_leases.contains(&inquiry.key);
         let session = &mut self.sessions[node.index()];
         let overdue = now.after(self.settings.connect_timeout.max(inquiry.node_timeout));
         let is_free = matches!(state, KeyState::Free);
@@ -257,7 +253,7 @@ impl Inquiring<'_> {
                 session.untrack(now, &inquiry.key, overdue);
                 inquiry.outdate(node.into());
             }
-            return self.settle(now, read.inquiry);
+            return self.advance(now, read.inquiry);
         }
         // Recall the lock in case it is idle in another locker's cache.
         let may_be_cached = matches!(state, KeyState::Held { .. }) && !is_cached_here;
@@ -281,13 +277,14 @@ impl Inquiring<'_> {
             round.states[node.index()] =
                 quarantine.filter(|_| is_free).map_or(state, KeyState::Unknown);
         }
-        self.settle(now, read.inquiry);
+        self.advance(now, read.inquiry);
     }
 
     /// Starts and ends the rounds that are due. Then sets the inquiry's timer, or frees it.
-    pub(super) fn settle(&mut self, now: Time, id: InquiryId) {
+    pub(super) fn advance(&mut self, now: Time, id: InquiryId) {
         let nodes = NodeSet::first_n(self.sessions.len());
-        while let Some(inquiry) = self.inquiries.open.get_mut(id) {
+        loop {
+            let inquiry = &mut self.inquiries.open[id];
             if inquiry.callers.is_empty() {
                 inquiry.round = None;
                 if inquiry.subscribing.is_empty() {
@@ -312,11 +309,11 @@ impl Inquiring<'_> {
 
     /// Sends the unsent reads of the current round. Returns its verdict, or sets the timer.
     fn advance_round(&mut self, now: Time, id: InquiryId) -> Option<LockState> {
-        if self.idle_leases.contains(&self.inquiries.open.get(id)?.key) {
+        if self.idle_leases.contains(&self.inquiries.open[id].key) {
             return Some(LockState::Free);
         }
-        let inquiry = self.inquiries.open.get_mut(id)?;
-        let round = inquiry.round.as_mut()?;
+        let inquiry = &mut self.inquiries.open[id];
+        let round = inquiry.round.as_mut().expect("a round is in progress");
         let patience = self.settings.connect_timeout.max(inquiry.node_timeout);
         let read = InquiryRead { inquiry: id, round: inquiry.number, tracks: false };
         for node in round.unsent {
@@ -354,9 +351,7 @@ impl Inquiring<'_> {
 
     /// Answers the callers for which `verdict` is final.
     fn end_round(&mut self, now: Time, id: InquiryId, verdict: LockState) {
-        let Some(inquiry) = self.inquiries.open.get_mut(id) else {
-            return;
-        };
+        let inquiry = &mut self.inquiries.open[id];
         let vote = |state| match state {
             KeyState::Free => Vote::Granted,
             KeyState::Unknown(error) => Vote::Failed(error),

@@ -10,19 +10,19 @@ use crate::{
     redlock::{
         connection::session::{Caller, WaitQuery},
         kind::LockKind,
-        lease::{Lease, Ownership, Phase},
+        lease::{Lease, Ownership, Phase, Reporting, Via},
         util::{LeaseId, NodeId, NodeSet, RequestId},
         wait::{Step, fresh_for},
         wire::queue::{Answer, Granted, Message, Notice, Ticket},
     },
-    types::{Time, Token, Ttl},
+    types::{Time, Token},
 };
 
 /// The tokens that this engine has offered to the nodes.
 #[derive(Debug, Default)]
 pub(super) struct Offers {
-    /// The lease of each offered token, for as long as that lease exists.
-    leases: BTreeMap<Box<str>, LeaseId>,
+    /// The slab slot of each offered token's lease, for as long as that lease exists.
+    leases: BTreeMap<Box<str>, u32>,
     /// The latest offered tokens that were released, each with its kind and the end of its minimum
     /// hold time. A node can still grant one, if the command that removes it from the queue was lost.
     released: VecDeque<(Token, (LockKind, Time))>,
@@ -60,18 +60,17 @@ impl Offers {
 impl Engine {
     /// Sends a check for the waiting request `id`, and offers a token if it can.
     pub(super) fn check(&mut self, now: Time, id: RequestId, step: Step) {
-        let offer = self.requests.get(id).and_then(|request| self.leases.get(request.offer()?));
-        let granted = offer.and_then(|lease| lease.offering()).map(|offering| offering.granted());
+        let offering = self.requests[id].offer().and_then(|offer| self.leases[offer].offering());
+        let granted = offering.map(|offering| offering.granted());
         let was_queued = self.waiters.has_joined(id);
         let plan = self.waiting().begin_check(now, id, step, granted.unwrap_or_default());
-        let offer = plan.offers_as.and_then(|ticket| self.renew_offer(now, id, ticket));
+        let offer = plan.offers_as.map(|ticket| self.renew_offer(now, id, ticket));
         if offer.is_none() {
             self.withdraw_offer(now, id, if plan.joins { plan.nodes } else { NodeSet::default() });
         }
-        let fresh_for = self.requests.get(id).map(|it| fresh_for(it.spec(), &self.settings));
+        let fresh_for = fresh_for(self.requests[id].spec(), &self.settings);
         for node in plan.nodes {
-            let lease = offer.and_then(|lease| self.leases.get_mut(lease));
-            let offer = lease.and_then(|it| it.send_offer(node, fresh_for?, &self.settings));
+            let offer = offer.map(|it| self.leases[it].send_offer(node, fresh_for, &self.settings));
             self.waiting().send_check(now, id, node, offer);
         }
         self.waiting().plan(now, id);
@@ -81,16 +80,16 @@ impl Engine {
     /// Emits [`Event::Queued`] if request `id` has joined the queues, unless it `was_queued` before.
     pub(super) fn report_joining(&mut self, id: RequestId, was_queued: bool) {
         if self.output.includes_attempts && !was_queued && self.waiters.has_joined(id) {
-            self.emit(Event::Queued { request: id });
+            self.output.emit(Event::Queued { request: id });
         }
     }
 
     /// Starts the next round of the request's offer, or creates the offer. Returns its lease.
-    fn renew_offer(&mut self, now: Time, id: RequestId, ticket: Ticket) -> Option<LeaseId> {
-        let request = self.requests.get_mut(id)?;
+    fn renew_offer(&mut self, now: Time, id: RequestId, ticket: Ticket) -> LeaseId {
+        let request = &mut self.requests[id];
         if let Some(lease) = request.offer() {
-            self.leases.get_mut(lease)?.offering_mut()?.refresh(now);
-            return Some(lease);
+            self.leases[lease].refresh_offer(now);
+            return lease;
         }
         let token = self.groups.token_for(request, &self.leases, self.random.token());
         let (lease_id, lease) = self.leases.claim();
@@ -98,8 +97,8 @@ impl Engine {
         lease.begin(now, (id, request), token, &self.settings);
         lease.begin_offer(now, id, ticket);
         request.replace_offer(Some(lease_id));
-        self.offers.leases.insert(lease.token().as_str().into(), lease_id);
-        Some(lease_id)
+        self.offers.leases.insert(lease.token().as_str().into(), lease_id.slot());
+        lease_id
     }
 
     /// Releases the token that request `id` has offered, if any.
@@ -108,9 +107,8 @@ impl Engine {
     /// the nodes on which that happens after the release. The release does not serve their queues,
     /// so the request keeps its turn.
     pub(super) fn withdraw_offer(&mut self, now: Time, id: RequestId, joined: NodeSet) {
-        if let Some(lease) = self.requests.get_mut(id).and_then(|it| it.replace_offer(None)) {
-            self.begin_release(now, lease, false, joined);
-            self.settle(now, lease);
+        if let Some(lease) = self.requests[id].replace_offer(None) {
+            self.begin_release(now, lease, Reporting::Unawaited, joined);
         }
     }
 
@@ -122,7 +120,7 @@ impl Engine {
 
     /// Replaces the offer of `token`, unless a quorum has granted it.
     fn replace_token(&mut self, now: Time, token: &Token) {
-        let lease = self.offer_lease(token).and_then(|id| self.leases.get(id));
+        let lease = self.offer_lease(token).map(|id| &self.leases[id]);
         if let Some(Phase::Offered { request }) = lease.map(Lease::phase) {
             self.replace_offer(now, request);
         }
@@ -131,13 +129,12 @@ impl Engine {
     /// Withdraws every open offer that was sent to `node`, whose connection has closed. A command
     /// that was lost with the connection may still store the offer, and a grant may have been lost.
     pub(super) fn withdraw_offers_on(&mut self, now: Time, node: NodeId) {
-        let ids = self.offers.leases.values().filter_map(|id| self.leases.latest(*id));
-        for id in ids.collect::<Vec<_>>() {
-            match self.leases.get(id).filter(|lease| lease.has_reached(node)).map(Lease::phase) {
-                Some(Phase::Offered { request }) => self.replace_offer(now, request),
+        let ids = self.offers.leases.values().map(|slot| self.leases.id_in(*slot));
+        for id in ids.filter(|id| self.leases[*id].has_reached(node)).collect::<Vec<_>>() {
+            match self.leases[id].phase() {
+                Phase::Offered { request } => self.replace_offer(now, request),
                 // No further grant from the node counts, and no reply to a `leave` will come.
-                Some(_) => self.offer_withdrawn(now, node, id),
-                None => {}
+                _ => self.leases[id].offer_not_stored(node),
             }
         }
     }
@@ -145,13 +142,11 @@ impl Engine {
     /// Removes the entry of the held lock `id` from the queues that have not granted its token,
     /// whether or not they store the offer.
     pub(super) fn leave_queue(&mut self, now: Time, id: LeaseId) {
-        let Some(lease) = self.leases.get(id) else {
-            return;
-        };
+        let lease = &self.leases[id];
         if let Some((ticket, offering)) = lease.ticket().zip(lease.offering()) {
             let overdue = lease.overdue(now, self.settings.connect_timeout);
             for node in self.nodes().collect::<NodeSet>().without(offering.granted()) {
-                let session = &mut self.sessions[node.index()];
+                let session = &mut self.sessions[node];
                 session.leave_queues(now, lease.keys(), ticket, Caller::Lease(id), overdue);
             }
         }
@@ -169,13 +164,15 @@ impl Engine {
         answer: Answer,
     ) {
         let is_current = self.waiting().is_current(query);
-        let offer = self.requests.get(query.request).and_then(|request| request.offer());
-        match (answer, offer.filter(|_| is_current).and_then(|id| self.leases.get_mut(id))) {
-            (Answer::Notice { notice: Notice::Place(place), .. }, Some(lease)) => {
-                lease.record_offer_reply(node, place.has_offer);
+        let offer = if is_current { self.requests[query.request].offer() } else { None };
+        match (answer, offer) {
+            (Answer::Notice { notice: Notice::Place(place), .. }, Some(id)) => {
+                match place.has_offer {
+                    true => self.leases[id].offer_stored(node),
+                    false => self.leases[id].offer_not_stored(node),
+                }
                 // A request that starts with an offer has made its first attempt.
-                let request = self.requests.get_mut(query.request).filter(|_| !place.is_turn());
-                if request.is_some_and(|request| request.count_first_refusal()) {
+                if !place.is_turn() && self.requests[query.request].count_first_refusal() {
                     self.stats.attempts += 1;
                     self.stats.contended += 1;
                 }
@@ -183,7 +180,7 @@ impl Engine {
             // The node has not seen this round, which may have been the first.
             (Answer::NoScript, Some(_)) => return self.replace_offer(now, query.request),
             // A router refuses offers during a migration or a quarantine. A plain join keeps the place.
-            (Answer::Failed, Some(_)) if self.sessions[node.index()].is_cluster() => {
+            (Answer::Failed, Some(_)) if self.sessions[node].is_cluster() => {
                 self.waiting().offer_failed(query.request);
                 return self.replace_offer(now, query.request);
             }
@@ -191,24 +188,16 @@ impl Engine {
         }
         if let Answer::Notice { notice: Notice::Grant(grant), .. } = answer {
             // The waiter must know of the grant before it plans its next step.
-            if offer.is_some() && is_current {
+            if offer.is_some() {
                 self.waiting().offer_granted(now, query.request, node);
             }
             self.waiting().answer_received(now, node, query, answer);
-            return self.handle_offer_grant(now, node, grant, true);
+            return self.handle_offer_grant(now, node, grant, Via::Reply);
         }
         self.waiting().answer_received(now, node, query, answer);
-        if offer.is_some() && is_current && self.waiting().review_offer(query.request) {
+        if offer.is_some() && self.waiting().review_offer(query.request) {
             self.withdraw_offer(now, query.request, self.nodes().collect());
             self.waiting().step_back(now, query.request);
-        }
-    }
-
-    /// Handles the reply of `node` to [`leave_queue`](Self::leave_queue) for the lease `id`.
-    pub(super) fn offer_withdrawn(&mut self, now: Time, node: NodeId, id: LeaseId) {
-        if let Some(lease) = self.leases.get_mut(id) {
-            lease.record_offer_reply(node, false);
-            self.settle(now, id);
         }
     }
 
@@ -217,19 +206,21 @@ impl Engine {
         let (key, ticket) = (&*message.key, message.ticket);
         match message.notice {
             Notice::Grant(grant @ Granted { token, .. }) => {
-                self.session(node).update_marker(now, key, message.notice);
-                let lease = self.offer_lease(&token).and_then(|id| self.leases.get(id));
-                let releasing = lease.filter(|it| matches!(it.phase(), Phase::Releasing { .. }));
+                self.sessions[node].update_marker(now, key, message.notice);
+                let lease = self.offer_lease(&token).map(|id| &self.leases[id]);
+                let releasing = lease.filter(|it| matches!(it.phase(), Phase::Releasing(_)));
                 // A notice that precedes the release's reply on one connection shows that the grant
                 // ran first. A second release would only add to the work of a lagging node.
-                let is_in_order = !self.sessions[node.index()].is_cluster();
+                let is_in_order = !self.sessions[node].is_cluster();
                 if is_in_order && releasing.is_some_and(|lease| lease.is_freeing(node, key)) {
                     return;
                 }
                 let releasing = releasing.map(|lease| (lease.kind(), lease.keep_until()));
                 match self.offers.released(&token).or(releasing) {
                     Some(release) => self.release_orphan(now, node, key, token, release),
-                    None if message.is_trusted => self.handle_offer_grant(now, node, grant, false),
+                    None if message.is_trusted => {
+                        self.handle_offer_grant(now, node, grant, Via::Notice)
+                    }
                     // The router collects the missing evidence for the reply to a new offer.
                     None => self.replace_token(now, &token),
                 }
@@ -241,11 +232,11 @@ impl Engine {
             Notice::Place(place) => {
                 if !self.waiting().place_received(now, node, (key, ticket), place)
                     && place.is_turn()
-                    && !self.session(node).is_leaving(ticket)
+                    && !self.sessions[node].is_leaving(ticket)
                 {
                     let overdue =
                         now.after(self.settings.connect_timeout.max(self.offers.node_timeout));
-                    self.session(node).leave_queues(now, [key], ticket, Caller::None, overdue);
+                    self.sessions[node].leave_queues(now, [key], ticket, Caller::None, overdue);
                 }
             }
             Notice::Left { .. } => {}
@@ -254,47 +245,40 @@ impl Engine {
 
     /// Counts a grant of the offered `token` by `node`, and completes the request if a quorum has
     /// granted it.
-    fn handle_offer_grant(&mut self, now: Time, node: NodeId, grant: Granted, is_reply: bool) {
+    fn handle_offer_grant(&mut self, now: Time, node: NodeId, grant: Granted, via: Via) {
         let Some(id) = self.offer_lease(&grant.token) else {
             return;
         };
-        let may_vote = self.quarantines.remaining(now, node, self.keys_of(id)).is_none();
-        let Some(lease) = self.leases.get_mut(id).filter(|it| !it.phase().is_given_up()) else {
+        let lease = &mut self.leases[id];
+        if lease.phase().is_given_up() {
             return;
-        };
-        let counts = may_vote && lease.record_offer_grant(node, grant, is_reply);
+        }
+        let may_vote = self.quarantines.remaining(now, node, lease.keys()).is_none();
+        let counts = may_vote && lease.record_offer_grant(node, grant, via);
         if counts {
             lease.record_offered_permit(now, node, grant, self.quorum, &self.settings);
         }
         let Phase::Offered { request: by } = lease.phase() else {
-            return self.settle(now, id);
+            return;
         };
-        let Some(request) = self.requests.get_mut(by).filter(|_| counts) else {
+        if !counts {
             // The node has written the token, but its grant does not count. Release the token and
             // stop offering.
             self.waiting().offer_failed(by);
             return self.replace_offer(now, by);
-        };
+        }
+        let request = &mut self.requests[by];
         let round_trip = self.waiters.round_trip(by);
         if !lease.accept_offer(now, (by, request), round_trip, self.quorum, &self.settings) {
             return self.waiting().offer_granted(now, by, node);
         }
         request.replace_offer(None);
-        request.set_deferred(false);
-        self.stats.told += u64::from(!is_reply || request.attempts() > 0);
+        request.resume();
+        self.stats.told += u64::from(via == Via::Notice || request.attempts() > 0);
         request.begin_attempt(id, None, || 0);
         self.request_timers.clear(by.slot());
         self.waiting().offer_accepted(by);
         self.stats.attempts += 1;
-        self.settle(now, id);
-    }
-
-    /// Tells the waiter `by` if the permit that was granted to its offer `id` was one too many.
-    pub(super) fn report_full_lists(&mut self, now: Time, id: LeaseId, by: RequestId) {
-        if let Some((lease, request)) = self.leases.get_mut(id).zip(self.requests.get(by)) {
-            let lists = lease.full_lists(request.spec().max_holders);
-            self.waiting().semaphore_is_full(now, by, lists);
-        }
     }
 
     /// Releases `token` on `node`, whose grant has arrived after the token's release was sent. Like
@@ -311,20 +295,18 @@ impl Engine {
             return;
         };
         let node_timeout = self.offers.node_timeout;
-        let id = self
-            .recover(now, Ownership { kind, resource, token, node_timeout, min_hold: Ttl::NONE });
-        if let Some(lease) = self.leases.get_mut(id) {
-            lease.confine_to(node);
-            lease.set_keep_until(keep_until);
-            lease.give_up(false);
-        }
+        let id =
+            self.recover(now, Ownership { kind, resource, token, node_timeout, min_hold: None });
+        let lease = &mut self.leases[id];
+        lease.confine_to(node);
+        lease.set_keep_until(keep_until);
+        lease.give_up(Reporting::Unawaited);
         self.releasing += 1;
         self.send_release(now, id, NodeSet::default());
-        self.settle(now, id);
     }
 
     fn offer_lease(&self, token: &Token) -> Option<LeaseId> {
-        self.leases.latest(*self.offers.leases.get(token.as_str())?)
+        Some(self.leases.id_in(*self.offers.leases.get(token.as_str())?))
     }
 }
 

@@ -33,22 +33,25 @@ impl Engine {
     }
 
     /// Completes the extension or adoption that a node has answered with a stamp.
-    pub fn commit(&mut self, now: Time, Stamped { node, command, by, stamp }: Stamped) {
-        if self.sessions[node.index()].is_ready() {
-            self.send_again(now, node, command, by, Some(stamp));
-        } else {
-            self.command_interrupted(now, node, command, Vote::Unknown(NodeError::Closed));
-        }
+    pub fn commit(&mut self, now: Time, stamped: Stamped) {
+        let Stamped { node, command, by, stamp } = stamped;
+        let Some(command) = self.answered(command) else {
+            return;
+        };
+        self.step(now, |engine| match engine.sessions[node].is_ready() {
+            true => engine.send_again(now, node, command, by, Some(stamp)),
+            false => {
+                engine.command_interrupted(now, node, command, Vote::Unknown(NodeError::Closed))
+            }
+        });
     }
 
     pub(super) fn handle_stamp(&mut self, now: Time, stamped: Stamped) {
-        if let Some(lease) = self.leases.get_mut(stamped.command.lease) {
-            lease.record_stamp(now, stamped.command);
-            self.rearm(stamped.command.lease);
-        }
+        let Stamped { node, command, by, stamp } = stamped;
+        self.leases[command.lease].record_stamp(now, command);
         match &mut self.output.stamped {
             Some(postponed) => postponed.push(stamped),
-            None => self.commit(now, stamped),
+            None => self.send_again(now, node, command, by, Some(stamp)),
         }
     }
 }

@@ -18,11 +18,12 @@ impl Engine {
     /// Reads the remaining slots of request `id`, if its second attempt is about to start.
     #[inline]
     pub(super) fn survey_slots(&mut self, now: Time, id: RequestId) {
-        if let Some(request) = self.requests.get(id).filter(|it| it.slots().needs_survey()) {
+        let request = &self.requests[id];
+        if request.slots().needs_survey() {
             let overdue = overdue(now, request, &self.settings);
             let slots = (0..).zip(request.keys());
             for (slot, key) in slots.filter(|(slot, _)| request.slots().is_open((*slot).into())) {
-                for session in &mut self.sessions {
+                for session in &mut self.sessions.all {
                     session.query_occupants(now, Purpose::Slot(id, slot), key, overdue);
                 }
             }
@@ -32,17 +33,17 @@ impl Engine {
     /// Records the `occupants` that `node` has reported for `slot` of request `id`.
     pub(super) fn handle_slot(
         &mut self,
-        now: Time,
         node: NodeId,
         (id, slot): (RequestId, u8),
         occupants: &Occupants,
     ) {
-        let disconnected = self.disconnected_nodes();
-        let has_joined = self.requests.get(id).is_some_and(|it| it.spec().deadline.is_some())
-            && self.waiters.has_joined(id);
+        let disconnected = self.sessions.disconnected_nodes();
+        let Some(request) = self.requests.get_mut(id) else {
+            return; // The request has ended while the reply was in flight.
+        };
+        let has_joined = request.spec().deadline.is_some() && self.waiters.has_joined(id);
         // A pass can end only with an attempt, whose votes explain the failure.
-        let request = self.requests.get_mut(id);
-        let Some((attempt, request)) = request.and_then(|it| Some((it.lease()?, it))) else {
+        let Some(attempt) = request.lease() else {
             return;
         };
         // A queued waiter may be the one for which the slot is reserved.
@@ -51,7 +52,7 @@ impl Engine {
         }
         request.slots_mut().record_taken(slot.into(), disconnected | node.into(), self.quorum);
         if request.slots().current() == Some(slot.into()) {
-            self.handle_occupants(now, node, attempt, occupants);
+            self.handle_occupants(node, attempt, occupants);
         }
     }
 }

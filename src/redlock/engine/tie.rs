@@ -20,17 +20,17 @@ impl Engine {
     /// Chooses and returns the next step of the contended attempt `id` of request `by`. Also takes
     /// that step, unless it is `TieStep::Fail`.
     pub(super) fn settle_tie(&mut self, now: Time, id: LeaseId, by: RequestId) -> TieStep {
-        let (distance, nodes, sessions) = (self.distance(), self.nodes(), &self.sessions);
-        let request = self.requests.get(by).filter(|request| request.is_try());
-        let Some((lease, request)) = self.leases.get_mut(id).zip(request) else {
+        let (distance, nodes, sessions) = (self.sessions.distance(), self.nodes(), &self.sessions);
+        let (lease, request) = (&mut self.leases[id], &self.requests[by]);
+        if !request.is_try() {
             return TieStep::Fail;
-        };
+        }
         let is_responsive =
-            |node: &NodeId| !sessions[node.index()].is_unresponsive(now, lease.node_timeout());
+            |node: &NodeId| !sessions[*node].is_unresponsive(now, lease.node_timeout());
         // Clients may list the nodes in any order and under any names. Only nodes without a run ID
         // depend on their place in the list, so they come last.
         let order = |node: NodeId| {
-            let run_id = sessions[node.index()].identity().run_id.as_deref();
+            let run_id = sessions[node].identity().run_id.as_deref();
             (run_id.is_none(), run_id)
         };
         let role = lease.role(now, nodes.filter(is_responsive).collect(), order);
@@ -68,10 +68,10 @@ impl Engine {
     /// releases, the node then reserves the lock for this attempt. Otherwise a rival that tries in
     /// a loop would take the node back at once.
     fn claim_for_tie(&mut self, now: Time, id: LeaseId, by: RequestId, nodes: NodeSet) {
-        let request = self.requests.get(by).filter(|_| self.settings.wait_queue);
-        let Some((lease, request)) = self.leases.get_mut(id).zip(request) else {
+        if !self.settings.wait_queue {
             return;
-        };
+        }
+        let (lease, request) = (&mut self.leases[id], &self.requests[by]);
         let ticket = Ticket::of_try(self.waiters.locker(), id.slot().into());
         let entry = queue_entry(now, request, &self.settings);
         let operation = match lease.phase() {
@@ -86,7 +86,7 @@ impl Engine {
         for node in lease.join_for_tie(nodes) {
             for key in lease.keys() {
                 let call = Call { key, ticket, operation };
-                self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
+                self.sessions[node].call_queue(now, call, Caller::None, overdue);
             }
         }
     }
@@ -94,18 +94,18 @@ impl Engine {
     /// Leaves the wait queues that the attempt `id` has joined in a tie.
     #[inline]
     pub(super) fn end_tie(&mut self, now: Time, id: LeaseId) {
-        if let Some(lease) = self.leases.get_mut(id).filter(|lease| lease.is_queued_for_tie()) {
-            let nodes = lease.take_tie_queues();
+        if self.leases[id].is_queued_for_tie() {
+            let nodes = self.leases[id].take_tie_queues();
             self.leave_tie_queues(now, id, nodes);
         }
     }
 
     fn leave_tie_queues(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
-        let lease = self.leases.get(id).expect("an attempt in a tie has a lease");
+        let lease = &self.leases[id];
         let ticket = Ticket::of_try(self.waiters.locker(), id.slot().into());
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for node in nodes {
-            let session = &mut self.sessions[node.index()];
+            let session = &mut self.sessions[node];
             session.leave_queues(now, lease.keys(), ticket, Caller::None, overdue);
         }
     }
@@ -118,12 +118,10 @@ impl Engine {
     }
 
     fn query_occupants(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
-        let Some(lease) = self.leases.get(id) else {
-            return;
-        };
+        let lease = &self.leases[id];
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for (node, key) in nodes.filter_map(|node| Some((node, lease.refused_key(node)?))) {
-            self.sessions[node.index()].query_occupants(now, Purpose::Occupants(id), key, overdue);
+            self.sessions[node].query_occupants(now, Purpose::Occupants(id), key, overdue);
         }
     }
 
@@ -131,28 +129,22 @@ impl Engine {
     /// leader has joined the queues of other nodes. A waiter ranks ahead of the leader in those
     /// queues, so each would wait for the other.
     fn query_waiters(&mut self, now: Time, id: LeaseId) {
-        let Some(lease) = self.leases.get(id).filter(|lease| lease.is_queued_for_tie()) else {
+        let lease = &self.leases[id];
+        if !lease.is_queued_for_tie() {
             return;
-        };
+        }
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for node in lease.granted_without_queue() {
             for key in lease.keys() {
-                self.sessions[node.index()].query_waiters(now, id, key, overdue);
+                self.sessions[node].query_waiters(now, id, key, overdue);
             }
         }
     }
 
-    pub(super) fn handle_occupants(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        id: LeaseId,
-        occupants: &Occupants,
-    ) {
-        let lease = self.leases.get_mut(id);
-        if let Some(lease) = lease.filter(|it| matches!(it.phase(), Phase::Claiming { .. })) {
-            lease.record_occupants(node, occupants);
-            self.settle(now, id);
+    /// Records the `occupants` that `node` has reported to the attempt `id`, unless that has ended.
+    pub(super) fn handle_occupants(&mut self, node: NodeId, id: LeaseId, occupants: &Occupants) {
+        if let Some(Phase::Claiming { .. }) = self.leases.get(id).map(Lease::phase) {
+            self.leases[id].record_occupants(node, occupants);
         }
     }
 }

@@ -6,8 +6,6 @@
 //! key share it. A missing reply does not outweigh that evidence if the deadline left the node too
 //! little time.
 
-use std::time::Duration;
-
 use super::Engine;
 use crate::{
     error::{AcquireError, Attempt, Ending, NodeError, Vote},
@@ -30,7 +28,7 @@ impl Engine {
         resource: &[u8],
     ) -> Option<AcquireError> {
         let id = self.first_waiter(kind, resource)?;
-        let mut error = self.timeout_error(now, id)?;
+        let mut error = self.timeout_error(now, id);
         self.explain_quarantine(now, id, &mut error);
         Some(error)
     }
@@ -45,7 +43,7 @@ impl Engine {
         if attempt.ending != Ending::Voted || !attempt.lacks_quorum() {
             return;
         }
-        let request = self.requests.get(id).expect("a failing request exists");
+        let request = &self.requests[id];
         let votes = self.nodes().zip(attempt.votes.iter());
         let causes = votes
             .filter(|(_, vote)| matches!(vote.error(), Some(NodeError::Restarted { .. })))
@@ -61,11 +59,9 @@ impl Engine {
     /// If nothing is known about the lock yet, the request first waits for as long as its own
     /// attempt could have taken. This gives the nodes time to reply to the request ahead of it.
     pub(super) fn time_out(&mut self, now: Time, id: RequestId) {
-        let Some(error) = self.timeout_error(now, id) else {
-            return;
-        };
+        let error = self.timeout_error(now, id);
         let is_unexplained = error.attempt().is_some_and(Attempt::is_cut_short);
-        match self.requests.get(id).and_then(Request::final_deadline) {
+        match self.requests[id].final_deadline() {
             Some(deadline) if is_unexplained && now < deadline => {
                 self.request_timers.set(id.slot(), deadline);
             }
@@ -85,13 +81,16 @@ impl Engine {
         if verdict == Verdict::Contended && attempt.granted() >= attempt.quorum() {
             return verdict;
         }
-        self.explain_unconnected(attempt);
-        let Some(request) = self.requests.get(id).filter(|request| request.is_over(now)) else {
+        self.sessions.explain_unconnected(attempt);
+        let request = &self.requests[id];
+        if !request.is_over(now) {
             return verdict;
-        };
+        }
         let node_timeout = request.spec().node_timeout;
         let excuse = |(node, vote): (NodeId, &Vote)| match vote {
-            Vote::Unknown(NodeError::Timeout) if !self.is_overdue(now, node, node_timeout) => {
+            Vote::Unknown(NodeError::Timeout)
+                if !self.sessions.is_overdue(now, node, node_timeout) =>
+            {
                 Vote::Pending
             }
             vote => vote.clone(),
@@ -107,7 +106,7 @@ impl Engine {
         }
         attempt.ending = Ending::CutShort;
         self.waiting().share_obstacle(id);
-        if !self.requests.get(id).is_some_and(|request| request.obstacle().is_contention()) {
+        if !self.requests[id].obstacle().is_contention() {
             return verdict;
         }
         attempt.votes = excused.votes;
@@ -115,17 +114,16 @@ impl Engine {
     }
 
     /// Returns the error for a timeout of request `id`, without the votes of an attempt in progress.
-    fn timeout_error(&mut self, now: Time, id: RequestId) -> Option<AcquireError> {
-        let mut states = self.node_states(now, self.requests.get(id)?);
+    fn timeout_error(&mut self, now: Time, id: RequestId) -> AcquireError {
+        let mut states = self.node_states(now, &self.requests[id]);
         if !states.lacks_quorum() {
             self.waiting().share_obstacle(id);
-            let request = self.requests.get(id)?;
+            let request = &self.requests[id];
             if let Some(error) = request.timeout_error() {
-                return Some(error);
+                return error;
             }
             let head = self.waiters.head(request.kind(), request.key());
-            let head = head.and_then(|head| self.requests.get(head));
-            if request.is_deferred() || head.is_some_and(Request::is_deferred) {
+            if request.is_deferred() || head.is_some_and(|head| self.requests[head].is_deferred()) {
                 // Flow control held the request back, so report that instead of a minority of
                 // overdue nodes.
                 let backlog = |vote: &Vote| match vote {
@@ -137,14 +135,14 @@ impl Engine {
                 states.ending = Ending::CutShort;
             }
         }
-        Some(AcquireError::DeadlineExceeded(Some(Box::new(states))))
+        AcquireError::DeadlineExceeded(Some(Box::new(states)))
     }
 
     /// Returns a record with an error for each node that could not vote on `request` now. The other
     /// nodes are pending.
     fn node_states(&self, now: Time, request: &Request) -> Attempt {
         let state = |(node, connection): (NodeId, Vote)| match connection {
-            Vote::Granted if self.is_overdue(now, node, request.spec().node_timeout) => {
+            Vote::Granted if self.sessions.is_overdue(now, node, request.spec().node_timeout) => {
                 Vote::Unknown(NodeError::Timeout)
             }
             Vote::Granted => self
@@ -160,17 +158,9 @@ impl Engine {
             number: request.attempts(),
             permit_mismatch: None,
             taken: None,
-            votes: self.nodes().zip(self.connections().1).map(state).collect(),
+            votes: self.nodes().zip(self.sessions.connections().1).map(state).collect(),
         };
-        self.explain_unconnected(&mut states);
+        self.sessions.explain_unconnected(&mut states);
         states
-    }
-
-    /// Returns `true` if `node` has had its time to reply, and has not.
-    ///
-    /// A request's last full attempt is due one node timeout before the deadline. Its timer fires a
-    /// little late, so three quarters of that time must suffice.
-    fn is_overdue(&self, now: Time, node: NodeId, node_timeout: Duration) -> bool {
-        self.sessions[node.index()].is_unresponsive(now, node_timeout - node_timeout / 4)
     }
 }

@@ -102,19 +102,23 @@ impl Watches {
         self.by_slot.get_mut(&id.slot())
     }
 
+    fn at(&mut self, slot: u32) -> &mut Watched {
+        self.by_slot.get_mut(&slot).expect("the lease is watched")
+    }
+
     /// Returns the leases that may watch `name`, or all watched leases if it is `None`.
     pub(super) fn watchers(
         &self,
         leases: &Slab<Lease, LeaseTag>,
         name: Option<&[u8]>,
     ) -> SmallVec<[LeaseId; 2]> {
-        let id = |slot: &u32| leases.id_at(*slot);
+        let id = |slot: &u32| leases.id_at(*slot).expect("a watch ends before its lease");
         match name.map(names::hash) {
             Some(hash) => {
                 let listed = self.by_name.range((hash, 0)..=(hash, u32::MAX));
-                listed.filter_map(|(_, slot)| id(slot)).collect()
+                listed.map(|(_, slot)| id(slot)).collect()
             }
-            None => self.by_slot.keys().filter_map(id).collect(),
+            None => self.by_slot.keys().map(id).collect(),
         }
     }
 
@@ -141,15 +145,14 @@ impl Watches {
     /// Takes a timer that is due, and returns the slab slot of its lease.
     pub(super) fn pop_due(&mut self, now: Time) -> Option<u32> {
         let slot = self.timers.pop_due(now)?;
-        if let Some(watched) = self.by_slot.get_mut(&slot) {
-            watched.due = None;
-        }
+        self.at(slot).due = None;
         Some(slot)
     }
 
     /// Makes the timer of lease `id` fire no later than `at`.
     pub(super) fn wake_by(&mut self, id: LeaseId, at: Time) {
-        if let Some(watched) = self.get_mut(id).filter(|it| it.due.is_none_or(|due| at < due)) {
+        let watched = self.at(id.slot());
+        if watched.due.is_none_or(|due| at < due) {
             watched.due = Some(at);
             self.timers.set(id.slot(), at);
         }
@@ -157,7 +160,7 @@ impl Watches {
 }
 
 /// A temporary value that runs the watches. It reads the nodes and signals holders, but cannot
-/// change a lease. The engine settles a lease after each event that concerns its watch.
+/// change a lease. The engine marks a lease after each event that concerns its watch.
 pub(super) struct Watching<'a> {
     pub(super) watches: &'a mut Watches,
     pub(super) inquiries: &'a mut Inquiries,
@@ -169,66 +172,65 @@ pub(super) struct Watching<'a> {
 }
 
 impl Watching<'_> {
-    /// Watches the lock `id` for its current holder. Returns `false` if that changes nothing.
-    pub(super) fn arm(&mut self, id: LeaseId) -> bool {
+    /// Watches the lock `id` for its current holder.
+    pub(super) fn arm(&mut self, id: LeaseId) {
         let nodes = NodeSet::first_n(self.sessions.len());
-        let Some(watched) = self.open_for_waiters(id).filter(|it| it.signal == Signal::Off) else {
-            return false;
-        };
+        let watched = self.open_for_waiters(id);
+        if watched.signal != Signal::Off {
+            return;
+        }
         watched.signal = Signal::Armed;
         // A waiter that an earlier holder has seen may have left.
         if watched.watch.is_recalled() {
             watched.watch.invalidate(nodes);
         }
-        true
     }
 
     /// Watches the lease `id`, which may be idle until `until`.
     pub(super) fn watch_idle(&mut self, id: LeaseId, until: Time) {
-        if let Some(watched) = self.open_for_waiters(id) {
-            watched.idle_until = until;
-        }
+        self.open_for_waiters(id).idle_until = until;
     }
 
     /// Returns the watch of the held lock `id`, and makes it detect waiters.
-    fn open_for_waiters(&mut self, id: LeaseId) -> Option<&mut Watched> {
+    fn open_for_waiters(&mut self, id: LeaseId) -> &mut Watched {
         let nodes = NodeSet::first_n(self.sessions.len());
-        let watched = self.open(id)?;
+        let watched = self.open(id);
         if watched.scope == Scope::Deletion {
             watched.scope = Scope::Waiters;
             // No earlier read has tracked a queue.
             watched.watch.invalidate(nodes);
             (watched.resting, watched.poll_at) = Default::default();
         }
-        Some(watched)
+        watched
     }
 
     /// Returns the watch of the held lock `id`. If there is none, creates one that detects
     /// deletion.
-    pub(super) fn open(&mut self, id: LeaseId) -> Option<&mut Watched> {
-        let lease = self.leases.get(id).filter(|lease| lease.phase().is_held())?;
+    pub(super) fn open(&mut self, id: LeaseId) -> &mut Watched {
+        let lease = &self.leases[id];
         let Watches { by_slot, by_name, .. } = &mut *self.watches;
-        Some(by_slot.entry(id.slot()).or_insert_with(|| {
+        by_slot.entry(id.slot()).or_insert_with(|| {
             let keys: SmallVec<_> = lease.keys().map(names::hash).collect();
             by_name.extend(keys.iter().map(|hash| (*hash, id.slot())));
             Watched { keys, ..Watched::default() }
-        }))
+        })
     }
 
     /// Fires the signal of lease `id` if a request waits for it in the local queue. Only the waiters
     /// for an exclusive lock stay out of the nodes' queues.
     pub(super) fn signal_local_waiter(&mut self, id: LeaseId) {
-        let lease = self.leases.get(id).filter(|lease| lease.kind().is_exclusive());
-        if lease.is_some_and(|lease| self.waiters.next_for(lease).is_some()) {
+        let lease = &self.leases[id];
+        if lease.kind().is_exclusive() && self.waiters.next_for(lease).is_some() {
             self.signal(id);
         }
     }
 
     fn signal(&mut self, id: LeaseId) {
-        if let Some(watched) = self.watches.get_mut(id).filter(|it| it.signal == Signal::Armed) {
+        let watched = self.watches.at(id.slot());
+        if watched.signal == Signal::Armed {
             watched.signal = Signal::Fired;
             // The engine passes the signal of a host on to its members.
-            if !self.leases.get(id).is_some_and(Lease::is_host) {
+            if !self.leases[id].is_host() {
                 self.events.push_back(Event::Wanted { lease: id });
             }
         }
@@ -236,17 +238,14 @@ impl Watching<'_> {
 
     /// Reads the nodes on which the watch of lease `id` is outdated, or sets the timer for that.
     pub(super) fn read_outdated(&mut self, now: Time, id: LeaseId) {
-        match self.watches.get_mut(id).map(|watched| watched.scope) {
-            Some(Scope::Deletion) => self.read_for_deletion(now, id),
-            Some(Scope::Waiters) => self.read_for_waiters(now, id),
-            None => {}
+        match self.watches.at(id.slot()).scope {
+            Scope::Deletion => self.read_for_deletion(now, id),
+            Scope::Waiters => self.read_for_waiters(now, id),
         }
     }
 
     fn read_for_deletion(&mut self, now: Time, id: LeaseId) {
-        let Some((lease, watched)) = self.leases.get(id).zip(self.watches.get_mut(id)) else {
-            return;
-        };
+        let (lease, watched) = (&self.leases[id], self.watches.at(id.slot()));
         let Watched { watch, resting, poll_at, absent, .. } = watched;
         *absent = absent.within(lease.watchable());
         // Only the queue script can end the tracking of an absent key.
@@ -274,8 +273,7 @@ impl Watching<'_> {
                 let (is_last, timeout) = (keys.peek().is_none(), overdue.since(now));
                 let read = HolderRead { lease: id, node, is_last, timeout };
                 if !self.inquiries.read_for_holder(now, session, key, read) {
-                    watch.key_read(node, false, false);
-                    watch.read_ended(node);
+                    watch.read_failed(node);
                 }
             }
         }
@@ -288,9 +286,8 @@ impl Watching<'_> {
 
     fn read_for_waiters(&mut self, now: Time, id: LeaseId) {
         let Watches { by_slot, by_name, .. } = &mut *self.watches;
-        let Some((lease, watched)) = self.leases.get(id).zip(by_slot.get_mut(&id.slot())) else {
-            return;
-        };
+        let lease = &self.leases[id];
+        let watched = by_slot.get_mut(&id.slot()).expect("the lease is watched");
         let Watched { watch, signal, resting, poll_at, queues, read, unreadable, absent, .. } =
             watched;
         *absent = absent.within(lease.watchable());
@@ -325,8 +322,7 @@ impl Watching<'_> {
             read.insert(node);
             watch.read_sent(node);
             if !session.watch(now, lease.keys(), watcher) {
-                watch.key_read(node, false, false);
-                watch.read_ended(node);
+                watch.read_failed(node);
             }
         }
         let read_at = (!watch.outdated(nodes).is_empty()).then_some(resting.1);
@@ -338,9 +334,7 @@ impl Watching<'_> {
 
     /// Ends the watch of lease `id`, and deletes its empty queues unless its release does so.
     pub(super) fn close(&mut self, now: Time, id: LeaseId) {
-        let Some(watched) = self.watches.by_slot.remove(&id.slot()) else {
-            return;
-        };
+        let watched = self.watches.by_slot.remove(&id.slot()).expect("the lease is watched");
         for hash in watched.keys.iter().chain(&watched.queues) {
             self.watches.by_name.remove(&(*hash, id.slot()));
         }
@@ -348,14 +342,15 @@ impl Watching<'_> {
             watched.keys.iter().for_each(|hash| self.sessions[node.index()].forget_queue(*hash));
         }
         self.watches.timers.reset(id.slot());
-        if !self.leases.get(id).is_some_and(Lease::was_watched) {
+        if !self.leases[id].was_watched() {
             self.delete_empty_queues(now, id, watched.read);
         }
     }
 
     /// Deletes the queues of lease `id` on `nodes` if they are empty, which ends their tracking.
     fn delete_empty_queues(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
-        if let Some(lease) = self.leases.get(id).filter(|_| self.settings.wait_queue) {
+        if self.settings.wait_queue {
+            let lease = &self.leases[id];
             let overdue = lease.overdue(now, self.settings.connect_timeout);
             for node in nodes {
                 self.sessions[node.index()].serve_queues(now, lease.keys(), overdue);
@@ -366,22 +361,6 @@ impl Watching<'_> {
 
 // Events.
 impl Watching<'_> {
-    /// Returns what the `state` of a key shows to its holder, or `None` if the lease has ended.
-    pub(super) fn interpret(&self, read: HolderRead, state: &KeyState) -> Option<Reading> {
-        let ours = RivalId::of(self.leases.get(read.lease)?.token().as_bytes());
-        let is_ours = |token: &str| RivalId::of(token.as_bytes()) == ours;
-        let failed = Reading { is_last: read.is_last, ..Reading::default() };
-        let has_lock = match state {
-            KeyState::Unknown(_) => return Some(failed),
-            KeyState::Free | KeyState::NotALock => false,
-            KeyState::Held { token, .. } => is_ours(token),
-            KeyState::Shared { holders, .. } | KeyState::Permits { holders, .. } => {
-                holders.iter().any(|holder| is_ours(&holder.token))
-            }
-        };
-        Some(Reading { lacks_lock: !has_lock, is_tracked: has_lock, ..failed })
-    }
-
     /// Records the reply of `node` to a read for lease `id`. If that node lacks the lock, returns all
     /// nodes that are known to lack it.
     pub(super) fn record_reading(
@@ -390,11 +369,14 @@ impl Watching<'_> {
         id: LeaseId,
         read: Reading,
     ) -> Option<NodeSet> {
-        let lease = self.leases.get(id)?;
+        if !self.watches.contains(id) {
+            return None; // The hold has ended while the reply was in flight.
+        }
+        let lease = &self.leases[id];
         if read.has_waiter {
             self.signal(id);
         }
-        let watched = self.watches.get_mut(id)?;
+        let watched = self.watches.at(id.slot());
         watched.watch.key_read(node, read.has_waiter, read.is_tracked);
         if read.is_last {
             watched.watch.read_ended(node);
@@ -410,9 +392,7 @@ impl Watching<'_> {
     /// Handles a change of the key `name` on `node`, or of any key if it is `None`.
     pub(super) fn key_changed(&mut self, now: Time, node: NodeId, name: Option<&[u8]>) {
         for id in self.watches.watchers(self.leases, name) {
-            let Some((lease, watched)) = self.leases.get(id).zip(self.watches.get_mut(id)) else {
-                continue;
-            };
+            let (lease, watched) = (&self.leases[id], self.watches.at(id.slot()));
             // A flush is not the work of another holder, so `LIST_READ_INTERVAL` does not apply.
             if name.is_none() {
                 watched.resting.1 = watched.resting.1.min(now.after(READ_INTERVAL));
@@ -441,6 +421,22 @@ impl Watching<'_> {
             watched.unreadable.insert(node);
         }
     }
+}
+
+/// Returns what the `state` of a key shows to the holder of `lease`.
+pub(super) fn interpret(lease: &Lease, read: HolderRead, state: &KeyState) -> Reading {
+    let ours = RivalId::of(lease.token().as_bytes());
+    let is_ours = |token: &str| RivalId::of(token.as_bytes()) == ours;
+    let failed = Reading { is_last: read.is_last, ..Reading::default() };
+    let has_lock = match state {
+        KeyState::Unknown(_) => return failed,
+        KeyState::Free | KeyState::NotALock => false,
+        KeyState::Held { token, .. } => is_ours(token),
+        KeyState::Shared { holders, .. } | KeyState::Permits { holders, .. } => {
+            holders.iter().any(|holder| is_ours(&holder.token))
+        }
+    };
+    Reading { lacks_lock: !has_lock, is_tracked: has_lock, ..failed }
 }
 
 fn watcher(

@@ -85,6 +85,12 @@ impl KindState {
         }
     }
 
+    /// Resets the state for another lock of the same kind and limit as `other`.
+    pub fn begin_like(&mut self, other: &Self) {
+        let (max_holders, since) = other.details.read(|it| (it.max_holders, it.requested_at));
+        self.begin(other.kind, max_holders, since);
+    }
+
     pub fn kind(&self) -> LockKind {
         self.kind
     }

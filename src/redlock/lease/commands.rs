@@ -86,7 +86,7 @@ impl Lease {
             script_args: ScriptArgs {
                 lacks_hincrby: session.lacks_hincrby(),
                 checks_key: session.identity().replaces_other_types,
-                source: self.source(),
+                source: self.link().map(|link| link.source),
                 step,
                 ..self.kind.script_args(
                     now,
@@ -144,7 +144,6 @@ impl Lease {
     /// Every other node is recorded at once as having refused or failed.
     pub fn begin_round(&mut self, now: Time, deadline: Time, candidates: NodeSet) -> NodeSet {
         self.round += 1;
-        self.longest_ttl = self.longest_ttl.max(self.ttl);
         self.change.begin(self.nodes.all(), now, deadline);
         self.nodes.begin_round();
         let targets = candidates.within(self.nodes.reached());
@@ -170,7 +169,7 @@ impl Lease {
             // Send it even if the lock was won without this node, so that more than a bare quorum
             // has the lock.
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => {
-                !matches!(self.phase, Phase::Releasing { .. }) && self.claim.is_pending(node)
+                !matches!(self.phase, Phase::Releasing(_)) && self.claim.is_pending(node)
             }
             Verb::Confirm => self.is_confirming(command.round) && self.change.is_pending(node),
             Verb::Repair => {
@@ -193,7 +192,7 @@ impl Lease {
     pub fn awaits(&self, command: Command) -> bool {
         match command.verb {
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt | Verb::Repair => {
-                !matches!(self.phase, Phase::Releasing { .. })
+                !matches!(self.phase, Phase::Releasing(_))
             }
             Verb::Confirm => self.is_confirming(command.round),
             Verb::Extend => self.is_extending(command.round),
@@ -208,7 +207,11 @@ impl Lease {
 
     /// Records that `command` was answered, lost or never sent.
     pub fn command_settled(&mut self, node: NodeId, command: Command) {
-        self.nodes.command_settled(node.into(), command.verb, command.round == self.round);
+        if command.verb.is_claim() || command.verb == Verb::Repair {
+            self.nodes.setting_settled(node.into());
+        } else if command.round == self.round {
+            self.nodes.change_settled(node.into());
+        }
     }
 
     /// Records the outcome of `command` on `node`, whether it arrives in time or late.
@@ -333,14 +336,14 @@ impl Lease {
                 }
                 self.claim.expire(reached);
             }
-            Phase::Extending { .. } | Phase::Releasing { .. } => {
+            Phase::Extending { .. } | Phase::Releasing(_) => {
                 self.change.expire(self.nodes.changing());
             }
             Phase::Detached => {
                 self.claim.expire(reached);
-                self.nodes.all().for_each(|node| self.record_offer_reply(node, false));
-                self.nodes.command_settled(self.nodes.all(), Verb::Acquire, true);
-                self.nodes.command_settled(self.nodes.all(), Verb::Extend, true);
+                self.nodes.all().for_each(|node| self.offer_not_stored(node));
+                self.nodes.setting_settled(self.nodes.all());
+                self.nodes.change_settled(self.nodes.all());
             }
             Phase::Offered { .. } | Phase::Held | Phase::Lost => {}
         }

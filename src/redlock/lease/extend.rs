@@ -1,8 +1,11 @@
 //! Extending a held lease, at the holder's request or on a keep-alive schedule.
 
-use std::{collections::VecDeque, mem, time::Duration};
+use std::time::Duration;
 
-use super::{Lease, Membership, Phase};
+use super::{
+    Lease, Membership, Phase,
+    extensions::{After, Before, Extension, Extensions, Goal},
+};
 use crate::{
     error::{ExtendError, NodeError, Vote},
     redlock::{
@@ -13,59 +16,13 @@ use crate::{
         settings::Settings,
         util::{NodeId, NodeSet},
     },
-    types::{Drift, Time, Token, Ttl, valid_until},
+    types::{Drift, Time, Ttl},
 };
-
-/// The planned extensions of a lease, and the state of the current one.
-#[derive(Debug, Default)]
-pub(super) struct Extensions {
-    /// The schedule of automatic extensions, if the holder requested keep-alive.
-    schedule: Option<Schedule>,
-    /// The TTL and node timeout of each extension that the holder requested and that has not begun.
-    /// A TTL of `Ttl::NONE` is *open*: it is chosen when the extension begins.
-    pub(super) queue: VecDeque<(Ttl, Duration)>,
-    /// `true` if the holder requested the current extension, `false` if it is an automatic
-    /// (keep-alive) one.
-    is_requested: bool,
-    /// The shortest TTL of the acquire and the extensions, or `None` before the first extension.
-    shortest_ttl: Option<Ttl>,
-    /// The latest expiry that any of them has requested, or `None` before the first extension.
-    latest_expiry: Option<Time>,
-    /// `true` if the latest finished extension found no quorum.
-    has_failed: bool,
-    /// `true` if the current extension only gives a member its own entry.
-    pub(super) keeps_expiry: bool,
-    /// The token of the host, while this member's commands refer to its entry.
-    pub(super) source: Option<Token>,
-    /// The nodes that have given this member its own entry.
-    pub(super) copied: NodeSet,
-    /// `true` if this member's guard has ended, and it is detached once it has its own entry.
-    pub(super) detaches: bool,
-}
-
-impl Extensions {
-    pub(super) fn begin(&mut self) {
-        self.queue.clear();
-        self.copied = NodeSet::default();
-        (self.shortest_ttl, self.latest_expiry) = (None, None);
-        (self.has_failed, self.source, self.detaches) = (false, None, false);
-    }
-
-    pub(super) fn has_failed(&self) -> bool {
-        self.has_failed
-    }
-
-    /// Returns the number of extensions whose outcome the holder is waiting for.
-    pub(super) fn awaited(&self, phase: Phase) -> usize {
-        self.queue.len()
-            + usize::from(matches!(phase, Phase::Extending { .. }) && self.is_requested)
-    }
-}
 
 /// A lock extension that has just begun: the nodes to which the engine must send it, whether it
 /// shortens the lock, and whether it is ahead of schedule.
 #[derive(Debug)]
-pub struct Extension {
+pub struct BegunExtension {
     /// The nodes to send the extension to.
     pub targets: NodeSet,
     /// The new end of the lock's validity, if the extension's TTL makes the lock end earlier than
@@ -80,7 +37,7 @@ pub struct Extension {
 impl Lease {
     /// Starts the schedule of automatic extensions for a holder that gets the lock at `now`, or
     /// removes the schedule if `steps` is `None`.
-    pub(super) fn set_schedule(&mut self, now: Time, steps: Option<KeepAliveParams>) {
+    pub fn set_schedule(&mut self, now: Time, steps: Option<KeepAliveParams>) {
         if let Some(extensions) = self.extensions.get_mut_if(steps.is_some()) {
             extensions.schedule = steps.map(|steps| Schedule::new(steps, now));
         }
@@ -96,23 +53,22 @@ impl Lease {
 
     /// Returns the time of the next keep-alive extension, if there will be one.
     pub(super) fn next_scheduled(&self) -> Option<Time> {
-        self.schedule()?.next()
+        self.extensions.get()?.next_scheduled()
     }
 
     /// Makes a nearly due keep-alive extension due now, and returns `true` in that case. A retry
     /// keeps its delay.
     pub fn join_other_extensions(&mut self, now: Time) -> bool {
-        let is_idle = self.phase == Phase::Held && self.deferred().is_none();
-        is_idle
-            && !self.extensions.read(Extensions::has_failed)
-            && self.schedule_mut().is_some_and(|schedule| schedule.join_others(now))
+        self.phase == Phase::Held
+            && self.deferred().is_none()
+            && self.extensions.get_mut().is_some_and(|it| it.join_others(now))
     }
 
     /// Queues an extension that the holder requested. Fails if the lock is no longer valid.
     pub fn request_extension(
         &mut self,
         now: Time,
-        ttl: Ttl,
+        goal: Goal,
         node_timeout: Duration,
     ) -> Result<(), ExtendError> {
         match self.phase {
@@ -120,71 +76,46 @@ impl Lease {
             Phase::Extending { .. } => {}
             _ => return Err(ExtendError::Expired),
         }
-        self.extensions.force().queue.push_back((ttl, node_timeout));
+        self.extensions.force().request(goal, node_timeout);
         Ok(())
     }
 
-    /// Returns the per-node timeout of the extension that should start now, or `None` if none is
-    /// due. The flag is `true` if the holder requested the extension, and `false` if it is
-    /// automatic.
-    ///
-    /// Extensions that the holder requested take priority over automatic ones.
-    pub fn due_extension(&self, now: Time) -> Option<(Duration, bool)> {
-        if let Some((_, node_timeout)) = self.extensions.get()?.queue.front() {
-            return Some((*node_timeout, true));
-        }
-        if self.retries_separation(now) {
-            return Some((self.separation_timeout(), false));
-        }
-        let schedule = self.schedule()?;
-        (schedule.next()? <= now).then(|| (schedule.node_timeout().max(self.node_timeout), false))
+    /// Returns the extension that should begin now, if any.
+    pub fn due_extension(&self, now: Time) -> Option<Extension> {
+        let planned = self.extensions.get()?.due(now, self.node_timeout);
+        planned.or_else(|| self.due_separation(now))
     }
 
-    /// Starts the [due extension](Self::due_extension).
-    ///
-    /// Automatic extensions use shorter TTLs as the lock nears the maximum hold time that its
-    /// holder configured. Once the next one would shorten the lock, this method stops them and
-    /// returns `None`.
-    pub fn begin_extension(&mut self, now: Time, drift: Drift) -> Option<Extension> {
-        let (node_timeout, is_requested) = self.due_extension(now)?;
-        // A host's entry carries the minimum holds of the members that have left.
-        let (is_host, has_min_hold) = (self.is_host(), now < self.keep_until());
-        let keeps_expiry =
-            self.has_open_extension() || !is_requested && self.retries_separation(now);
-        let extensions = self.extensions.force();
-        let is_longer = |ttl: &Ttl| valid_until(now, *ttl, drift) >= self.valid_until;
-        let covering = keeps_expiry.then(|| self.ttl.covering(self.valid_until.since(now), drift));
-        let requested = extensions.queue.pop_front().map(|(ttl, _)| ttl);
-        let Some(ttl) =
-            covering.or(requested).or_else(|| extensions.schedule?.ttl(now).filter(is_longer))
-        else {
-            extensions.schedule.as_mut()?.stop();
-            return None;
+    /// Starts the [due extension](Self::due_extension). Returns `None` if keep-alive ends instead,
+    /// because the lock has reached its maximum hold time.
+    pub fn begin_extension(&mut self, now: Time, drift: Drift) -> Option<BegunExtension> {
+        let due = self.due_extension(now).expect("an extension is due");
+        let lock = Before {
+            acquired_at: self.acquired_at(),
+            ttl: self.ttl,
+            valid_until: self.valid_until,
         };
+        let After { ttl, until, lowers_expiry } =
+            self.extensions.force().begin(now, due, lock, drift)?;
         // A shorter TTL can take effect on nodes whose replies are lost, so it applies at once.
-        let until = if keeps_expiry { self.valid_until } else { valid_until(now, ttl, drift) };
         let shortened_to = (until < self.valid_until).then_some(until);
         self.valid_until = shortened_to.unwrap_or(self.valid_until);
-        extensions.shortest_ttl = Some(extensions.shortest_ttl.unwrap_or(self.ttl).min(ttl));
-        let first_expiry = self.claim.started().after(self.ttl.duration());
-        let (expiry, latest) =
-            (now.after(ttl.duration()), extensions.latest_expiry.unwrap_or(first_expiry));
-        extensions.latest_expiry = Some(latest.max(expiry));
-        if !keeps_expiry && expiry < latest && !has_min_hold {
+        // A host's entry carries the minimum holds of the members that have left.
+        if lowers_expiry && self.keep_until() <= now {
             self.shortening.force().requested_in = Some(self.round + 1);
         }
         (self.phase, self.ttl) = (Phase::Extending { until }, ttl);
+        self.longest_ttl = self.longest_ttl.max(Some(ttl));
         self.kind.begin_round(until);
-        (extensions.is_requested, extensions.keeps_expiry) = (is_requested, keeps_expiry);
-        let is_early = extensions.schedule.as_mut().is_some_and(Schedule::take_early);
-        if is_requested && !is_host && !keeps_expiry {
-            self.node_timeout = node_timeout;
+        let is_early = self.schedule_mut().is_some_and(Schedule::take_early);
+        if matches!(due.goal, Goal::Ttl(_)) && !self.is_host() {
+            self.node_timeout = due.node_timeout;
         }
         let may_get_lock = self.nodes.with(Membership::Absent).within(self.claim.pending());
         let candidates = self.nodes.holders() | may_get_lock;
-        let deadline = now.after(node_timeout).min(self.valid_until);
+        let deadline = now.after(due.node_timeout).min(self.valid_until);
         let targets = self.begin_round(now, deadline, candidates);
-        Some(Extension { targets, shortened_to, is_early })
+        Some(BegunExtension { targets, shortened_to, is_early })
     }
 
     /// Records the vote of `node` on the extension that was sent in `round`. If the node replies
@@ -197,8 +128,8 @@ impl Lease {
         quarantine: Option<NodeError>,
     ) {
         if matches!(vote, Vote::Granted) {
-            if self.is_member() {
-                self.extensions.force().copied.insert(node);
+            if let Some(link) = &mut self.link {
+                link.copied.insert(node);
             }
             let may_be_unknown = self.is_adopted() || self.is_offer();
             vote = self.nodes.count_grant(node, quarantine, may_be_unknown);
@@ -206,7 +137,7 @@ impl Lease {
         match vote {
             Vote::Refused => self.deny(node),
             // The node is unreachable, so expect no reply to a later round either.
-            Vote::Unknown(_) => self.nodes.command_settled(node.into(), Verb::Extend, true),
+            Vote::Unknown(_) => self.nodes.change_settled(node.into()),
             _ => {}
         }
         if self.is_extending(round) {
@@ -214,15 +145,9 @@ impl Lease {
         }
     }
 
-    /// Returns `true` if late nodes are worth waiting for, because a caller has requested the
-    /// current extension.
-    pub(super) fn awaits_extension(&self) -> bool {
-        self.extensions.read(|it| it.is_requested)
-    }
-
     /// Returns `true` if the holder waits for the outcome of any extension.
     pub fn has_requested_extension(&self) -> bool {
-        self.extensions.read(|it| it.awaited(self.phase)) > 0
+        self.extensions.read(Extensions::awaited) > 0
     }
 
     /// Records that a connection has closed before `node` replied to `command`. Returns `true` if
@@ -250,8 +175,7 @@ impl Lease {
     /// Ends the current extension with the nodes' `verdict`, and schedules the next automatic one.
     /// `until` is when the lock's validity would end after a fully successful extension.
     ///
-    /// Returns a pair. The first element is the new end of validity, or the error. The second is
-    /// `true` if the holder requested the extension, and `false` if it was automatic.
+    /// Returns the extension, and the new end of validity or the error.
     pub fn end_extension(
         &mut self,
         now: Time,
@@ -259,10 +183,9 @@ impl Lease {
         verdict: Verdict,
         quorum: Quorum,
         settings: &Settings,
-    ) -> (Result<Time, ExtendError>, bool) {
+    ) -> (Extension, Result<Time, ExtendError>) {
         self.change.revoke_unadmitted(&self.kind);
-        // A member gets no more than its host has.
-        let is_whole = mem::replace(&mut self.phase, Phase::Held) == Phase::Extending { until };
+        self.phase = Phase::Held;
         let attempt = || Box::new(self.change.record(now, 1, &settings.names));
         let result = if self.valid_until <= now {
             // The votes no longer matter, because another client may have held the lock since.
@@ -279,19 +202,8 @@ impl Lease {
             self.hold.extended();
             self.admit_joining();
         }
-        let Extensions { schedule, is_requested, has_failed, keeps_expiry, .. } =
-            self.extensions.force();
-        *has_failed = result.is_err();
-        if let Some(schedule) = schedule.as_mut().filter(|_| !*keeps_expiry) {
-            if *is_requested && result.is_ok() {
-                schedule.set_ttl(self.ttl, settings.drift);
-            }
-            match result {
-                Ok(_) if is_whole => schedule.extended(self.change.started()),
-                _ => schedule.failed(now, self.valid_until.since(now)),
-            }
-        }
-        (result, *is_requested)
+        let (extensions, span) = (self.extensions.force(), (self.change.started(), until));
+        (extensions.end(now, &result, span, self.valid_until, settings.drift), result)
     }
 
     /// Lets the nodes that got the lock late, for example from a repair, vote on later extensions.

@@ -1,22 +1,13 @@
-//! The leases of a *group*: local readers that share one entry on the nodes.
-//!
-//! The *host* is an ordinary reader's lease without a guard. Each *member* is a guard's lease with
-//! its own token, validity and extensions, but without an entry. A member is never valid for longer
-//! than its host, which `tests/offline/group_model.rs` checks. All tokens of a group begin with the
-//! same digits, by which an operator can follow it across moves.
-//!
-//! - **Extension.** A member's extension takes its votes from the host's next one, which uses the
-//!   longest TTL of any member.
-//! - **Move.** A later reader acquires a new host, and the group moves to it. A waiting writer
-//!   blocks that acquire, so the group drains.
-//! - **Separation.** When a caller reads a member's token, an extension copies the host's entry
-//!   for that token. The member leaves the group when a quorum has done so, and tries again until
-//!   then. The copy never shortens an entry, which another process may have adopted.
-//! - **Departure.** A member's awaited release checks the host's entry; see `engine/departures.rs`.
+//! The leases of a reader group: its host, and those that are linked to the host. See
+//! `engine/groups/mod.rs`.
 
 use std::time::Duration;
 
-use super::{DeferredSend, Lease, Origin, Phase, round::Round};
+use super::{
+    Lease, NodeStates, Origin, Owner, Phase, Reporting, Share,
+    extensions::{Extension, Extensions, Goal},
+    round::Round,
+};
 use crate::{
     error::{Attempt, Vote},
     redlock::{
@@ -24,10 +15,22 @@ use crate::{
         request::Spec,
         rules::{KeepAliveParams, Supervision},
         settings::Settings,
-        util::{NodeId, NodeSet},
+        util::NodeSet,
     },
     types::{Time, Token, Ttl},
 };
+
+/// The state of a lease whose commands fall back on a host's entry, because no quorum is known to
+/// list its own token.
+#[derive(Debug)]
+pub struct Link {
+    /// The token of the host.
+    pub(super) source: Token,
+    /// The nodes that have given the lease its own entry.
+    pub copied: NodeSet,
+    /// `true` while a caller waits for the group to report the result of the lease's release.
+    pub awaits_departure: bool,
+}
 
 // Hosts.
 impl Lease {
@@ -41,7 +44,7 @@ impl Lease {
         // The members ask for the regular extensions. The schedule only spreads the entry.
         if let Supervision::Engine { keep_alive: Some(steps) } = spec.supervision {
             self.set_schedule(now, Some(KeepAliveParams { max_hold: None, ..steps }));
-            self.schedule_mut().into_iter().for_each(|schedule| schedule.pause());
+            self.schedule_mut().expect("the schedule was just set").pause();
         }
     }
 
@@ -64,149 +67,111 @@ impl Lease {
     }
 
     /// Makes sure that an extension of this host will begin, with at least `node_timeout`.
-    pub fn request_open_extension(&mut self, node_timeout: Duration) {
-        let queue = &mut self.extensions.force().queue;
-        let longest = queue.pop_front().map_or(node_timeout, |(_, other)| other.max(node_timeout));
-        queue.push_back((Ttl::NONE, longest));
+    pub fn request_cover(&mut self, node_timeout: Duration) {
+        let extensions = self.extensions.force();
+        match extensions.queue.front_mut() {
+            Some(next) => next.node_timeout = next.node_timeout.max(node_timeout),
+            None => extensions.request(Goal::CoverMembers, node_timeout),
+        }
     }
 
-    /// Returns `true` if the TTL of the next requested extension has yet to be chosen.
-    pub fn has_open_extension(&self) -> bool {
-        self.extensions.read(|it| it.queue.front().is_some_and(|(ttl, _)| *ttl == Ttl::NONE))
-    }
-
-    /// Chooses the TTL of the next requested extension.
+    /// Chooses the TTL of the extension that [`request_cover`](Self::request_cover) has queued.
     pub fn choose_ttl(&mut self, ttl: Ttl) {
-        self.extensions.force().queue.front_mut().into_iter().for_each(|next| next.0 = ttl);
+        self.extensions.force().queue[0].goal = Goal::Ttl(ttl);
     }
 }
 
-// Members.
+// Linked leases.
 impl Lease {
-    pub fn is_member(&self) -> bool {
-        self.owner.origin == Origin::Member
+    pub fn link(&self) -> Option<&Link> {
+        self.link.as_deref()
     }
 
-    /// Makes this lease, which has just begun for the request `spec`, a member of `host`. Returns
-    /// the votes on the host's acquire.
-    pub fn become_member(
-        &mut self,
-        now: Time,
-        host: &Self,
-        spec: &Spec<'_>,
-        settings: &Settings,
-    ) -> Attempt {
-        (self.phase, self.owner.origin) = (Phase::Held, Origin::Member);
-        self.valid_until = self.valid_until.min(host.valid_until);
-        self.hold.set_round_trip(host.round_trip());
-        self.claim.reschedule(host.acquired_at(), now);
+    /// Returns `true` if this is a host, or is linked to one.
+    pub fn is_in_group(&self) -> bool {
+        self.is_host() || self.link.is_some()
+    }
+
+    /// Resets the lease so that it continues the hold of `share`, linked to `host`.
+    pub fn begin_linked(&mut self, now: Time, share: Share, host: &Self) {
+        let Share { token, ttl, longest_ttl, node_timeout, valid_until, .. } = share;
+        let link =
+            Link { source: *host.token(), copied: NodeSet::default(), awaits_departure: false };
+        *self = Self {
+            phase: Phase::Held,
+            owner: Owner { token, origin: Origin::Acquired },
+            ttl,
+            longest_ttl: Some(longest_ttl),
+            node_timeout,
+            valid_until,
+            nodes: NodeStates::new(host.nodes.all().count()),
+            hold: host.hold.for_member(share.held_since),
+            link: Some(Box::new(link)),
+            ..Self::default()
+        };
+        *self.extensions.force() = share.extensions;
+        self.kind.begin_like(&host.kind);
+        self.set_key(host.key());
+        self.claim.begin(self.nodes.all(), share.acquired_at, now);
         self.claim.copy_votes(&host.claim);
-        let attempt = self.take_over(now, spec, settings);
         // The remaining replies go to the host.
         self.claim.expire(NodeSet::default());
-        attempt
     }
 
-    /// Makes the extension that has just begun wait for the host's votes.
-    pub fn await_host(&mut self, now: Time) {
-        self.change.begin(self.nodes.all(), now, self.valid_until);
-    }
-
-    /// Takes the votes on the extension that `host` has ended. Returns the validity that they
-    /// support, or `None` if this member is not being extended.
-    pub fn take_votes(&mut self, host: &Self, is_denied: bool) -> Option<Time> {
-        let Phase::Extending { until } = self.phase else {
-            return None;
-        };
-        self.change.copy_votes(&host.change);
-        if is_denied {
-            host.nodes.refused().for_each(|node| self.deny(node));
-        }
-        Some(until.min(host.valid_until))
-    }
-
-    /// Returns the token of the host, if this member's commands refer to its entry.
-    pub fn source(&self) -> Option<Token> {
-        self.extensions.get()?.source
-    }
-
-    /// Makes the next extension or the release fall back on the entry of `host`.
-    pub fn refer_to(&mut self, host: &Self) {
-        self.extensions.force().source = Some(*host.token());
+    /// Prepares the next extension or the release to go to the nodes that list `host`.
+    pub fn follow(&mut self, host: &Self) {
         self.nodes.copy_memberships(&host.nodes);
-    }
-
-    /// Returns for how long a separation waits for the nodes. Its caller has no way to report a
-    /// failure, so it outlasts a short stall.
-    pub fn separation_timeout(&self) -> Duration {
-        self.node_timeout.max(Duration::from_secs(1))
     }
 
     /// Returns when to repeat a failed separation. A keep-alive extension does that too, and must
     /// not have to wait for it.
     pub(super) fn next_separation(&self) -> Option<Time> {
-        let at = self.source().map(|_| self.change.started().after(SEPARATION_INTERVAL))?;
-        self.next_scheduled()
-            .is_none_or(|next| at.after(self.separation_timeout()) < next)
-            .then_some(at)
+        self.link()?;
+        let at = self.change.started().after(SEPARATION_INTERVAL);
+        let end = at.after(separation_timeout(self.node_timeout));
+        self.next_scheduled().is_none_or(|next| end < next).then_some(at)
     }
 
-    pub(super) fn retries_separation(&self, now: Time) -> bool {
-        self.next_separation().is_some_and(|at| at <= now)
-            && self.next_scheduled().is_none_or(|next| now < next)
+    /// Returns the repeat of a failed separation, if that is due.
+    pub(super) fn due_separation(&self, now: Time) -> Option<Extension> {
+        (self.next_separation()? <= now).then(|| Extension {
+            goal: Goal::Separate,
+            node_timeout: separation_timeout(self.node_timeout),
+            reporting: Reporting::Unawaited,
+        })
     }
 
-    /// Returns `true` if this is a member that `node` has not given an entry of its own.
-    pub fn shares_entry_on(&self, node: NodeId) -> bool {
-        self.is_member() && !self.extensions.read(|it| it.copied.contains(node))
-    }
-
-    /// Postpones this member's separation until `at`. If that is `None`, it waits for its next
-    /// keep-alive extension, if any.
-    pub fn postpone_separation(&mut self, at: Option<Time>) {
-        let recheck_at = at.or_else(|| self.next_scheduled());
-        self.set_deferred(Some(DeferredSend { node_timeout: self.node_timeout, recheck_at }));
-    }
-
-    /// Returns `true` if the current extension only gives this member its own entry.
-    pub fn only_separates(&self) -> bool {
-        self.extensions.read(|it| it.keeps_expiry)
-    }
-
-    /// Returns the nodes that this member's separation, if one is queued or running, waits for.
+    /// Returns the nodes that this lease's separation, if one is queued or running, waits for.
     pub fn unseparated(&self) -> NodeSet {
         match self.phase {
-            _ if !self.is_member() || !self.phase.is_held() => NodeSet::default(),
-            Phase::Extending { .. } if self.source().is_some() => self.change.pending(),
-            _ if self.has_open_extension() => self.nodes.all(),
+            _ if self.link.is_none() => NodeSet::default(),
+            Phase::Extending { .. } => self.change.pending(),
+            Phase::Held if self.extensions.read(Extensions::next_goal) == Some(Goal::Separate) => {
+                self.nodes.all()
+            }
             _ => NodeSet::default(),
         }
     }
 
-    /// Keeps this released member's lease until its result has been reported.
-    pub fn set_awaits_departure(&mut self, awaits: bool) {
-        self.hold.awaits_departure = awaits;
+    /// See [`Link::awaits_departure`].
+    pub fn awaits_departure(&self) -> bool {
+        self.link().is_some_and(|link| link.awaits_departure)
     }
 
-    /// Returns `true` if this is a member whose awaited release has yet to be sent.
-    pub fn has_unsent_check(&self) -> bool {
-        self.hold.awaits_departure && self.deferred().is_some()
+    pub fn link_mut(&mut self) -> &mut Link {
+        self.link.as_mut().expect("the lease is linked")
     }
 
-    /// Stops the keep-alive of this member, which is to be detached after its separation.
-    pub fn postpone_detach(&mut self, now: Time) {
-        self.set_schedule(now, None);
-        self.extensions.force().detaches = true;
+    /// Makes this an ordinary reader's lease, because a quorum lists its token.
+    pub fn unlink(&mut self) {
+        self.link = None;
     }
+}
 
-    pub fn awaits_detach(&self) -> bool {
-        self.extensions.read(|it| it.detaches)
-    }
-
-    /// Makes this member an ordinary reader, because a quorum lists its token.
-    pub fn end_separation(&mut self) {
-        (self.owner.origin, self.extensions.force().source) = (Origin::Acquired, None);
-    }
+/// Returns for how long a separation waits for the nodes. Its caller has no way to report a
+/// failure, so it outlasts a short stall.
+pub fn separation_timeout(node_timeout: Duration) -> Duration {
+    node_timeout.max(Duration::from_secs(1))
 }
 
 /// The shortest time between two attempts of a member to get its own entry.

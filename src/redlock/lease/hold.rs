@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Lease, Origin, Owner, Phase, nodes::NodeStates, reuse::Retention};
+use super::{
+    Extensions, Lease, Origin, Owner, Phase, Reporting, nodes::NodeStates, reuse::Retention,
+};
 use crate::{
     error::{Attempt, NodeError, ReleaseError, Vote},
     redlock::{
@@ -26,7 +28,19 @@ pub struct Ownership<'a> {
     pub node_timeout: Duration,
     /// The minimum time for which the lock keeps other clients out, counted from its acquire. An
     /// earlier release does not shorten this time.
-    pub min_hold: Ttl,
+    pub min_hold: Option<Ttl>,
+}
+
+impl Ownership<'_> {
+    /// Returns until when the keys must stay on the nodes, if the hold has begun at `since`.
+    ///
+    /// A lock that is past `valid_until` has no minimum hold, because another client may have it.
+    pub fn keep_until(&self, now: Time, since: Time, valid_until: Time) -> Time {
+        match self.min_hold {
+            Some(min_hold) if now < valid_until => since.after(min_hold.duration()),
+            _ => since,
+        }
+    }
 }
 
 /// The timestamps and settings of a lock's current holder, such as when it got the lock. If the
@@ -43,8 +57,6 @@ pub(super) struct Hold {
     pub(super) streak: HandoffStreak,
     /// `true` from a downgrade until an extension has converted the keys.
     is_downgrading: bool,
-    /// `true` while a caller waits for the result of this member's release.
-    pub(super) awaits_departure: bool,
     pub(super) retention: Retention,
     /// How long the nodes took to grant the lock.
     round_trip_nanos: u64,
@@ -55,6 +67,11 @@ impl Hold {
     pub(super) fn begin(&mut self, now: Time) {
         (self.streak, self.is_downgrading) = (HandoffStreak::new(now), false);
         self.retention = Retention::default();
+    }
+
+    /// Returns the record of a reader that has joined this host's entry at `since`.
+    pub(super) fn for_member(&self, since: Time) -> Self {
+        Self { since, keep_until: since, retention: Retention::default(), ..*self }
     }
 
     pub(super) fn extended(&mut self) {
@@ -137,19 +154,9 @@ impl Lease {
         self.hold.keep_until
     }
 
-    /// Gives a [recovered](Self::recover) lock the minimum hold time of its original lease.
+    /// Makes a release before `keep_until` leave the keys on the nodes until then.
     pub fn set_keep_until(&mut self, keep_until: Time) {
         self.hold.keep_until = keep_until;
-    }
-
-    /// Sets a minimum hold time: even if the lock is released earlier, its keys stay on the nodes
-    /// until `min_hold` after `since`.
-    ///
-    /// Does nothing if the lock is past `valid_until`, because another client may have it by now.
-    pub fn keep_at_least(&mut self, now: Time, (since, valid_until): (Time, Time), min_hold: Ttl) {
-        if now < valid_until {
-            self.hold.keep_until = since.after(min_hold.duration());
-        }
     }
 
     /// Turns an exclusive lock on one key into a read lock. The keys on the nodes change only when
@@ -163,7 +170,7 @@ impl Lease {
     #[inline]
     pub fn frees(&self, verb: Verb, nodes: NodeSet) -> NodeSet {
         // A member that leaves makes no room before its host is released.
-        let is_release = verb == Verb::Release && !self.hold.awaits_departure;
+        let is_release = verb == Verb::Release && !self.awaits_departure();
         match is_release || verb == Verb::Extend && self.hold.is_downgrading {
             true => nodes.without(self.claim.refused().without(self.nodes.repaired())),
             false => NodeSet::default(),
@@ -194,7 +201,13 @@ impl Lease {
         self.advance_fencing_token();
         self.node_timeout = spec.node_timeout;
         self.hold.streak = self.hold.streak.next();
-        self.take_over(now, spec, settings)
+        self.begin_hold(now, spec);
+        // Schedule as if an extension had produced the remaining validity.
+        let extended_at = self.valid_until.before(spec.ttl.validity(settings.drift));
+        if let Some(schedule) = self.schedule_mut() {
+            schedule.extended(extended_at);
+        }
+        self.original_attempt(now, settings)
     }
 
     /// Returns `true` if the current holder has got the lock by a handoff.
@@ -202,15 +215,8 @@ impl Lease {
         self.hold.streak.has_handoffs()
     }
 
-    /// Starts the hold of the request `spec` on a lock that the nodes have granted earlier. Returns
-    /// the votes on that grant.
-    pub(super) fn take_over(&mut self, now: Time, spec: &Spec<'_>, settings: &Settings) -> Attempt {
-        self.begin_hold(now, spec);
-        // Schedule as if an extension had produced the remaining validity.
-        let extended_at = self.valid_until.before(spec.ttl.validity(settings.drift));
-        if let Some(schedule) = self.schedule_mut() {
-            schedule.extended(extended_at);
-        }
+    /// Returns the votes on the acquire, to report to a holder that has made no attempt itself.
+    pub fn original_attempt(&self, now: Time, settings: &Settings) -> Attempt {
         Attempt { elapsed: self.round_trip(), ..self.claim.record(now, 0, &settings.names) }
     }
 
@@ -222,15 +228,15 @@ impl Lease {
     /// Marks the lock as lost. Returns the number of extensions that the holder is still waiting
     /// for, which must now be reported as failed.
     pub fn lose(&mut self, now: Time) -> usize {
-        let awaited = self.extensions.read(|it| it.awaited(self.phase));
+        let awaited = self.extensions.read(Extensions::awaited);
         (self.phase, self.valid_until) = (Phase::Lost, self.valid_until.min(now));
         self.set_schedule(now, None);
         awaited
     }
 
-    /// Enters [`Phase::Releasing`]. If `reported`, a caller waits for the outcome.
-    pub fn give_up(&mut self, reported: bool) {
-        self.phase = Phase::Releasing { reported };
+    /// Enters [`Phase::Releasing`].
+    pub fn give_up(&mut self, reporting: Reporting) {
+        self.phase = Phase::Releasing(reporting);
     }
 
     /// Starts the release, and returns the nodes to send it to: every node that the acquire may
@@ -249,7 +255,7 @@ impl Lease {
         verdict: Verdict,
         settings: &Settings,
     ) -> Result<(), ReleaseError> {
-        self.give_up(false);
+        self.give_up(Reporting::Unawaited);
         if verdict == Verdict::Won {
             return Ok(());
         }
@@ -282,34 +288,33 @@ impl Lease {
     #[inline]
     pub fn is_finished(&self) -> bool {
         match self.phase {
-            Phase::Releasing { reported: false } => {
-                self.nodes.release_pending().is_empty() && !self.hold.awaits_departure
+            Phase::Releasing(Reporting::Unawaited) => {
+                self.nodes.release_pending().is_empty() && !self.awaits_departure()
             }
             Phase::Detached => self.pending_nodes().is_empty(),
             _ => false,
         }
     }
 
-    /// Returns the longest TTL that any command may have set, or `Ttl::NONE` if that is unknown.
-    pub fn longest_ttl(&self) -> Ttl {
+    /// Returns the longest TTL that any command may have set, if that is known.
+    pub fn longest_ttl(&self) -> Option<Ttl> {
         self.longest_ttl
     }
 
     /// Sets a bound on the TTL of a [recovered](Self::recover) lock.
-    pub fn set_longest_ttl(&mut self, ttl: Ttl) {
+    pub fn set_longest_ttl(&mut self, ttl: Option<Ttl>) {
         self.longest_ttl = ttl;
     }
 
     /// Returns when the keys will have expired on the nodes that the release does not reach, or
     /// [`Time::NEVER`] if that is unknown.
     pub fn keys_expire_by(&self, drift: Drift) -> Time {
-        let is_sent = matches!(self.phase, Phase::Releasing { .. }) && self.deferred().is_none();
-        match is_sent && self.longest_ttl != Ttl::NONE {
-            true => {
-                let expiry = self.change.started().after(max_lifetime(self.longest_ttl, drift));
-                expiry.max(self.hold.keep_until)
+        let is_sent = matches!(self.phase, Phase::Releasing(_)) && self.deferred().is_none();
+        match self.longest_ttl {
+            Some(ttl) if is_sent => {
+                self.change.started().after(max_lifetime(ttl, drift)).max(self.hold.keep_until)
             }
-            false => Time::NEVER,
+            _ => Time::NEVER,
         }
     }
 

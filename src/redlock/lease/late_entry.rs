@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{Lease, Phase, round::Round};
+use super::{Lease, Phase, Reporting, round::Round};
 use crate::{
     redlock::{
         kind::{Sharing, Verb},
@@ -32,13 +32,18 @@ impl Lease {
         }
     }
 
+    /// Returns `true` if any repeats are left.
+    #[inline]
+    pub fn allows_late_entry(&self) -> bool {
+        self.delays.read(|it| !it.late_entry.pauses.is_empty())
+    }
+
     /// Returns when the command is repeated, if a repeat is planned and still needed.
     pub fn repeat_at(&self, quorum: Quorum) -> Option<Time> {
         self.delays.get()?.late_entry.repeat_at.filter(|_| self.lacks_entry(quorum))
     }
 
     /// Plans a repeat if one is needed and allowed. Returns its time.
-    #[inline]
     pub fn plan_repeat(&mut self, now: Time, quorum: Quorum) -> Option<Time> {
         let pause = *self.delays.get()?.late_entry.pauses.first()?;
         let is_in_time = !self.is_adopted() || now.after(pause) < self.valid_until;
@@ -68,7 +73,7 @@ impl Lease {
     fn lacks_entry(&self, quorum: Quorum) -> bool {
         let round = match self.phase {
             Phase::Claiming { .. } => &self.claim,
-            Phase::Releasing { reported: true } if self.is_recovered() => &self.change,
+            Phase::Releasing(Reporting::Awaited) if self.is_recovered() => &self.change,
             _ => return false,
         };
         round.has_refusal() && round.verdict(quorum) != Verdict::Won

@@ -17,6 +17,7 @@
 mod acquire;
 mod commands;
 mod extend;
+mod extensions;
 mod group;
 mod hold;
 mod late_entry;
@@ -25,6 +26,7 @@ mod offer;
 mod repair;
 mod reuse;
 mod round;
+mod share;
 mod shorten;
 mod stall;
 mod tie;
@@ -33,13 +35,22 @@ use std::{mem, time::Duration};
 
 use smallvec::SmallVec;
 
-pub(crate) use self::reuse::{Reuse, ReuseFacts};
+pub(crate) use self::reuse::{Reuse, ReuseRule};
 use self::{
-    acquire::FencingState, extend::Extensions, hold::Hold, late_entry::LateEntry,
+    acquire::FencingState, extensions::Extensions, hold::Hold, late_entry::LateEntry,
     nodes::NodeStates, offer::Offered, repair::Repairs, round::Round, shorten::Shortening,
     tie::Tie,
 };
-pub use self::{extend::Extension, hold::Ownership, nodes::Membership, tie::TieStep};
+pub use self::{
+    extend::BegunExtension,
+    extensions::{Extension, Goal},
+    group::{Link, separation_timeout},
+    hold::Ownership,
+    nodes::Membership,
+    offer::Via,
+    share::Share,
+    tie::TieStep,
+};
 pub use super::kind::COUNTER_SUFFIX;
 use crate::{
     redlock::{
@@ -69,8 +80,8 @@ pub struct Lease {
     owner: Owner,
     /// The TTL that the latest acquire or extension sets.
     ttl: Ttl,
-    /// The longest TTL that any command may have set, or `Ttl::NONE` if that is unknown.
-    longest_ttl: Ttl,
+    /// The longest TTL that any command may have set, if that is known.
+    longest_ttl: Option<Ttl>,
     node_timeout: Duration,
     /// The end of the lock's validity. Only an extension that a quorum granted moves it forward.
     valid_until: Time,
@@ -91,6 +102,7 @@ pub struct Lease {
     hold: Hold,
     /// Set if the token was offered to the wait queues. Boxed, because few leases need it.
     offered: Option<Box<Offered>>,
+    link: Option<Box<Link>>,
 }
 
 /// The stage that a lock has reached between the start of its acquire and the end of its release.
@@ -124,10 +136,15 @@ pub enum Phase {
     /// holder releases a lost lock after its original lease was freed.
     #[default]
     Lost,
-    /// The keys are being deleted. `reported` is `true` while a caller waits for the outcome.
-    Releasing {
-        reported: bool,
-    },
+    /// The keys are being deleted.
+    Releasing(Reporting),
+}
+
+/// Whether a caller waits for the outcome of an extension or release.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Reporting {
+    Awaited,
+    Unawaited,
 }
 
 impl Phase {
@@ -162,8 +179,6 @@ enum Origin {
     Recovered,
     /// The token is that of a group's entry, and no caller ever sees it.
     Host,
-    /// The token belongs to a member of a group, and no quorum is known to list it.
-    Member,
 }
 
 impl Default for Owner {
@@ -220,7 +235,7 @@ impl Lease {
             None => Owner { token, origin: Origin::Acquired },
         };
         (self.ttl, self.node_timeout) = (spec.ttl, spec.node_timeout);
-        self.longest_ttl = spec.ttl;
+        self.longest_ttl = Some(spec.ttl);
         self.valid_until = valid_until(now, spec.ttl, settings.drift);
         self.nodes = NodeStates::new(settings.names.len());
         let shared = request.shared_deadline().map(|deadline| deadline.max(now));
@@ -233,11 +248,11 @@ impl Lease {
         if let Some(fencing) = self.fencing.get_mut_if(spec.fencing != Fencing::Off) {
             fencing.begin(request, settings);
         }
-        self.shortening.get_mut().map(mem::take);
-        self.delays.get_mut().map(mem::take);
-        self.extensions.get_mut().into_iter().for_each(Extensions::begin);
-        self.repairs.get_mut().into_iter().for_each(Repairs::reset_backoff);
-        self.offered = None;
+        self.shortening.update(|shortening| *shortening = Shortening::default());
+        self.delays.update(|delays| *delays = Delays::default());
+        self.extensions.update(Extensions::reset);
+        self.repairs.update(Repairs::reset_backoff);
+        (self.offered, self.link) = (None, None);
         self.hold.begin(now);
         self.begin_hold(now, spec);
         if self.is_adopted() {
@@ -346,14 +361,14 @@ impl Lease {
                 }
                 verdict => verdict,
             },
-            Phase::Releasing { reported: true } if self.deferred().is_none() => {
+            Phase::Releasing(Reporting::Awaited) if self.deferred().is_none() => {
                 self.change.verdict_on_release(quorum)
             }
             Phase::Offered { .. }
             | Phase::Held
             | Phase::Detached
             | Phase::Lost
-            | Phase::Releasing { .. } => Verdict::Open,
+            | Phase::Releasing(_) => Verdict::Open,
         };
         (verdict != Verdict::Open).then_some(verdict)
     }
@@ -367,8 +382,8 @@ impl Lease {
                 self.claim.has_refusal() || self.claim.verdict(quorum) != Verdict::Open
             }
             Phase::Held => self.schedule().is_some(),
-            Phase::Releasing { reported: true } => self.change.verdict(quorum) != Verdict::Open,
-            Phase::Releasing { reported: false } => self.is_finished(),
+            Phase::Releasing(Reporting::Awaited) => self.change.verdict(quorum) != Verdict::Open,
+            Phase::Releasing(Reporting::Unawaited) => self.is_finished(),
             _ => true,
         }
     }
@@ -419,7 +434,7 @@ impl Lease {
                 Some(earliest(self.change.deadline(), repeat_at))
             }
             (Phase::Held, Some(send)) => Some(earliest(self.valid_until, send.recheck_at)),
-            (Phase::Held, None) if self.is_host() && self.has_open_extension() => {
+            (Phase::Held, None) if self.is_host() && self.has_requested_extension() => {
                 Some(self.held_since())
             }
             (Phase::Held, None) => {
@@ -429,11 +444,11 @@ impl Lease {
                 let next = self.next_separation().map(|at| earliest(at, next)).or(next);
                 Some(earliest(self.valid_until, next))
             }
-            (Phase::Releasing { reported: true }, Some(send)) => send.recheck_at,
-            (Phase::Extending { .. } | Phase::Releasing { reported: true }, _) => {
+            (Phase::Releasing(Reporting::Awaited), Some(send)) => send.recheck_at,
+            (Phase::Extending { .. } | Phase::Releasing(Reporting::Awaited), _) => {
                 Some(self.change.deadline())
             }
-            (Phase::Releasing { reported: false }, _) => self.delays.get()?.release_retry_at,
+            (Phase::Releasing(Reporting::Unawaited), _) => self.delays.get()?.release_retry_at,
             (Phase::Detached, _) => Some(self.valid_until),
             (Phase::Offered { .. } | Phase::Lost, _) => None,
         }
@@ -449,7 +464,7 @@ impl Lease {
             _ if self.deferred().is_some() => return false,
             Phase::Claiming { .. } => (&mut self.claim, request_deadline),
             Phase::Extending { .. } => (&mut self.change, Some(self.valid_until)),
-            Phase::Releasing { reported: true } => (&mut self.change, None),
+            Phase::Releasing(Reporting::Awaited) => (&mut self.change, None),
             _ => return false,
         };
         round.excuse(now, self.node_timeout, limit)

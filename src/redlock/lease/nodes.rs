@@ -183,14 +183,16 @@ impl NodeStates {
         }
     }
 
-    /// Records that no reply to a command is expected from `nodes` any longer.
+    /// Records that `nodes` owe no reply to a command that creates the key.
     #[inline]
-    pub(super) fn command_settled(&mut self, nodes: NodeSet, verb: Verb, is_current_round: bool) {
-        if verb.is_claim() || verb == Verb::Repair {
-            self.setting = self.setting.without(nodes);
-        } else if is_current_round {
-            self.changing = self.changing.without(nodes);
-        }
+    pub(super) fn setting_settled(&mut self, nodes: NodeSet) {
+        self.setting = self.setting.without(nodes);
+    }
+
+    /// Records that `nodes` owe no reply to the latest command that acts on the existing key.
+    #[inline]
+    pub(super) fn change_settled(&mut self, nodes: NodeSet) {
+        self.changing = self.changing.without(nodes);
     }
 
     /// Sets the nodes on which the key may exist. Normally this follows from the commands that were

@@ -30,6 +30,13 @@ pub(super) struct Offered {
     acknowledged: NodeSet,
 }
 
+/// The way in which a node has reported its grant of an offer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Via {
+    Reply,
+    Notice,
+}
+
 impl Lease {
     /// Turns a lease that has just [begun](Self::begin) into an offer by the waiter with `ticket`.
     pub fn begin_offer(&mut self, now: Time, request: RequestId, ticket: Ticket) {
@@ -53,23 +60,19 @@ impl Lease {
         self.offered.as_ref().map(|offer| &offer.offering)
     }
 
-    pub fn offering_mut(&mut self) -> Option<&mut Offering> {
-        self.offered.as_mut().map(|offer| &mut offer.offering)
+    /// Starts the next round of this lease's offer.
+    pub fn refresh_offer(&mut self, now: Time) {
+        offered(&mut self.offered).offering.refresh(now);
     }
 
     /// Returns the current round of the offer for `node`, and records that it is sent there. The
     /// node may grant it for `fresh_for` after receiving it.
-    pub fn send_offer(
-        &mut self,
-        node: NodeId,
-        fresh_for: Duration,
-        settings: &Settings,
-    ) -> Option<Offer> {
-        let offering = self.offering_mut()?;
+    pub fn send_offer(&mut self, node: NodeId, fresh_for: Duration, settings: &Settings) -> Offer {
+        let offering = &mut offered(&mut self.offered).offering;
         let (round, is_new) = (offering.round(), offering.send(node));
         self.nodes.set_reached(self.nodes.reached() | node.into());
         let fencing = self.fencing.get().filter(|fencing| fencing.is_on());
-        Some(Offer {
+        Offer {
             token: *self.token(),
             round,
             ttl: self.ttl,
@@ -77,34 +80,34 @@ impl Lease {
             fencing_block_len: fencing.map_or(0, |fencing| fencing.block_len()),
             counter_ttl: settings.counter_ttl,
             is_new,
-        })
+        }
     }
 
-    /// Records the reply of `node` to the latest command that sent or withdrew the offer.
-    pub fn record_offer_reply(&mut self, node: NodeId, is_stored: bool) {
-        match &mut self.offered {
-            Some(offer) if is_stored => offer.acknowledged.insert(node),
-            Some(offer) => offer.offering.not_stored(node),
-            None => {}
+    /// Records the reply of `node` that it stores the offer.
+    pub fn offer_stored(&mut self, node: NodeId) {
+        offered(&mut self.offered).acknowledged.insert(node);
+    }
+
+    /// Records that `node` does not store an offer of this lease.
+    pub fn offer_not_stored(&mut self, node: NodeId) {
+        if let Some(offer) = &mut self.offered {
+            offer.offering.not_stored(node);
         }
     }
 
     /// Records that `node` has granted the offer of `round`, with its fencing counter at `count`.
-    /// `is_reply` is `false` if the node published the grant. Returns `false` if the grant does not
-    /// count.
+    /// Returns `false` if the grant does not count.
     pub fn record_offer_grant(
         &mut self,
         node: NodeId,
         Granted { round, count, .. }: Granted,
-        is_reply: bool,
+        via: Via,
     ) -> bool {
         let is_fenced = self.is_fenced();
-        let Some(offer) = &mut self.offered else {
-            return false;
-        };
+        let offer = offered(&mut self.offered);
         // A repair in flight could recreate the key after the node has begun to vote. A node that has
         // refused an extension can join the lock only through a repair.
-        let counts = (is_reply || offer.acknowledged.contains(node))
+        let counts = (via == Via::Reply || offer.acknowledged.contains(node))
             && !(self.nodes.repairing() | self.nodes.refused()).contains(node)
             && (count > 0) == is_fenced
             && offer.offering.grant(node, round);
@@ -180,4 +183,8 @@ impl Lease {
     pub(super) fn awaits_claim(&self, node: NodeId) -> bool {
         self.claim.is_pending(node) && !self.is_offer()
     }
+}
+
+fn offered(state: &mut Option<Box<Offered>>) -> &mut Offered {
+    state.as_mut().expect("the token was offered")
 }

@@ -121,18 +121,16 @@ impl Lease {
     /// not count towards its quorum yet.
     pub fn repairs_done(&mut self) {
         if self.unadmitted().is_empty() {
-            self.repairs.get_mut().into_iter().for_each(Repairs::reset_backoff);
+            self.repairs.update(Repairs::reset_backoff);
         }
     }
 
-    /// Returns `true` if the lock is extended automatically and the newly connected `node` lacks
-    /// it. In that case it also resets the retry delay, so that the node is repaired promptly.
-    pub fn node_connected(&mut self, node: NodeId) -> bool {
-        let lacks_lock = self.schedule().is_some() && !self.nodes.holders().contains(node);
-        if lacks_lock {
+    /// Resets the retry delay if the lock is extended automatically and the newly connected `node`
+    /// lacks it, so that the node is repaired promptly.
+    pub fn node_connected(&mut self, node: NodeId) {
+        if self.schedule().is_some() && !self.nodes.holders().contains(node) {
             self.repairs.force().reset_backoff();
         }
-        lacks_lock
     }
 
     /// Recomputes whether the lock needs an extension ahead of schedule. Returns the previous and

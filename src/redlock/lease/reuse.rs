@@ -1,12 +1,12 @@
 //! Decides whether a lease outlasts its holder.
 //!
 //! A lease passes to another holder only if no caller has seen its token, and it is as safe as a new
-//! acquire by all that the engine knows. [`Lease::reuse`] is that rule. The engine applies it to a
+//! acquire by all that the engine knows. [`ReuseRule`] is that rule. The engine applies it to a
 //! release, to an idle lease after every change, and to a request that finds an idle lease.
 
 use std::time::Duration;
 
-use super::{Lease, Membership, Phase, acquire::FencingState, extend::Extensions};
+use super::{Lease, Membership, Phase, acquire::FencingState, extensions::Extensions};
 use crate::{
     error::Vote,
     redlock::{
@@ -32,9 +32,10 @@ pub(crate) enum Reuse {
     Release,
 }
 
-/// The engine's knowledge, beyond the lease itself, on which [`Lease::reuse`] depends.
+/// A lease, and the engine's knowledge on which its reuse depends.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReuseFacts<'a> {
+pub(crate) struct ReuseRule<'a> {
+    pub(crate) lease: &'a Lease,
     pub(crate) now: Time,
     /// The local request that would get the lease.
     pub(crate) next: Option<&'a Request>,
@@ -66,97 +67,99 @@ pub(super) struct Retention {
 
 impl Retention {
     pub(super) fn begin_hold(&mut self, spec: &Spec<'_>) {
-        let millis = if spec.is_cached() { spec.lease_cache.millis() } else { 0 };
+        let millis = match spec.lease_cache {
+            Some(idle) if spec.is_cached() => idle.millis(),
+            _ => 0,
+        };
         self.cache_millis = millis.try_into().unwrap_or(u32::MAX);
         self.is_idle = false;
     }
 }
 
-// The rule.
-impl Lease {
+impl ReuseRule<'_> {
     /// Decides the fate of a lease that is idle, or whose holder releases it.
-    pub(crate) fn reuse(&self, facts: &ReuseFacts<'_>) -> Reuse {
-        if !self.is_transferable(facts) {
+    pub(crate) fn decide(&self) -> Reuse {
+        if !self.is_transferable() {
             return Reuse::Release;
         }
-        let until = match facts.next {
-            Some(next) if !self.suits(next, facts) => None,
-            Some(_) if self.may_continue_streak(facts) => return Reuse::HandOff,
-            Some(_) => facts.idle_until.or_else(|| self.awaits_watch_until(facts.now)),
-            None if !self.is_cached() || !facts.fits_cache => None,
-            None => facts.idle_until.or_else(|| self.cacheable_until(facts)),
+        let until = match self.next {
+            Some(next) if !self.suits(next) => None,
+            Some(_) if self.may_continue_streak() => return Reuse::HandOff,
+            Some(_) => self.idle_until.or_else(|| self.awaits_watch_until(self.now)),
+            None if !self.lease.is_cached() || !self.fits_cache => None,
+            None => self.idle_until.or_else(|| self.cacheable_until()),
         };
-        match until.map(|until| until.min(self.hold.streak.latest_end(self.ttl))) {
-            Some(until) if facts.now < until && self.is_unwanted(facts) => Reuse::Cache { until },
+        match until.map(|until| until.min(self.lease.hold.streak.latest_end(self.lease.ttl))) {
+            Some(until) if self.now < until && self.is_unwanted() => Reuse::Cache { until },
             _ => Reuse::Release,
         }
     }
 
     /// Returns `true` if the lease is safe to give to another holder.
-    fn is_transferable(&self, facts: &ReuseFacts<'_>) -> bool {
+    fn is_transferable(&self) -> bool {
         // A caller that knows the token could release or adopt the next holder's lock.
-        let is_private = !self.is_adopted() && !self.hold.retention.forbids_reuse;
-        let is_settled = self.phase.is_held()
-            && self.deferred().is_none()
-            && !self.has_requested_extension()
-            && self.keep_for(facts.now).is_zero();
+        let is_private = !self.lease.is_adopted() && !self.lease.hold.retention.forbids_reuse;
+        let is_settled = self.lease.phase.is_held()
+            && self.lease.deferred().is_none()
+            && !self.lease.has_requested_extension()
+            && self.lease.keep_for(self.now).is_zero();
         // A reader's entry would keep a waiting writer out, although the next reader needs no room.
         is_private
             && is_settled
-            && self.is_intact(facts)
-            && self.kind().sharing() != Sharing::Readers
+            && self.is_intact()
+            && self.lease.kind().sharing() != Sharing::Readers
     }
 
     /// Returns `true` if a quorum would grant an extension, as far as the engine knows.
-    fn is_intact(&self, facts: &ReuseFacts<'_>) -> bool {
-        facts.quorum.is_met_by(self.reliable_voters(facts))
-            && !self.extensions.read(Extensions::has_failed)
+    fn is_intact(&self) -> bool {
+        self.quorum.is_met_by(self.reliable_voters())
+            && !self.lease.extensions.read(Extensions::has_failed)
     }
 
-    /// Returns `true` if this host is as good as a new acquire for the reader `next`, which has the
+    /// Returns `true` if the lease, a host, is as good as a new acquire for the reader `next`, which has the
     /// same terms.
-    pub(crate) fn admits(&self, next: &Request, facts: &ReuseFacts<'_>) -> bool {
-        let elapsed = match self.is_offer() {
-            true => self.held_since().since(self.acquired_at()),
-            false => self.round_trip(),
+    pub(crate) fn admits(&self, next: &Request) -> bool {
+        let elapsed = match self.lease.is_offer() {
+            true => self.lease.held_since().since(self.lease.acquired_at()),
+            false => self.lease.round_trip(),
         };
-        let (spec, granted_at) = (next.spec(), self.acquired_at().after(elapsed));
-        let whole = spec.ttl.validity(facts.settings.drift).saturating_sub(elapsed);
-        let least = spec.min_validity.max(least_validity(whole, false));
-        self.phase.is_held()
+        let (spec, granted_at) = (next.spec(), self.lease.acquired_at().after(elapsed));
+        let whole = spec.ttl.validity(self.settings.drift).saturating_sub(elapsed);
+        let least = spec.min_validity.max(least_validity(whole, Upkeep::None));
+        self.lease.phase.is_held()
             && next.requested_at() <= granted_at.after(JOIN_WINDOW)
-            && !next.is_over(facts.now)
-            && self.valid_until.since(facts.now) > least
-            && self.is_intact(facts)
-            && (self.schedule().is_none() || self.survives_like_new(facts))
+            && !next.is_over(self.now)
+            && self.lease.valid_until.since(self.now) > least
+            && self.is_intact()
+            && (self.lease.schedule().is_none() || self.survives_like_new())
     }
 
     /// Returns the nodes that would grant an extension, as far as the engine knows.
-    fn reliable_voters(&self, facts: &ReuseFacts<'_>) -> NodeSet {
-        let doubtful = self.nodes.interrupted() | facts.absent;
-        let voters = self.kind.admitted(self.nodes.with(Membership::Voting));
-        voters.within(facts.usable).without(doubtful)
+    fn reliable_voters(&self) -> NodeSet {
+        let doubtful = self.lease.nodes.interrupted() | self.absent;
+        let voters = self.lease.kind.admitted(self.lease.nodes.with(Membership::Voting));
+        voters.within(self.usable).without(doubtful)
     }
 
     /// Returns `true` if the lock, as it is, satisfies the request `next`.
-    fn suits(&self, next: &Request, facts: &ReuseFacts<'_>) -> bool {
+    fn suits(&self, next: &Request) -> bool {
         let spec = next.spec();
-        let (is_kept_alive, fits_supervision) = match spec.supervision {
+        let (upkeep, fits_supervision) = match spec.supervision {
             // An extension in flight passes to a holder that would have sent the same.
             Supervision::Engine { keep_alive: Some(steps) } => {
-                let fits_extension = self.phase == Phase::Held || self.ttl == steps.ttl;
-                (true, fits_extension && self.survives_like_new(facts))
+                let fits_extension = self.lease.phase == Phase::Held || self.lease.ttl == steps.ttl;
+                (Upkeep::KeepAlive, fits_extension && self.survives_like_new())
             }
-            _ => (false, self.phase == Phase::Held),
+            _ => (Upkeep::None, self.lease.phase == Phase::Held),
         };
-        let whole = spec.ttl.validity(facts.settings.drift);
-        let least = spec.min_validity.max(least_validity(whole, is_kept_alive));
-        let fencing = self.fencing.get();
+        let whole = spec.ttl.validity(self.settings.drift);
+        let least = spec.min_validity.max(least_validity(whole, upkeep));
+        let fencing = self.lease.fencing.get();
         fits_supervision
-            && !next.is_over(facts.now)
-            && self.kind.serves(spec.kind, spec.max_holders)
+            && !next.is_over(self.now)
+            && self.lease.kind.serves(spec.kind, spec.max_holders)
             && fencing.map_or(spec.fencing == Fencing::Off, |it| it.can_serve(spec.fencing))
-            && (least..=whole).contains(&self.valid_until.since(facts.now))
+            && (least..=whole).contains(&self.lease.valid_until.since(self.now))
     }
 
     /// Returns `true` if the lease survives the node failures that a new lock would survive.
@@ -164,61 +167,63 @@ impl Lease {
     /// A voter may have hung unnoticed, so every node that would grant a new lock must have a vote.
     /// A lease that is younger than the node timeout is exempt, because a new lock can rest on
     /// grants of that age too.
-    fn survives_like_new(&self, facts: &ReuseFacts<'_>) -> bool {
-        let rejects_locks = |node| matches!(self.claim.vote(node), Vote::Failed(_));
-        facts.usable.without(self.reliable_voters(facts)).all(rejects_locks)
-            || self.hold.streak.age(facts.now) < self.node_timeout
+    fn survives_like_new(&self) -> bool {
+        let rejects_locks = |node| matches!(self.lease.claim.vote(node), Vote::Failed(_));
+        self.usable.without(self.reliable_voters()).all(rejects_locks)
+            || self.lease.hold.streak.age(self.now) < self.lease.node_timeout
     }
 
     /// Returns `true` if the limit on handoffs allows another, or the watch lifts that limit.
-    fn may_continue_streak(&self, facts: &ReuseFacts<'_>) -> bool {
+    fn may_continue_streak(&self) -> bool {
         // A cache cannot wait for the confirmation, because a try must be answered at once.
         let lifts_limit = |watch: Watch| {
-            self.is_cached() || watch.is_confirmed(facts.quorum) && facts.now < self.local_until()
+            self.lease.is_cached()
+                || watch.is_confirmed(self.quorum) && self.now < self.local_until()
         };
-        let is_exempt = facts.watch.is_some_and(lifts_limit) && self.is_unwanted(facts);
-        let (streak, limit) = (self.hold.streak, facts.settings.max_handoffs);
-        facts.now <= streak.latest_end(self.ttl)
-            && (is_exempt || streak.is_within_limit(facts.now, limit, self.round_trip()))
+        let is_exempt = self.watch.is_some_and(lifts_limit) && self.is_unwanted();
+        let (streak, limit) = (self.lease.hold.streak, self.settings.max_handoffs);
+        self.now <= streak.latest_end(self.lease.ttl)
+            && (is_exempt || streak.is_within_limit(self.now, limit, self.lease.round_trip()))
     }
 
     /// Returns `true` if no other client is known to want the lock, and a watch would reveal one.
-    fn is_unwanted(&self, facts: &ReuseFacts<'_>) -> bool {
-        let nodes = self.watchable().within(facts.notifying).without(facts.absent);
-        let is_quiet = match facts.watch {
+    fn is_unwanted(&self) -> bool {
+        let nodes = self.lease.watchable().within(self.notifying).without(self.absent);
+        let is_quiet = match self.watch {
             Some(mut watch) => {
                 watch.confine_to(nodes);
-                watch.is_quiet(facts.quorum)
+                watch.is_quiet(self.quorum)
             }
-            None => facts.quorum.is_met_by(nodes),
+            None => self.quorum.is_met_by(nodes),
         };
-        let is_enabled = facts.settings.wait_queue && facts.settings.max_handoffs > 0;
+        let is_enabled = self.settings.wait_queue && self.settings.max_handoffs > 0;
         // A local waiter for a permit or a slot is in the nodes' queues itself.
-        let waits_locally = facts.next.is_none_or(|next| next.kind().is_exclusive());
-        is_quiet && is_enabled && waits_locally && !self.hold.retention.forbids_idling
+        let waits_locally = self.next.is_none_or(|next| next.kind().is_exclusive());
+        is_quiet && is_enabled && waits_locally && !self.lease.hold.retention.forbids_idling
     }
 
     /// Returns until when a lease at the limit on handoffs may wait for its watch's first replies.
     fn awaits_watch_until(&self, now: Time) -> Option<Time> {
         // Wait only if another streak of this length fits before `local_until`. A new acquire costs
         // a round trip too, and allows such a streak.
-        let is_worthwhile = now.after(now.since(self.acquired_at())) < self.local_until();
-        is_worthwhile.then(|| self.local_until().min(now.after(self.node_timeout)))
+        let is_worthwhile = now.after(now.since(self.lease.acquired_at())) < self.local_until();
+        is_worthwhile.then(|| self.local_until().min(now.after(self.lease.node_timeout)))
     }
 
     /// Returns until when the cache may keep a lease that is released now. After that, it could not
     /// serve a request like the current holder's.
-    fn cacheable_until(&self, facts: &ReuseFacts<'_>) -> Option<Time> {
-        let whole = self.ttl.validity(facts.settings.drift);
-        let least = least_validity(whole, self.schedule().is_some());
-        let idle = Duration::from_millis(self.hold.retention.cache_millis.into());
-        let has_token = !self.fencing.read(FencingState::is_used_up);
-        has_token.then(|| facts.now.after(idle).min(self.valid_until.before(least)))
+    fn cacheable_until(&self) -> Option<Time> {
+        let whole = self.lease.ttl.validity(self.settings.drift);
+        let upkeep = if self.lease.schedule().is_some() { Upkeep::KeepAlive } else { Upkeep::None };
+        let least = least_validity(whole, upkeep);
+        let idle = Duration::from_millis(self.lease.hold.retention.cache_millis.into());
+        let has_token = !self.lease.fencing.read(FencingState::is_used_up);
+        has_token.then(|| self.now.after(idle).min(self.lease.valid_until.before(least)))
     }
 
     /// Returns when a lock that passes between local waiters must return to the nodes.
     fn local_until(&self) -> Time {
-        self.acquired_at().after(self.round_trip() + LOCAL_MAX)
+        self.lease.acquired_at().after(self.lease.round_trip() + LOCAL_MAX)
     }
 }
 
@@ -285,8 +290,18 @@ impl Lease {
 
 /// Returns the least validity with which a lock is handed to a request that a new acquire would
 /// give the validity `whole`.
-fn least_validity(whole: Duration, is_kept_alive: bool) -> Duration {
-    if is_kept_alive { whole / 2 } else { whole - whole / 8 }
+fn least_validity(whole: Duration, upkeep: Upkeep) -> Duration {
+    match upkeep {
+        Upkeep::KeepAlive => whole / 2,
+        Upkeep::None => whole - whole / 8,
+    }
+}
+
+/// The extensions on which the next holder can rely.
+#[derive(Clone, Copy)]
+enum Upkeep {
+    KeepAlive,
+    None,
 }
 
 /// How long handoffs may continue while no waiter is seen. Tries and other libraries join no queue,

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::{Lease, Phase};
+use super::{Extensions, Lease, Phase, Reporting};
 use crate::{
     redlock::{
         quorum::Quorum,
         request::Request,
         util::{NodeId, NodeSet},
     },
-    types::{Time, Ttl, node_timeout::stall_timeout},
+    types::{Time, node_timeout::stall_timeout},
 };
 
 impl Lease {
@@ -38,7 +38,7 @@ impl Lease {
             None => Time::NEVER,
         };
         // A lock that is released by its token alone has no known TTL.
-        let ttl = if self.ttl == Ttl::NONE { Duration::MAX } else { self.ttl.duration() };
+        let ttl = if self.is_recovered() { Duration::MAX } else { self.ttl.duration() };
         let is_claim = matches!(self.phase, Phase::Claiming { .. });
         let round = if is_claim { &mut self.claim } else { &mut self.change };
         let last = limit.min(round.started().after(stall_timeout(ttl)));
@@ -62,8 +62,10 @@ impl Lease {
             Phase::Confirming { .. } => {
                 (self.change.granted(), self.change.pending() | self.claim.pending())
             }
-            Phase::Extending { .. } if !self.awaits_extension() => return None,
-            Phase::Extending { .. } | Phase::Releasing { reported: true } => {
+            Phase::Extending { .. } if !self.extensions.read(Extensions::is_current_awaited) => {
+                return None;
+            }
+            Phase::Extending { .. } | Phase::Releasing(Reporting::Awaited) => {
                 return Some((self.change.granted(), self.change.pending()));
             }
             _ => return None,

@@ -33,7 +33,7 @@ impl Default for QuarantinePolicy {
     /// Returns the policy to use until the actual TTLs and settings are known.
     fn default() -> Self {
         Self {
-            longest_ttl: Ttl::NONE,
+            longest_ttl: Ttl::ZERO,
             extended_ttls: ExtendedTtls::default(),
             key_ttl: KeyTtl::default(),
             drift: Drift::default(),
@@ -70,7 +70,7 @@ impl QuarantinePolicy {
         }
         let stays_away = match self.has_other_nodes {
             true => self.remaining(now, restarts)?,
-            false => self.outlast(now, restarts, Ttl::NONE)?,
+            false => self.outlast(now, restarts, Ttl::ZERO)?,
         };
         Some(NodeError::Restarted { stays_away })
     }
@@ -96,10 +96,15 @@ impl QuarantinePolicy {
     fn longest_lost(&self, now: Time, restarts: &Restarts) -> (QuarantineCause, Ttl) {
         let requested =
             self.key_ttl.requested.map_or(self.longest_ttl, |it| it.max(self.longest_ttl));
-        let extended = self.extended_ttls.0.map(|used| (QuarantineCause::Extension, used));
+        let extended = self
+            .extended_ttls
+            .0
+            .into_iter()
+            .flatten()
+            .map(|used| (QuarantineCause::Extension, used));
         let held = self.key_ttl.min_hold.map(|it| (QuarantineCause::MinHold, (it.since, it.ttl)));
         let mut longest = (QuarantineCause::Ttl, requested);
-        for (cause, (since, ttl)) in extended.into_iter().chain(held) {
+        for (cause, (since, ttl)) in extended.chain(held) {
             if ttl > longest.1 && self.may_be_lost(now, restarts, since) {
                 longest = (cause, ttl);
             }
@@ -145,16 +150,19 @@ const TICK: Duration = Duration::from_nanos(1);
 ///
 /// Old records are merged, which can only make a quarantine longer.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ExtendedTtls([(Time, Ttl); 4]);
+pub struct ExtendedTtls([Option<(Time, Ttl)>; 4]);
 
 impl ExtendedTtls {
     /// Records that the TTL of a held lock is set to `ttl` at `now`.
     pub fn record(&mut self, now: Time, ttl: Ttl) {
         let [first, second, third, longest] = self.0;
-        if ttl > longest.1 {
+        if longest.is_none_or(|(_, longest)| ttl > longest) {
             // Merging the two oldest records can only make a quarantine longer.
-            let since = if first.1 == Ttl::NONE { second.0 } else { first.0 };
-            self.0 = [(since, second.1), third, longest, (now, ttl)];
+            let merged = match (first, second) {
+                (Some((since, _)), Some((_, ttl))) => Some((since, ttl)),
+                _ => second,
+            };
+            self.0 = [merged, third, longest, Some((now, ttl))];
         }
     }
 }

@@ -62,10 +62,20 @@ impl Watch {
     pub fn key_read(&mut self, node: NodeId, has_waiter: bool, is_tracked: bool) {
         self.is_recalled |= has_waiter;
         if !is_tracked {
-            // The node is polled from now on, so a notification during the read needs no other read.
-            self.tracking.remove(node);
-            self.current.insert(node);
+            self.start_polling(node);
         }
+    }
+
+    /// Records that the read from `node` could not be sent.
+    pub fn read_failed(&mut self, node: NodeId) {
+        self.start_polling(node);
+        self.read_ended(node);
+    }
+
+    fn start_polling(&mut self, node: NodeId) {
+        self.tracking.remove(node);
+        // A notification during the read needs no other read.
+        self.current.insert(node);
     }
 
     /// Records that `node` has replied for all keys.

@@ -19,6 +19,11 @@ impl<T: Default> BySlot<T> {
     }
 
     /// Returns the value for `slot`, unless the table has not grown that far.
+    pub(crate) fn get(&self, slot: u32) -> Option<&T> {
+        self.0.get(usize::try_from(slot).ok()?)
+    }
+
+    /// Returns the value for `slot`, unless the table has not grown that far.
     pub(crate) fn get_mut(&mut self, slot: u32) -> Option<&mut T> {
         self.0.get_mut(usize::try_from(slot).ok()?)
     }

@@ -1,6 +1,6 @@
 //! Typed, generational IDs for the values in a slab.
 
-use std::{fmt, marker::PhantomData};
+use std::{cmp::Ordering, fmt, marker::PhantomData};
 
 /// A slab index plus a generation, which distinguishes successive values in the same slot.
 ///
@@ -58,6 +58,18 @@ impl<Tag> PartialEq for Id<Tag> {
         #[cfg(test)]
         COMPARISONS.set(COMPARISONS.get() + 1);
         (self.index, self.generation) == (other.index, other.generation)
+    }
+}
+
+impl<Tag> Ord for Id<Tag> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        (self.index, self.generation).cmp(&(other.index, other.generation))
+    }
+}
+
+impl<Tag> PartialOrd for Id<Tag> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 

@@ -20,6 +20,13 @@ impl<T: Default> Lazy<T> {
         self.0.as_deref_mut()
     }
 
+    /// Calls `change` with the value if it has been allocated.
+    pub(crate) fn update(&mut self, change: impl FnOnce(&mut T)) {
+        if let Some(value) = self.get_mut() {
+            change(value);
+        }
+    }
+
     /// Returns the value if it has been allocated, or allocates it if `is_needed`.
     pub(crate) fn get_mut_if(&mut self, is_needed: bool) -> Option<&mut T> {
         if is_needed { Some(self.force()) } else { self.get_mut() }

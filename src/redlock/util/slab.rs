@@ -17,6 +17,7 @@ use super::ids::Id;
 pub struct Slab<T, Tag = T> {
     slots: Vec<Slot<T>>,
     free: Vec<u32>,
+    reserved: usize,
     tag: PhantomData<fn() -> Tag>,
 }
 
@@ -26,13 +27,22 @@ struct Slot<T> {
     /// The slot's generation when its current value was allocated, before [`Slab::renew`] gave the
     /// value any new ID.
     first_generation: u32,
-    used: bool,
+    state: State,
     value: T,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum State {
+    #[default]
+    Free,
+    /// The slot's ID is in use, but has no value.
+    Reserved,
+    Occupied,
 }
 
 impl<T: Default, Tag> Slab<T, Tag> {
     pub fn new() -> Self {
-        Self { slots: Vec::new(), free: Vec::new(), tag: PhantomData }
+        Self { slots: Vec::new(), free: Vec::new(), reserved: 0, tag: PhantomData }
     }
 
     /// Allocates a slot and returns its ID and value. A reused slot still contains its previous
@@ -43,27 +53,47 @@ impl<T: Default, Tag> Slab<T, Tag> {
             u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 locks at a time")
         });
         let slot = &mut self.slots[index_of(index)];
-        slot.used = true;
+        slot.state = State::Occupied;
         slot.first_generation = slot.generation;
         (Id::new(index, slot.generation), &mut slot.value)
     }
 
+    /// Allocates an ID without a value, for an item that is stored elsewhere.
+    pub fn reserve(&mut self) -> Id<Tag> {
+        let (id, _) = self.claim();
+        self.slots[index_of(id.slot())].state = State::Reserved;
+        self.reserved += 1;
+        id
+    }
+
+    /// Gives the reserved `id` a value, which the caller must reset.
+    pub fn occupy(&mut self, id: Id<Tag>) {
+        assert!(self.is_reserved(id), "the ID is reserved");
+        self.slots[index_of(id.slot())].state = State::Occupied;
+        self.reserved -= 1;
+    }
+
+    /// Returns `true` if `id` is in use, but has no value.
+    pub fn is_reserved(&self, id: Id<Tag>) -> bool {
+        self.slots
+            .get(index_of(id.slot()))
+            .is_some_and(|slot| slot.state == State::Reserved && slot.generation == id.generation())
+    }
+
     /// Frees the slot of `id` without dropping its value. Does nothing if `id` is stale.
     pub fn free(&mut self, id: Id<Tag>) {
-        if self.get(id).is_some() {
-            let slot = &mut self.slots[index_of(id.slot())];
+        let slot = &mut self.slots[index_of(id.slot())];
+        if slot.generation == id.generation() {
+            self.reserved -= usize::from(slot.state == State::Reserved);
             slot.generation = slot.generation.wrapping_add(1);
-            slot.used = false;
+            slot.state = State::Free;
             self.free.push(id.slot());
         }
     }
 
-    /// Gives a value a new ID and makes the old one stale. Returns `id` unchanged if it is already
-    /// stale.
+    /// Gives the value of `id` a new ID, and makes the old one stale.
     pub fn renew(&mut self, id: Id<Tag>) -> Id<Tag> {
-        if self.get(id).is_none() {
-            return id;
-        }
+        assert!(self.get(id).is_some(), "the ID is current");
         let slot = &mut self.slots[index_of(id.slot())];
         slot.generation = slot.generation.wrapping_add(1);
         Id::new(id.slot(), slot.generation)
@@ -72,52 +102,62 @@ impl<T: Default, Tag> Slab<T, Tag> {
     /// Returns the current ID of the value that `id` refers to, or `None` if that value was freed.
     /// `id` may be an old ID of the value, which `renew` has since replaced.
     pub fn latest(&self, id: Id<Tag>) -> Option<Id<Tag>> {
-        let slot = self.slots.get(index_of(id.slot())).filter(|slot| slot.used)?;
+        let slot =
+            self.slots.get(index_of(id.slot())).filter(|slot| slot.state == State::Occupied)?;
         let age = |generation: u32| generation.wrapping_sub(slot.first_generation);
         (age(id.generation()) <= age(slot.generation)).then(|| Id::new(id.slot(), slot.generation))
     }
 
-    /// Returns the number of allocated slots.
+    /// Returns the number of values.
     pub(crate) fn used(&self) -> usize {
-        self.slots.len() - self.free.len()
+        self.slots.len() - self.free.len() - self.reserved
     }
 
     pub fn get(&self, id: Id<Tag>) -> Option<&T> {
         let slot = self.slots.get(index_of(id.slot()))?;
-        (slot.used && slot.generation == id.generation()).then_some(&slot.value)
+        (slot.state == State::Occupied && slot.generation == id.generation()).then_some(&slot.value)
     }
 
     pub fn get_mut(&mut self, id: Id<Tag>) -> Option<&mut T> {
         let slot = self.slots.get_mut(index_of(id.slot()))?;
-        (slot.used && slot.generation == id.generation()).then_some(&mut slot.value)
+        (slot.state == State::Occupied && slot.generation == id.generation())
+            .then_some(&mut slot.value)
     }
 
     /// Returns the value of `id` for changing, and the different value of `other` for reading.
-    pub fn get_pair(&mut self, id: Id<Tag>, other: Id<Tag>) -> Option<(&mut T, &T)> {
-        self.get(id).zip(self.get(other)).filter(|_| id != other)?;
+    pub fn pair(&mut self, id: Id<Tag>, other: Id<Tag>) -> (&mut T, &T) {
+        assert!(self.get(id).is_some() && self.get(other).is_some(), "both IDs are current");
         let (index, other) = (index_of(id.slot()), index_of(other.slot()));
         let (front, back) = self.slots.split_at_mut(index.max(other));
-        Some(match index < other {
+        match index < other {
             true => (&mut front[index].value, &back[0].value),
             false => (&mut back[0].value, &front[other].value),
-        })
+        }
     }
 
-    /// Returns the ID of the value in slot `index`, or `None` if the slot is free.
+    /// Returns the ID that uses slot `index`, or `None` if the slot is free.
     pub fn id_at(&self, index: u32) -> Option<Id<Tag>> {
-        let slot = self.slots.get(index_of(index)).filter(|slot| slot.used)?;
+        let slot = self.slots.get(index_of(index)).filter(|slot| slot.state != State::Free)?;
         Some(Id::new(index, slot.generation))
     }
 
     /// Iterates over the IDs of all occupied slots.
     pub fn ids(&self) -> impl Iterator<Item = Id<Tag>> {
-        let used = (0..).zip(&self.slots).filter(|(_, slot)| slot.used);
+        let used = (0..).zip(&self.slots).filter(|(_, slot)| slot.state == State::Occupied);
         used.map(|(index, slot)| Id::new(index, slot.generation))
+    }
+
+    /// Iterates over the values in all occupied slots.
+    pub fn values(&self) -> impl Iterator<Item = &T> {
+        self.slots.iter().filter(|slot| slot.state == State::Occupied).map(|slot| &slot.value)
     }
 
     /// Iterates mutably over the values in all occupied slots.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut T> {
-        self.slots.iter_mut().filter(|slot| slot.used).map(|slot| &mut slot.value)
+        self.slots
+            .iter_mut()
+            .filter(|slot| slot.state == State::Occupied)
+            .map(|slot| &mut slot.value)
     }
 }
 
@@ -174,6 +214,18 @@ mod tests {
     }
 
     #[test]
+    fn reserved_id_has_no_value_until_it_is_occupied() {
+        let mut slab: Slab<u8> = Slab::new();
+        let (first, second) = (slab.reserve(), slab.reserve());
+        assert_eq!((slab.get(first), slab.used(), slab.ids().count()), (None, 0, 0));
+        assert_eq!(slab.id_at(first.slot()), Some(first));
+        slab.occupy(first);
+        slab.free(second);
+        assert_eq!((slab.get(first), slab.used()), (Some(&0), 1));
+        assert!(!slab.is_reserved(first) && !slab.is_reserved(second));
+    }
+
+    #[test]
     fn renew_invalidates_the_old_id() {
         let mut slab: Slab<u8> = Slab::new();
         let (before, _) = slab.claim();
@@ -182,7 +234,6 @@ mod tests {
         *value = 7;
         let second = slab.renew(first);
         assert_eq!((slab.get(first), slab.get(second)), (None, Some(&7)));
-        assert_eq!(slab.renew(first), first, "a stale ID cannot be renewed");
         for (id, latest) in [(before, None), (first, Some(second)), (second, Some(second))] {
             assert_eq!(slab.latest(id), latest);
         }

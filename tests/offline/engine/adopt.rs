@@ -3,12 +3,11 @@
 use quorlock::{
     AcquireError, ExtendError, LostReason,
     internal::{
-        engine::{Grant, Settings},
+        engine::{Grant, Reporting, Settings},
         kind::LockKind,
         lease::Ownership,
         request::Spec,
         token::Token,
-        ttl::Ttl,
     },
 };
 use test_support::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, votes, watched};
@@ -189,7 +188,7 @@ fn adopted_lock_is_not_handed_off_to_a_local_waiter() {
     let deadline = Some(world.now.after(secs(3600)));
     world.acquire(Spec { deadline, ..watched("r") });
     assert!(!world.engine.releases_locally(world.now, grant.lease));
-    world.engine.release(world.now, grant.lease, false);
+    world.engine.release(world.now, grant.lease, Reporting::Unawaited);
     world.carry();
     world.settle();
     assert_ne!(world.granted().token, first.token);
@@ -212,7 +211,7 @@ fn adopted_lock_is_repaired() {
 #[test]
 fn lock_can_be_released_by_token_without_adopting_it() {
     let (mut world, token) = left();
-    let min_hold = Ttl::NONE;
+    let min_hold = None;
     let own = Ownership {
         kind: LockKind::Exclusive,
         resource: b"r",
@@ -220,8 +219,8 @@ fn lock_can_be_released_by_token_without_adopting_it() {
         node_timeout: NODE_TIMEOUT,
         min_hold,
     };
-    let lease = world.engine.recover(world.now, own);
-    world.release(lease);
+    world.engine.release_token(world.now, own, Reporting::Awaited);
+    world.carry();
     world.settle();
     assert_eq!(world.holders("r"), [None, None, None]);
 }

@@ -5,7 +5,7 @@ use std::{collections::HashMap, time::Duration};
 use quorlock::{
     ExtendError, ReleaseError,
     internal::{
-        engine::{Event, Grant},
+        engine::{Event, Grant, Reporting},
         script::Script,
     },
 };
@@ -33,7 +33,9 @@ fn take_grants(world: &mut World) -> Vec<Grant> {
 }
 
 fn release_all(world: &mut World, grants: &[Grant]) {
-    grants.iter().for_each(|grant| world.engine.release(world.now, grant.lease, true));
+    grants
+        .iter()
+        .for_each(|grant| world.engine.release(world.now, grant.lease, Reporting::Awaited));
     world.carry();
 }
 
@@ -87,7 +89,7 @@ fn each_lock_in_a_batch_gets_its_own_result() {
     }
     for (number, grant) in (0..).zip(&grants) {
         match number % 2 {
-            0 => world.engine.release(world.now, grant.lease, true),
+            0 => world.engine.release(world.now, grant.lease, Reporting::Awaited),
             _ => {
                 let ttl = ttl(secs(20 + number));
                 world.engine.extend(world.now, grant.lease, ttl, NODE_TIMEOUT).unwrap();
@@ -120,7 +122,9 @@ fn lone_release_is_sent_at_once_by_itself() {
 fn batch_is_bounded_by_its_locks_and_by_its_bytes() {
     let mut world = World::new(1);
     let grants = hold(&mut world, 150);
-    grants.iter().for_each(|grant| world.engine.release(world.now, grant.lease, false));
+    grants
+        .iter()
+        .for_each(|grant| world.engine.release(world.now, grant.lease, Reporting::Unawaited));
     world.carry();
     world.settle();
     let sizes_of_short = sizes(&mut world);
@@ -134,7 +138,9 @@ fn batch_is_bounded_by_its_locks_and_by_its_bytes() {
     world.settle();
     world.take_logs();
     let grants = take_grants(&mut world);
-    grants.iter().for_each(|grant| world.engine.release(world.now, grant.lease, false));
+    grants
+        .iter()
+        .for_each(|grant| world.engine.release(world.now, grant.lease, Reporting::Unawaited));
     world.carry();
     world.settle();
     assert_eq!(sizes(&mut world), [4, 4]);
@@ -145,7 +151,7 @@ fn batch_is_bounded_by_its_locks_and_by_its_bytes() {
 fn locks_can_be_retaken_in_the_write_that_releases_them() {
     let mut world = World::new(3);
     for (number, grant) in hold(&mut world, 4).iter().enumerate() {
-        world.engine.release(world.now, grant.lease, false);
+        world.engine.release(world.now, grant.lease, Reporting::Unawaited);
         world.engine.acquire(world.now, spec(&number.to_string()));
     }
     world.carry();
@@ -186,7 +192,9 @@ fn commands_for_one_key_keep_their_order() {
             world.nodes[0].connected = random.below(30) == 0;
             let index = usize::try_from(random.below(1000)).unwrap() % (held.len() + 1);
             match (held.get(index), random.below(4)) {
-                (Some(_), 0) => world.engine.release(world.now, held.remove(index).lease, false),
+                (Some(_), 0) => {
+                    world.engine.release(world.now, held.remove(index).lease, Reporting::Unawaited)
+                }
                 (Some(grant), 1) => {
                     world.engine.extend(world.now, grant.lease, ttl(TTL), NODE_TIMEOUT).unwrap();
                 }
@@ -246,7 +254,9 @@ fn denied_key_fails_only_its_own_lock_and_pauses_batching() {
 
     // The denied release is retried in the same write as three others.
     world.now = world.now.after(secs(1));
-    grants[5..].iter().for_each(|grant| world.engine.release(world.now, grant.lease, true));
+    grants[5..]
+        .iter()
+        .for_each(|grant| world.engine.release(world.now, grant.lease, Reporting::Awaited));
     world.pass(Duration::ZERO);
     world.settle();
     assert_eq!(sizes(&mut world), [3, 1]);

@@ -5,7 +5,11 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 use quorlock::{
     NodeError, Vote,
     internal::{
-        engine::Event, keep_alive::Supervision, lease::Ownership, request::Spec, session::Closing,
+        engine::{Event, Reporting},
+        keep_alive::Supervision,
+        lease::Ownership,
+        request::Spec,
+        session::Closing,
     },
 };
 use test_support::world::{CONNECT_TIMEOUT, World, ms, queue_call, secs, spec, ttl, votes};
@@ -51,7 +55,7 @@ fn stuck_handshake_ends_at_the_connect_timeout() {
     world.nodes[0].up = false;
     world.pass(ms(1));
     assert!(!world.nodes[0].connected);
-    let (_, votes) = world.engine.connections();
+    let (_, votes) = world.engine.sessions().connections();
     assert!(matches!(
         votes[0],
         Vote::Pending | Vote::Failed(NodeError::Timeout | NodeError::Io(_))
@@ -74,10 +78,10 @@ fn client_pause_does_not_count_as_a_node_timeout() {
     let mut world = World::unconnected(1);
     world.nodes[0].up = false;
     world.engine.handle_timeout(world.now);
-    let node = world.engine.poll_connect().unwrap();
+    let node = world.engine.sessions_mut().poll_connect().unwrap();
     world.now = world.now.after(Duration::from_secs(60));
     world.nodes[0].connected = true;
-    world.engine.handle_connected(world.now, node);
+    world.engine.sessions_mut().handle_connected(world.now, node);
     world.engine.handle_timeout(world.now);
     world.carry();
     assert!(world.nodes[0].connected);
@@ -96,7 +100,7 @@ fn connection_to_a_demoted_server_closes_after_its_last_reply() {
         }));
         let grant = world.acquired("r");
         assert!(!world.nodes[0].connected, "{reply}");
-        let (_, votes) = world.engine.connections();
+        let (_, votes) = world.engine.sessions().connections();
         let Vote::Failed(NodeError::Server(words)) = &votes[0] else { panic!("{votes:?}") };
         assert_eq!(**words, *reply);
         world.release(grant.lease);
@@ -205,7 +209,7 @@ fn unanswered_commands_decide_how_a_connection_is_closed() {
     // The caller times out long before the connection does.
     world.extend(third, secs(60)).unwrap();
     world.pass(CONNECT_TIMEOUT);
-    assert_eq!(world.engine.last_closing(node), Closing::Reset);
+    assert_eq!(world.engine.sessions().last_closing(node), Closing::Reset);
 }
 
 #[test]
@@ -215,9 +219,14 @@ fn minimum_hold_beyond_the_ttl_is_delivered_despite_an_unanswered_extension() {
         let grant = world.acquired("r");
         world.extend(grant.lease, secs(60)).unwrap();
         let Spec { kind, resource, node_timeout, .. } = spec("r");
-        let owner =
-            Ownership { kind, resource, token: grant.token, node_timeout, min_hold: ttl(hold) };
-        world.engine.release_owned(world.now, grant.lease, owner, false);
+        let owner = Ownership {
+            kind,
+            resource,
+            token: grant.token,
+            node_timeout,
+            min_hold: Some(ttl(hold)),
+        };
+        world.engine.release_owned(world.now, grant.lease, owner, Reporting::Unawaited);
         assert_eq!(world.engine.closing(world.id(0)), closing);
     }
 }

@@ -3,13 +3,12 @@
 use quorlock::{
     AcquireError, ReleaseError, Token,
     internal::{
-        engine::{Event, Grant, Settings},
+        engine::{Event, Grant, Reporting, Settings},
         ids::LeaseId,
         kind::LockKind,
         lease::Ownership,
         request::Spec,
         script::Script,
-        ttl::Ttl,
     },
 };
 use test_support::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs};
@@ -25,7 +24,7 @@ fn group(count: usize) -> (World, Vec<Grant>) {
     let lone = world.acquired_by(reader());
     let members: Vec<_> = (0..count).map(|_| world.acquired_by(reader())).collect();
     assert!(members.iter().all(|member| member.is_member));
-    world.engine.release(world.now, lone.lease, false);
+    world.engine.release(world.now, lone.lease, Reporting::Unawaited);
     world.carry();
     world.live(ms(20));
     world.take_logs();
@@ -35,10 +34,11 @@ fn group(count: usize) -> (World, Vec<Grant>) {
 /// Starts the awaited release of a guard, or of a bare token if `lease` is `None`.
 fn release(world: &mut World, lease: Option<LeaseId>, token: Token) {
     let (kind, node_timeout) = (LockKind::Shared, NODE_TIMEOUT);
-    let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold: Ttl::NONE };
-    let lease = lease.unwrap_or_else(|| world.engine.recover(world.now, owner));
-    world.engine.release_owned(world.now, lease, owner, true);
-    world.carry();
+    let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold: None };
+    match lease {
+        Some(lease) => world.engine.release_owned(world.now, lease, owner, Reporting::Awaited),
+        None => world.engine.release_token(world.now, owner, Reporting::Awaited),
+    };
 }
 
 /// Takes all events, and returns the results of the releases among them.
@@ -55,7 +55,9 @@ fn results(world: &mut World) -> Vec<&'static str> {
 #[test]
 fn simultaneous_releases_share_one_command_and_a_drop_needs_none() {
     let (mut world, members) = group(200);
-    members[..99].iter().for_each(|it| world.engine.release(world.now, it.lease, false));
+    members[..99]
+        .iter()
+        .for_each(|it| world.engine.release(world.now, it.lease, Reporting::Unawaited));
     members[100..].iter().for_each(|it| release(&mut world, Some(it.lease), it.token));
     assert!(results(&mut world).is_empty());
     world.live(ms(1));
@@ -83,7 +85,7 @@ fn release_does_not_rely_on_a_command_that_was_sent_before_it() {
 fn release_is_sent_before_that_of_its_entry() {
     let (mut world, members) = group(2);
     release(&mut world, Some(members[0].lease), members[0].token);
-    world.engine.release(world.now, members[1].lease, false);
+    world.engine.release(world.now, members[1].lease, Reporting::Unawaited);
     world.carry();
     world.live(ms(1));
     assert_eq!(results(&mut world), ["ok"]);
@@ -125,7 +127,7 @@ fn tries_do_not_starve_an_extension() {
         assert_eq!(world.lost(members[0].lease), None);
         for event in std::mem::take(&mut world.events) {
             if let Event::Acquired { grant, .. } = event {
-                world.engine.release(world.now, grant.lease, false);
+                world.engine.release(world.now, grant.lease, Reporting::Unawaited);
             }
         }
     }

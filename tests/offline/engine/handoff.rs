@@ -5,13 +5,12 @@ use std::time::Duration;
 use quorlock::{
     ExtendError, Fencing, LostReason,
     internal::{
-        engine::{Event, Settings},
+        engine::{Event, Reporting, Settings},
         ids::LeaseId,
         keep_alive::Supervision,
         kind::LockKind,
         lease::Ownership,
         request::Spec,
-        ttl::Ttl,
     },
 };
 use test_support::world::{NODE_TIMEOUT, Rival, TTL, World, kept, ms, secs, ttl, watched};
@@ -78,9 +77,9 @@ fn previous_holder_cannot_affect_the_lock_after_handoff() {
         resource: b"r",
         token: first.token,
         node_timeout: NODE_TIMEOUT,
-        min_hold: Ttl::NONE,
+        min_hold: None,
     };
-    world.engine.release_owned(world.now, first.lease, own, false);
+    world.engine.release_owned(world.now, first.lease, own, Reporting::Unawaited);
     world.release(first.lease);
     world.settle();
     assert!(world.take_logs().iter().all(Vec::is_empty));
@@ -209,7 +208,7 @@ fn unwanted_lock_stays_local_for_50_ms() {
 #[test]
 fn cache_hits_do_not_advance_the_next_timeout() {
     for spec in [watched("r"), kept("r", None)] {
-        let (mut world, spec) = (world(), Spec { lease_cache: ttl(TTL), ..spec });
+        let (mut world, spec) = (world(), Spec { lease_cache: Some(ttl(TTL)), ..spec });
         let lease = world.acquired_by(spec).lease;
         assert!(!is_silent(&mut world, lease));
         let due = world.engine.poll_timeout();
@@ -228,7 +227,8 @@ fn cache_hits_do_not_advance_the_next_timeout() {
 fn lease_is_cached_only_until_one_ttl_after_its_acquire() {
     for (held, cached) in [(TTL - ms(500), 1), (TTL + ms(500), 0)] {
         let mut world = world();
-        let lease = world.acquired_by(Spec { lease_cache: ttl(TTL), ..kept("r", None) }).lease;
+        let lease =
+            world.acquired_by(Spec { lease_cache: Some(ttl(TTL)), ..kept("r", None) }).lease;
         world.live(held);
         world.release(lease);
         assert_eq!(world.engine.counts().cached, cached, "{held:?}");
@@ -267,7 +267,7 @@ fn watch_leaves_no_queue_on_a_node_that_has_lost_the_lock() {
 /// No timer runs while the process is paused.
 #[test]
 fn cached_lease_is_not_used_after_a_pause() {
-    let (mut world, spec) = (world(), Spec { lease_cache: ttl(TTL), ..watched("r") });
+    let (mut world, spec) = (world(), Spec { lease_cache: Some(ttl(TTL)), ..watched("r") });
     let first = world.acquired_by(spec);
     assert!(!is_silent(&mut world, first.lease));
     assert!(matches!(world.extend(first.lease, TTL), Err(ExtendError::Expired)));

@@ -49,7 +49,7 @@ fn handshake(
     }));
     world.pass(Duration::ZERO);
     world.settle();
-    let (_, votes) = world.engine.connections();
+    let (_, votes) = world.engine.sessions().connections();
     (said.take().into_iter().filter(|line| !line.starts_with("SCRIPT")).collect(), votes, world)
 }
 
@@ -271,7 +271,7 @@ fn disconnect_at_hello_suggests_tls_only_for_plaintext_connections() {
         world.pass(Duration::ZERO);
         let (node, now) = (world.id(0), world.now);
         world.engine.handle_disconnected(now, node, NodeError::Closed);
-        let (_, votes) = world.engine.connections();
+        let (_, votes) = world.engine.sessions().connections();
         let said = votes[0].to_string();
         assert!(said.starts_with("closed the connection at HELLO without a reply; "), "{said}");
         assert_eq!(said.contains("TLS"), !uses_tls, "{said}");
@@ -299,7 +299,7 @@ fn one_server_under_two_addresses_has_one_vote() {
     world.pass(Duration::ZERO);
     world.settle();
     assert_eq!(world.ready(), 2);
-    let (_, votes) = world.engine.connections();
+    let (_, votes) = world.engine.sessions().connections();
     assert_eq!(votes[2].to_string(), "the same server as node-0; list each server once");
 }
 
@@ -364,7 +364,7 @@ fn nodes_that_replicate_each_other_are_rejected() {
         (0..2).for_each(|node| says(&mut world, node, infos[node]));
         world.pass(Duration::ZERO);
         world.settle();
-        let (_, votes) = world.engine.connections();
+        let (_, votes) = world.engine.sessions().connections();
         for (vote, expected) in votes.iter().zip(expected) {
             match expected {
                 None => assert!(matches!(vote, Vote::Granted), "{infos:?}: {vote}"),

@@ -3,7 +3,11 @@
 use std::time::Duration;
 
 use quorlock::internal::{
-    engine::Grant, keep_alive::Supervision, lease::Ownership, request::Spec, token::Token,
+    engine::{Grant, Reporting},
+    keep_alive::Supervision,
+    lease::Ownership,
+    request::Spec,
+    token::Token,
 };
 use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, spec, ttl};
 
@@ -69,8 +73,9 @@ fn adopt(world: &mut World, spec: Spec<'_>, token: Token, time: Duration) -> Gra
 
 fn release_with_hold(world: &mut World, spec: Spec<'_>, grant: &Grant) {
     let Spec { kind, resource, node_timeout, .. } = spec;
-    let owner = Ownership { kind, resource, token: grant.token, node_timeout, min_hold: ttl(LONG) };
-    world.engine.release_owned(world.now, grant.lease, owner, false);
+    let owner =
+        Ownership { kind, resource, token: grant.token, node_timeout, min_hold: Some(ttl(LONG)) };
+    world.engine.release_owned(world.now, grant.lease, owner, Reporting::Unawaited);
     world.carry();
     world.settle();
 }

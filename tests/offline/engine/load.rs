@@ -5,11 +5,10 @@ use std::time::Duration;
 use quorlock::{
     AcquireError, ReleaseError, Vote,
     internal::{
-        engine::{Event, Grant},
+        engine::{Event, Grant, Reporting},
         kind::LockKind,
         lease::Ownership,
         request::Spec,
-        ttl::Ttl,
     },
 };
 use test_support::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, ttl};
@@ -101,7 +100,7 @@ fn all_kept_alive_locks_are_extended_after_a_process_pause() {
 fn all_releases_are_confirmed() {
     let mut world = World::new(3);
     for grant in hold(&mut world, 5_000, spec) {
-        world.engine.release(world.now, grant.lease, true);
+        world.engine.release(world.now, grant.lease, Reporting::Awaited);
     }
     world.carry();
     work(&mut world, &[0, 1, 2]);
@@ -144,9 +143,11 @@ fn a_lock_that_was_forgotten_can_be_released() {
             resource: resource.as_bytes(),
             token,
             node_timeout: NODE_TIMEOUT,
-            min_hold: Ttl::NONE,
+            min_hold: None,
         };
-        world.engine.release_owned(world.now, grant.lease, own, *resource == "reported");
+        let reporting =
+            if *resource == "reported" { Reporting::Awaited } else { Reporting::Unawaited };
+        world.engine.release_owned(world.now, grant.lease, own, reporting);
         world.carry();
         world.settle();
         assert_eq!(world.holders(resource), [None, None, None]);

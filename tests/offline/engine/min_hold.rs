@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorlock::{
     AcquireError, NodeError, Vote,
     internal::{
-        engine::{Event, Grant, Settings},
+        engine::{Event, Grant, Reporting, Settings},
         kind::LockKind,
         lease::Ownership,
         names,
@@ -23,9 +23,10 @@ fn let_go(world: &mut World, grant: &Grant) {
 }
 
 fn let_go_of(world: &mut World, grant: &Grant, resource: &[u8], min_hold: Duration) {
-    let (token, node_timeout, min_hold) = (grant.token, NODE_TIMEOUT, Ttl::round_up(min_hold));
+    let (token, node_timeout, min_hold) =
+        (grant.token, NODE_TIMEOUT, Some(Ttl::round_up(min_hold)));
     let own = Ownership { kind: grant.kind, resource, token, node_timeout, min_hold };
-    world.engine.release_owned(world.now, grant.lease, own, true);
+    world.engine.release_owned(world.now, grant.lease, own, Reporting::Awaited);
     world.carry();
 }
 
@@ -155,7 +156,7 @@ pub(super) fn is_quarantined(world: &mut World, spec: Spec<'_>) -> bool {
     world.settle();
     if matches!(world.events[..], [Event::Acquired { .. }]) {
         let grant = world.granted();
-        world.engine.release(world.now, grant.lease, false);
+        world.engine.release(world.now, grant.lease, Reporting::Unawaited);
         world.carry();
         world.settle();
         return false;
@@ -210,7 +211,7 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// A monthly job runs for 20 hours and has a hold of 27 days. Its node restarts on day 20.
 #[test]
 fn restart_during_a_long_hold_neither_repeats_the_job_nor_blocks_its_next_run() {
-    for ttl_max in [Ttl::NONE, ttl(DAY)] {
+    for ttl_max in [None, Some(ttl(DAY))] {
         let change = |settings: &mut Settings| settings.longest_ttl = ttl_max;
         let mut world = World::with_settings(World::greetings(1), change).connected();
         let grant = world.acquired_by(Spec { ttl: ttl(DAY), ..spec("r") });
@@ -233,7 +234,7 @@ fn restart_during_a_long_hold_neither_repeats_the_job_nor_blocks_its_next_run() 
 
 #[test]
 fn ended_hold_lengthens_a_quarantine_to_at_most_ttl_max_or_a_day() {
-    for (ttl_max, quarantine) in [(Ttl::NONE, DAY), (ttl(HOUR), HOUR)] {
+    for (ttl_max, quarantine) in [(None, DAY), (Some(ttl(HOUR)), HOUR)] {
         let change = |settings: &mut Settings| settings.longest_ttl = ttl_max;
         let mut world = World::with_settings(World::greetings(1), change).connected();
         hold(&mut world, spec("r"), 2 * DAY);

@@ -113,7 +113,7 @@ fn error_names_the_cause_of_the_quarantine() {
     let text = message(&mut world, spec("job"));
     assert!(text.contains("a minimum hold of 648h"), "{text}");
 
-    let change = |settings: &mut Settings| settings.longest_ttl = ttl(secs(90));
+    let change = |settings: &mut Settings| settings.longest_ttl = Some(ttl(secs(90)));
     let mut world = World::with_settings(World::greetings(1), change).connected();
     restart(&mut world);
     let text = message(&mut world, spec("r"));

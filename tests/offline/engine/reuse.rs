@@ -5,12 +5,11 @@ use std::time::Duration;
 use quorlock::{
     Fencing,
     internal::{
-        engine::{Event, Grant, Settings},
+        engine::{Event, Grant, Reporting, Settings},
         kind::LockKind,
         lease::Ownership,
         queue::{Call, Operation, Ticket},
         request::Spec,
-        ttl::Ttl,
     },
 };
 use test_support::world::{KEY, NODE_TIMEOUT, Rival, TTL, World, kept, ms, secs, ttl, watched};
@@ -21,7 +20,7 @@ fn world() -> World {
 }
 
 fn cached(spec: Spec<'_>) -> Spec<'_> {
-    Spec { lease_cache: ttl(TTL), ..spec }
+    Spec { lease_cache: Some(ttl(TTL)), ..spec }
 }
 
 fn fenced(spec: Spec<'_>) -> Spec<'_> {
@@ -88,10 +87,9 @@ fn reuse_needs_a_quorum_that_replies() {
 #[test]
 fn lock_that_was_released_by_its_token_is_not_reused() {
     assert!(!is_reused_after(|world, &Grant { kind, token, .. }| {
-        let (node_timeout, min_hold) = (NODE_TIMEOUT, Ttl::NONE);
+        let (node_timeout, min_hold) = (NODE_TIMEOUT, None);
         let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold };
-        let id = world.engine.recover(world.now, owner);
-        world.engine.release_owned(world.now, id, owner, false);
+        world.engine.release_token(world.now, owner, Reporting::Unawaited);
     }));
 }
 

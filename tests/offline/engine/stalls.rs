@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use quorlock::{
     Fencing,
-    internal::{engine::Event, request::Spec},
+    internal::{
+        engine::{Event, Reporting},
+        request::Spec,
+    },
 };
 use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, spec, ttl, votes};
 
 fn with_defaults(nodes: usize) -> World {
     let mut world = World::new(nodes);
-    (0..nodes).for_each(|node| world.engine.adapt_timeout_to(world.id(node)));
+    world.engine.nodes().for_each(|node| world.engine.sessions_mut().adapt_timeout_to(node));
     world
 }
 
@@ -40,7 +43,7 @@ fn every_round_outlasts_a_stall() {
         world.extend(lease, TTL).unwrap();
         stall_each_round(&mut world);
         world.extended().unwrap();
-        world.engine.release(world.now, lease, true);
+        world.engine.release(world.now, lease, Reporting::Awaited);
         world.carry();
         stall_each_round(&mut world);
         assert!(matches!(world.events[0], Event::Released { result: Ok(()), .. }));
@@ -123,7 +126,7 @@ fn operations_survive_closed_connections() {
         world.extend(lease, TTL).unwrap();
         close(&mut world);
         world.extended().unwrap();
-        world.engine.release(world.now, lease, true);
+        world.engine.release(world.now, lease, Reporting::Awaited);
         world.carry();
         close(&mut world);
         assert!(matches!(world.events[0], Event::Released { result: Ok(()), .. }));

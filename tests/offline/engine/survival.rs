@@ -3,7 +3,7 @@
 use quorlock::{
     ExtendError, Fencing, LostReason,
     internal::{
-        engine::{Event, Grant},
+        engine::{Event, Grant, Reporting},
         kind::LockKind,
         names,
         request::Spec,
@@ -211,8 +211,8 @@ fn early_extension_does_not_prevent_a_local_handoff() {
     world.acquire(fenced);
     let first = world.acquired_by(fenced);
     world.pass(ms(1));
-    assert!(world.engine.is_awaiting(), "the extension is in flight");
-    world.engine.release(world.now, first.lease, false);
+    assert!(world.engine.sessions().is_awaiting(), "the extension is in flight");
+    world.engine.release(world.now, first.lease, Reporting::Unawaited);
     world.carry();
     let second = world.granted();
     assert_eq!(second.token, first.token);

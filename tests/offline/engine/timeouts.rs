@@ -4,7 +4,11 @@ use std::time::Duration;
 
 use quorlock::{
     AcquireError,
-    internal::{engine::Event, kind::LockKind, request::Spec},
+    internal::{
+        engine::{Event, Reporting},
+        kind::LockKind,
+        request::Spec,
+    },
     testing::random::Random,
 };
 use test_support::world::{World, ms, secs, spec, votes, watched};
@@ -302,7 +306,7 @@ fn local_hold_that_has_just_ended_is_contention() {
     world.acquire(waiter(&world, secs(60)));
     world.acquire(waiter(&world, ms(500)));
     world.live(ms(499));
-    world.engine.release(world.now, grant.lease, false);
+    world.engine.release(world.now, grant.lease, Reporting::Unawaited);
     world.engine.cancel(world.now, next);
     world.pass(ms(1));
     assert_contended(&mut world, 1);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorlock::{
     AcquireError, Attempt, Drift, ExtendError, Fencing, LostReason, RetryPolicy,
     internal::{
-        engine::{Event, Grant},
+        engine::{Event, Grant, Reporting},
         ids::{LeaseId, RequestId},
         keep_alive::{KeepAliveParams, Supervision},
         kind::LockKind,
@@ -32,7 +32,7 @@ pub fn spec(resource: &str) -> Spec<'_> {
         ttl: ttl(TTL),
         deadline: None,
         initial_delay: Duration::ZERO,
-        lease_cache: Ttl::NONE,
+        lease_cache: None,
         retry: RetryPolicy::default(),
         min_validity: Duration::ZERO,
         node_timeout: NODE_TIMEOUT,
@@ -166,7 +166,7 @@ impl World {
     }
 
     pub fn release(&mut self, lease: LeaseId) {
-        self.engine.release(self.now, lease, true);
+        self.engine.release(self.now, lease, Reporting::Awaited);
         self.carry();
     }
 }

@@ -91,7 +91,7 @@ impl World {
             max_handoffs: 0,
             restart_guard: RestartGuard::default(),
             failover_window: STALE_MASTER_WINDOW,
-            longest_ttl: Ttl::NONE,
+            longest_ttl: None,
             ordinary_ttl_max: Ttl::round_up(secs(60)),
             wait_queue: true,
             send_window: SendWindow::default(),
@@ -113,19 +113,19 @@ impl World {
     }
 
     pub fn ready(&self) -> usize {
-        let (_, votes) = self.engine.connections();
+        let (_, votes) = self.engine.sessions().connections();
         votes.iter().filter(|vote| matches!(vote, quorlock::Vote::Granted)).count()
     }
 
     /// Performs the I/O that the engine requests (close, connect, write) and collects its events.
     pub fn carry(&mut self) {
-        while let Some(node) = self.engine.poll_close() {
+        while let Some(node) = self.engine.sessions_mut().poll_close() {
             self.nodes[node.index()].hang_up();
         }
-        while let Some(node) = self.engine.poll_connect() {
+        while let Some(node) = self.engine.sessions_mut().poll_connect() {
             if self.nodes[node.index()].up {
                 self.nodes[node.index()].connected = true;
-                self.engine.handle_connected(self.now, node);
+                self.engine.sessions_mut().handle_connected(self.now, node);
             } else {
                 let refused = io::Error::from(io::ErrorKind::ConnectionRefused).into();
                 self.engine.handle_disconnected(self.now, node, refused);
@@ -133,13 +133,13 @@ impl World {
         }
         for id in self.engine.nodes() {
             if self.nodes[id.index()].connected {
-                self.engine.form_batches(self.now, id);
+                self.engine.sessions_mut().form_batches(self.now, id);
             }
-            let bytes = self.engine.outgoing(id).to_vec();
+            let bytes = self.engine.sessions().outgoing(id).to_vec();
             if self.nodes[id.index()].connected && !bytes.is_empty() {
                 self.nodes[id.index()].inbox.extend_from_slice(&bytes);
                 self.nodes[id.index()].writes += 1;
-                self.engine.wrote(id, bytes.len());
+                self.engine.sessions_mut().wrote(id, bytes.len());
             }
         }
         while let Some(event) = self.engine.poll_event() {

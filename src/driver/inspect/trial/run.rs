@@ -8,7 +8,7 @@ use crate::{
     driver::{Driver, clock, connect},
     error::{Attempt, ConnectError, NodeError, ReleaseError},
     redlock::{
-        engine::{Engine, Event},
+        engine::{Engine, Event, Reporting},
         kind::{LockKind, slots},
         lease::Ownership,
         request::Spec,
@@ -50,11 +50,11 @@ fn drive(driver: &mut Driver, locks: &mut [Progress<'_>], deadline: Time) -> Res
         if clock::now() >= deadline {
             return Err(NodeError::Timeout);
         }
-        if !engine.nodes().all(|node| engine.is_ready(node)) {
+        if !engine.nodes().all(|node| engine.sessions().is_ready(node)) {
             return Err(NodeError::Closed);
         }
         // Once no reply is outstanding, each waiter has joined its queue or begun to poll.
-        if !engine.is_awaiting() {
+        if !engine.sessions().is_awaiting() {
             if locks.iter().all(|it| it.lock.result.is_some()) {
                 return Ok(());
             }
@@ -126,7 +126,7 @@ impl<'a> Progress<'a> {
             }
             (Event::Acquired { grant, .. }, _) => {
                 (self.step, self.lease) = (Step::ReleasingWaiter, Some(grant.lease));
-                engine.release(now, grant.lease, true);
+                engine.release(now, grant.lease, Reporting::Awaited);
             }
             (Event::Released { result: Ok(()), .. }, Step::ReleasingWaiter) => {
                 self.lock.result = Some(Ok(()));
@@ -149,9 +149,8 @@ impl<'a> Progress<'a> {
         let slot = (self.lock.kind == LockKind::AnySlot).then_some(0);
         let (kind, resource) = slots::select(self.lock.kind, &self.lock.resource, slot);
         let node_timeout = self.terms.node_timeout;
-        let owner = Ownership { kind, resource, token, node_timeout, min_hold: Ttl::NONE };
-        let lease = engine.recover(clock::now(), owner);
-        engine.release(clock::now(), lease, true);
+        let owner = Ownership { kind, resource, token, node_timeout, min_hold: None };
+        let lease = engine.release_token(clock::now(), owner, Reporting::Awaited);
         (self.step, self.lease) = (Step::ReleasingHolder, Some(lease));
     }
 

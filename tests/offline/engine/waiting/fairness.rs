@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::internal::request::Spec;
+use quorlock::internal::{engine::Reporting, request::Spec};
 use test_support::world::{KEY, Rival, World, ms, spec, watched};
 
 use super::{herd::Herd, offers::offered, patient, world_with};
@@ -18,7 +18,7 @@ fn shares(callers: usize, wanted: Spec<'_>, hold: Duration) -> [usize; 2] {
         shares[holder] += 1;
         herd.settle(hold);
         // The release and the next acquire are sent in one write.
-        herd.clients[holder].release(herd.now, grant.lease, false);
+        herd.clients[holder].release(herd.now, grant.lease, Reporting::Unawaited);
         herd.ask(holder, wanted);
     }
     shares
@@ -45,7 +45,7 @@ fn long_no_process_gets_more_than_twice_the_share_of_another() {
 fn retake(world: &mut World, hold: Duration) -> bool {
     let lease = world.granted().lease;
     world.live(hold);
-    world.engine.release(world.now, lease, false);
+    world.engine.release(world.now, lease, Reporting::Unawaited);
     world.acquire(Spec { deadline: patient(world).deadline, ..spec("r") });
     world.settle();
     !world.events.is_empty()
@@ -81,7 +81,7 @@ fn short_breaks_do_not_hide_a_retaking_holder_if_waiters_poll() {
     (0..3).for_each(|node| world.join_as(Rival::older(), node));
     let is_refused = |_: &u32| {
         world.live(ms(10));
-        world.engine.release(world.now, lease, false);
+        world.engine.release(world.now, lease, Reporting::Unawaited);
         world.carry();
         world.live(ms(2));
         world.acquire(Spec { deadline: patient(&world).deadline, ..spec("r") });
@@ -107,7 +107,7 @@ fn fairness_pause_does_not_fail_a_request_with_a_short_deadline() {
     world.settle();
     // The engine is not polled in time for the waiter's last attempts.
     world.now = world.now.after(ms(60));
-    world.engine.release(world.now, lease, false);
+    world.engine.release(world.now, lease, Reporting::Unawaited);
     world.carry();
     world.live(ms(6));
     world.granted();

@@ -10,7 +10,7 @@ use std::{
 };
 
 use quorlock::internal::{
-    engine::{Engine, Event, Grant, Settings},
+    engine::{Engine, Event, Grant, Reporting, Settings},
     nodes::NodeId,
     request::Spec,
     time::Time,
@@ -137,7 +137,7 @@ impl Herd {
             held: Vec::new(),
         };
         (0..clients).for_each(|client| herd.turn(client));
-        herd.run_until(|herd| herd.clients.iter().all(|engine| !engine.is_connecting()));
+        herd.run_until(|herd| herd.clients.iter().all(|engine| !engine.sessions().is_connecting()));
         herd
     }
 
@@ -163,9 +163,9 @@ impl Herd {
         if engine.poll_timeout().is_some_and(|due| due <= self.now) {
             engine.handle_timeout(self.now);
         }
-        assert!(engine.poll_close().is_none(), "nothing is wrong");
-        while let Some(node) = engine.poll_connect() {
-            engine.handle_connected(self.now, node);
+        assert!(engine.sessions_mut().poll_close().is_none(), "nothing is wrong");
+        while let Some(node) = engine.sessions_mut().poll_connect() {
+            engine.sessions_mut().handle_connected(self.now, node);
         }
         while let Some(event) = engine.poll_event() {
             if let Event::Acquired { grant, .. } = event {
@@ -173,9 +173,9 @@ impl Herd {
             }
         }
         for id in self.clients[client].nodes() {
-            let bytes = self.clients[client].outgoing(id).to_vec();
+            let bytes = self.clients[client].sessions().outgoing(id).to_vec();
             if !bytes.is_empty() {
-                self.clients[client].wrote(id, bytes.len());
+                self.clients[client].sessions_mut().wrote(id, bytes.len());
                 self.send(self.now, true, client, id.index(), bytes);
             }
         }
@@ -276,7 +276,7 @@ fn hand_off(herd: &mut Herd, hold: Duration, times: usize) -> Handoffs {
         let (holder, grant) = herd.held.pop().unwrap();
         assert!(herd.held.is_empty(), "one holder at a time");
         let released = herd.now;
-        herd.clients[holder].release(released, grant.lease, false);
+        herd.clients[holder].release(released, grant.lease, Reporting::Unawaited);
         herd.turn(holder);
         herd.run_until(|herd| !herd.held.is_empty());
         took.push(herd.now.since(released));

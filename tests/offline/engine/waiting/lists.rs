@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorlock::{
     Token,
     internal::{
+        engine::Reporting,
         kind::{LockKind, Sharing},
         queue::{Call, Operation, Ticket},
         request::Spec,
@@ -49,7 +50,7 @@ fn permit_beside_another_holder_is_confirmed_unless_one_node_has_counted() {
         world.live(Duration::ZERO);
         world.take_logs();
         world.engine.forbid_reuse(first.lease);
-        world.engine.release(world.now, first.lease, false);
+        world.engine.release(world.now, first.lease, Reporting::Unawaited);
         world.carry();
         world.live(Duration::ZERO);
         assert!(world.granted().is_queue_grant);
@@ -151,7 +152,7 @@ fn join_replaces_the_unwritten_call_that_would_only_serve_the_queue() {
     offer(&mut world, spec);
     grant_on(&mut world, &[0, 1, 2]);
     let (grant, deadline) = (world.granted(), patient(&world).deadline);
-    world.engine.release(world.now, grant.lease, false);
+    world.engine.release(world.now, grant.lease, Reporting::Unawaited);
     world.acquire(Spec { deadline, ..spec });
     world.live(Duration::ZERO);
     world.granted();

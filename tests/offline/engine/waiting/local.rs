@@ -5,7 +5,11 @@ use std::time::Duration;
 use quorlock::{
     Drift,
     internal::{
-        engine::Event, ids::RequestId, keep_alive::Supervision, kind::LockKind, request::Spec,
+        engine::{Event, Reporting},
+        ids::RequestId,
+        keep_alive::Supervision,
+        kind::LockKind,
+        request::Spec,
     },
 };
 use test_support::world::{Rival, TTL, World, ms, secs, ttl, watched};
@@ -106,7 +110,7 @@ fn loops_that_time_out_together_all_keep_their_places() {
             for event in std::mem::take(&mut world.events) {
                 let Event::Acquired { request, grant } = event else { panic!("{event:?}") };
                 order.push(request);
-                world.engine.release(world.now, grant.lease, false);
+                world.engine.release(world.now, grant.lease, Reporting::Unawaited);
                 world.carry();
             }
         }
@@ -127,7 +131,7 @@ fn lock_is_still_granted_if_requests_arrive_faster_than_they_are_served() {
         for event in std::mem::take(&mut world.events) {
             if let Event::Acquired { grant, .. } = event {
                 granted.push(world.now);
-                world.engine.release(world.now, grant.lease, false);
+                world.engine.release(world.now, grant.lease, Reporting::Unawaited);
                 world.carry();
             }
         }
@@ -171,7 +175,7 @@ fn delayed_request_blocks_no_later_one() {
     let mut world = World::new(3);
     let delayed = world.acquire(Spec { initial_delay: ms(50), ..patient(&world) });
     let grant = world.acquired_by(patient(&world));
-    world.engine.release(world.now, grant.lease, false);
+    world.engine.release(world.now, grant.lease, Reporting::Unawaited);
     world.carry();
     let rounds = (1..100).find(|_| round_trip(&mut world) == [delayed]);
     assert_eq!(rounds, Some(51));

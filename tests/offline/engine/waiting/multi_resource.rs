@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorlock::internal::{
+    engine::Reporting,
     kind::{LockKind, Sharing},
     names,
     queue::{Call, Entry, Operation, Ticket},
@@ -135,7 +136,7 @@ fn turn_that_follows_a_local_release_counts_as_missed() {
         let grant = world.acquired_by(watched(own));
         request_both(&mut world, secs(3600));
         take(&mut world, other);
-        world.engine.release(world.now, grant.lease, false);
+        world.engine.release(world.now, grant.lease, Reporting::Unawaited);
         world.pass(Duration::ZERO);
         world.live(ms(1));
         assert_eq!(tenths_reserved(&mut world, own) + 1, 10, "{own}");

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorlock::internal::{
-    engine::Event,
+    engine::{Event, Reporting},
     queue::{Call, Operation},
 };
 use test_support::world::{KEY, RECHECK, Rival, World, kept, ms, secs, watched};
@@ -180,7 +180,7 @@ fn waiter_behind_a_local_holder_sends_nothing() {
         let before = world.nodes[0].commands;
         world.live(secs(9));
         assert_eq!(world.nodes[0].commands, before);
-        world.engine.release(world.now, lease, false);
+        world.engine.release(world.now, lease, Reporting::Unawaited);
         world.carry();
         world.settle();
         world.granted();
@@ -201,7 +201,7 @@ fn waiter_polls_nodes_that_miss_two_notifications() {
             }
             world.live(waited);
             let grant = world.granted();
-            world.engine.release(world.now, grant.lease, false);
+            world.engine.release(world.now, grant.lease, Reporting::Unawaited);
             world.carry();
             world.settle();
             wait_for(&mut world, secs(600));
@@ -253,7 +253,7 @@ fn waiter_notices_a_deferred_local_release() {
             for node in &mut world.nodes {
                 node.instead = Some(Box::new(|_| Some(b"-BUSY Redis is busy\r\n".into())));
             }
-            world.engine.release(world.now, held.lease, false);
+            world.engine.release(world.now, held.lease, Reporting::Unawaited);
             world.carry();
             world.live(ms(recovers_after));
             world.nodes.iter_mut().for_each(|node| node.instead = None);

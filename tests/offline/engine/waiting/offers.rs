@@ -5,14 +5,13 @@ use std::time::Duration;
 use quorlock::{
     Drift, Fencing,
     internal::{
-        engine::{Event, Grant, SendWindow, Settings},
+        engine::{Event, Grant, Reporting, SendWindow, Settings},
         ids::RequestId,
         lease::Ownership,
         request::Spec,
         script::Script,
         time::Time,
         token::Token,
-        ttl::Ttl,
     },
 };
 use test_support::world::{TTL, World, kept, ms, queue_call, secs, spec, ttl, watched};
@@ -115,7 +114,7 @@ fn grant_that_precedes_the_release_costs_no_second_release() {
     world.release_as_other(2);
     assert_eq!(world.held_by(token), [0, 1, 2]);
     let notice = std::mem::take(&mut world.nodes[2].outbox);
-    world.engine.release(world.now, lease, false);
+    world.engine.release(world.now, lease, Reporting::Unawaited);
     world.carry();
     world.feed(2, &notice);
     assert_eq!(world.engine.releasing(), 1);
@@ -280,9 +279,9 @@ fn late_grant_of_a_lost_lock_is_released() {
     let Grant { lease, kind, .. } = world.granted();
     (0..2).for_each(|node| world.delete(node, "r"));
     world.extended_by_all(lease).unwrap_err();
-    let (node_timeout, min_hold) = (ms(50), Ttl::NONE);
+    let (node_timeout, min_hold) = (ms(50), None);
     let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold };
-    world.engine.release_owned(world.now, lease, owner, false);
+    world.engine.release_owned(world.now, lease, owner, Reporting::Unawaited);
     world.carry();
     world.settle();
     world.nodes[2].queues = queues;

@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use quorlock::{
     AcquireError,
-    internal::{engine::Event, ids::RequestId, request::Spec, script::Script},
+    internal::{
+        engine::{Event, Reporting},
+        ids::RequestId,
+        request::Spec,
+        script::Script,
+    },
 };
 use test_support::world::{World, ms, secs, watched};
 
@@ -184,7 +189,7 @@ fn local_holders_pause_every_fifty_milliseconds_only_if_they_race() {
         for holder in 1..=12 {
             world.acquire(patient(&world, secs(30)));
             world.live(ms(13));
-            world.engine.release(world.now, grant.lease, false);
+            world.engine.release(world.now, grant.lease, Reporting::Unawaited);
             world.carry();
             world.settle();
             if world.events.is_empty() {

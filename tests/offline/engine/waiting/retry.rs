@@ -163,7 +163,7 @@ fn waiter_that_found_all_nodes_down_retries_when_they_return() {
 fn waiter_retries_when_the_restart_quarantine_ends() {
     for wait_queue in [true, false] {
         let change =
-            |it: &mut Settings| (it.longest_ttl, it.wait_queue) = (ttl(secs(30)), wait_queue);
+            |it: &mut Settings| (it.longest_ttl, it.wait_queue) = (Some(ttl(secs(30))), wait_queue);
         let mut world = World::with_settings(World::greetings(3), change).connected();
         refuse_for_long(&mut world);
         for node in 0..3 {

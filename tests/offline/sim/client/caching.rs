@@ -46,7 +46,7 @@ impl World {
             self.rng.coin().then(|| self.clients[c].time(self.now).after(ttl.duration()));
         let resource = lock.names();
         let spec = self.spec(lock, &resource, ttl, supervision);
-        self.submit(c, lock, Spec { deadline, fencing, lease_cache: ttl, ..spec });
+        self.submit(c, lock, Spec { deadline, fencing, lease_cache: Some(ttl), ..spec });
     }
 
     /// Releases an exclusive lock and requests it again, which may hit the cache. Among all lock kinds,
@@ -93,6 +93,7 @@ impl World {
         // A link that an earlier fault has broken unnoticed would make the hung node the second.
         if !self.clients[0]
             .engine
+            .sessions()
             .connections()
             .1
             .iter()
@@ -130,7 +131,7 @@ impl World {
         let fencing = if self.plan.mode.is_fenced() { Fencing::Confirmed } else { Fencing::Off };
         let resource = lock.names();
         let spec = self.spec(lock, &resource, ttl, supervision);
-        self.submit(c, lock, Spec { fencing, lease_cache: ttl, ..spec });
+        self.submit(c, lock, Spec { fencing, lease_cache: Some(ttl), ..spec });
         self.until("verdict", |world| world.clients[c].pending.is_empty());
     }
 

@@ -6,7 +6,7 @@ use quorlock::{
     Fencing, RetryPolicy,
     internal::{
         Credentials, Secret,
-        engine::{Event, Grant},
+        engine::{Event, Grant, Reporting},
         ids::{LeaseId, RequestId},
         keep_alive::{KeepAliveParams, Supervision},
         kind::LockKind,
@@ -190,7 +190,7 @@ impl World {
             Fencing::Off
         };
         let spec = self.spec(lock, &resource, ttl, care);
-        let lease_cache = if self.plan.caches(c) && !self.calm { self.ttl() } else { Ttl::NONE };
+        let lease_cache = (self.plan.caches(c) && !self.calm).then(|| self.ttl());
         self.submit(c, lock, Spec { deadline, min_validity, fencing, lease_cache, ..spec });
     }
 
@@ -216,7 +216,7 @@ impl World {
             ttl,
             deadline: None,
             initial_delay: Duration::ZERO,
-            lease_cache: Ttl::NONE,
+            lease_cache: None,
             retry: RetryPolicy::jittered(self.plan.retry.0, self.plan.retry.1),
             min_validity: Duration::ZERO,
             node_timeout: self.plan.node_timeout,
@@ -292,7 +292,7 @@ impl World {
         let password = Some(Secret::new(b"pw".to_vec()));
         let engine = &mut self.clients[c].engine;
         for node in engine.nodes().take(1) {
-            engine.set_credentials(
+            engine.sessions_mut().set_credentials(
                 now,
                 node,
                 Credentials { user: None, password: password.clone() },
@@ -332,7 +332,8 @@ impl World {
             node_timeout,
             min_hold,
         };
-        let lease = self.clients[c].engine.release_owned(now, hold.lease, own, reported);
+        let reporting = if reported { Reporting::Awaited } else { Reporting::Unawaited };
+        let lease = self.clients[c].engine.release_owned(now, hold.lease, own, reporting);
         if reported {
             let settled_by = self.takes(now, self.plan.release_timeout(hold.is_believed(self.now)));
             self.clients[c].releasing.push((lease, hold.token, settled_by));
@@ -341,16 +342,16 @@ impl World {
     }
 
     /// Returns the minimum hold time for a release. Every fourth token gets one.
-    fn at_least(&mut self, hold: Hold) -> Ttl {
+    fn at_least(&mut self, hold: Hold) -> Option<Ttl> {
         if self.calm || hold.token % 4 != 3 {
-            return Ttl::NONE;
+            return None;
         }
         let longest = self.longest_ttl();
         // The hold time starts at the request, before the grant, so only check early releases.
         let token = &mut self.oracle.tokens[hold.token];
         let is_early = self.now - token.since < longest.millis() * MS / 4;
         token.stays = is_early && hold.is_believed(self.now);
-        longest
+        Some(longest)
     }
 
     pub fn extend(&mut self, c: usize, i: usize, ttl: Ttl) {
@@ -404,7 +405,7 @@ impl World {
         let pending = &mut self.clients[c].pending;
         let Some(place) = pending.iter().position(|pending| pending.id == request) else {
             let now = self.clients[c].time(self.now);
-            return self.clients[c].engine.release(now, grant.lease, false);
+            return self.clients[c].engine.release(now, grant.lease, Reporting::Unawaited);
         };
         let Pending { lock, watched, kept_alive, fencing, .. } = pending.swap_remove(place);
         let lock = Lock { kind: grant.kind, ..lock };

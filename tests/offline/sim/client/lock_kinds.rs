@@ -94,13 +94,8 @@ impl World {
         let (lease, token) = (hold.lease, hold.own_token);
         let (now, node_timeout) = (self.clients[c].time(self.now), self.plan.node_timeout);
         let resource = one.names();
-        let own = Ownership {
-            kind: one.kind,
-            resource: &resource,
-            token,
-            node_timeout,
-            min_hold: Ttl::NONE,
-        };
+        let own =
+            Ownership { kind: one.kind, resource: &resource, token, node_timeout, min_hold: None };
         self.clients[c].engine.release_one(now, lease, own);
         self.tally.parts += 1;
         self.carry(c);

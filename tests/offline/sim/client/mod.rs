@@ -221,7 +221,7 @@ impl Client {
             l.is_some_and(|l| links[l].client_open && links[l].asked.is_empty())
         };
         self.links[..count].iter().all(at_rest)
-            && !self.engine.is_connecting()
+            && !self.engine.sessions().is_connecting()
             && !self.engine.is_sending()
     }
 }
@@ -247,8 +247,8 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         failover_window: Duration::from_nanos(plan.left_within),
         repair: plan.repair,
         longest_ttl: match plan.mode {
-            Mode::MixedTtls => Ttl::NONE,
-            _ => Ttl::round_up(Duration::from_millis(plan.ttls_ms[2])),
+            Mode::MixedTtls => None,
+            _ => Some(Ttl::round_up(Duration::from_millis(plan.ttls_ms[2]))),
         },
         ordinary_ttl_max: Ttl::round_up(Duration::from_millis(plan.ttls_ms[1])),
         wait_queue: plan.queues(c),
@@ -279,7 +279,7 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         Time::from_nanos(plan.client_clocks[c].local(now)),
     );
     if plan.adaptive {
-        engine.nodes().for_each(|node| engine.adapt_timeout_to(node));
+        engine.nodes().for_each(|node| engine.sessions_mut().adapt_timeout_to(node));
     }
     engine
 }

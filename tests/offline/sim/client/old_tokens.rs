@@ -1,6 +1,6 @@
 //! Simulated callers that copy a guard's token, and release or adopt it after the guard has ended.
 
-use quorlock::internal::{lease::Ownership, ttl::Ttl};
+use quorlock::internal::{engine::Reporting, lease::Ownership};
 
 use super::Hold;
 use crate::sim::world::{World, trace};
@@ -37,11 +37,10 @@ impl World {
             resource: &hold.lock.names(),
             token: hold.own_token,
             node_timeout: self.plan.node_timeout,
-            min_hold: Ttl::NONE,
+            min_hold: None,
         };
         let (now, engine) = (self.clients[to].time(self.now), &mut self.clients[to].engine);
-        let lease = engine.recover(now, owner);
-        engine.release_owned(now, lease, owner, false);
+        engine.release_token(now, owner, Reporting::Unawaited);
         self.carry(to);
     }
 }

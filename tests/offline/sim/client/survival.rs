@@ -90,6 +90,7 @@ impl World {
                 client.links[..self.plan.nodes].iter().all(works)
                     && client
                         .engine
+                        .sessions()
                         .connections()
                         .1
                         .iter()

@@ -109,7 +109,7 @@ impl World {
             return;
         };
         let hold = self.clients[c].holds[i];
-        let (_, ready) = self.clients[c].engine.connections();
+        let (_, ready) = self.clients[c].engine.sessions().connections();
         let is_near =
             |n: &usize| matches!(ready[*n], Vote::Granted) && self.can_be_put_back(c, *n, hold);
         let near: Vec<_> = (0..self.plan.nodes).filter(is_near).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorlock::{
     AcquireError, Drift,
     internal::{
-        engine::{Event as Outcome, Grant},
+        engine::{Event as Outcome, Grant, Reporting},
         ids::{LeaseId, RequestId},
         keep_alive::{KeepAliveParams, Supervision},
         kind::LockKind,
@@ -88,9 +88,9 @@ impl World {
             resource: &hold.lock.resource(),
             token: hold.token,
             node_timeout: self.node_timeout(p),
-            min_hold: Ttl::NONE,
+            min_hold: None,
         };
-        self.engine(p).release_owned(now, hold.lease, owner, false);
+        self.engine(p).release_owned(now, hold.lease, owner, Reporting::Unawaited);
         if self.plan.processes[p].is_short_lived {
             self.engine(p).clear_cache(now);
         }
@@ -103,7 +103,8 @@ impl World {
         for c in 0..self.callers.len() {
             let caller = &self.callers[c];
             let is_due = caller.habit.process == p && matches!(caller.state, State::Connecting);
-            if is_due && self.engine(p).nodes().all(|node| self.engine(p).is_ready(node)) {
+            if is_due && self.engine(p).nodes().all(|node| self.engine(p).sessions().is_ready(node))
+            {
                 self.request(c);
             }
         }
@@ -168,7 +169,8 @@ impl World {
                 false => Supervision::Engine { keep_alive: Some(keep_alive) },
             },
             max_holders: if lock.kind == LockKind::Permit { self.plan.permits } else { 100 },
-            lease_cache: Ttl::round_up(Duration::from_nanos(host.lease_cache)),
+            lease_cache: (host.lease_cache > 0)
+                .then(|| Ttl::round_up(Duration::from_nanos(host.lease_cache))),
             ..Spec::default()
         };
         self.observe_request(c);

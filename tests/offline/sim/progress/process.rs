@@ -71,7 +71,7 @@ impl World {
             max_handoffs: self.plan.hand_overs,
             restart_guard: RestartGuard::Off,
             failover_window: Duration::ZERO,
-            longest_ttl: self.ttl(),
+            longest_ttl: Some(self.ttl()),
             ordinary_ttl_max: self.ttl(),
             repair: true,
             wait_queue: self.plan.has_queue,
@@ -81,7 +81,7 @@ impl World {
         let handshakes = vec![handshake; self.nodes.len()];
         let mut engine = Engine::new(settings, handshakes, self.random.bytes(), self.time());
         if self.plan.processes[p].is_adaptive {
-            engine.nodes().for_each(|node| engine.adapt_timeout_to(node));
+            engine.nodes().for_each(|node| engine.sessions_mut().adapt_timeout_to(node));
         }
         engine.handle_timeout(self.time());
         self.processes[p].engine = Some(Box::new(engine));
@@ -96,7 +96,7 @@ impl World {
         let process = &mut self.processes[p];
         let life = std::mem::replace(&mut process.life, Life::Running { since: self.now });
         if let (Life::Frozen { since }, Some(engine)) = (life, &mut process.engine) {
-            engine.interrupt_measurements(time(since));
+            engine.sessions_mut().interrupt_measurements(time(since));
         }
         // A driver reads all available input before it runs a timer.
         let mut events = std::mem::take(&mut process.postponed);
@@ -121,7 +121,7 @@ impl World {
         let node = engine.nodes().nth(n).unwrap();
         match bytes {
             Some(bytes) => engine.handle_input(now, node, bytes),
-            None => engine.handle_connected(now, node),
+            None => engine.sessions_mut().handle_connected(now, node),
         }
     }
 
@@ -143,10 +143,10 @@ impl World {
         while let Some(event) = self.engine(p).poll_event() {
             self.deliver(p, event);
         }
-        while let Some(node) = self.engine(p).poll_close() {
+        while let Some(node) = self.engine(p).sessions_mut().poll_close() {
             self.close(p, node.index());
         }
-        while let Some(node) = self.engine(p).poll_connect() {
+        while let Some(node) = self.engine(p).sessions_mut().poll_connect() {
             let l = self.links.len();
             self.links.push(Link::new(p, node.index()));
             self.processes[p].links[node.index()] = Some(l);

@@ -1,0 +1,342 @@
+//! The engine's sessions, and the calls about them that cannot affect a request or a lease.
+
+use std::{
+    ops::{Index, IndexMut},
+    time::Duration,
+};
+
+use super::{SendWindow, Settings};
+use crate::{
+    config::Credentials,
+    error::{Attempt, NodeError, Vote},
+    redlock::{
+        connection::session::{Closing, Session},
+        lease::Reporting,
+        quorum::{Quorum, Tally, Verdict},
+        util::{NodeId, NodeSet},
+        wire::handshake::{HandshakeConfig, Identity},
+    },
+    types::Time,
+};
+
+/// One session for each node, and the connections that the driver must open or close.
+#[derive(Debug)]
+pub struct Sessions {
+    pub(super) all: Vec<Session>,
+    pub(super) quorum: Quorum,
+    send_window: SendWindow,
+    /// The nodes without a configured node timeout. Their distance can raise the default, and they
+    /// are awaited through a short stall.
+    pub(super) adaptive: NodeSet,
+    /// For each node whose connection attempt waits for a DNS lookup, the error that says so.
+    pub(super) lookups: Vec<Option<NodeError>>,
+    pub(super) connects: NodeSet,
+    pub(super) closes: NodeSet,
+    /// The nodes whose connection state has changed.
+    pub(super) changes: NodeSet,
+}
+
+impl Sessions {
+    pub(super) fn new(
+        settings: &Settings,
+        handshakes: impl IntoIterator<Item = HandshakeConfig>,
+        now: Time,
+    ) -> Self {
+        let timeout = settings.connect_timeout;
+        let all: Vec<_> =
+            handshakes.into_iter().map(|config| Session::new(config, timeout, now)).collect();
+        assert_eq!(all.len(), settings.names.len(), "each node needs one handshake");
+        Self {
+            quorum: Quorum::of(u8::try_from(all.len()).expect("the configuration caps the nodes")),
+            send_window: settings.send_window,
+            adaptive: NodeSet::default(),
+            lookups: vec![None; all.len()],
+            connects: NodeSet::default(),
+            closes: NodeSet::default(),
+            changes: NodeSet::default(),
+            all,
+        }
+    }
+
+    pub(super) fn nodes(&self) -> impl ExactSizeIterator<Item = NodeId> + Clone + use<> {
+        NodeId::all(u8::try_from(self.all.len()).unwrap_or(u8::MAX))
+    }
+
+    /// Sets the connect timeout of `node`, overriding the timeout shared by all nodes.
+    pub fn set_connect_timeout(&mut self, node: NodeId, timeout: Duration) {
+        self[node].set_connect_timeout(timeout);
+    }
+
+    /// Lets the measured round trip of `node` raise the node timeout of every operation, and lets
+    /// an operation that lacks a quorum wait through a short stall of `node`.
+    pub fn adapt_timeout_to(&mut self, node: NodeId) {
+        self.adaptive.insert(node);
+    }
+
+    /// Reports the round-trip time to the farthest server of the cluster node `node`.
+    pub fn set_cluster_distance(&mut self, node: NodeId, distance: Duration) {
+        if self[node].is_ready() {
+            self[node].set_distance(distance);
+        }
+    }
+
+    /// Records that a master of the cluster `node` lacks the bit set `scripts`.
+    pub(crate) fn add_missing_scripts(&mut self, node: NodeId, scripts: u32) {
+        self[node].add_missing_scripts(scripts);
+    }
+
+    /// Reports that the event loop has not run since `polled_at`. Replies may have waited unread,
+    /// so the round trips in progress cannot be measured.
+    pub fn interrupt_measurements(&mut self, polled_at: Time) {
+        self.all.iter_mut().for_each(|session| session.interrupt_measurement(polled_at));
+    }
+
+    /// Returns the round-trip time from which the default node timeout is derived.
+    ///
+    /// The farthest node decides, because a quorum needs it as soon as a closer one fails.
+    pub(super) fn distance(&self) -> Duration {
+        let distances = self.adaptive.map(|node| self[node].distance());
+        distances.max().unwrap_or_default()
+    }
+
+    /// Replaces a node's credentials. If they include a password, an open connection logs in again
+    /// after its queued commands.
+    pub fn set_credentials(&mut self, now: Time, node: NodeId, credentials: Credentials) {
+        self[node].set_credentials(now, credentials);
+    }
+
+    /// Records for how long the sentinels have reported the node's current master. The next
+    /// handshake uses this to detect a recent failover.
+    pub fn set_tenure(&mut self, node: NodeId, tenure: Duration) {
+        self[node].set_tenure(tenure);
+    }
+
+    /// Passes `lookup_error` to the next handshake with `node`. See
+    /// [`Handshake::set_lookup_error`](crate::redlock::wire::handshake::Handshake::set_lookup_error).
+    pub fn set_lookup_error(&mut self, node: NodeId, lookup_error: Option<NodeError>) {
+        self[node].set_lookup_error(lookup_error);
+    }
+
+    /// Reports progress in connecting to `node`: its host name was resolved, or the files that it
+    /// needs, such as credentials, were read.
+    pub fn handle_resolved(&mut self, now: Time, node: NodeId) {
+        self[node].record_connect_progress(now);
+    }
+
+    /// Reports that the transport to `node` is open, which starts the handshake.
+    pub fn handle_connected(&mut self, now: Time, node: NodeId) {
+        self[node].connected(now);
+    }
+
+    /// Returns how to close the connection to `node` that has ended last.
+    pub fn last_closing(&self, node: NodeId) -> Closing {
+        self[node].last_closing
+    }
+
+    /// Replaces the last connection error of `node` with `cause`, if that error was a plain
+    /// timeout. The I/O driver calls this after it closes a connection, if it knows a more specific
+    /// cause.
+    pub fn explain_silence(&mut self, node: NodeId, cause: NodeError) {
+        self[node].set_timeout_reason(cause);
+    }
+
+    /// Sets the error to report if the connection attempt to `node` takes too long while it waits
+    /// for a DNS lookup. `None` means that it waits for none.
+    pub fn set_pending_lookup(&mut self, node: NodeId, error: Option<NodeError>) {
+        self.lookups[node.index()] = error;
+    }
+
+    /// Explains each vote whose command still waits for a connection. The reason is a DNS lookup or,
+    /// if the other nodes have already failed the `attempt`, the node's last error.
+    pub(super) fn explain_unconnected(&self, attempt: &mut Attempt) {
+        let is_outage = attempt.lacks_quorum();
+        let explain = |(node, vote): (NodeId, &Vote)| {
+            let (session, lookup) = (&self[node], self.lookups[node.index()].as_ref());
+            let error = match vote {
+                Vote::NotSent(NodeError::Connecting) => lookup,
+                // A permanent error would end the request, although the reconnect may cure it.
+                Vote::Pending if is_outage && !session.is_ready() => {
+                    session.disconnect_reason().filter(|error| !error.is_permanent())
+                }
+                _ => None,
+            };
+            error.cloned().map_or_else(|| vote.clone(), Vote::NotSent)
+        };
+        if is_outage || self.lookups.iter().any(Option::is_some) {
+            attempt.votes = self.nodes().zip(attempt.votes.iter()).map(explain).collect();
+        }
+    }
+
+    /// Takes the latest error of the wait queue's script on any node, if there is a new one.
+    pub fn poll_queue_error(&mut self) -> Option<(NodeId, NodeError)> {
+        self.nodes().find_map(|node| Some((node, self[node].queue_errors.untraced.take()?)))
+    }
+
+    /// Takes the round-trip time of `node`, if one was measured since the last call.
+    pub fn round_trip(&mut self, node: NodeId) -> Option<Duration> {
+        self[node].take_round_trip()
+    }
+
+    /// Returns whether a quorum of the nodes is connected, and each node's connection state as a
+    /// `Vote`.
+    ///
+    /// A ready node is `Granted`, and a node on its first connection attempt is `Pending`. Any
+    /// other node is `Failed` with its last error. The `Verdict` counts only permanent errors
+    /// against the quorum.
+    pub fn connections(&self) -> (Verdict, Vec<Vote>) {
+        let votes = self.all.iter().map(|session| match session.last_error() {
+            _ if session.is_ready() => Vote::Granted,
+            error if session.is_disconnected() => Vote::Failed(error.clone()),
+            _ => session.disconnect_reason().cloned().map_or(Vote::Pending, Vote::Failed),
+        });
+        let votes: Vec<_> = votes.collect();
+        let count = |is: fn(&Vote) -> bool| {
+            u8::try_from(votes.iter().filter(|vote| is(vote)).count()).unwrap_or(u8::MAX)
+        };
+        let granted = count(|vote| matches!(vote, Vote::Granted));
+        let failed = count(|vote| vote.error().is_some_and(NodeError::is_permanent));
+        (self.quorum.verdict(Tally { granted, refused: 0, failed }), votes)
+    }
+
+    /// Returns the nodes that are neither connected nor connecting.
+    pub fn disconnected_nodes(&self) -> NodeSet {
+        self.nodes().filter(|node| self[*node].is_disconnected()).collect()
+    }
+
+    /// Returns `true` if the connection to `node` has an unanswered command that acquires, adopts
+    /// or repairs a lock. The connection should then be kept, because a release on a new connection
+    /// could overtake that command.
+    pub fn has_claim(&self, node: NodeId) -> bool {
+        self[node].has_claim()
+    }
+
+    /// Returns `true` if the handshake with `node` has completed.
+    pub fn is_ready(&self, node: NodeId) -> bool {
+        self[node].is_ready()
+    }
+
+    /// Returns `true` if any node is connecting or in its handshake.
+    pub fn is_connecting(&self) -> bool {
+        self.all.iter().any(|session| !session.is_ready() && !session.is_disconnected())
+    }
+
+    /// Returns another connected node that has the same identifier as `node`, if any.
+    /// `field` selects which of the server's identifiers to compare, such as its run ID.
+    pub(super) fn twin(
+        &self,
+        node: NodeId,
+        field: fn(&Identity) -> Option<&str>,
+    ) -> Option<NodeId> {
+        let value_of = |node: NodeId| field(self[node].identity());
+        let own = value_of(node)?;
+        let is_twin = |other: &NodeId| {
+            let is_ready = self[*other].is_ready();
+            *other != node && is_ready && value_of(*other) == Some(own)
+        };
+        self.nodes().find(is_twin)
+    }
+
+    /// Reports the [clock offset](crate::redlock::cluster::Cluster::clock_offset) of a cluster node.
+    pub fn set_cluster_clock(&mut self, node: NodeId, millis: Option<i64>) {
+        self[node].set_clock_offset(millis);
+    }
+
+    /// Returns `true` if a new command should be postponed because too many nodes are full.
+    ///
+    /// A node is full if its unanswered commands have reached a size limit. The limit grows with
+    /// the new command's `node_timeout`, within fixed bounds. The command is postponed if a quorum
+    /// of nodes is connected or connecting, but no quorum is left without the full ones. A hung
+    /// node thus causes no delay if the others can form a quorum and are not full.
+    ///
+    /// If a caller waits for the outcome, a connected node that has been silent for `node_timeout`
+    /// does not count as full. Otherwise that node could keep delaying the command.
+    pub(super) fn is_congested(
+        &self,
+        now: Time,
+        node_timeout: Duration,
+        reporting: Reporting,
+    ) -> bool {
+        let least = self.send_window.bytes_min;
+        self.all.iter().any(|session| session.is_full(least))
+            && self.lacks_free_quorum(now, node_timeout, reporting)
+    }
+
+    #[inline(never)]
+    fn lacks_free_quorum(&self, now: Time, node_timeout: Duration, reporting: Reporting) -> bool {
+        let SendWindow { bytes_per_ms, bytes_min, bytes_max } = self.send_window;
+        let millis = u64::try_from(node_timeout.as_millis()).unwrap_or(u64::MAX);
+        let window = millis.saturating_mul(bytes_per_ms).clamp(bytes_min, bytes_max);
+        let (mut free, mut full) = (0, 0);
+        for session in self.all.iter().filter(|session| !session.is_disconnected()) {
+            let is_hung =
+                || reporting == Reporting::Awaited && session.is_silent(now, node_timeout);
+            *if session.is_full(window) && !is_hung() { &mut full } else { &mut free } += 1;
+        }
+        let needed = self.quorum.needed();
+        free < needed && free + full >= needed
+    }
+
+    /// Returns `true` if `node` has had its time to reply, and has not.
+    ///
+    /// A request's last full attempt is due one node timeout before the deadline. Its timer fires a
+    /// little late, so three quarters of that time must suffice.
+    pub(super) fn is_overdue(&self, now: Time, node: NodeId, node_timeout: Duration) -> bool {
+        self[node].is_unresponsive(now, node_timeout - node_timeout / 4)
+    }
+
+    /// Returns `true` if a reply from any node is outstanding, not counting handshakes.
+    pub fn is_awaiting(&self) -> bool {
+        self.all.iter().any(Session::has_pending_replies)
+    }
+
+    /// Returns a node whose connection, if it has one, the driver must close.
+    pub fn poll_close(&mut self) -> Option<NodeId> {
+        self.closes.pop()
+    }
+
+    /// Returns a node that the driver must connect to.
+    pub fn poll_connect(&mut self) -> Option<NodeId> {
+        self.connects.pop()
+    }
+
+    /// Returns a node that has connected, failed or answered a login, for telemetry.
+    pub fn poll_change(&mut self) -> Option<NodeId> {
+        self.changes.pop()
+    }
+}
+
+/// The three steps of [`write_output`](super::Engine::write_output) for one node, between which a
+/// simulated network can act.
+#[cfg(feature = "internals")]
+impl Sessions {
+    /// Merges the releases and extensions that are queued for `node` into batches.
+    pub fn form_batches(&mut self, now: Time, node: NodeId) {
+        self[node].form_batches(now);
+    }
+
+    /// Returns the bytes to write to `node`.
+    pub fn outgoing(&self, node: NodeId) -> &[u8] {
+        self[node].outgoing()
+    }
+
+    /// Records that the first `bytes` of [`outgoing`](Self::outgoing) were written.
+    pub fn wrote(&mut self, node: NodeId, bytes: usize) {
+        self[node].wrote(bytes);
+    }
+}
+
+impl Index<NodeId> for Sessions {
+    type Output = Session;
+
+    #[inline]
+    fn index(&self, node: NodeId) -> &Session {
+        &self.all[node.index()]
+    }
+}
+
+impl IndexMut<NodeId> for Sessions {
+    #[inline]
+    fn index_mut(&mut self, node: NodeId) -> &mut Session {
+        &mut self.all[node.index()]
+    }
+}

@@ -1,0 +1,163 @@
+//! A reader's hold on the entry of a host. See `engine/groups/mod.rs`.
+
+use std::time::Duration;
+
+use super::{
+    Lease,
+    extensions::{Before, Extension, Extensions, Goal},
+};
+use crate::{
+    error::{Attempt, ExtendError},
+    redlock::{
+        request::Spec,
+        rules::{Schedule, Supervision},
+    },
+    types::{Drift, Time, Token, Ttl, valid_until},
+};
+
+/// The token, validity and extensions of a reader that has no entry on any node. It is never valid
+/// for longer than its host, which `tests/offline/group_model.rs` checks.
+#[derive(Debug)]
+pub struct Share {
+    pub token: Token,
+    /// The TTL of the request, or of the latest extension.
+    pub ttl: Ttl,
+    pub longest_ttl: Ttl,
+    pub node_timeout: Duration,
+    /// When the entry that the reader has joined was requested from the nodes.
+    pub acquired_at: Time,
+    pub held_since: Time,
+    pub(super) valid_until: Time,
+    pub(super) extensions: Extensions,
+    /// The start of the current extension, and the end of the validity that it asks for.
+    extending: Option<(Time, Time)>,
+}
+
+impl Share {
+    /// Creates the share of `host` for the request `spec`.
+    pub fn new(now: Time, token: Token, spec: &Spec<'_>, host: &Lease, drift: Drift) -> Self {
+        let valid_until = valid_until(now, spec.ttl, drift).min(host.valid_until);
+        let mut extensions = Extensions::default();
+        if let Supervision::Engine { keep_alive: Some(steps) } = spec.supervision {
+            // Schedule as if an extension had produced the remaining validity.
+            let schedule = extensions.schedule.insert(Schedule::new(steps, now));
+            schedule.extended(valid_until.before(spec.ttl.validity(drift)));
+        }
+        Self {
+            token,
+            ttl: spec.ttl,
+            longest_ttl: spec.ttl,
+            node_timeout: spec.node_timeout,
+            acquired_at: host.acquired_at(),
+            held_since: now,
+            valid_until,
+            extensions,
+            extending: None,
+        }
+    }
+
+    pub fn valid_until(&self) -> Time {
+        self.valid_until
+    }
+
+    pub fn is_extending(&self) -> bool {
+        self.extending.is_some()
+    }
+
+    /// Returns the number of extensions whose outcome the holder is waiting for.
+    pub fn awaited_extensions(&self) -> usize {
+        self.extensions.awaited()
+    }
+
+    /// Returns `true` if the next requested extension is a separation.
+    pub fn awaits_separation(&self) -> bool {
+        self.extensions.next_goal() == Some(Goal::Separate)
+    }
+
+    /// Returns when the share expires or needs a keep-alive extension.
+    pub fn due(&self) -> Time {
+        match self.extensions.next_scheduled() {
+            Some(next) if !self.is_extending() => next.min(self.valid_until),
+            _ => self.valid_until,
+        }
+    }
+
+    /// Ends the validity. Returns the number of extensions that must now be reported as failed.
+    pub fn lose(&mut self, now: Time) -> usize {
+        self.valid_until = self.valid_until.min(now);
+        self.awaited_extensions()
+    }
+
+    pub fn stop_keep_alive(&mut self) {
+        self.extensions.schedule = None;
+    }
+
+    /// See [`Lease::join_other_extensions`].
+    pub fn join_other_extensions(&mut self, now: Time) -> bool {
+        !self.awaits_separation() && self.extensions.join_others(now)
+    }
+
+    /// Queues an extension that the holder requested. Fails if the share is no longer valid.
+    pub fn request_extension(
+        &mut self,
+        now: Time,
+        goal: Goal,
+        node_timeout: Duration,
+    ) -> Result<(), ExtendError> {
+        if self.valid_until <= now && !self.is_extending() {
+            return Err(ExtendError::Expired);
+        }
+        self.extensions.request(goal, node_timeout);
+        Ok(())
+    }
+
+    /// Returns the extension that should begin now, if any.
+    pub fn due_extension(&self, now: Time) -> Option<Extension> {
+        if self.is_extending() { None } else { self.extensions.due(now, self.node_timeout) }
+    }
+
+    /// Starts the `due` extension, which takes its result from the host's next one. Returns `false`
+    /// if keep-alive ends instead.
+    pub fn begin_extension(&mut self, now: Time, due: Extension, drift: Drift) -> bool {
+        let Self { acquired_at, ttl, valid_until, .. } = *self;
+        let lock = Before { acquired_at, ttl, valid_until };
+        let Some(after) = self.extensions.begin(now, due, lock, drift) else {
+            return false;
+        };
+        // The host's extension may shorten the entry, even if its replies are lost.
+        self.valid_until = valid_until.min(after.until);
+        (self.ttl, self.longest_ttl) = (after.ttl, self.longest_ttl.max(after.ttl));
+        if matches!(due.goal, Goal::Ttl(_)) {
+            self.node_timeout = due.node_timeout;
+        }
+        self.extending = Some((now, after.until));
+        true
+    }
+
+    /// Ends the current extension, given the result of the host's. Returns the extension, and the
+    /// new end of validity or the error.
+    pub fn end_extension(
+        &mut self,
+        now: Time,
+        of_host: &Result<Time, ExtendError>,
+        drift: Drift,
+    ) -> (Extension, Result<Time, ExtendError>) {
+        let (started, until) = self.extending.take().expect("the share is being extended");
+        let own =
+            |votes: &Attempt| Box::new(Attempt { elapsed: now.since(started), ..votes.clone() });
+        let validity = self.valid_until.since(now);
+        let result = match of_host {
+            _ if validity.is_zero() => Err(ExtendError::Expired),
+            Ok(host_until) => Ok(until.min(*host_until)),
+            Err(ExtendError::Lost(attempt)) => Err(ExtendError::Lost(own(attempt))),
+            Err(ExtendError::NoQuorum { attempt, .. }) => {
+                Err(ExtendError::NoQuorum { attempt: own(attempt), validity })
+            }
+            Err(error) => Err(error.clone()),
+        };
+        if let Ok(until) = result {
+            self.valid_until = until;
+        }
+        (self.extensions.end(now, &result, (started, until), self.valid_until, drift), result)
+    }
+}
