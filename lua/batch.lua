@@ -6,6 +6,11 @@
 --   is missing or has another holder, and ? if the key could not be read.
 --   If a queue could not be served, the reply always has the second form, followed by a space and the error.
 -- luacheck: read globals extend_key failure serve_batch
+
+-- A call with one key is a single release, and returns from one of these two files.
+-- include serve_start
+-- include serve
+
 local keys, args = KEYS, ARGV
 local locks = #keys
 local extensions = #args - locks - 1

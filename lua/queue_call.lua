@@ -1,5 +1,10 @@
--- Follows the function `run_queue`, whose body is queue.lua, and adds a step for waiters with a choice of slots.
--- luacheck: read globals run_queue update_pools
+-- Wraps queue.lua in a function, and adds a step for waiters with a choice of slots.
+-- luacheck: read globals update_pools
+
+-- Runs queue.lua for one lock. The parameters hide the script's own KEYS and ARGV.
+local function run_queue(KEYS, ARGV, stored) -- luacheck: ignore 212
+  -- include queue
+end
 
 -- Runs the queue script and returns its reply. Adds 8 to the flags of a caller whose entry stands for all its slots.
 local function call_queue(KEYS, ARGV, stored) -- luacheck: ignore 211 212

@@ -4,6 +4,7 @@
 -- The queue's keys are derived instead of declared, so that a release succeeds even if they are
 -- not accessible. Only a server without cluster mode and without a proxy is sent this script.
 -- luacheck: read globals call_queue
+-- include queue_call
 
 -- The first error of the queue script, which a reply reports after its marks.
 local failure

@@ -32,35 +32,31 @@ fn main() -> io::Result<()> {
 
 /// Returns the name of each variant of `Script`, and its source.
 fn scripts() -> Vec<(&'static str, String)> {
-    let assembled = |source: String| compact::compact(&expand(&source));
-    let single = |name: &str| assembled(read(name));
-    // This defines `call_queue`.
-    let queue = format!(
-        "local function run_queue(KEYS, ARGV, stored)\n{}end\n{}",
-        read("queue"),
-        read("queue_call")
-    );
-    let call = "return call_queue(KEYS, ARGV, stored)\n";
     vec![
-        ("Acquire", single("acquire")),
-        ("AcquireShared", single("acquire_shared")),
-        ("Align", single("align")),
-        ("Batch", assembled(read("serve_start") + &queue + &read("serve") + &read("batch"))),
-        ("Confirm", single("confirm")),
-        ("ConfirmShared", single("confirm_shared")),
-        ("Extend", single("extend")),
-        ("ExtendAll", single("extend_all")),
-        ("ExtendListed", single("extend_listed")),
-        ("ExtendPermit", single("extend_permit")),
+        ("Acquire", assemble("acquire")),
+        ("AcquireShared", assemble("acquire_shared")),
+        ("Align", assemble("align")),
+        ("Batch", assemble("batch")),
+        ("Confirm", assemble("confirm")),
+        ("ConfirmShared", assemble("confirm_shared")),
+        ("Extend", assemble("extend")),
+        ("ExtendAll", assemble("extend_all")),
+        ("ExtendListed", assemble("extend_listed")),
+        ("ExtendPermit", assemble("extend_permit")),
         ("Permit", ["permit", "parts/list", "parts/entered", "permit_among"].map(read).concat()),
-        ("Queue", assembled(read("queue_start") + &queue + call)),
-        ("Release", single("release")),
-        ("ReleaseAll", single("release_all")),
+        ("Queue", assemble("queue_main")),
+        ("Release", assemble("release")),
+        ("ReleaseAll", assemble("release_all")),
         ("ReleaseAny", read("release_any")),
-        ("ReleaseListed", single("release_listed")),
-        ("Repair", single("repair")),
+        ("ReleaseListed", assemble("release_listed")),
+        ("Repair", assemble("repair")),
         ("RepairListed", ["parts/list", "parts/vacant", "repair_listed"].map(read).concat()),
     ]
+}
+
+/// Returns the compacted source of the file `name`, with its includes.
+fn assemble(name: &str) -> String {
+    compact::compact(&expand(&read(name)))
 }
 
 fn read(name: &str) -> String {

@@ -1,5 +1,7 @@
--- Starts the queue script, and adds the operation "time", which only reads the clock.
---
+-- The entry point of the queue script. queue.lua describes its keys, arguments and reply.
+-- This file adds the operation "time", which only reads the clock.
+-- luacheck: read globals call_queue
+
 -- A server tracks a key until its next write. The lock or its queue may have been absent when the
 -- client that is leaving began to track it.
 if ARGV[1] == 'leave' and tonumber(ARGV[2]) ~= 0 then
@@ -19,3 +21,6 @@ if not stored and not ARGV[4] then
   local time, marker = redis.call('TIME'), KEYS[3] and redis.pcall('GET', KEYS[3])
   return string.format('%.0f %s', time[1] * 1000000 + time[2], marker == '1' and 'wanted' or 'left')
 end
+
+-- include queue_call
+return call_queue(KEYS, ARGV, stored)
