@@ -10,16 +10,13 @@ mod sha1;
 
 use std::{env, fs, io, path::PathBuf};
 
-/// Makes a call without keys harmless, so that a handshake can test whether a script is cached. It
-/// shares the script's first line, which keeps the line numbers. A shebang cannot follow it.
-const GUARD: &str = "if not KEYS[1]then return 1 end ";
-
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=lua");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
+    let guard = assemble("parts/guard");
     for (name, source) in scripts() {
         assert!(!source.starts_with("#!"), "the guard would displace the shebang of {name}");
-        let source = format!("{GUARD}{source}");
+        let source = format!("{} {source}", guard.trim());
         fs::write(out.join(format!("{name}.sha1")), sha1::hex_digest(source.as_bytes()))?;
         fs::write(out.join(format!("{name}.lua")), source)?;
     }
@@ -27,7 +24,7 @@ fn main() -> io::Result<()> {
     for name in ["hidden", "mark"] {
         fs::write(out.join(format!("{name}.lua")), compact::compact(&read(name)))?;
     }
-    Ok(())
+    fs::write(out.join("probe.lua"), assemble("probe").trim())
 }
 
 /// Returns the name of each variant of `Script`, and its source.

@@ -154,7 +154,7 @@ impl Script {
 pub const SET_ABSENT: &str = include_str!("../../../lua/set_absent.lua");
 
 /// A script without effect, which checks that the server runs scripts at all.
-pub const PROBE: &str = "return 1";
+pub const PROBE: &str = include_str!(concat!(env!("OUT_DIR"), "/probe.lua"));
 
 pub fn probe_digest() -> &'static [u8; 40] {
     static DIGEST: [u8; 40] = sha1::hex_digest(PROBE.as_bytes());
