@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     Step, Waiting,
     key_set::KeySet,
-    membership::{Access, Membership, Offers, Relay, overdue},
+    membership::{Membership, Offers, Relay, overdue},
     outlook::{Status, Tracking, View},
     queued::Queued,
     survey::Survey,
@@ -34,6 +34,15 @@ pub(crate) struct CheckPlan {
     pub(crate) joins: bool,
 }
 
+/// How a check asks the nodes.
+#[derive(Clone, Copy, Debug)]
+enum Method {
+    /// It calls the queue script.
+    Queue,
+    /// It sends `PTTL`, because the request cannot use a quorum of queues.
+    Poll,
+}
+
 // Sending.
 impl Waiting<'_> {
     /// Begins a check for `step`, which is [`Step::Check`], [`Step::Offer`] or [`Step::Yield`].
@@ -50,53 +59,51 @@ impl Waiting<'_> {
             self.waiter(id).membership.withhold_offers(step == Step::Yield);
         }
         self.record_distance(id);
-        let access = self.access(now, id);
+        let usable = self.usable_nodes_or_leave(now, id);
+        let method = if usable.is_some() { Method::Queue } else { Method::Poll };
+        let ticket = usable.and_then(|usable| self.ticket(now, id, usable));
         let Membership { offers, full_until, .. } = self.waiter(id).membership;
         let offers = offers == Offers::Allowed && full_until <= now && self.can_offer(id);
-        let offers_as = match access {
-            Access::Ranked(_, ticket) if offers => Some(ticket),
-            _ => None,
-        };
+        let offers_as = ticket.filter(|_| offers);
         let granted = if offers_as.is_some() { granted } else { NodeSet::default() };
-        let keys = self.checked_keys(now, id, access);
-        if let Access::Ranked(usable, _) = access {
+        let keys = self.checked_keys(now, id, method);
+        if let (Some(usable), Some(_)) = (usable, ticket) {
             self.prepare_join(now, id, keys.clone(), usable);
         }
-        let mut survey = self.next_survey(now, id, keys, access);
-        let nodes = self.choose_nodes(now, id, &mut survey, (access, granted));
+        let mut survey = self.next_survey(now, id, keys, method);
+        let nodes = self.choose_nodes(now, id, &mut survey, (method, granted));
         self.restart_timers(now, id, !granted.is_empty());
         let waiter = self.waiter(id);
-        waiter.state = match access {
-            Access::None => State::Polling(survey),
-            Access::Unranked(_) => State::Ranking(survey),
-            Access::Ranked(..) => State::Queued(Queued::new(survey, offers, &waiter.state)),
+        waiter.state = match method {
+            Method::Poll => State::Polling(survey),
+            Method::Queue => State::Queued(Queued::new(survey, offers_as.is_some(), &waiter.state)),
         };
         if waiter.is_polling() && !waiter.membership.rejected_by.is_empty() {
             // No notification reports that the queue is usable again.
             waiter.timers.set(Timer::Refresh, waiter.membership.retry_at);
         }
-        CheckPlan { nodes, offers_as, joins: matches!(access, Access::Ranked(..)) }
+        CheckPlan { nodes, offers_as, joins: ticket.is_some() }
     }
 
     /// Returns the indices of the keys that the next check of request `id` asks about.
-    fn checked_keys(&mut self, now: Time, id: RequestId, access: Access) -> KeySet {
+    fn checked_keys(&mut self, now: Time, id: RequestId, method: Method) -> KeySet {
         let (request, waiter) = self.parts(id);
-        match access {
-            Access::Unranked(_) => KeySet::one(0),
-            Access::Ranked(..) if request.needs_several_keys() => waiter.keys_to_join(now, request),
+        match method {
+            Method::Queue if waiter.membership.ticket.is_none() => KeySet::one(0),
+            Method::Queue if request.needs_several_keys() => waiter.keys_to_join(now, request),
             _ => (0..request.keys().count()).collect(),
         }
     }
 
     /// Counts a check of `keys`, and returns its survey.
-    fn next_survey(&mut self, now: Time, id: RequestId, keys: KeySet, access: Access) -> Survey {
+    fn next_survey(&mut self, now: Time, id: RequestId, keys: KeySet, method: Method) -> Survey {
         let (delay, nodes) = (self.backoff(id), self.nodes());
         let request = waiting(self.requests, id);
         self.waiters.set_listening(id, request, true);
         let (waiter, timeout) =
             (self.waiters.by_request.at(id.slot()), request.spec().node_timeout);
         // If a queued waiter has to poll, the replies move this poll to an earlier time.
-        let poll = if matches!(access, Access::None) { delay } else { delay.max(timeout) };
+        let poll = if matches!(method, Method::Poll) { delay } else { delay.max(timeout) };
         let (recheck, shortest) = (&mut waiter.pace.recheck, self.settings.recheck);
         if recheck.is_zero() || waiter.timers.is_due(Timer::Recheck, now) {
             *recheck = (*recheck * 2).clamp(shortest, shortest * RECHECK_GROWTH);
@@ -124,16 +131,16 @@ impl Waiting<'_> {
         now: Time,
         id: RequestId,
         survey: &mut Survey,
-        (access, granted): (Access, NodeSet),
+        (method, granted): (Method, NodeSet),
     ) -> NodeSet {
         let (nodes, mut asked) = (self.nodes(), NodeSet::default());
         let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
-        let skipped = match access {
+        let skipped = match method {
             // Ask the nodes that have timed out too, because only their replies show whether they
             // are overloaded.
-            Access::None if waiter.had_timeout => NodeSet::default(),
-            Access::None => waiter.failing,
-            _ => waiter.membership.rejected_by,
+            Method::Poll if waiter.had_timeout => NodeSet::default(),
+            Method::Poll => waiter.failing,
+            Method::Queue => waiter.membership.rejected_by,
         };
         for node in nodes {
             let is_ready = self.sessions[node.index()].is_ready();

@@ -68,14 +68,14 @@ impl Waiting<'_> {
 
     /// Adapts to the time in which a quorum has answered the check of request `id`.
     pub(super) fn adapt_to_load(&mut self, now: Time, id: RequestId) {
-        let Waiter { state, pace, .. } = self.waiters.by_request.at(id.slot());
+        let Waiter { state, pace, membership, .. } = self.waiters.by_request.at(id.slot());
         // Report the time to every session: many waiters load all nodes alike, and the slowest node
         // has yet to reply.
         self.sessions.iter_mut().for_each(|it| it.record_reply_time(now, pace.round_trip));
         let recheck = self.settings.recheck;
         let (limit, survey) = match state {
             State::Polling(survey) => (recheck, survey),
-            State::Ranking(_) => {
+            State::Queued(_) if membership.ticket.is_none() => {
                 // A delayed join would let later requests go first.
                 pace.adapt_pause(recheck);
                 return;

@@ -8,7 +8,6 @@ use super::{
     Step, Waiting,
     congestion::is_slow,
     key_set::KeySet,
-    membership::Access,
     outlook::View,
     timer::Timer,
     waiter::{State, Waiter},
@@ -365,16 +364,13 @@ impl Waiting<'_> {
     fn enter_queue(&mut self, now: Time, id: RequestId) -> (Step, NodeSet) {
         let can_offer =
             self.can_offer(id) && waiting(self.requests, id).latest_retry(now).is_some();
-        match self.access(now, id) {
-            Access::Ranked(nodes, _) => {
-                (if can_offer { Step::Offer } else { Step::Attempt }, nodes)
+        if let Some(nodes) = self.usable_nodes_or_leave(now, id) {
+            if self.ticket(now, id, nodes).is_some() {
+                return (if can_offer { Step::Offer } else { Step::Attempt }, nodes);
             }
-            Access::Unranked(nodes) => {
-                self.read_clocks(now, id, nodes);
-                (Step::Attempt, NodeSet::default())
-            }
-            Access::None => (Step::Attempt, NodeSet::default()),
+            self.read_clocks(now, id, nodes);
         }
+        (Step::Attempt, NodeSet::default())
     }
 }
 

@@ -1,8 +1,6 @@
-//! A request's ticket and its entries in the nodes' wait queues.
+//! A request's entries in the nodes' wait queues.
 
 use std::time::Duration;
-
-use smallvec::SmallVec;
 
 use super::{
     Waiting,
@@ -77,15 +75,6 @@ pub(super) enum Relay {
     Ended,
 }
 
-/// The use that a request can make of the queues, with the nodes whose queues work.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Access {
-    None,
-    /// Too few of the nodes' clocks are known for a ticket.
-    Unranked(NodeSet),
-    Ranked(NodeSet, Ticket),
-}
-
 impl Membership {
     pub(super) fn has_entries(&self) -> bool {
         !self.keys.is_empty()
@@ -151,56 +140,23 @@ impl Waiting<'_> {
         self.quorum.is_met_by(usable.without(waiter.failing)).then_some(usable)
     }
 
-    /// Returns the use that request `id` can make of the queues. Gives it a ticket if it can have
-    /// one, and leaves the queues if it cannot use them.
-    pub(super) fn access(&mut self, now: Time, id: RequestId) -> Access {
-        let Some(usable) = self.usable_nodes(now, id) else {
+    /// Returns the [usable nodes](Self::usable_nodes) of request `id`, or leaves the queues if it
+    /// has too few.
+    pub(super) fn usable_nodes_or_leave(&mut self, now: Time, id: RequestId) -> Option<NodeSet> {
+        let usable = self.usable_nodes(now, id);
+        if usable.is_none() {
             self.occupy(now, id, KeySet::default());
-            return Access::None;
-        };
-        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
-        if waiter.membership.ticket.is_none() {
-            let clock =
-                |node: NodeId| self.sessions[node.index()].server_micros(waiter.position.rank);
-            let mut times: SmallVec<[u64; 7]> = usable.filter_map(clock).collect();
-            times.sort_unstable();
-            // Wait for all clocks, because their median outvotes a wrong one. Do not wait for a
-            // node that was already asked, or whose reply is overdue.
-            let overdue = now.before(request.spec().node_timeout);
-            let is_awaited = |node: NodeId| {
-                clock(node).is_none() && !self.sessions[node.index()].has_queue_call_before(overdue)
-            };
-            let has_asked = matches!(waiter.state, State::Ranking(_));
-            if (has_asked || !usable.into_iter().any(is_awaited))
-                && times.len() >= self.quorum.needed().into()
-            {
-                let (micros, serial) = (times[(times.len() - 1) / 2], waiter.position.serial);
-                waiter.membership.ticket = Some(Ticket::new(micros, self.waiters.locker, serial));
-            }
         }
-        waiter.membership.ticket.map_or(Access::Unranked(usable), |it| Access::Ranked(usable, it))
-    }
-
-    /// Reads the clock of each of `nodes` whose clock is unknown, so that later requests can have a
-    /// ticket at once.
-    pub(super) fn read_clocks(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
-        let request = waiting(self.requests, id);
-        let overdue = overdue(now, request, self.settings);
-        for node in nodes {
-            let session = &mut self.sessions[node.index()];
-            if session.server_micros(now).is_none() && !session.has_queue_call_before(Time::NEVER) {
-                session.serve_queues(now, request.keys().take(1), overdue);
-            }
-        }
+        usable
     }
 
     /// Claims the turn of a request whose attempt for `token` is about to be sent to `nodes`, if it
     /// has a ticket.
     pub(crate) fn claim(&mut self, now: Time, id: RequestId, token: Token, nodes: NodeSet) {
-        if self.waiter(id).membership.ticket.is_none() {
+        let Some(ticket) = self.waiter(id).membership.ticket else {
             return;
-        }
-        let Access::Ranked(usable, ticket) = self.access(now, id) else {
+        };
+        let Some(usable) = self.usable_nodes_or_leave(now, id) else {
             return;
         };
         let request = waiting(self.requests, id);

@@ -30,6 +30,7 @@ mod queued;
 mod reservation;
 mod succession;
 mod survey;
+mod ticket;
 mod timer;
 mod waiter;
 

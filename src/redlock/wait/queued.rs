@@ -81,7 +81,7 @@ impl Queued {
 }
 
 impl Waiting<'_> {
-    /// Sends `query` to `node` as a join, or only asks for the time if the waiter has no ticket.
+    /// Sends `query` to `node` as a join, or only serves the queue if the waiter has no ticket.
     pub(super) fn send_join(
         &mut self,
         now: Time,
@@ -102,7 +102,7 @@ impl Waiting<'_> {
             ticket: ticket.unwrap_or(Ticket::NONE),
             operation: match ticket {
                 Some(_) => Operation::Join(entry, offer),
-                None => Operation::Time,
+                None => Operation::Leave,
             },
         };
         let overdue = overdue(now, request, self.settings);
@@ -192,12 +192,8 @@ impl Waiting<'_> {
         let has_quorum = self.record_reply(now, node, query, status);
         let delay = if has_quorum { self.backoff(id) } else { Duration::ZERO };
         let waiter = self.waiters.by_request.at(id.slot());
-        let patience = waiter.patience();
         match &mut waiter.state {
-            State::Ranking(survey) if survey.replies >= self.quorum.needed() => {
-                let is_complete = survey.views().all(|view| view.status != Status::Asked);
-                self.refresh_by(id, if is_complete { now } else { now.after(patience) });
-            }
+            State::Queued(_) if waiter.membership.ticket.is_none() => self.clock_received(now, id),
             State::Queued(queued) if has_quorum => {
                 if let Some(place) = queued.survey.best_place(self.quorum) {
                     queued.adjust_polling(now, place, &waiter.pace, delay);

@@ -44,9 +44,7 @@ pub(super) enum State {
     Resting,
     /// The nodes are voting on an acquire, or have granted the offer.
     Attempting(Cause),
-    /// The request asks the nodes for the time, which its ticket needs.
-    Ranking(Survey),
-    /// The request is in the nodes' wait queues.
+    /// The request is in the nodes' wait queues, or joins them as soon as it has a ticket.
     Queued(Queued),
     /// The request cannot use those queues, and watches the key in order to race for it.
     Polling(Survey),
@@ -123,9 +121,7 @@ impl Pace {
 impl State {
     pub(super) fn survey(&mut self) -> Option<&mut Survey> {
         match self {
-            Self::Ranking(survey) | Self::Queued(Queued { survey, .. }) | Self::Polling(survey) => {
-                Some(survey)
-            }
+            Self::Queued(Queued { survey, .. }) | Self::Polling(survey) => Some(survey),
             Self::Away | Self::Behind | Self::Resting | Self::Attempting(_) => None,
         }
     }

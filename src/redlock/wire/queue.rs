@@ -157,8 +157,6 @@ pub enum Operation<'a> {
     Claim(Entry<'a>, Token),
     /// Removes the entry, if there is one.
     Leave,
-    /// Only reads the node's clock, and does not serve the queue.
-    Time,
 }
 
 /// One call of the queue script.
@@ -200,7 +198,6 @@ pub fn encode(out: &mut impl BufMut, call: Call<'_>, queue: &[u8], peer: Peer<'_
     let (ticket, run) = (text(format_args!("{}", call.ticket)), peer.run_id.as_bytes());
     let (name, entry, token, offer): (&[u8], _, _, _) = match call.operation {
         Operation::Leave => return command_from_parts(out, head, &[b"leave", &ticket, run]),
-        Operation::Time => return command_from_parts(out, head, &[b"time", &ticket, run]),
         Operation::Claim(entry, token) => (b"claim", entry, Some(token), None),
         Operation::Join(entry, offer) => (b"join", entry, offer.map(|it| it.token), offer),
     };

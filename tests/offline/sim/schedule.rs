@@ -186,7 +186,7 @@ pub struct Plan {
     pub wall_clocks: [u64; NODES_MAX],
     /// Whether the handshake tests permissions, and so reads the clock before the first acquire.
     pub probes: bool,
-    /// The error in each client's readings of `TIME`, in microseconds. No guarantee depends on it.
+    /// The error in each client's readings of `TIME`, in microseconds. Only fairness depends on it.
     pub time_errors: [i64; CLIENTS_MAX],
     /// The TTL of fencing counters, if they can expire within the schedule.
     pub counter_ttl: Option<Duration>,

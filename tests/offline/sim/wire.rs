@@ -170,7 +170,7 @@ impl Command {
             }
             Operation::Join(_) => Step::Join,
             Operation::Claim(_) => Step::Claim,
-            Operation::Leave | Operation::Time => Step::Leave,
+            Operation::Leave => Step::Leave,
         };
         Self::Queue { key: key_of(&call.key), ticket: call.ticket, step }
     }

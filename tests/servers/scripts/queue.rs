@@ -620,7 +620,6 @@ fn encode(waiter: Waiter, has_resp3: bool, run_id: &str, rng: &mut Random) -> Ve
     let operation = match rng.below(10) {
         0 | 1 => Operation::Leave,
         2 | 3 => Operation::Claim(entry, token),
-        4 if rng.permille(200) => Operation::Time,
         4 => Operation::Join(entry, None),
         _ => Operation::Join(entry, Some(offer)),
     };

@@ -5,6 +5,7 @@
 //! returns the bytes to write and the time of its next timeout.
 
 mod batching;
+mod clock;
 mod counters;
 mod expected;
 mod parked;
@@ -23,7 +24,7 @@ use std::{
 
 use self::{
     batching::{Batching, Role},
-    counters::ArrivalClock,
+    clock::ServerClock,
     expected::{stale_error, unsolicited_error},
     parked::Parked,
     queue::{QueueCalls, QueueErrors, Subscription},
@@ -89,8 +90,6 @@ pub struct Session {
     is_cluster: bool,
     /// When input from the node was last processed.
     input_at: Time,
-    /// The microseconds to add to this machine's clock to get the server's wall clock, if known.
-    clock_offset: Option<i64>,
     pub(crate) queue_errors: QueueErrors,
     current: PerConnection,
 }
@@ -123,7 +122,7 @@ struct PerConnection {
     /// The number of unanswered commands that test the ACL user's permissions.
     pending_probes: usize,
     role: RoleChecks,
-    arrival: ArrivalClock,
+    clock: ServerClock,
     /// The commands whose replies a cluster's router has postponed, oldest first.
     postponed: VecDeque<Expected>,
 }
@@ -147,7 +146,6 @@ impl Session {
             login_error: None,
             is_cluster: false,
             input_at: now,
-            clock_offset: None,
             queue_errors: QueueErrors::default(),
             current: PerConnection::default(),
         }
@@ -442,7 +440,7 @@ impl Session {
     /// Records that the handshake continues with another pipeline. A test of the fallbacks gets a
     /// whole connect timeout, because timing out would confirm a wrong guess.
     fn record_next_pass(&mut self, now: Time) {
-        self.current.arrival.asked_at = now;
+        self.current.clock.asked_at = now;
         match self.is_testing_fallbacks() {
             true => self.connect_deadline = now.after(self.connect_timeout),
             false => self.record_connect_progress(now),
@@ -472,7 +470,7 @@ impl Session {
     pub fn connected(&mut self, now: Time) {
         self.record_connect_progress(now);
         if let State::Connecting { since } = self.connection.state() {
-            (self.current.role.sent_at, self.current.arrival.asked_at) = (now, now);
+            (self.current.role.sent_at, self.current.clock.asked_at) = (now, now);
             self.needs_login = false;
             self.login_error = None;
             self.connection.timer_mut().start_handshake(now);

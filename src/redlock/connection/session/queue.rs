@@ -1,5 +1,4 @@
-//! Sends calls of the wait queue script, and keeps what they need: the subscription to the
-//! locker's channel and an estimate of the server's clock.
+//! Sends calls of the wait queue script, and keeps the subscription to the locker's channel.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -78,8 +77,6 @@ struct PendingCall {
 enum FollowUp {
     /// Repeat this `leave` if the server lacks the script, because no waiter would.
     Leave(Ticket),
-    /// Repeat this read of the clock if the server lacks the script.
-    Time,
     /// Update the contention marker after this claim or repeated offer, because the script cannot.
     Marker,
 }
@@ -125,12 +122,6 @@ impl Session {
         queue.is_some_and(|queue| queue.ends_with(queue::QUEUE_SUFFIX))
             && (self.is_cluster || self.connection.handshake().can_subscribe())
             && self.current.queue.subscription != Subscription::Refused
-    }
-
-    /// Returns the time `at` in Unix microseconds by the server's clock, if a call of the queue
-    /// script has reported that clock.
-    pub fn server_micros(&self, at: Time) -> Option<u64> {
-        self.clock_offset.map(|offset| micros(at).saturating_add_signed(offset))
     }
 
     /// Returns `true` if a call of the queue script that was sent before `time` is unanswered.
@@ -179,12 +170,9 @@ impl Session {
             self.current.queue.is_cache_doubted = true;
         }
         let has_offer = matches!(call.operation, Operation::Join(_, Some(_)));
-        let follow_up = match (call.operation, caller) {
-            (Operation::Leave, Caller::None | Caller::Lease(_)) => {
-                Some(FollowUp::Leave(call.ticket))
-            }
-            (Operation::Time, _) => Some(FollowUp::Time),
-            (Operation::Claim(..) | Operation::Join(_, Some(Offer { round: 1.., .. })), _)
+        let follow_up = match call.operation {
+            Operation::Leave => Some(FollowUp::Leave(call.ticket)),
+            Operation::Claim(..) | Operation::Join(_, Some(Offer { round: 1.., .. }))
                 if is_cluster_mode && queue::has_remote_marker(call.key) =>
             {
                 Some(FollowUp::Marker)
@@ -203,7 +191,7 @@ impl Session {
     fn retract_serving(&mut self, key: &[u8]) {
         let only_serves = self.current.queue.pending.back().is_some_and(|call| {
             let is_same = matches!(&call.follow_up, Some((it, FollowUp::Leave(Ticket::NONE))) if **it == *key);
-            is_same && !call.has_source
+            is_same && !call.has_source && !matches!(call.caller, Caller::Waiter(_))
         });
         let (queued, written) = (self.connection.pending(), self.connection.written());
         let last = queued.back().filter(|it| it.purpose == Purpose::Queue && it.start >= written);
@@ -302,11 +290,7 @@ impl Session {
         match answer {
             Answer::Notice { micros: server, notice } => {
                 self.current.queue.is_cache_doubted &= by == Invocation::Source;
-                // The script ran between `sent_at` and `now`. A reply that is read late leaves a
-                // wide range, so the estimate moves only as far as it must.
-                let offset = |at| signed(server) - signed(micros(at));
-                let (low, high) = (offset(now), offset(sent_at));
-                self.clock_offset = Some(self.clock_offset.unwrap_or(high).max(low).min(high));
+                self.current.clock.queue_answered(server, sent_at..=now);
                 // Only the replies show whether a cluster's router has subscribed.
                 if let (Notice::Place(place), true) = (notice, self.is_cluster) {
                     self.current.queue.subscription = match place.is_subscribed {
@@ -323,15 +307,13 @@ impl Session {
                 }
             }
             Answer::NoScript => {
-                if let Some((key, FollowUp::Time)) = &follow_up {
-                    let call = Call { key, ticket: Ticket::NONE, operation: Operation::Time };
-                    if self.call_queue(now, call, caller, deadline) {
+                if let Some((key, FollowUp::Leave(ticket))) = follow_up {
+                    let call = Call { key: &key, ticket, operation: Operation::Leave };
+                    let is_repeated = self.call_queue(now, call, caller, deadline);
+                    // A waiter needs an answer to every call.
+                    if is_repeated || !matches!(caller, Caller::Waiter(_)) {
                         return None;
                     }
-                }
-                if let Some((key, FollowUp::Leave(ticket))) = follow_up {
-                    self.leave_queues(now, [&*key], ticket, caller, deadline);
-                    return None;
                 }
             }
             Answer::Failed => {}
@@ -370,11 +352,3 @@ const MARKER_PERIOD: Duration = Duration::from_millis(250);
 /// How long calls use `EVAL` after `EVALSHA` has failed again. A peer that always fails it then costs
 /// only a few extra round trips per second.
 const SOURCE_PERIOD: Duration = Duration::from_millis(100);
-
-fn micros(at: Time) -> u64 {
-    at.as_nanos() / 1000
-}
-
-fn signed(micros: u64) -> i64 {
-    i64::try_from(micros).unwrap_or(i64::MAX)
-}

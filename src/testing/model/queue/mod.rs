@@ -43,7 +43,6 @@ pub enum Operation {
     Join(Waiter),
     Claim(Waiter),
     Leave,
-    Time,
 }
 
 /// The arguments of `join` and `claim`.
@@ -85,7 +84,6 @@ impl QueueCall {
             b"join" => Operation::Join(Waiter::parse(rest)),
             b"claim" => Operation::Claim(Waiter::parse(rest)),
             b"leave" => Operation::Leave,
-            b"time" => Operation::Time,
             _ => panic!("an unknown queue operation: {}", operation.escape_ascii()),
         };
         Self {
@@ -107,7 +105,7 @@ impl QueueCall {
     pub fn waiter(&self) -> Option<&Waiter> {
         match &self.operation {
             Operation::Join(waiter) | Operation::Claim(waiter) => Some(waiter),
-            Operation::Leave | Operation::Time => None,
+            Operation::Leave => None,
         }
     }
 }

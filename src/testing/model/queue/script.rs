@@ -27,13 +27,6 @@ impl QueueCall {
     /// A value under the queue's key in `server.keys` counts as another application's.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
         let reply = |notice: &str| bulk(&format!("{} {notice}", now.as_nanos() / 1000));
-        let without_queue = |server: &Server| {
-            let is_wanted = self.has_marker && server.contention_markers.contains(&self.key);
-            reply(if is_wanted { "wanted" } else { "left" })
-        };
-        if self.operation == Operation::Time {
-            return without_queue(server);
-        }
         let is_leaving = self.waiter().is_none() && self.ticket != Ticket::NONE;
         if is_leaving && server.live(now, &self.key).is_none() {
             server.touched = Some(self.key.clone());
@@ -47,7 +40,8 @@ impl QueueCall {
         let stored = self.take_queue(now, server);
         if stored.is_none() && self.waiter().is_none() {
             server.touched_queue = is_leaving.then(|| self.queue.clone());
-            return without_queue(server);
+            let is_wanted = self.has_marker && server.contention_markers.contains(&self.key);
+            return reply(if is_wanted { "wanted" } else { "left" });
         }
         let stored = stored.unwrap_or_else(|| (Queue::default(), now));
         let (notice, choices) = self.run_queue(now, server, stored);

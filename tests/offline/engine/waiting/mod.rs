@@ -12,6 +12,7 @@ mod queue;
 mod retry;
 mod slots;
 mod succession;
+mod tickets;
 mod withdrawal;
 
 use quorlock::internal::request::Spec;

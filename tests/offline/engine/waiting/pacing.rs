@@ -187,7 +187,7 @@ fn racing_waiter_delays_its_attempt_by_at_most_an_eighth_of_the_ttl() {
     }
 }
 
-/// A ticket is the median of the nodes' clocks, so a locker first asks all nodes for the time.
+/// A ticket is the median of the nodes' clocks, which the handshakes in this test do not read.
 #[test]
 fn silent_nodes_delay_only_the_first_ticket_of_a_locker() {
     let (mut world, healthy) = (World::new(5), [0, 1, 2]);

@@ -58,7 +58,8 @@ impl World {
             return;
         }
         // A reply that a fault has delayed can skew a client's estimate of the servers' clocks, and
-        // with it the client's next ticket.
+        // with it the client's next ticket. So can a wrong reply to `TIME`.
+        self.plan.time_errors = [0; CLIENTS_MAX];
         (0..self.plan.clients).for_each(|c| self.client_crashes(c));
         if !self.until_quiet() {
             return;

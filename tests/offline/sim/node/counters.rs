@@ -26,10 +26,21 @@ impl World {
         (WALL_CLOCK + (self.now + self.plan.wall_clocks[n]) / 1000) as i64
     }
 
+    /// Returns the microseconds that node `n` reports in replies to `TIME` and to the queue script.
+    ///
+    /// Schedules without probes report the clock of the expiries, which drifts and differs widely
+    /// between nodes. The others report the clock of the counters, so that proposals are accepted.
+    pub(super) fn reported_clock(&self, n: usize) -> i64 {
+        match self.plan.probes {
+            true => self.wall_clock(n),
+            false => (self.nodes[n].clock.local(self.now) / 1000) as i64,
+        }
+    }
+
     /// Replies to `TIME`.
     pub(super) fn say_time(&mut self, l: usize) {
         let (c, n) = (self.links[l].client, self.links[l].node);
-        let micros = self.wall_clock(n) + self.plan.time_errors[c];
+        let micros = (self.reported_clock(n) + self.plan.time_errors[c]).max(0);
         let parts = [micros / 1_000_000, micros % 1_000_000].map(|it| bulk(&it.to_string()));
         self.links[l].say(&[b"*2\r\n", &parts.concat()[..]].concat(), Said::Courtesy);
     }

@@ -143,7 +143,7 @@ impl World {
         let Some((_, notice)) = text.lines().nth(1).and_then(|line| line.split_once(' ')) else {
             return reply;
         };
-        bulk(&format!("{} {notice}", self.nodes[n].clock.local(self.now) / 1000))
+        bulk(&format!("{} {notice}", self.reported_clock(n)))
     }
 
     /// Returns the grant that a reply or a message announces.
