@@ -169,10 +169,9 @@ impl Entry {
 
     /// Makes the [surplus](Self::is_surplus) request `id` inactive. It keeps its `position`.
     pub(crate) fn deactivate(&mut self, id: RequestId, position: Position) {
-        if let Some(index) = self.active.iter().position(|(_, other, _)| *other == id) {
-            let (.., company) = self.active.remove(index);
-            self.behind.insert(position, (id, company));
-        }
+        let index = self.active().position(|other| other == id).expect("the request is active");
+        let (.., company) = self.active.remove(index);
+        self.behind.insert(position, (id, company));
     }
 
     /// Returns `true` if `position` has an inherited rank that is older than all active ones. A
@@ -200,9 +199,14 @@ impl Entry {
 
 // What the entry remembers of requests that have ended.
 impl Entry {
-    /// Records whether another client held or wanted the lock at this locker's latest request.
-    pub(crate) fn set_contended(&mut self, now: Time, is_contended: bool) {
-        self.contended_until = if is_contended { now.after(MEMORY) } else { Time::default() };
+    /// Records that another client held or wanted the lock at this locker's latest request.
+    pub(crate) fn record_contention(&mut self, now: Time) {
+        self.contended_until = now.after(MEMORY);
+    }
+
+    /// Records that this locker's latest request found the lock free.
+    pub(crate) fn forget_contention(&mut self) {
+        self.contended_until = Time::default();
     }
 
     /// Returns `true` if a plain acquire would probably be refused. This only chooses a request's

@@ -118,7 +118,7 @@ impl Keys {
         self.remove_unused(now, kind, key);
         while self.lingering.front().is_some_and(|(until, ..)| *until <= now) {
             let (_, kind, key) = self.lingering.pop_front().expect("the queue has a front");
-            self.get_mut(kind, &key).into_iter().for_each(|entry| entry.is_lingering = false);
+            self.get_mut(kind, &key).expect("a lingering entry is kept").is_lingering = false;
             self.remove_unused(now, kind, &key);
         }
     }
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn equal_bytes_with_different_meanings_get_different_entries() {
         let mut keys = Keys::new(7);
-        keys.open(LockKind::Exclusive, b"k").set_contended(Time::default(), true);
+        keys.open(LockKind::Exclusive, b"k").record_contention(Time::default());
         assert!(keys.get(LockKind::Shared, b"k").is_some());
         assert!(keys.get(LockKind::MultiResource, b"k").is_none());
         assert!(keys.get(LockKind::AnySlot, b"k").is_none());
@@ -226,7 +226,7 @@ mod tests {
         let names = || (0..50_000_u32).map(u32::to_be_bytes);
         let start = Time::from_nanos(0);
         for name in names() {
-            keys.open(kind, &name).set_contended(start, true);
+            keys.open(kind, &name).record_contention(start);
             keys.close(start, kind, &name);
         }
         assert!(names().all(|name| keys.get(kind, &name).is_some_and(|it| it.is_contended(start))));

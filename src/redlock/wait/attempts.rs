@@ -8,7 +8,6 @@ use super::{
     reservation::is_large,
     timer::Timer,
     waiter::{Cause, State},
-    waiting,
 };
 use crate::{
     error::{Attempt, NodeError, Vote},
@@ -20,7 +19,9 @@ impl Waiting<'_> {
     /// Records that a request starts an attempt. Returns the index of the key to try, if the
     /// request needs any one of several and knows which is best.
     pub(crate) fn attempt_started(&mut self, now: Time, id: RequestId) -> Option<usize> {
-        let request = self.requests.get(id).filter(|request| request.spec().deadline.is_some())?;
+        let request = &self.requests[id];
+        // A request without a deadline has no waiter.
+        request.spec().deadline?;
         let waiter = self.waiters.by_request.at(id.slot());
         let is_chance = waiter.timers.is_due(Timer::Chance, now);
         let survey = waiter.state.survey().filter(|_| is_chance && request.needs_any_key());
@@ -51,7 +52,7 @@ impl Waiting<'_> {
     /// A large request joins only some of its queues. If a slow node has granted it after all, the
     /// waiters in the others notice the release as they notice that of another library.
     pub(crate) fn joins_after(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> NodeSet {
-        let request = waiting(self.requests, id);
+        let request = &self.requests[id];
         let entry = self.waiters.keys.get(request.kind(), request.key());
         let joins = request.latest_retry(now).is_some()
             && (!request.kind().has_many_keys() || is_large(request) && attempt.is_contended())
@@ -65,7 +66,7 @@ impl Waiting<'_> {
     pub(crate) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
         self.record_failing_nodes(id, attempt);
         let is_held_here = self.is_held_here(id);
-        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
         debug_assert!(matches!(waiter.state, State::Attempting(_)), "{:?}", waiter.state);
         let cause =
             if let State::Attempting(cause) = waiter.state { cause } else { Cause::Schedule };

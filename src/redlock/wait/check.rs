@@ -11,7 +11,6 @@ use super::{
     survey::Survey,
     timer::Timer,
     waiter::State,
-    waiting,
 };
 use crate::{
     redlock::{
@@ -55,8 +54,10 @@ impl Waiting<'_> {
         step: Step,
         granted: NodeSet,
     ) -> CheckPlan {
-        if step != Step::Check {
-            self.waiter(id).membership.withhold_offers(step == Step::Yield);
+        match step {
+            Step::Offer => self.waiter(id).membership.set_offer_mode(Offers::Allowed),
+            Step::Yield => self.waiter(id).membership.set_offer_mode(Offers::Withheld),
+            _ => {}
         }
         self.record_distance(id);
         let usable = self.usable_nodes_or_leave(now, id);
@@ -72,12 +73,13 @@ impl Waiting<'_> {
         }
         let mut survey = self.next_survey(now, id, keys, method);
         let nodes = self.choose_nodes(now, id, &mut survey, (method, granted));
-        self.restart_timers(now, id, !granted.is_empty());
+        self.carry_over_timers(now, id, granted);
         let waiter = self.waiter(id);
-        waiter.state = match method {
+        let state = match method {
             Method::Poll => State::Polling(survey),
             Method::Queue => State::Queued(Queued::new(survey, offers_as.is_some(), &waiter.state)),
         };
+        waiter.enter(state);
         if waiter.is_polling() && !waiter.membership.rejected_by.is_empty() {
             // No notification reports that the queue is usable again.
             waiter.timers.set(Timer::Refresh, waiter.membership.retry_at);
@@ -98,8 +100,8 @@ impl Waiting<'_> {
     /// Counts a check of `keys`, and returns its survey.
     fn next_survey(&mut self, now: Time, id: RequestId, keys: KeySet, method: Method) -> Survey {
         let (delay, nodes) = (self.backoff(id), self.nodes());
-        let request = waiting(self.requests, id);
-        self.waiters.set_listening(id, request, true);
+        let request = &self.requests[id];
+        self.waiters.start_listening(id, request);
         let (waiter, timeout) =
             (self.waiters.by_request.at(id.slot()), request.spec().node_timeout);
         // If a queued waiter has to poll, the replies move this poll to an earlier time.
@@ -134,7 +136,7 @@ impl Waiting<'_> {
         (method, granted): (Method, NodeSet),
     ) -> NodeSet {
         let (nodes, mut asked) = (self.nodes(), NodeSet::default());
-        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
         let skipped = match method {
             // Ask the nodes that have timed out too, because only their replies show whether they
             // are overloaded.
@@ -160,15 +162,14 @@ impl Waiting<'_> {
         asked
     }
 
-    /// Stops the timers that a new check makes obsolete.
-    fn restart_timers(&mut self, now: Time, id: RequestId, has_grants: bool) {
+    /// Updates the timers that outlast a check. `granted` are the nodes that have granted the offer.
+    fn carry_over_timers(&mut self, now: Time, id: RequestId, granted: NodeSet) {
         let (request, waiter) = self.parts(id);
         let yield_at = now.after(waiter.patience().max(request.spec().node_timeout));
         let timers = &mut waiter.timers;
-        timers.keep_only(&[Timer::Yield, Timer::Reserve]);
-        match has_grants {
-            true => timers.advance(Timer::Yield, yield_at),
-            false => timers.set(Timer::Yield, None),
+        match granted.is_empty() {
+            true => timers.set(Timer::Yield, None),
+            false => timers.advance(Timer::Yield, yield_at),
         }
         if timers.is_due(Timer::Reserve, now) {
             timers.set(Timer::Reserve, None);
@@ -195,11 +196,11 @@ impl Waiting<'_> {
     /// asks about.
     pub(super) fn queries(&mut self, id: RequestId) -> impl Iterator<Item = WaitQuery> + use<> {
         let waiter = self.waiter(id);
-        let keys = waiter.survey().map_or_else(KeySet::default, |it| it.keys.clone());
+        let keys = waiter.survey().expect("a check has begun").keys.clone();
         let (check, last) = (waiter.pace.checks, keys.last());
         let skipped = if waiter.membership.relay == Relay::Active { keys.len() - 1 } else { 0 };
         keys.iter().skip(skipped).map(move |index| {
-            let key_index = u8::try_from(index).unwrap_or(u8::MAX);
+            let key_index = u8::try_from(index).expect("a request has at most 256 keys");
             WaitQuery { request: id, check, key_index, is_last: Some(index) == last }
         })
     }
@@ -212,9 +213,10 @@ impl Waiting<'_> {
         node: NodeId,
         query: WaitQuery,
     ) -> Option<&mut View> {
-        let (request, index) = (waiting(self.requests, query.request), query.key_index.into());
-        let view = self.waiters.by_request.at(query.request.slot()).survey()?.view(index, node)?;
-        let (key, starts_tracking) = (request.keys().nth(index)?, view.tracking != Tracking::On);
+        let (request, index) = (&self.requests[query.request], query.key_index.into());
+        let view = self.waiters.by_request.at(query.request.slot()).queried_view(query, node);
+        let key = request.keys().nth(index).expect("a query is for one of the request's keys");
+        let starts_tracking = view.tracking != Tracking::On;
         let (session, overdue) =
             (&mut self.sessions[node.index()], overdue(now, request, self.settings));
         let is_sent = session.query_ttl(now, (key, starts_tracking), query, overdue);
@@ -250,7 +252,9 @@ impl Waiting<'_> {
         if status == Status::Open && survey.unchanged.contains(node) {
             self.sessions[node.index()].record_missed_notification();
         }
-        survey.view(query.key_index.into(), node).into_iter().for_each(|view| view.status = status);
+        if let Some(view) = survey.view(query.key_index.into(), node) {
+            view.status = status;
+        }
         survey.replies += u8::from(query.is_last);
         if !query.is_last || survey.replies != self.quorum.needed() {
             return false;

@@ -11,7 +11,6 @@ use super::{
     outlook::View,
     timer::Timer,
     waiter::{State, Waiter},
-    waiting,
 };
 use crate::{
     redlock::{
@@ -22,11 +21,18 @@ use crate::{
     types::Time,
 };
 
+/// How a request leaves the local queue.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Exit {
+    WithLock,
+    WithoutLock,
+}
+
 // Requests.
 impl Waiting<'_> {
     /// Adds a new request to the local queue for its key, and returns its first step.
     pub(crate) fn request_started(&mut self, now: Time, id: RequestId) -> Step {
-        let request = waiting(self.requests, id);
+        let request = &self.requests[id];
         if request.spec().deadline.is_none() {
             return Step::Attempt;
         }
@@ -55,11 +61,11 @@ impl Waiting<'_> {
     /// Adds request `id` to the local queue with `rank`, and returns `true` if it is active.
     fn join_locally(&mut self, id: RequestId, rank: Time) -> bool {
         self.waiters.serial += 1;
-        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
         waiter.position = Position { rank, serial: self.waiters.serial };
         let entry = self.waiters.keys.open(request.kind(), request.key());
         let is_active = entry.join(id, waiter.position, Company::of(request));
-        waiter.state = if is_active { State::Resting } else { State::Behind };
+        waiter.enter(if is_active { State::Resting } else { State::Behind });
         if let Some(deadline) = request.spec().deadline.filter(|_| !is_active) {
             self.timers.set(id.slot(), deadline);
         }
@@ -72,7 +78,7 @@ impl Waiting<'_> {
         let survey = self.waiter(id).survey();
         let refusals = survey.map_or(0, |it| it.views().filter_map(View::place).count());
         refusals > self.quorum.spare() && {
-            let request = waiting(self.requests, id);
+            let request = &self.requests[id];
             let entry = self.waiters.keys.open(request.kind(), request.key());
             entry.close_window();
             request.is_idle() && entry.is_surplus(id)
@@ -82,11 +88,11 @@ impl Waiting<'_> {
     /// Withdraws the active request `id` from the nodes, until the requests ahead of it are served.
     pub(crate) fn step_back(&mut self, now: Time, id: RequestId) {
         self.occupy(now, id, KeySet::default());
-        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
         waiter.enter(State::Behind);
         self.waiters.keys.open(request.kind(), request.key()).deactivate(id, waiter.position);
-        self.timers.set(id.slot(), request.spec().deadline.unwrap_or(now));
-        self.waiters.set_listening(id, request, false);
+        self.timers.set(id.slot(), request.spec().deadline.expect("a waiter has a deadline"));
+        self.waiters.stop_listening(id, request);
     }
 
     /// Keeps request `id` out of the local queue and the wait queues for `delay`, or until its last
@@ -108,7 +114,7 @@ impl Waiting<'_> {
 
     /// Returns the step with which a resting request starts.
     pub(super) fn start(&mut self, now: Time, id: RequestId) -> Step {
-        let request = waiting(self.requests, id);
+        let request = &self.requests[id];
         let membership = &self.waiters.by_request.at(id.slot()).membership;
         // A refusal counts as a missed turn only if the nodes have reported that turn.
         if request.needs_several_keys() && membership.has_entries() {
@@ -125,12 +131,12 @@ impl Waiting<'_> {
     /// Removes a finished request from all queues, and starts the requests that become active.
     /// `granted` identifies the lock that the request acquired, if any.
     pub(crate) fn request_ended(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
-        let lease = granted.and_then(|lease| self.leases.get(lease));
+        let lease = granted.map(|lease| &self.leases[lease]);
         let held = lease.filter(|lease| lease.is_supervised() && lease.kind().is_exclusive());
         if let Some((id, lease)) = granted.zip(held) {
             self.waiters.keys.add_holder(id, lease);
         }
-        if self.requests.get(id).is_none_or(|request| request.spec().deadline.is_none()) {
+        if self.requests[id].spec().deadline.is_none() {
             return;
         }
         let Waiter { state, membership, position, timers, .. } =
@@ -146,8 +152,8 @@ impl Waiting<'_> {
             self.stats.queue_waits.add(now.since(joined_at));
         }
         self.occupy(now, id, KeySet::default());
-        let request = waiting(self.requests, id);
-        self.waiters.set_listening(id, request, false);
+        let request = &self.requests[id];
+        self.waiters.stop_listening(id, request);
         let entry = self.waiters.keys.open(request.kind(), request.key());
         entry.leave(id, position);
         let was_busy = request.obstacle().is_contention()
@@ -155,9 +161,9 @@ impl Waiting<'_> {
         // A permit or slot that was handed off shows that the requests behind it must queue too.
         let is_pooled = lease.is_some_and(|it| it.is_handed_off() && it.pool().is_some());
         if is_pooled || matches!(request.obstacle(), Obstacle::Holder(_)) {
-            entry.set_contended(now, true);
+            entry.record_contention(now);
         } else if lease.is_some() && !was_busy {
-            entry.set_contended(now, false);
+            entry.forget_contention();
         }
         // A delayed request inherits no standing, so it leaves none.
         let has_standing = !is_away && request.spec().initial_delay.is_zero();
@@ -169,26 +175,28 @@ impl Waiting<'_> {
             None if has_standing && (was_busy || has_others) => entry.vacate(now, standing),
             None => {}
         }
-        self.advance_queue(now, id, lease.is_some());
+        let exit = if lease.is_some() { Exit::WithLock } else { Exit::WithoutLock };
+        self.advance_queue(now, id, exit);
     }
 
-    /// Starts the requests that become active because request `left` has left the local queue, with
-    /// the lock if `is_granted` is set.
-    fn advance_queue(&mut self, now: Time, left: RequestId, is_granted: bool) {
-        let request = waiting(self.requests, left);
+    /// Starts the requests that become active because request `left` has left the local queue.
+    fn advance_queue(&mut self, now: Time, left: RequestId, exit: Exit) {
+        let request = &self.requests[left];
         let entry = self.waiters.keys.open(request.kind(), request.key());
         // The others may have too little time left to learn anything from the nodes.
-        let news = match is_granted {
-            true => entry.has_inactive().then_some(Obstacle::Holder(None)),
-            false => request.obstacle().for_others(),
+        let news = match exit {
+            Exit::WithLock => entry.has_inactive().then_some(Obstacle::Holder(None)),
+            Exit::WithoutLock => request.obstacle().for_others(),
         };
-        news.into_iter().for_each(|news| entry.record_obstacle(now, news));
+        if let Some(news) = news {
+            entry.record_obstacle(now, news);
+        }
         let mut next = entry.admit();
         self.waiters.keys.close(now, request.kind(), request.key());
         while let Some(id) = next {
-            let request = waiting(self.requests, id);
+            let request = &self.requests[id];
             next = self.waiters.keys.open(request.kind(), request.key()).admit();
-            match is_granted && self.is_held_here(id) {
+            match exit == Exit::WithLock && self.is_held_here(id) {
                 true => self.await_holder(now, id),
                 // The timer avoids recursion if the request fails at once.
                 false => self.rest(id, Timer::Start, now),
@@ -198,9 +206,9 @@ impl Waiting<'_> {
 
     /// Updates the obstacle of request `id` from this locker's other requests and locks.
     pub(crate) fn share_obstacle(&mut self, id: RequestId) {
-        let request = waiting(self.requests, id);
+        let request = &self.requests[id];
         let entry = self.waiters.keys.get(request.kind(), request.key());
-        let known = |id| waiting(self.requests, id).obstacle().for_others();
+        let known = |id| self.requests[id].obstacle().for_others();
         let news = match self.is_held_here(id) {
             true => Some(Obstacle::Holder(None)),
             false => entry.and_then(|entry| {
@@ -210,17 +218,19 @@ impl Waiting<'_> {
                 current.or_else(|| earlier.cloned())
             }),
         };
-        news.into_iter().for_each(|news| self.record_obstacle(id, news));
+        if let Some(news) = news {
+            self.record_obstacle(id, news);
+        }
     }
 
     /// Moves request `id` to the back of all queues, because it could not use a lock that was
     /// granted to it. It would otherwise keep the lock from every waiter behind it.
     pub(super) fn forfeit_turn(&mut self, now: Time, id: RequestId) {
         self.occupy(now, id, KeySet::default());
-        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
         waiter.membership.ticket = None;
         self.waiters.keys.open(request.kind(), request.key()).leave(id, waiter.position);
-        self.advance_queue(now, id, false);
+        self.advance_queue(now, id, Exit::WithoutLock);
         // The first forfeit may be due to a single pause of the process, so only a repeated one is
         // followed by a backoff.
         let is_repeated = std::mem::replace(&mut self.waiter(id).has_forfeited, true);
@@ -231,7 +241,7 @@ impl Waiting<'_> {
     /// Lets request `id` rest until [`hold_ended`](Self::hold_ended) wakes it. It may then get the
     /// lock without any command.
     pub(super) fn await_holder(&mut self, now: Time, id: RequestId) {
-        let last_attempt = waiting(self.requests, id).latest_retry(now);
+        let last_attempt = self.requests[id].latest_retry(now);
         self.rest(id, Timer::Deadline, last_attempt.unwrap_or(Time::NEVER));
     }
 
@@ -246,9 +256,8 @@ impl Waiting<'_> {
 
     /// Returns `true` if this locker holds the exclusive lock that request `id` wants.
     pub(crate) fn is_held_here(&self, id: RequestId) -> bool {
-        let request = self.requests.get(id);
-        request
-            .is_some_and(|it| self.waiters.keys.holder(self.leases, it.kind(), it.key()).is_some())
+        let request = &self.requests[id];
+        self.waiters.keys.holder(self.leases, request.kind(), request.key()).is_some()
     }
 }
 
@@ -256,22 +265,17 @@ impl Waiting<'_> {
 impl Waiting<'_> {
     /// Returns this locker's exclusive locks, held or idle, on the keys of lease `id`.
     pub(crate) fn holders_of(&self, id: LeaseId) -> SmallVec<[LeaseId; 1]> {
-        let lease = self.leases.get(id);
-        lease.map(|lease| self.waiters.keys.holders_of(self.leases, lease)).unwrap_or_default()
+        self.waiters.keys.holders_of(self.leases, &self.leases[id])
     }
 
     /// Records that the lock `id` is about to be handed off.
     pub(crate) fn hold_passes(&mut self, id: LeaseId) {
-        if let Some(lease) = self.leases.get(id) {
-            self.waiters.keys.remove_holder(id, lease);
-        }
+        self.waiters.keys.remove_holder(id, &self.leases[id]);
     }
 
     /// Records that this locker keeps a released lock under the new ID `id`.
     pub(crate) fn hold_continues(&mut self, id: LeaseId) {
-        if let Some(lease) = self.leases.get(id) {
-            self.waiters.keys.add_holder(id, lease);
-        }
+        self.waiters.keys.add_holder(id, &self.leases[id]);
     }
 
     /// Decides what the release of lock `id` on the nodes does for `request`, the first local waiter.
@@ -283,9 +287,9 @@ impl Waiting<'_> {
         id: LeaseId,
         request: RequestId,
     ) -> Option<(Step, NodeSet)> {
-        let lease = self.leases.get(id)?;
+        let lease = &self.leases[id];
         let can_queue = self.usable_nodes(now, request).is_some();
-        let next = waiting(self.requests, request);
+        let next = &self.requests[request];
         let entry = self.waiters.keys.open(lease.kind(), lease.key());
         let (step, joins) = match entry.on_release(now, lease, next, can_queue) {
             Release::Free => return None,
@@ -339,7 +343,7 @@ impl Waiting<'_> {
             listeners.retain(|(id, index)| Some(*id) != successor && self.is_uncalled(*id, *index));
             let first = listeners.into_iter().min_by_key(|(id, _)| self.waiter(*id).position);
             if let Some((id, index)) = first {
-                self.requests.get_mut(id).into_iter().for_each(|it| it.slots_mut().start_at(index));
+                self.requests[id].slots_mut().start_at(index);
                 self.wake(now, id);
             }
         }
@@ -354,7 +358,7 @@ impl Waiting<'_> {
     }
 
     fn wake(&mut self, now: Time, id: RequestId) {
-        if waiting(self.requests, id).is_idle() {
+        if self.requests[id].is_idle() {
             self.rest(id, Timer::Start, now);
         }
     }
@@ -362,8 +366,7 @@ impl Waiting<'_> {
     /// Returns the step by which request `id` competes in the nodes' queues without asking first,
     /// and the nodes whose queues it joins. Without a ticket, it makes a plain attempt.
     fn enter_queue(&mut self, now: Time, id: RequestId) -> (Step, NodeSet) {
-        let can_offer =
-            self.can_offer(id) && waiting(self.requests, id).latest_retry(now).is_some();
+        let can_offer = self.can_offer(id) && self.requests[id].latest_retry(now).is_some();
         if let Some(nodes) = self.usable_nodes_or_leave(now, id) {
             if self.ticket(now, id, nodes).is_some() {
                 return (if can_offer { Step::Offer } else { Step::Attempt }, nodes);

@@ -8,7 +8,6 @@ use super::{
     key_set::KeySet,
     reservation::is_large,
     waiter::{Cause, State, Waiter},
-    waiting,
 };
 use crate::{
     redlock::{
@@ -101,11 +100,11 @@ impl Membership {
         holders.map_or(max_holders, |holders| holders.max(1).min(max_holders))
     }
 
-    /// Withholds or resumes offers, unless one has failed. Either ends the wait for a holder to leave.
-    pub(super) fn withhold_offers(&mut self, is_withheld: bool) {
+    /// Changes to `mode`, unless an offer has failed. Also ends the wait for a holder to leave.
+    pub(super) fn set_offer_mode(&mut self, mode: Offers) {
         self.full_until = Time::default();
         if self.offers != Offers::Failed {
-            self.offers = if is_withheld { Offers::Withheld } else { Offers::Allowed };
+            self.offers = mode;
         }
     }
 }
@@ -123,7 +122,7 @@ impl Waiting<'_> {
     ///
     /// A waiter that reaches only a minority could never use its turn, and would block the others.
     pub(super) fn usable_nodes(&mut self, now: Time, id: RequestId) -> Option<NodeSet> {
-        let (request, nodes) = (waiting(self.requests, id), self.nodes());
+        let (request, nodes) = (&self.requests[id], self.nodes());
         if !self.settings.wait_queue || request.spec().token.is_some() {
             return None;
         }
@@ -159,7 +158,7 @@ impl Waiting<'_> {
         let Some(usable) = self.usable_nodes_or_leave(now, id) else {
             return;
         };
-        let request = waiting(self.requests, id);
+        let request = &self.requests[id];
         let (overdue, (kind, keys)) = (overdue(now, request, self.settings), request.target());
         let waiter = self.waiters.by_request.at(id.slot());
         let mut entry = entry(now, request, self.settings);
@@ -213,7 +212,7 @@ impl Waiting<'_> {
         keys: KeySet,
         mut nodes: NodeSet,
     ) {
-        let request = waiting(self.requests, id);
+        let request = &self.requests[id];
         let last = request.keys().skip(1).last().filter(|_| request.needs_any_key());
         let is_relayed = self.waiters.by_request.at(id.slot()).membership.relay == Relay::Untried
             && last.is_some_and(|key| nodes.all(|it| self.sessions[it.index()].may_relay(key)));
@@ -239,7 +238,7 @@ impl Waiting<'_> {
         let Some(ticket) = membership.ticket.filter(|_| !before.is_empty()) else {
             return;
         };
-        let request = waiting(self.requests, id);
+        let request = &self.requests[id];
         let is_left = |(index, _): &(usize, _)| before.contains(*index) && !keys.contains(*index);
         for session in &mut *self.sessions {
             let left = request.keys().enumerate().filter(is_left).map(|(_, key)| key);

@@ -121,7 +121,7 @@ impl Waiters {
     /// Records that a client that does not know the wait queue waits for `key`. Only a queue can
     /// leave it a turn, so the next request joins one.
     pub(super) fn key_is_wanted(&mut self, now: Time, key: &[u8]) {
-        self.keys.open(LockKind::Exclusive, key).set_contended(now, true);
+        self.keys.open(LockKind::Exclusive, key).record_contention(now);
         self.keys.close(now, LockKind::Exclusive, key);
     }
 
@@ -135,24 +135,33 @@ impl Waiters {
         self.by_request.at(id.slot()).pace.round_trip
     }
 
-    /// Starts or stops passing news about the keys of `request` to it.
-    fn set_listening(&mut self, id: RequestId, request: &Request, is_listening: bool) {
-        let was_listening = &mut self.by_request.at(id.slot()).is_listening;
-        if std::mem::replace(was_listening, is_listening) == is_listening {
-            return;
+    /// Starts to pass news about the keys of `request` to it.
+    fn start_listening(&mut self, id: RequestId, request: &Request) {
+        let waiter = self.by_request.at(id.slot());
+        if !waiter.is_listening {
+            waiter.is_listening = true;
+            for (index, key) in request.keys().enumerate() {
+                self.listeners.insert((names::hash(key), id.slot(), index), id);
+            }
         }
-        for (index, key) in request.keys().enumerate() {
-            let name = (names::hash(key), id.slot(), index);
-            match is_listening {
-                true => self.listeners.insert(name, id),
-                false => self.listeners.remove(&name),
-            };
+    }
+
+    /// Stops passing news about the keys of `request` to it.
+    fn stop_listening(&mut self, id: RequestId, request: &Request) {
+        let waiter = self.by_request.at(id.slot());
+        if waiter.is_listening {
+            waiter.is_listening = false;
+            for (index, key) in request.keys().enumerate() {
+                self.listeners.remove(&(names::hash(key), id.slot(), index));
+            }
         }
     }
 }
 
 /// The scheduler for requests that wait for a lock. It is a temporary value that borrows `Waiters`
 /// and the other engine fields that scheduling needs.
+///
+/// Every request ID must be current, except the one in a reply's query.
 pub(super) struct Waiting<'a> {
     pub(super) waiters: &'a mut Waiters,
     pub(super) requests: &'a mut Slab<Request, RequestTag>,
@@ -191,7 +200,7 @@ impl Waiting<'_> {
         let (first, last) = key.map(names::hash).map_or((0, u64::MAX), |hash| (hash, hash));
         let listed = self.waiters.listeners.range((first, 0, 0)..=(last, u32::MAX, usize::MAX));
         let is_meant = |(id, index): &(RequestId, usize)| {
-            key.is_none() || waiting(self.requests, *id).keys().nth(*index) == key
+            key.is_none() || self.requests[*id].keys().nth(*index) == key
         };
         listed.map(|((.., index), id)| (*id, *index)).filter(is_meant).collect()
     }
@@ -202,9 +211,7 @@ impl Waiting<'_> {
     }
 
     fn record_obstacle(&mut self, id: RequestId, news: Obstacle) {
-        if let Some(request) = self.requests.get_mut(id) {
-            request.obstacle_mut().update(news);
-        }
+        self.requests[id].obstacle_mut().update(news);
     }
 
     fn nodes(&self) -> impl Iterator<Item = NodeId> + Clone + use<> {
@@ -217,7 +224,7 @@ impl Waiting<'_> {
 
     /// Returns the request `id` and its waiter.
     fn parts(&mut self, id: RequestId) -> (&Request, &mut Waiter) {
-        (waiting(self.requests, id), self.waiters.by_request.at(id.slot()))
+        (&self.requests[id], self.waiters.by_request.at(id.slot()))
     }
 
     /// Returns a random delay from the request's retry policy, for use if the request must poll.
@@ -233,10 +240,4 @@ impl Waiting<'_> {
     fn refresh_by(&mut self, id: RequestId, at: Time) {
         self.waiter(id).timers.advance(Timer::Refresh, at);
     }
-}
-
-/// Returns the request `id`, which must not have ended. Entry points that can get the ID of an ended
-/// request test for that first.
-fn waiting(requests: &Slab<Request, RequestTag>, id: RequestId) -> &Request {
-    requests.get(id).expect("a waiter is removed when its request ends")
 }

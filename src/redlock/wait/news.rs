@@ -67,8 +67,9 @@ impl Waiting<'_> {
     /// Handles a refusal by `node` to track keys. It may also have dropped the tracked ones.
     pub(crate) fn tracking_refused(&mut self, now: Time, node: NodeId) {
         for id in self.all_listeners() {
-            let views = self.waiter(id).survey().into_iter().flat_map(|survey| survey.on(node));
-            views.for_each(|view| view.tracking = Tracking::Unavailable);
+            if let Some(survey) = self.waiter(id).survey() {
+                survey.on(node).for_each(|view| view.tracking = Tracking::Unavailable);
+            }
             self.plan(now, id);
         }
     }

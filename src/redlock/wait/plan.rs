@@ -10,7 +10,6 @@ use super::{
     reservation::SMALL_MAX,
     timer::Timer,
     waiter::{State, Waiter},
-    waiting,
 };
 use crate::{
     redlock::{quorum::Quorum, request::Request, util::RequestId, wire::queue::CALL},
@@ -34,7 +33,7 @@ impl Waiting<'_> {
     }
 
     fn update_timers(&mut self, now: Time, id: RequestId) {
-        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
         let Some(outlook) = waiter.outlook(request, self.quorum).filter(|_| request.is_idle())
         else {
             return;
@@ -44,9 +43,7 @@ impl Waiting<'_> {
             waiter.review_keys(now, request, self.quorum);
         }
         let Waiter { state, timers, pace, .. } = waiter;
-        let Some(survey) = state.survey() else {
-            return;
-        };
+        let survey = state.survey().expect("the waiter is listening");
         let jitter = match outlook.due {
             Some(due) if is_polling => polling::max_jitter(pace, ttl, due > now),
             // A called waiter has a reservation, so it can afford a delay. Any other queued waiter

@@ -10,7 +10,6 @@ use super::{
     survey::Survey,
     timer::Timer,
     waiter::{Pace, State, Waiter},
-    waiting,
 };
 use crate::{
     redlock::{
@@ -90,7 +89,7 @@ impl Waiting<'_> {
         offer: Option<Offer>,
     ) {
         let (id, index) = (query.request, usize::from(query.key_index));
-        let (request, waiter) = (waiting(self.requests, id), self.waiters.by_request.at(id.slot()));
+        let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
         let (session, ticket) = (&mut self.sessions[node.index()], waiter.membership.ticket);
         let mut entry = entry(now, request, self.settings);
         entry.max_holders = match waiter.membership.relay {
@@ -98,7 +97,7 @@ impl Waiting<'_> {
             _ => waiter.membership.limit_on(now, node, entry.max_holders),
         };
         let call = Call {
-            key: request.keys().nth(index).unwrap_or_default(),
+            key: request.keys().nth(index).expect("a query is for one of the request's keys"),
             ticket: ticket.unwrap_or(Ticket::NONE),
             operation: match ticket {
                 Some(_) => Operation::Join(entry, offer),
@@ -114,9 +113,7 @@ impl Waiting<'_> {
             ticket.is_some() && session.supports_tracking() && !waiter.distrusts_tracking();
         let tracks_at_once =
             matches!(waiter.state, State::Queued(Queued { tracks_at_once: true, .. }));
-        let Some(view) = waiter.survey().and_then(|survey| survey.view(index, node)) else {
-            return;
-        };
+        let view = waiter.queried_view(query, node);
         view.status = Status::Asked;
         if view.tracking != Tracking::On && can_track {
             view.tracking = Tracking::Off;
@@ -131,11 +128,8 @@ impl Waiting<'_> {
     pub(super) fn watch(&mut self, now: Time, id: RequestId) {
         for node in self.nodes() {
             for query in self.queries(id) {
-                let survey = self.waiter(id).survey();
-                let view = survey.and_then(|survey| survey.view(query.key_index.into(), node));
-                let Some(place) =
-                    view.filter(|it| it.watch_at().is_some()).and_then(|it| it.place())
-                else {
+                let view = self.waiter(id).queried_view(query, node);
+                let Some(place) = view.place().filter(|_| view.watch_at().is_some()) else {
                     continue;
                 };
                 if needs_tracked_join(place) {
@@ -219,7 +213,7 @@ impl Waiting<'_> {
         let Some((id, index)) = found else {
             return false;
         };
-        let fresh_for = fresh_for(waiting(self.requests, id).spec(), self.settings);
+        let fresh_for = fresh_for(self.requests[id].spec(), self.settings);
         let (can_offer, waiter) = (self.can_offer(id), self.waiters.by_request.at(id.slot()));
         let patience = waiter.patience();
         let State::Queued(Queued { survey, has_offer, .. }) = &mut waiter.state else {
@@ -234,7 +228,7 @@ impl Waiting<'_> {
         };
         if place.is_turn() {
             view.status = Status::Open;
-            waiter.membership.withhold_offers(false);
+            waiter.membership.set_offer_mode(Offers::Allowed);
             // An offer needs no quorum of calls, because each node answers it separately.
             self.refresh_by(id, if can_offer { now } else { now.after(patience) });
         } else {

@@ -69,9 +69,7 @@ impl Waiter {
     /// One that finds a holder reserves all its keys, because each further miss could cost a hold.
     pub(super) fn review_keys(&mut self, now: Time, request: &Request, quorum: Quorum) {
         let Self { state, membership, timers, .. } = self;
-        let Some(survey) = state.survey() else {
-            return;
-        };
+        let survey = state.survey().expect("the waiter is listening");
         membership.awaited_key = survey.key_to_await(membership.awaited_key, quorum);
         if survey.keys.len() == 1 || !is_large(request) {
             return;

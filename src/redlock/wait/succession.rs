@@ -1,6 +1,6 @@
 //! Chooses the local waiter to which a lock is handed off.
 
-use super::{Waiters, waiting};
+use super::Waiters;
 use crate::redlock::{
     keys::Company,
     lease::Lease,
@@ -27,7 +27,7 @@ impl Waiters {
         let (kind, key) = lease.pool()?;
         let entry = self.keys.get(kind, key)?;
         let needs_lease = |id: &RequestId| {
-            let request = waiting(requests, *id);
+            let request = &requests[*id];
             request.is_idle() || Company::of(request).has_one_place()
         };
         entry.active().find(needs_lease).or_else(|| entry.next_alike())

@@ -5,18 +5,24 @@ use std::time::Duration;
 use super::{
     congestion::Congestion,
     membership::Membership,
+    outlook::View,
     queued::Queued,
     survey::Survey,
     timer::{Timer, TimerTable},
 };
 use crate::{
-    redlock::{keys::Position, util::NodeSet},
+    redlock::{
+        connection::session::WaitQuery,
+        keys::Position,
+        util::{NodeId, NodeSet},
+    },
     types::Time,
 };
 
 /// One request that has a deadline.
 #[derive(Debug, Default)]
 pub(super) struct Waiter {
+    /// Only [`enter`](Self::enter) replaces the state.
     pub(super) state: State,
     pub(super) timers: TimerTable,
     pub(super) position: Position,
@@ -86,13 +92,23 @@ pub(super) struct Pace {
 impl Waiter {
     /// Changes the state, and stops the timers of the previous one.
     pub(super) fn enter(&mut self, state: State) {
+        self.timers.keep_only(match state {
+            // A minority of grants is kept from one check to the next.
+            State::Queued(_) => &[Timer::Yield, Timer::Reserve],
+            _ => &[Timer::Reserve],
+        });
         self.state = state;
-        self.timers.keep_only(&[Timer::Reserve]);
     }
 
     /// Returns the nodes' reports, if the waiter is in a state that listens to them.
     pub(super) fn survey(&mut self) -> Option<&mut Survey> {
         self.state.survey()
+    }
+
+    /// Returns the view that `query` asks `node` for. The query must be part of the current check.
+    pub(super) fn queried_view(&mut self, query: WaitQuery, node: NodeId) -> &mut View {
+        let survey = self.survey().expect("a check has begun");
+        survey.view(query.key_index.into(), node).expect("the check includes the key")
     }
 
     pub(super) fn is_polling(&self) -> bool {
