@@ -30,19 +30,19 @@ pub(crate) struct Entry {
     /// When the locker first acquired the lock, if it has retaken it since without a wait queue.
     pub(crate) retaken_since: Option<Time>,
     /// The active requests, in the order of their ranks.
-    active: SmallVec<[(Time, RequestId, Company); 2]>,
+    active: SmallVec<[(Time, RequestId, SharingClass); 2]>,
     /// The number of requests that may be active, if one was refused since the queue was empty.
     window: Option<usize>,
     /// The latest failed attempt, if it has met the lock's limit on holders.
     pub(crate) limit_met: Option<Box<Attempt>>,
     /// The requests that are not active yet. There are none unless one is active.
-    behind: BTreeMap<Position, (RequestId, Company)>,
+    behind: BTreeMap<Position, (RequestId, SharingClass)>,
     contended_until: Time,
     /// The latest obstacle known from a request or a hold that has ended, and when it ended.
     obstacle: (Obstacle, Time),
-    /// The standings of requests that gave up, oldest first, each with the time until which another
+    /// The seniorities of requests that gave up, oldest first, each with the time until which another
     /// may inherit it. Every request removes one, so they never outnumber the concurrent requests.
-    vacated: BinaryHeap<Reverse<(Standing, Time)>>,
+    vacated: BinaryHeap<Reverse<(Seniority, Time)>>,
     /// The latest of those times.
     vacated_until: Time,
     /// `true` while the table has scheduled the entry's removal.
@@ -60,7 +60,7 @@ pub(crate) struct Position {
 
 /// What a request has gained by waiting.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct Standing {
+pub(crate) struct Seniority {
     /// See [`Position::rank`].
     pub(crate) rank: Time,
     /// For a request that needs several keys: the latest period for which it has reserved them all,
@@ -69,16 +69,17 @@ pub(crate) struct Standing {
     pub(crate) reserved_until: Option<Time>,
 }
 
-/// The requests with which one request can hold a lock at the same time.
+/// The properties that decide which requests can hold a lock at the same time.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Company {
+pub(crate) struct SharingClass {
     kind: LockKind,
+    /// The most holders that the lock admits.
     size: usize,
     /// Readers with equal terms need only one active request, because they share its grant.
     terms: Option<Terms>,
 }
 
-impl Company {
+impl SharingClass {
     pub(crate) fn of(request: &Request) -> Self {
         let size = match request.kind() {
             kind if kind.is_exclusive() => 1,
@@ -111,18 +112,18 @@ impl Entry {
 
     /// Returns the first inactive request, if it wants the same as the active ones.
     pub(crate) fn next_alike(&self) -> Option<RequestId> {
-        let (_, (id, company)) = self.behind.first_key_value()?;
-        self.active.iter().all(|(.., other)| other == company).then_some(*id)
+        let (_, (id, class)) = self.behind.first_key_value()?;
+        self.active.iter().all(|(.., other)| other == class).then_some(*id)
     }
 
     /// Adds a request, and returns `true` if it is active.
-    pub(crate) fn join(&mut self, id: RequestId, position: Position, company: Company) -> bool {
+    pub(crate) fn join(&mut self, id: RequestId, position: Position, class: SharingClass) -> bool {
         let is_active =
-            self.precedes_head(position) || self.behind.is_empty() && self.has_room_for(company);
+            self.precedes_head(position) || self.behind.is_empty() && self.has_room_for(class);
         if is_active {
-            self.activate(id, position, company);
+            self.activate(id, position, class);
         } else {
-            self.behind.insert(position, (id, company));
+            self.behind.insert(position, (id, class));
         }
         is_active
     }
@@ -137,10 +138,10 @@ impl Entry {
 
     /// Activates the first request that is not active, if it can be.
     pub(crate) fn admit(&mut self) -> Option<RequestId> {
-        let (&position, &(id, company)) = self.behind.first_key_value()?;
-        (self.precedes_head(position) || self.has_room_for(company)).then(|| {
+        let (&position, &(id, class)) = self.behind.first_key_value()?;
+        (self.precedes_head(position) || self.has_room_for(class)).then(|| {
             self.behind.pop_first();
-            self.activate(id, position, company);
+            self.activate(id, position, class);
             id
         })
     }
@@ -164,14 +165,14 @@ impl Entry {
     /// one for the same shared lock does so.
     pub(crate) fn is_surplus(&self, id: RequestId) -> bool {
         let mut later = self.active.iter().skip(1);
-        later.any(|(_, other, company)| *other == id && !company.has_one_place())
+        later.any(|(_, other, class)| *other == id && !class.has_one_place())
     }
 
     /// Makes the [surplus](Self::is_surplus) request `id` inactive. It keeps its `position`.
     pub(crate) fn deactivate(&mut self, id: RequestId, position: Position) {
         let index = self.active().position(|other| other == id).expect("the request is active");
-        let (.., company) = self.active.remove(index);
-        self.behind.insert(position, (id, company));
+        let (.., class) = self.active.remove(index);
+        self.behind.insert(position, (id, class));
     }
 
     /// Returns `true` if `position` has an inherited rank that is older than all active ones. A
@@ -181,19 +182,19 @@ impl Entry {
         self.active.first().is_some_and(|(rank, ..)| position.rank < *rank)
     }
 
-    fn has_room_for(&self, company: Company) -> bool {
-        let is_compatible = |(.., other): &(Time, RequestId, Company)| {
-            (other.kind, other.size) == (company.kind, company.size)
-                && (company.terms.is_none() || other.terms != company.terms)
+    fn has_room_for(&self, class: SharingClass) -> bool {
+        let is_compatible = |(.., other): &(Time, RequestId, SharingClass)| {
+            (other.kind, other.size) == (class.kind, class.size)
+                && (class.terms.is_none() || other.terms != class.terms)
         };
-        let window = self.window.unwrap_or(usize::MAX).min(company.size);
+        let window = self.window.unwrap_or(usize::MAX).min(class.size);
         self.active.is_empty()
             || self.active.len() < window && self.active.iter().all(is_compatible)
     }
 
-    fn activate(&mut self, id: RequestId, position: Position, company: Company) {
+    fn activate(&mut self, id: RequestId, position: Position, class: SharingClass) {
         let index = self.active.partition_point(|(rank, ..)| *rank <= position.rank);
-        self.active.insert(index, (position.rank, id, company));
+        self.active.insert(index, (position.rank, id, class));
     }
 }
 
@@ -227,19 +228,19 @@ impl Entry {
         (since <= *at).then_some(obstacle)
     }
 
-    /// Keeps the `standing` of a request that has stopped waiting, for a caller that asks again. A
+    /// Keeps the `seniority` of a request that has stopped waiting, for a caller that asks again. A
     /// caller that retries with short timeouts would otherwise never reach the front.
-    pub(crate) fn vacate(&mut self, now: Time, standing: Standing) {
+    pub(crate) fn vacate(&mut self, now: Time, seniority: Seniority) {
         self.vacated_until = now.after(MEMORY);
-        self.vacated.push(Reverse((standing, self.vacated_until)));
+        self.vacated.push(Reverse((seniority, self.vacated_until)));
     }
 
-    /// Returns the standing of a request that starts at `now`.
-    pub(crate) fn take_standing(&mut self, now: Time) -> Standing {
+    /// Returns the seniority of a request that starts at `now`.
+    pub(crate) fn take_seniority(&mut self, now: Time) -> Seniority {
         let inherited =
             std::iter::from_fn(|| self.vacated.pop()).find(|Reverse((_, until))| now < *until);
-        let fresh = Standing { rank: now, ..Standing::default() };
-        inherited.map_or(fresh, |Reverse((standing, _))| standing)
+        let fresh = Seniority { rank: now, ..Seniority::default() };
+        inherited.map_or(fresh, |Reverse((seniority, _))| seniority)
     }
 
     pub(super) fn remembered_until(&self) -> Time {
@@ -247,7 +248,7 @@ impl Entry {
     }
 }
 
-/// How long an entry remembers contention and the standing of a request that gave up.
+/// How long an entry remembers contention and the seniority of a request that gave up.
 pub(super) const MEMORY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -255,19 +256,19 @@ mod tests {
     use super::*;
     use crate::redlock::util::{RequestTag, Slab, ids::COMPARISONS};
 
-    const WRITER: Company = Company { kind: LockKind::Exclusive, size: 1, terms: None };
-    const READERS: Company = Company { kind: LockKind::Shared, size: 3, terms: None };
+    const WRITER: SharingClass = SharingClass { kind: LockKind::Exclusive, size: 1, terms: None };
+    const READERS: SharingClass = SharingClass { kind: LockKind::Shared, size: 3, terms: None };
 
     fn position(serial: usize) -> Position {
         Position { rank: Time::default(), serial: serial.try_into().unwrap() }
     }
 
     /// Returns an entry whose first request was refused before the others arrived.
-    fn queue(companies: &[Company]) -> (Entry, Vec<RequestId>) {
+    fn queue(classes: &[SharingClass]) -> (Entry, Vec<RequestId>) {
         let (mut slab, mut entry) = (Slab::<(), RequestTag>::new(), Entry::default());
-        let ids: Vec<_> = companies.iter().map(|_| slab.claim().0).collect();
-        for (index, (id, company)) in ids.iter().zip(companies).enumerate() {
-            assert_eq!(entry.join(*id, position(index), *company), index == 0);
+        let ids: Vec<_> = classes.iter().map(|_| slab.claim().0).collect();
+        for (index, (id, class)) in ids.iter().zip(classes).enumerate() {
+            assert_eq!(entry.join(*id, position(index), *class), index == 0);
             entry.close_window();
         }
         (entry, ids)
@@ -326,12 +327,12 @@ mod tests {
     #[test]
     fn vacated_ranks_are_inherited_in_order_once_and_only_for_a_while() {
         let (mut entry, at) = (Entry::default(), Time::from_nanos);
-        let since = |rank| Standing { rank, ..Standing::default() };
+        let since = |rank| Seniority { rank, ..Seniority::default() };
         entry.vacate(at(10), since(at(5)));
         entry.vacate(at(11), since(at(2)));
-        assert_eq!([12, 13, 14].map(|now| entry.take_standing(at(now)).rank), [2, 5, 14].map(at));
+        assert_eq!([12, 13, 14].map(|now| entry.take_seniority(at(now)).rank), [2, 5, 14].map(at));
         entry.vacate(at(20), since(at(2)));
         let late = at(20).after(MEMORY);
-        assert_eq!(entry.take_standing(late).rank, late);
+        assert_eq!(entry.take_seniority(late).rank, late);
     }
 }

@@ -14,7 +14,7 @@ use std::{
 use smallvec::SmallVec;
 
 pub(super) use self::{
-    entry::{Company, Entry, Position, Standing},
+    entry::{Entry, Position, Seniority, SharingClass},
     release::Release,
 };
 use crate::{

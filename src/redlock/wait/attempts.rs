@@ -4,7 +4,7 @@ use std::{cmp::Reverse, time::Duration};
 
 use super::{
     Step, Waiting,
-    membership::Offers,
+    presence::OfferMode,
     reservation::is_large,
     timer::Timer,
     waiter::{Cause, State},
@@ -24,17 +24,18 @@ impl Waiting<'_> {
         request.spec().deadline?;
         let waiter = self.waiters.by_request.at(id.slot());
         let is_chance = waiter.timers.is_due(Timer::Chance, now);
-        let survey = waiter.state.survey().filter(|_| is_chance && request.needs_any_key());
+        let results = waiter.state.results().filter(|_| is_chance && request.needs_any_key());
         // The last slot is preferred. All relayed waiters are in its queue, which notifies several
         // of them at each turn for as long as that slot is free.
-        let best = survey.and_then(|survey| {
-            let outlooks = survey.outlooks(self.quorum, &waiter.pace);
-            outlooks.min_by_key(|(index, outlook)| (outlook.rank(), Reverse(*index)))
+        let best = results.and_then(|results| {
+            let availabilities = results.availabilities(self.quorum, &waiter.history);
+            availabilities
+                .min_by_key(|(index, availability)| (availability.rank(), Reverse(*index)))
         });
         self.stats.told += u64::from(is_chance);
         let cause = match &waiter.state {
             _ if !is_chance => Cause::Schedule,
-            State::Queued(it) if !it.survey.is_any_open(self.quorum) => Cause::Guess,
+            State::Queued(it) if !it.results.is_any_open(self.quorum) => Cause::Guess,
             _ => Cause::Chance,
         };
         waiter.enter(State::Attempting(cause));
@@ -70,18 +71,18 @@ impl Waiting<'_> {
         debug_assert!(matches!(waiter.state, State::Attempting(_)), "{:?}", waiter.state);
         let cause =
             if let State::Attempting(cause) = waiter.state { cause } else { Cause::Schedule };
-        let (pace, is_miss) = (&mut waiter.pace, cause != Cause::Schedule);
+        let (history, is_miss) = (&mut waiter.history, cause != Cause::Schedule);
         // A wrong guess is no lost race, and must not delay the claim when the waiter's turn comes.
         if cause != Cause::Guess || attempt.granted() > 0 {
-            pace.misses = match now.since(pace.missed_at) < MISSES_FORGOTTEN {
-                true => pace.misses + u32::from(is_miss),
+            history.misses = match now.since(history.missed_at) < MISSES_FORGOTTEN {
+                true => history.misses + u32::from(is_miss),
                 // This is the first failure for a while. If no node granted the attempt, the holder
                 // may have extended the lock, so that does not count as a lost race.
                 false => u32::from(is_miss && attempt.granted() > 0),
             };
-            pace.missed_at = now;
+            history.missed_at = now;
         }
-        pace.round_trip = attempt.elapsed;
+        history.round_trip = attempt.elapsed;
         let entry = self.waiters.keys.open(request.kind(), request.key());
         entry.close_window();
         entry.limit_met = attempt.has_met_limit().then(|| Box::new(attempt.clone()));
@@ -89,7 +90,7 @@ impl Waiting<'_> {
         let lacked_validity = attempt.granted() >= attempt.quorum() && !attempt.is_contended();
         match cause {
             // An offer ages while it waits, so an acquire may still leave enough validity.
-            Cause::Offer if lacked_validity => waiter.membership.offers = Offers::Failed,
+            Cause::Offer if lacked_validity => waiter.presence.offer_mode = OfferMode::Failed,
             _ if lacked_validity => {
                 self.forfeit_turn(now, id);
                 return Step::Wait;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use super::{
     Step, Waiting,
+    availability::{NodeReport, Status, Tracking},
+    check_results::CheckResults,
     key_set::KeySet,
-    membership::{Membership, Offers, Relay, overdue},
-    outlook::{Status, Tracking, View},
+    presence::{OfferMode, QueuePresence, Relay, overdue},
     queued::Queued,
-    survey::Survey,
     timer::Timer,
     waiter::State,
 };
@@ -55,34 +55,36 @@ impl Waiting<'_> {
         granted: NodeSet,
     ) -> CheckPlan {
         match step {
-            Step::Offer => self.waiter(id).membership.set_offer_mode(Offers::Allowed),
-            Step::Yield => self.waiter(id).membership.set_offer_mode(Offers::Withheld),
+            Step::Offer => self.waiter(id).presence.set_offer_mode(OfferMode::Allowed),
+            Step::Yield => self.waiter(id).presence.set_offer_mode(OfferMode::Withheld),
             _ => {}
         }
         self.record_distance(id);
         let usable = self.usable_nodes_or_leave(now, id);
         let method = if usable.is_some() { Method::Queue } else { Method::Poll };
         let ticket = usable.and_then(|usable| self.ticket(now, id, usable));
-        let Membership { offers, full_until, .. } = self.waiter(id).membership;
-        let offers = offers == Offers::Allowed && full_until <= now && self.can_offer(id);
+        let QueuePresence { offer_mode, full_until, .. } = self.waiter(id).presence;
+        let offers = offer_mode == OfferMode::Allowed && full_until <= now && self.can_offer(id);
         let offers_as = ticket.filter(|_| offers);
         let granted = if offers_as.is_some() { granted } else { NodeSet::default() };
         let keys = self.checked_keys(now, id, method);
         if let (Some(usable), Some(_)) = (usable, ticket) {
             self.prepare_join(now, id, keys.clone(), usable);
         }
-        let mut survey = self.next_survey(now, id, keys, method);
-        let nodes = self.choose_nodes(now, id, &mut survey, (method, granted));
+        let mut results = self.open_results(now, id, keys, method);
+        let nodes = self.choose_nodes(now, id, &mut results, (method, granted));
         self.carry_over_timers(now, id, granted);
         let waiter = self.waiter(id);
         let state = match method {
-            Method::Poll => State::Polling(survey),
-            Method::Queue => State::Queued(Queued::new(survey, offers_as.is_some(), &waiter.state)),
+            Method::Poll => State::Polling(results),
+            Method::Queue => {
+                State::Queued(Queued::new(results, offers_as.is_some(), &waiter.state))
+            }
         };
         waiter.enter(state);
-        if waiter.is_polling() && !waiter.membership.rejected_by.is_empty() {
+        if waiter.is_polling() && !waiter.presence.rejected_by.is_empty() {
             // No notification reports that the queue is usable again.
-            waiter.timers.set(Timer::Refresh, waiter.membership.retry_at);
+            waiter.timers.set(Timer::Refresh, waiter.presence.retry_at);
         }
         CheckPlan { nodes, offers_as, joins: ticket.is_some() }
     }
@@ -91,14 +93,20 @@ impl Waiting<'_> {
     fn checked_keys(&mut self, now: Time, id: RequestId, method: Method) -> KeySet {
         let (request, waiter) = self.parts(id);
         match method {
-            Method::Queue if waiter.membership.ticket.is_none() => KeySet::one(0),
+            Method::Queue if waiter.presence.ticket.is_none() => KeySet::one(0),
             Method::Queue if request.needs_several_keys() => waiter.keys_to_join(now, request),
             _ => (0..request.keys().count()).collect(),
         }
     }
 
-    /// Counts a check of `keys`, and returns its survey.
-    fn next_survey(&mut self, now: Time, id: RequestId, keys: KeySet, method: Method) -> Survey {
+    /// Counts a check of `keys`, and returns its results, which are still empty.
+    fn open_results(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        keys: KeySet,
+        method: Method,
+    ) -> CheckResults {
         let (delay, nodes) = (self.backoff(id), self.nodes());
         let request = &self.requests[id];
         self.waiters.start_listening(id, request);
@@ -106,33 +114,34 @@ impl Waiting<'_> {
             (self.waiters.by_request.at(id.slot()), request.spec().node_timeout);
         // If a queued waiter has to poll, the replies move this poll to an earlier time.
         let poll = if matches!(method, Method::Poll) { delay } else { delay.max(timeout) };
-        let (recheck, shortest) = (&mut waiter.pace.recheck, self.settings.recheck);
+        let (recheck, shortest) = (&mut waiter.history.recheck, self.settings.recheck);
         if recheck.is_zero() || waiter.timers.is_due(Timer::Recheck, now) {
             *recheck = (*recheck * 2).clamp(shortest, shortest * RECHECK_GROWTH);
         }
         let recheck_at = now.after(self.random.delay(*recheck * 7 / 8, *recheck));
-        let mut survey = Survey::new(now, keys, self.sessions.len(), now.after(poll), recheck_at);
-        if let Some(previous) = waiter.state.survey() {
+        let mut results =
+            CheckResults::new(now, keys, self.sessions.len(), now.after(poll), recheck_at);
+        if let Some(previous) = waiter.state.results() {
             self.stats.looks += 1;
-            if previous.keys == survey.keys {
+            if previous.keys == results.keys {
                 let is_unchanged = |node: &NodeId| previous.is_watched(*node, now.after(timeout));
-                survey.keep_tracking(nodes.filter(is_unchanged).collect());
+                results.keep_tracking(nodes.filter(is_unchanged).collect());
             }
             // Spurious notifications come in quick succession.
             if now.since(previous.sent_at) >= self.settings.recheck / 2 {
-                waiter.pace.futile_checks = 0;
+                waiter.history.futile_checks = 0;
             }
         }
-        waiter.pace.checks += 1;
-        survey
+        waiter.history.checks += 1;
+        results
     }
 
-    /// Returns the nodes that a check asks, and records in `survey` why it omits the others.
+    /// Returns the nodes that a check asks, and records in `results` why it omits the others.
     fn choose_nodes(
         &mut self,
         now: Time,
         id: RequestId,
-        survey: &mut Survey,
+        results: &mut CheckResults,
         (method, granted): (Method, NodeSet),
     ) -> NodeSet {
         let (nodes, mut asked) = (self.nodes(), NodeSet::default());
@@ -142,22 +151,22 @@ impl Waiting<'_> {
             // are overloaded.
             Method::Poll if waiter.had_timeout => NodeSet::default(),
             Method::Poll => waiter.failing,
-            Method::Queue => waiter.membership.rejected_by,
+            Method::Queue => waiter.presence.rejected_by,
         };
         for node in nodes {
             let is_ready = self.sessions[node.index()].is_ready();
             match self.quarantines.remaining(now, node, request.keys()) {
-                _ if granted.contains(node) => survey.set_all(node, Status::Open),
+                _ if granted.contains(node) => results.set_all(node, Status::Open),
                 // Reconnecting does not cure a permanent error, so the waiter must not rely on it.
                 _ if !is_ready && waiter.failing.contains(node) => {}
-                _ if !is_ready => survey.set_all(node, Status::Disconnected),
-                Some(left) => survey.set_all(node, Status::Quarantined { until: now.after(left) }),
+                _ if !is_ready => results.set_all(node, Status::Disconnected),
+                Some(left) => results.set_all(node, Status::Quarantined { until: now.after(left) }),
                 None if skipped.contains(node) => {}
                 None => asked.insert(node),
             }
         }
-        if waiter.membership.relay == Relay::Active {
-            asked.for_each(|node| survey.set_all(node, Status::Relayed));
+        if waiter.presence.relay == Relay::Active {
+            asked.for_each(|node| results.set_all(node, Status::Relayed));
         }
         asked
     }
@@ -196,9 +205,9 @@ impl Waiting<'_> {
     /// asks about.
     pub(super) fn queries(&mut self, id: RequestId) -> impl Iterator<Item = WaitQuery> + use<> {
         let waiter = self.waiter(id);
-        let keys = waiter.survey().expect("a check has begun").keys.clone();
-        let (check, last) = (waiter.pace.checks, keys.last());
-        let skipped = if waiter.membership.relay == Relay::Active { keys.len() - 1 } else { 0 };
+        let keys = waiter.results().expect("a check has begun").keys.clone();
+        let (check, last) = (waiter.history.checks, keys.last());
+        let skipped = if waiter.presence.relay == Relay::Active { keys.len() - 1 } else { 0 };
         keys.iter().skip(skipped).map(move |index| {
             let key_index = u8::try_from(index).expect("a request has at most 256 keys");
             WaitQuery { request: id, check, key_index, is_last: Some(index) == last }
@@ -206,24 +215,24 @@ impl Waiting<'_> {
     }
 
     /// Sends `PTTL` for the key of `query` to `node`, and has the node track that key unless it
-    /// already does. Returns the waiter's view of it if the query was sent.
+    /// already does. Returns the node's report on it if the query was sent.
     pub(super) fn query_ttl(
         &mut self,
         now: Time,
         node: NodeId,
         query: WaitQuery,
-    ) -> Option<&mut View> {
+    ) -> Option<&mut NodeReport> {
         let (request, index) = (&self.requests[query.request], query.key_index.into());
-        let view = self.waiters.by_request.at(query.request.slot()).queried_view(query, node);
+        let report = self.waiters.by_request.at(query.request.slot()).queried_report(query, node);
         let key = request.keys().nth(index).expect("a query is for one of the request's keys");
-        let starts_tracking = view.tracking != Tracking::On;
+        let starts_tracking = report.tracking != Tracking::On;
         let (session, overdue) =
             (&mut self.sessions[node.index()], overdue(now, request, self.settings));
         let is_sent = session.query_ttl(now, (key, starts_tracking), query, overdue);
         if starts_tracking {
-            view.tracking = if is_sent { Tracking::Requested } else { Tracking::Unavailable };
+            report.tracking = if is_sent { Tracking::Requested } else { Tracking::Unavailable };
         }
-        is_sent.then_some(view)
+        is_sent.then_some(report)
     }
 }
 
@@ -232,7 +241,7 @@ impl Waiting<'_> {
     /// Returns `true` if `query` belongs to the latest check of a request that is still waiting.
     pub(crate) fn is_current(&mut self, query: WaitQuery) -> bool {
         self.requests.get(query.request).is_some()
-            && self.waiter(query.request).pace.checks == query.check
+            && self.waiter(query.request).history.checks == query.check
     }
 
     /// Records the `status` that `node` has replied to the current `query`. Returns `true` if this
@@ -245,31 +254,32 @@ impl Waiting<'_> {
         status: Status,
     ) -> bool {
         let waiter = self.waiters.by_request.at(query.request.slot());
-        let Some(survey) = waiter.state.survey() else {
+        let Some(results) = waiter.state.results() else {
             return false;
         };
-        self.sessions[node.index()].record_reply_time(now, now.since(survey.sent_at));
-        if status == Status::Open && survey.unchanged.contains(node) {
+        self.sessions[node.index()].record_reply_time(now, now.since(results.sent_at));
+        if status == Status::Open && results.unchanged.contains(node) {
             self.sessions[node.index()].record_missed_notification();
         }
-        if let Some(view) = survey.view(query.key_index.into(), node) {
-            view.status = status;
+        if let Some(report) = results.report(query.key_index.into(), node) {
+            report.status = status;
         }
-        survey.replies += u8::from(query.is_last);
-        if !query.is_last || survey.replies != self.quorum.needed() {
+        results.replies += u8::from(query.is_last);
+        if !query.is_last || results.replies != self.quorum.needed() {
             return false;
         }
-        let pace = &mut waiter.pace;
-        pace.round_trip = now.since(survey.sent_at);
-        if let Some(place) = survey.best_place(self.quorum) {
+        let history = &mut waiter.history;
+        history.round_trip = now.since(results.sent_at);
+        if let Some(place) = results.best_place(self.quorum) {
             let expiry = place.ttl.map(|ttl| now.after(ttl));
-            match place.state == queue::State::Held && is_near(pace.expiry, expiry, pace.round_trip)
+            match place.state == queue::State::Held
+                && is_near(history.expiry, expiry, history.round_trip)
             {
-                true => pace.futile_checks += 1,
-                false => (pace.expiry, pace.futile_checks) = (expiry, 0),
+                true => history.futile_checks += 1,
+                false => (history.expiry, history.futile_checks) = (expiry, 0),
             }
         }
-        if survey.views().any(|view| view.place().is_some()) {
+        if results.reports().any(|report| report.place().is_some()) {
             self.record_obstacle(query.request, Obstacle::Holder(None));
         }
         self.adapt_to_load(now, query.request);

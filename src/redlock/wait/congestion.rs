@@ -10,7 +10,7 @@ use super::{
     Waiting,
     check::RECHECK_GROWTH,
     queued::Queued,
-    waiter::{PATIENCE_MIN, Pace, State, Waiter},
+    waiter::{PATIENCE_MIN, RetryHistory, State, Waiter},
 };
 use crate::{
     redlock::{
@@ -31,7 +31,7 @@ pub(super) struct Congestion {
     pause: Duration,
 }
 
-impl Pace {
+impl RetryHistory {
     /// Adapts the pause to the latest round trip, up to `limit`, and returns it.
     fn adapt_pause(&mut self, limit: Duration) -> Duration {
         let Congestion { distance, pause } = self.congestion;
@@ -61,34 +61,34 @@ impl Waiting<'_> {
         let ready = self.sessions.iter().filter(|session| session.is_ready());
         if ready.clone().count() >= self.quorum.needed().into() {
             let farthest = ready.map(|session| session.distance()).max();
-            let known = &mut self.waiter(id).pace.congestion.distance;
+            let known = &mut self.waiter(id).history.congestion.distance;
             *known = farthest.into_iter().chain(*known).min();
         }
     }
 
     /// Adapts to the time in which a quorum has answered the check of request `id`.
     pub(super) fn adapt_to_load(&mut self, now: Time, id: RequestId) {
-        let Waiter { state, pace, membership, .. } = self.waiters.by_request.at(id.slot());
+        let Waiter { state, history, presence, .. } = self.waiters.by_request.at(id.slot());
         // Report the time to every session: many waiters load all nodes alike, and the slowest node
         // has yet to reply.
-        self.sessions.iter_mut().for_each(|it| it.record_reply_time(now, pace.round_trip));
+        self.sessions.iter_mut().for_each(|it| it.record_reply_time(now, history.round_trip));
         let recheck = self.settings.recheck;
-        let (limit, survey) = match state {
-            State::Polling(survey) => (recheck, survey),
-            State::Queued(_) if membership.ticket.is_none() => {
+        let (limit, results) = match state {
+            State::Polling(results) => (recheck, results),
+            State::Queued(_) if presence.ticket.is_none() => {
                 // A delayed join would let later requests go first.
-                pace.adapt_pause(recheck);
+                history.adapt_pause(recheck);
                 return;
             }
-            State::Queued(Queued { survey, .. }) => {
-                let place = survey.best_place(self.quorum);
-                (place.map_or(Duration::ZERO, |place| longest_pause(place, recheck)), survey)
+            State::Queued(Queued { results, .. }) => {
+                let place = results.best_place(self.quorum);
+                (place.map_or(Duration::ZERO, |place| longest_pause(place, recheck)), results)
             }
             _ => return,
         };
-        let pause = pace.adapt_pause(limit);
+        let pause = history.adapt_pause(limit);
         if !pause.is_zero() {
-            survey.quiet_until = now.after(self.random.delay(pause, pause * 2).min(limit));
+            results.quiet_until = now.after(self.random.delay(pause, pause * 2).min(limit));
         }
     }
 }

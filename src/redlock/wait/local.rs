@@ -6,15 +6,15 @@ use smallvec::SmallVec;
 
 use super::{
     Step, Waiting,
+    availability::NodeReport,
     congestion::is_slow,
     key_set::KeySet,
-    outlook::View,
     timer::Timer,
     waiter::{State, Waiter},
 };
 use crate::{
     redlock::{
-        keys::{Company, Position, Release, Standing},
+        keys::{Position, Release, Seniority, SharingClass},
         request::Obstacle,
         util::{LeaseId, NodeSet, RequestId},
     },
@@ -46,10 +46,10 @@ impl Waiting<'_> {
         let entry = self.waiters.keys.open(request.kind(), request.key());
         // On a contended lock, a plain acquire would only be refused or split the votes.
         let is_contended = entry.is_contended(now);
-        let standing = entry.take_standing(now);
-        waiter.membership.reserve_for = standing.reserve_for;
-        waiter.timers.set(Timer::Reserve, standing.reserved_until);
-        match self.join_locally(id, standing.rank) {
+        let seniority = entry.take_seniority(now);
+        waiter.presence.reserve_for = seniority.reserve_for;
+        waiter.timers.set(Timer::Reserve, seniority.reserved_until);
+        match self.join_locally(id, seniority.rank) {
             false => Step::Wait,
             true if is_contended && self.can_offer(id) && !self.is_held_here(id) => {
                 self.enter_queue(now, id).0
@@ -64,7 +64,7 @@ impl Waiting<'_> {
         let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
         waiter.position = Position { rank, serial: self.waiters.serial };
         let entry = self.waiters.keys.open(request.kind(), request.key());
-        let is_active = entry.join(id, waiter.position, Company::of(request));
+        let is_active = entry.join(id, waiter.position, SharingClass::of(request));
         waiter.enter(if is_active { State::Resting } else { State::Behind });
         if let Some(deadline) = request.spec().deadline.filter(|_| !is_active) {
             self.timers.set(id.slot(), deadline);
@@ -75,8 +75,8 @@ impl Waiting<'_> {
     /// Closes the local window if the nodes have refused the offer of request `id`, as a failed attempt
     /// does. Returns `true` if the request must then [step back](Self::step_back).
     pub(crate) fn review_offer(&mut self, id: RequestId) -> bool {
-        let survey = self.waiter(id).survey();
-        let refusals = survey.map_or(0, |it| it.views().filter_map(View::place).count());
+        let results = self.waiter(id).results();
+        let refusals = results.map_or(0, |it| it.reports().filter_map(NodeReport::place).count());
         refusals > self.quorum.spare() && {
             let request = &self.requests[id];
             let entry = self.waiters.keys.open(request.kind(), request.key());
@@ -115,12 +115,12 @@ impl Waiting<'_> {
     /// Returns the step with which a resting request starts.
     pub(super) fn start(&mut self, now: Time, id: RequestId) -> Step {
         let request = &self.requests[id];
-        let membership = &self.waiters.by_request.at(id.slot()).membership;
+        let presence = &self.waiters.by_request.at(id.slot()).presence;
         // A refusal counts as a missed turn only if the nodes have reported that turn.
-        if request.needs_several_keys() && membership.has_entries() {
+        if request.needs_several_keys() && presence.has_entries() {
             return Step::Check;
         }
-        let has_ticket = membership.ticket.is_some();
+        let has_ticket = presence.ticket.is_some();
         let entry = self.waiters.keys.get(request.kind(), request.key());
         match has_ticket || entry.is_some_and(|entry| entry.is_contended(now)) {
             true => self.enter_queue(now, id).0,
@@ -139,16 +139,16 @@ impl Waiting<'_> {
         if self.requests[id].spec().deadline.is_none() {
             return;
         }
-        let Waiter { state, membership, position, timers, .. } =
+        let Waiter { state, presence, position, timers, .. } =
             self.waiters.by_request.at(id.slot());
         let position = *position;
         let is_away = matches!(state, State::Away);
-        let standing = Standing {
+        let seniority = Seniority {
             rank: position.rank,
-            reserve_for: membership.reserve_for,
+            reserve_for: presence.reserve_for,
             reserved_until: timers.running_until(Timer::Reserve, now),
         };
-        if let Some(joined_at) = membership.joined_at.filter(|_| lease.is_some()) {
+        if let Some(joined_at) = presence.joined_at.filter(|_| lease.is_some()) {
             self.stats.queue_waits.add(now.since(joined_at));
         }
         self.occupy(now, id, KeySet::default());
@@ -165,14 +165,14 @@ impl Waiting<'_> {
         } else if lease.is_some() && !was_busy {
             entry.forget_contention();
         }
-        // A delayed request inherits no standing, so it leaves none.
-        let has_standing = !is_away && request.spec().initial_delay.is_zero();
+        // A delayed request inherits no seniority, so it leaves none.
+        let has_seniority = !is_away && request.spec().initial_delay.is_zero();
         let has_others = entry.head().is_some() || entry.has_inactive();
         match lease {
             Some(lease) if !has_others || lease.is_handed_off() => {}
             Some(lease) if is_slow(lease, self.sessions) => entry.narrow_window(),
             Some(_) => entry.widen_window(),
-            None if has_standing && (was_busy || has_others) => entry.vacate(now, standing),
+            None if has_seniority && (was_busy || has_others) => entry.vacate(now, seniority),
             None => {}
         }
         let exit = if lease.is_some() { Exit::WithLock } else { Exit::WithoutLock };
@@ -228,7 +228,7 @@ impl Waiting<'_> {
     pub(super) fn forfeit_turn(&mut self, now: Time, id: RequestId) {
         self.occupy(now, id, KeySet::default());
         let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
-        waiter.membership.ticket = None;
+        waiter.presence.ticket = None;
         self.waiters.keys.open(request.kind(), request.key()).leave(id, waiter.position);
         self.advance_queue(now, id, Exit::WithoutLock);
         // The first forfeit may be due to a single pause of the process, so only a repeated one is
@@ -351,9 +351,9 @@ impl Waiting<'_> {
 
     /// Returns `true` if request `id` waits for its key `index`, but no node can publish to it.
     fn is_uncalled(&mut self, id: RequestId, index: usize) -> bool {
-        self.waiter(id).survey().is_some_and(|survey| {
-            let mut places = survey.views().filter_map(|view| view.last_place());
-            survey.keys.contains(index) && !places.any(|place| place.is_subscribed)
+        self.waiter(id).results().is_some_and(|results| {
+            let mut places = results.reports().filter_map(|report| report.last_place());
+            results.keys.contains(index) && !places.any(|place| place.is_subscribed)
         })
     }
 

@@ -17,19 +17,19 @@
 //! A waiter that cannot use the queue checks with `PTTL`, and races for the lock.
 
 mod attempts;
+mod availability;
 mod check;
+mod check_results;
 mod congestion;
 mod key_set;
 mod local;
-mod membership;
 mod news;
-mod outlook;
 mod plan;
 mod polling;
+mod presence;
 mod queued;
 mod reservation;
 mod succession;
-mod survey;
 mod ticket;
 mod timer;
 mod waiter;
@@ -39,7 +39,7 @@ use std::{collections::BTreeMap, time::Duration};
 use smallvec::SmallVec;
 
 pub(super) use self::{
-    membership::{entry as queue_entry, overdue},
+    presence::{entry as queue_entry, overdue},
     queued::fresh_for,
 };
 use self::{timer::Timer, waiter::Waiter};
@@ -127,12 +127,12 @@ impl Waiters {
 
     /// Returns `true` if request `id` has ever joined a wait queue on the nodes.
     pub(super) fn has_joined(&mut self, id: RequestId) -> bool {
-        self.by_request.at(id.slot()).membership.joined_at.is_some()
+        self.by_request.at(id.slot()).presence.joined_at.is_some()
     }
 
     /// Returns how long a quorum of nodes took to answer the latest check of request `id`.
     pub(super) fn round_trip(&mut self, id: RequestId) -> Duration {
-        self.by_request.at(id.slot()).pace.round_trip
+        self.by_request.at(id.slot()).history.round_trip
     }
 
     /// Starts to pass news about the keys of `request` to it.
@@ -232,7 +232,7 @@ impl Waiting<'_> {
         let (request, waiter) = self.parts(id);
         // The first check may only have read the nodes' clocks.
         let (retry, tries) =
-            (request.spec().retry, request.attempts().max(waiter.pace.checks.saturating_sub(1)));
+            (request.spec().retry, request.attempts().max(waiter.history.checks.saturating_sub(1)));
         self.random.delay(retry.min, retry.max_delay(tries))
     }
 

@@ -2,7 +2,7 @@
 
 use super::{
     Waiting,
-    outlook::{Status, Tracking, View},
+    availability::{NodeReport, Status, Tracking},
     waiter::State,
 };
 use crate::{
@@ -32,16 +32,18 @@ impl Waiting<'_> {
             && ttl != RemainingTtl::Unknown
             && !self.waiter(id).distrusts_tracking();
         let waiter = self.waiter(id);
-        let (is_polling, round_trip) = (waiter.is_polling(), waiter.pace.round_trip);
-        if let Some(view) = waiter.survey().and_then(|it| it.view(query.key_index.into(), node)) {
-            view.tracking = match view.tracking {
+        let (is_polling, round_trip) = (waiter.is_polling(), waiter.history.round_trip);
+        if let Some(report) =
+            waiter.results().and_then(|it| it.report(query.key_index.into(), node))
+        {
+            report.tracking = match report.tracking {
                 _ if !is_tracked => Tracking::Unavailable,
                 Tracking::Requested => Tracking::On,
                 tracking => tracking,
             };
             match is_polling {
                 true => self.poll_answered(now, node, query, ttl),
-                false => view.compare_ttl(now, ttl, round_trip),
+                false => report.compare_ttl(now, ttl, round_trip),
             }
             self.plan(now, id);
         }
@@ -51,14 +53,15 @@ impl Waiting<'_> {
     /// `None`.
     pub(crate) fn invalidated(&mut self, now: Time, node: NodeId, key: Option<&[u8]>) {
         for (id, index) in self.listeners(key) {
-            let Some(survey) = self.waiter(id).survey() else {
+            let Some(results) = self.waiter(id).results() else {
                 continue;
             };
-            survey.unchanged.remove(node);
+            results.unchanged.remove(node);
             // A change before the reply to `PTTL` is reflected in that reply.
-            let is_news = |view: &&mut View| view.tracking == Tracking::On || key.is_none();
-            if let Some(view) = survey.view(index, node).filter(is_news) {
-                view.invalidate(now);
+            let is_news =
+                |report: &&mut NodeReport| report.tracking == Tracking::On || key.is_none();
+            if let Some(report) = results.report(index, node).filter(is_news) {
+                report.invalidate(now);
                 self.plan(now, id);
             }
         }
@@ -67,8 +70,8 @@ impl Waiting<'_> {
     /// Handles a refusal by `node` to track keys. It may also have dropped the tracked ones.
     pub(crate) fn tracking_refused(&mut self, now: Time, node: NodeId) {
         for id in self.all_listeners() {
-            if let Some(survey) = self.waiter(id).survey() {
-                survey.on(node).for_each(|view| view.tracking = Tracking::Unavailable);
+            if let Some(results) = self.waiter(id).results() {
+                results.on(node).for_each(|report| report.tracking = Tracking::Unavailable);
             }
             self.plan(now, id);
         }
@@ -107,8 +110,8 @@ impl Waiting<'_> {
         for id in self.all_listeners() {
             if !may_return {
                 self.node_failed(now, id, node);
-            } else if let Some(survey) = self.waiter(id).survey() {
-                survey.set_all(node, Status::Disconnected);
+            } else if let Some(results) = self.waiter(id).results() {
+                results.set_all(node, Status::Disconnected);
                 self.review_access(now, id);
                 self.plan(now, id);
             }
@@ -120,9 +123,9 @@ impl Waiting<'_> {
         let poll_at = now.after(self.backoff(id));
         let waiter = self.waiter(id);
         waiter.failing.insert(node);
-        if let Some(survey) = waiter.survey() {
-            survey.set_all(node, Status::Unknown);
-            survey.poll_at = survey.poll_at.max(poll_at);
+        if let Some(results) = waiter.results() {
+            results.set_all(node, Status::Unknown);
+            results.poll_at = results.poll_at.max(poll_at);
             self.review_access(now, id);
             self.plan(now, id);
         }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use super::{
     Step, Waiting,
-    membership::Relay,
-    outlook::{Outlook, View},
-    polling, queued,
+    availability::{Availability, NodeReport},
+    polling,
+    presence::Relay,
+    queued,
     reservation::SMALL_MAX,
     timer::Timer,
     waiter::{State, Waiter},
@@ -23,9 +24,9 @@ impl Waiting<'_> {
     /// therefore left to the request's timer, which fires once for all news that arrives together.
     pub(crate) fn plan(&mut self, now: Time, id: RequestId) {
         let (request, waiter) = self.parts(id);
-        match waiter.survey() {
-            Some(survey) if survey.keys.len() > SMALL_MAX && request.is_idle() => {
-                survey.has_news = true;
+        match waiter.results() {
+            Some(results) if results.keys.len() > SMALL_MAX && request.is_idle() => {
+                results.has_news = true;
                 self.timers.set(id.slot(), now);
             }
             _ => self.update_timers(now, id),
@@ -34,7 +35,8 @@ impl Waiting<'_> {
 
     fn update_timers(&mut self, now: Time, id: RequestId) {
         let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
-        let Some(outlook) = waiter.outlook(request, self.quorum).filter(|_| request.is_idle())
+        let Some(availability) =
+            waiter.availability(request, self.quorum).filter(|_| request.is_idle())
         else {
             return;
         };
@@ -42,33 +44,33 @@ impl Waiting<'_> {
         if request.needs_several_keys() {
             waiter.review_keys(now, request, self.quorum);
         }
-        let Waiter { state, timers, pace, .. } = waiter;
-        let survey = state.survey().expect("the waiter is listening");
-        let jitter = match outlook.due {
-            Some(due) if is_polling => polling::max_jitter(pace, ttl, due > now),
+        let Waiter { state, timers, history, .. } = waiter;
+        let results = state.results().expect("the waiter is listening");
+        let jitter = match availability.due {
+            Some(due) if is_polling => polling::max_jitter(history, ttl, due > now),
             // A called waiter has a reservation, so it can afford a delay. Any other queued waiter
             // must take the lock before a client outside the queue does.
-            _ if outlook.is_open => queued::max_jitter(pace, ttl),
+            _ if availability.is_open => queued::max_jitter(history, ttl),
             _ => Duration::ZERO,
         };
-        match outlook.due.map(|due| (due, self.random.delay(Duration::ZERO, jitter))) {
+        match availability.due.map(|due| (due, self.random.delay(Duration::ZERO, jitter))) {
             // Repeated news must not postpone an attempt that is about to start.
             Some((due, delay)) if due <= now => timers.advance(Timer::Chance, now.after(delay)),
             later => timers.set(Timer::Chance, later.map(|(due, delay)| due.after(delay))),
         }
-        let is_called = !is_polling && survey.is_any_open(self.quorum);
-        let has_some = is_called && !outlook.is_open;
-        timers.set(Timer::Renew, has_some.then(|| survey.sent_at.after(CALL / 3)));
-        timers.set(Timer::Watch, survey.views().filter_map(View::watch_at).min());
+        let is_called = !is_polling && results.is_any_open(self.quorum);
+        let has_some = is_called && !availability.is_open;
+        timers.set(Timer::Renew, has_some.then(|| results.sent_at.after(CALL / 3)));
+        timers.set(Timer::Watch, results.reports().filter_map(NodeReport::watch_at).min());
         // A recheck must not replace a poll, because a TTL does not show room in a holder list.
-        timers.set(Timer::Poll, (!outlook.is_notified).then_some(survey.poll_at));
-        timers.set(Timer::Recheck, outlook.is_notified.then_some(survey.recheck_at));
+        timers.set(Timer::Poll, (!availability.is_notified).then_some(results.poll_at));
+        timers.set(Timer::Recheck, availability.is_notified.then_some(results.recheck_at));
         timers.set(Timer::Deadline, request.latest_retry(now).or_else(|| request.spec().deadline));
         // Slow nodes get no further check before they have answered the last one.
-        let earliest = match survey.is_in_flight(self.quorum) {
+        let earliest = match results.is_in_flight(self.quorum) {
             true => Time::NEVER,
             false if is_called => now,
-            false => survey.quiet_until,
+            false => results.quiet_until,
         };
         let urgent = timers.get(Timer::Deadline).min(timers.get(Timer::Yield));
         let next = timers.next().max(earliest).min(urgent);
@@ -79,7 +81,7 @@ impl Waiting<'_> {
     ///
     /// The engine does not call this for a request that it has postponed because of congestion.
     pub(crate) fn timer_fired(&mut self, now: Time, id: RequestId) -> Step {
-        if self.waiter(id).survey().is_some_and(|survey| std::mem::take(&mut survey.has_news)) {
+        if self.waiter(id).results().is_some_and(|results| std::mem::take(&mut results.has_news)) {
             self.update_timers(now, id);
             return Step::Wait;
         }
@@ -104,7 +106,7 @@ impl Waiting<'_> {
             Timer::Deadline => Step::Attempt,
             Timer::Chance | Timer::Poll if waiter.is_polling() => Step::Attempt,
             Timer::Chance if can_offer => Step::Offer,
-            Timer::Chance => match waiter.outlook(request, quorum) {
+            Timer::Chance => match waiter.availability(request, quorum) {
                 Some(it) if it.is_open || it.is_next && waiter.may_guess(request) => Step::Attempt,
                 _ => Step::Check,
             },
@@ -129,13 +131,13 @@ impl Waiter {
     /// A claim for several keys would briefly reserve the free ones. A claim by a relayed waiter
     /// would remove its copies from the queues of the other slots.
     fn may_guess(&self, request: &Request) -> bool {
-        !request.needs_several_keys() && self.membership.relay != Relay::Active
+        !request.needs_several_keys() && self.presence.relay != Relay::Active
     }
 
-    /// Returns the combined outlook of the checked keys, if the waiter is listening.
-    fn outlook(&mut self, request: &Request, quorum: Quorum) -> Option<Outlook> {
-        let combine = if request.needs_any_key() { Outlook::or } else { Outlook::and };
-        let outlooks = self.state.survey()?.outlooks(quorum, &self.pace);
-        outlooks.map(|(_, outlook)| outlook).reduce(combine)
+    /// Returns the combined availability of the checked keys, if the waiter is listening.
+    fn availability(&mut self, request: &Request, quorum: Quorum) -> Option<Availability> {
+        let combine = if request.needs_any_key() { Availability::or } else { Availability::and };
+        let availabilities = self.state.results()?.availabilities(quorum, &self.history);
+        availabilities.map(|(_, availability)| availability).reduce(combine)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Waiting, outlook::Status, waiter::Pace};
+use super::{Waiting, availability::Status, waiter::RetryHistory};
 use crate::{
     redlock::{
         connection::session::WaitQuery,
@@ -15,8 +15,8 @@ use crate::{
 
 impl Waiting<'_> {
     pub(super) fn send_poll(&mut self, now: Time, node: NodeId, query: WaitQuery) {
-        if let Some(view) = self.query_ttl(now, node, query) {
-            view.status = Status::Asked;
+        if let Some(report) = self.query_ttl(now, node, query) {
+            report.status = Status::Asked;
         }
     }
 
@@ -47,10 +47,10 @@ impl Waiting<'_> {
 /// The delay is zero at first, and grows each time that such an attempt fails. Without it, racing
 /// waiters would split the votes repeatedly. It returns to zero periodically, so that newcomers do
 /// not always win.
-pub(super) fn max_jitter(pace: &Pace, ttl: Duration, is_timed: bool) -> Duration {
-    let grown = match pace.misses % JITTER_CYCLE {
+pub(super) fn max_jitter(history: &RetryHistory, ttl: Duration, is_timed: bool) -> Duration {
+    let grown = match history.misses % JITTER_CYCLE {
         0 => Duration::ZERO,
-        misses => pace.jitter_unit() * (1 << (2 * misses.min(3))),
+        misses => history.jitter_unit() * (1 << (2 * misses.min(3))),
     };
     // Cap the delay by the TTL, because frequent extensions of a short lock look like lost races.
     grown.min(ttl / 8).max(if is_timed { EXPIRY_JITTER } else { Duration::ZERO })

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::{
     Waiting,
+    availability::{BACKUP_STEP, NodeReport, Status, Tracking, backup_delay},
     check::is_near,
-    membership::{Offers, Relay, entry, overdue},
-    outlook::{BACKUP_STEP, Status, Tracking, View, backup_delay},
-    survey::Survey,
+    check_results::CheckResults,
+    presence::{OfferMode, Relay, entry, overdue},
     timer::Timer,
-    waiter::{Pace, State, Waiter},
+    waiter::{RetryHistory, State, Waiter},
 };
 use crate::{
     redlock::{
@@ -29,7 +29,7 @@ use crate::{
 /// The state of a waiter that is in the nodes' queues.
 #[derive(Debug)]
 pub(super) struct Queued {
-    pub(super) survey: Survey,
+    pub(super) results: CheckResults,
     has_offer: bool,
     /// `true` if a reply to the previous check [needs a tracked join](needs_tracked_join).
     tracks_at_once: bool,
@@ -38,12 +38,12 @@ pub(super) struct Queued {
 }
 
 impl Queued {
-    pub(super) fn new(survey: Survey, has_offer: bool, previous: &State) -> Self {
+    pub(super) fn new(results: CheckResults, has_offer: bool, previous: &State) -> Self {
         let previous = if let State::Queued(previous) = previous { Some(previous) } else { None };
         let mut places =
-            previous.iter().flat_map(|it| it.survey.views()).filter_map(View::last_place);
+            previous.iter().flat_map(|it| it.results.reports()).filter_map(NodeReport::last_place);
         let tracks_at_once = places.any(needs_tracked_join);
-        Self { survey, has_offer, tracks_at_once, progress: previous.and_then(|it| it.progress) }
+        Self { results, has_offer, tracks_at_once, progress: previous.and_then(|it| it.progress) }
     }
 
     /// Chooses when to poll from `place`, if no node would notify the waiter.
@@ -53,16 +53,16 @@ impl Queued {
     /// that a call could lapse.
     ///
     /// A waiter that has only key tracking hears of every handoff. Far from the front, it reacts at
-    /// the same pace.
-    fn adjust_polling(&mut self, now: Time, place: Place, pace: &Pace, delay: Duration) {
+    /// the same rate.
+    fn adjust_polling(&mut self, now: Time, place: Place, history: &RetryHistory, delay: Duration) {
         let is_far_back = u32::from(place.position) >= NEAR_FRONT
             && !place.is_subscribed
-            && self.survey.views().any(|view| view.tracking != Tracking::Unavailable);
+            && self.results.reports().any(|report| report.tracking != Tracking::Unavailable);
         let longest = if is_far_back { CALL / 2 } else { delay.min(CALL / 2) };
         let (previous, last) = self.progress.unwrap_or((0, longest));
         let (position, moved) =
             (u32::from(place.position), previous.saturating_sub(place.position));
-        let shortest = pace.round_trip.max(POLL_MIN) * (position + 1);
+        let shortest = history.round_trip.max(POLL_MIN) * (position + 1);
         let is_moving = previous != place.position || place.state == queue::State::Reserved;
         let interval = match moved {
             _ if is_moving && position < NEAR_FRONT => shortest,
@@ -72,9 +72,9 @@ impl Queued {
             moved => shortest.max(last * position / u32::from(moved) / 2),
         };
         self.progress = Some((place.position, interval.min(longest)));
-        self.survey.poll_at = now.after(interval.min(longest));
+        self.results.poll_at = now.after(interval.min(longest));
         if is_far_back {
-            self.survey.quiet_until = self.survey.quiet_until.max(self.survey.poll_at);
+            self.results.quiet_until = self.results.quiet_until.max(self.results.poll_at);
         }
     }
 }
@@ -90,11 +90,11 @@ impl Waiting<'_> {
     ) {
         let (id, index) = (query.request, usize::from(query.key_index));
         let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
-        let (session, ticket) = (&mut self.sessions[node.index()], waiter.membership.ticket);
+        let (session, ticket) = (&mut self.sessions[node.index()], waiter.presence.ticket);
         let mut entry = entry(now, request, self.settings);
-        entry.max_holders = match waiter.membership.relay {
+        entry.max_holders = match waiter.presence.relay {
             Relay::Active => u32::from(query.key_index) + 1,
-            _ => waiter.membership.limit_on(now, node, entry.max_holders),
+            _ => waiter.presence.limit_on(now, node, entry.max_holders),
         };
         let call = Call {
             key: request.keys().nth(index).expect("a query is for one of the request's keys"),
@@ -106,17 +106,17 @@ impl Waiting<'_> {
         };
         let overdue = overdue(now, request, self.settings);
         if !session.call_queue(now, call, Caller::Waiter(query), overdue) {
-            waiter.membership.reject(now, node);
+            waiter.presence.reject(now, node);
             return self.refresh_by(id, now);
         }
         let can_track =
             ticket.is_some() && session.supports_tracking() && !waiter.distrusts_tracking();
         let tracks_at_once =
             matches!(waiter.state, State::Queued(Queued { tracks_at_once: true, .. }));
-        let view = waiter.queried_view(query, node);
-        view.status = Status::Asked;
-        if view.tracking != Tracking::On && can_track {
-            view.tracking = Tracking::Off;
+        let report = waiter.queried_report(query, node);
+        report.status = Status::Asked;
+        if report.tracking != Tracking::On && can_track {
+            report.tracking = Tracking::Off;
             // A waiter with a subscription is usually called before tracking would help.
             if tracks_at_once || !session.is_subscribed() {
                 self.query_ttl(now, node, query);
@@ -128,8 +128,8 @@ impl Waiting<'_> {
     pub(super) fn watch(&mut self, now: Time, id: RequestId) {
         for node in self.nodes() {
             for query in self.queries(id) {
-                let view = self.waiter(id).queried_view(query, node);
-                let Some(place) = view.place().filter(|_| view.watch_at().is_some()) else {
+                let report = self.waiter(id).queried_report(query, node);
+                let Some(place) = report.place().filter(|_| report.watch_at().is_some()) else {
                     continue;
                 };
                 if needs_tracked_join(place) {
@@ -158,12 +158,12 @@ impl Waiting<'_> {
         let status = match answer {
             Answer::Notice { notice: Notice::Place(place), .. } if place.is_turn() => {
                 if matches!(waiter.state, State::Queued(Queued { has_offer: true, .. })) {
-                    waiter.membership.offers = Offers::Failed;
+                    waiter.presence.offer_mode = OfferMode::Failed;
                 }
                 Status::Open
             }
             Answer::Notice { notice: Notice::Place(place), .. } => {
-                if waiter.membership.relay == Relay::Active
+                if waiter.presence.relay == Relay::Active
                     && !(place.is_relayed && place.is_subscribed)
                 {
                     waiter.timers.advance(Timer::Refresh, now);
@@ -178,7 +178,7 @@ impl Waiting<'_> {
                 Status::Unknown
             }
             Answer::Failed => {
-                waiter.membership.reject(now, node);
+                waiter.presence.reject(now, node);
                 self.review_access(now, id);
                 Status::Unknown
             }
@@ -187,10 +187,10 @@ impl Waiting<'_> {
         let delay = if has_quorum { self.backoff(id) } else { Duration::ZERO };
         let waiter = self.waiters.by_request.at(id.slot());
         match &mut waiter.state {
-            State::Queued(_) if waiter.membership.ticket.is_none() => self.clock_received(now, id),
+            State::Queued(_) if waiter.presence.ticket.is_none() => self.clock_received(now, id),
             State::Queued(queued) if has_quorum => {
-                if let Some(place) = queued.survey.best_place(self.quorum) {
-                    queued.adjust_polling(now, place, &waiter.pace, delay);
+                if let Some(place) = queued.results.best_place(self.quorum) {
+                    queued.adjust_polling(now, place, &waiter.history, delay);
                 }
             }
             _ => {}
@@ -209,34 +209,35 @@ impl Waiting<'_> {
     ) -> bool {
         let mut listeners = self.listeners(Some(key)).into_iter();
         let found =
-            listeners.find(|(id, index)| self.waiter(*id).membership.has_entry(ticket, *index));
+            listeners.find(|(id, index)| self.waiter(*id).presence.has_entry(ticket, *index));
         let Some((id, index)) = found else {
             return false;
         };
         let fresh_for = fresh_for(self.requests[id].spec(), self.settings);
         let (can_offer, waiter) = (self.can_offer(id), self.waiters.by_request.at(id.slot()));
         let patience = waiter.patience();
-        let State::Queued(Queued { survey, has_offer, .. }) = &mut waiter.state else {
+        let State::Queued(Queued { results, has_offer, .. }) = &mut waiter.state else {
             return true;
         };
-        survey.quiet_until = now;
-        let is_old = now.since(survey.sent_at) > fresh_for / 2;
+        results.quiet_until = now;
+        let is_old = now.since(results.sent_at) > fresh_for / 2;
         // The reply that is on its way is newer than the notice.
-        let Some(view) = survey.view(index, node).filter(|view| view.status != Status::Asked)
+        let Some(report) =
+            results.report(index, node).filter(|report| report.status != Status::Asked)
         else {
             return true;
         };
         if place.is_turn() {
-            view.status = Status::Open;
-            waiter.membership.set_offer_mode(Offers::Allowed);
+            report.status = Status::Open;
+            waiter.presence.set_offer_mode(OfferMode::Allowed);
             // An offer needs no quorum of calls, because each node answers it separately.
             self.refresh_by(id, if can_offer { now } else { now.after(patience) });
         } else {
-            let is_stored = view.last_place().is_none_or(|place| place.has_offer);
+            let is_stored = report.last_place().is_none_or(|place| place.has_offer);
             let is_subscribed =
-                place.position == 0 || view.last_place().is_none_or(|it| it.is_subscribed);
+                place.position == 0 || report.last_place().is_none_or(|it| it.is_subscribed);
             let place = Place { is_subscribed, has_offer: is_stored, ..place };
-            view.status = Status::Taken { place, at: now };
+            report.status = Status::Taken { place, at: now };
             let needs_new_offer = *has_offer && place.position == 0 && (is_old || !is_stored);
             waiter.keep_entry(now, place);
             if place.asks_to_rejoin() || needs_new_offer {
@@ -250,11 +251,11 @@ impl Waiting<'_> {
     /// Records that `node` has granted the offer of request `id`, which still lacks a quorum.
     pub(crate) fn offer_granted(&mut self, now: Time, id: RequestId, node: NodeId) {
         let (needed, (request, waiter)) = (self.quorum.needed(), self.parts(id));
-        if let Some(survey) = waiter.survey() {
-            survey.set_all(node, Status::Open);
-            survey.quiet_until = now;
+        if let Some(results) = waiter.results() {
+            results.set_all(node, Status::Open);
+            results.quiet_until = now;
             // Until a quorum has replied, the known round trip may be that of a nearby minority.
-            let patience = match survey.replies < needed {
+            let patience = match results.replies < needed {
                 true => waiter.patience().max(request.spec().node_timeout),
                 false => waiter.yield_after(request),
             };
@@ -281,17 +282,17 @@ impl Waiter {
     /// An entry at the front of the queue, behind a list of holders, lapses without one. A relayed
     /// waiter must join all its queues before it has to watch their locks.
     fn keep_entry(&mut self, now: Time, place: Place) {
-        if self.membership.relay == Relay::Active {
+        if self.presence.relay == Relay::Active {
             self.timers.advance(Timer::Refresh, now.after(backup_delay(place) + BACKUP_STEP));
         }
         let is_owed = place.state == queue::State::Listed && place.position == 0;
-        if let Some(survey) = self.state.survey().filter(|_| is_owed) {
-            self.timers.advance(Timer::Refresh, survey.sent_at.after(CALL));
+        if let Some(results) = self.state.results().filter(|_| is_owed) {
+            self.timers.advance(Timer::Refresh, results.sent_at.after(CALL));
         }
     }
 }
 
-impl View {
+impl NodeReport {
     /// Compares `ttl`, which was read when tracking of the key began, with the node's earlier
     /// report. No notification covers the time between the two, so a difference marks the key as
     /// changed.
@@ -324,10 +325,10 @@ fn needs_tracked_join(place: Place) -> bool {
 
 /// Returns the longest random delay before a called waiter's attempt. It must respond before its
 /// call lapses.
-pub(super) fn max_jitter(pace: &Pace, ttl: Duration) -> Duration {
-    match pace.misses {
+pub(super) fn max_jitter(history: &RetryHistory, ttl: Duration) -> Duration {
+    match history.misses {
         0 | 1 => Duration::ZERO,
-        misses => (pace.jitter_unit() * (1 << misses.min(10))).min(CALL / 3).min(ttl / 8),
+        misses => (history.jitter_unit() * (1 << misses.min(10))).min(CALL / 3).min(ttl / 8),
     }
 }
 

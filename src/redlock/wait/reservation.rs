@@ -29,34 +29,34 @@ impl Waiting<'_> {
         is_miss: bool,
     ) {
         let prefix = self.settings.key_prefix.len();
-        let (request, Waiter { membership, timers, pace, .. }) = self.parts(id);
+        let (request, Waiter { presence, timers, history, .. }) = self.parts(id);
         let refusals = |key: &[u8]| attempt.taken().filter(|it| *it.1 == key[prefix..]).count();
         let refused = || request.keys().map(refusals).enumerate().filter(|(_, count)| *count > 0);
-        let has_missed_turn = is_miss && membership.has_entries();
+        let has_missed_turn = is_miss && presence.has_entries();
         if let Some((index, _)) = refused().min_by_key(|(_, count)| Reverse(*count)) {
             // A node names only the first key that is taken, so a later one may still be.
-            membership.awaited_key =
-                if has_missed_turn { index } else { index.max(membership.awaited_key) };
+            presence.awaited_key =
+                if has_missed_turn { index } else { index.max(presence.awaited_key) };
         }
         if !has_missed_turn {
             return;
         }
         let mut starts_period = !timers.is_running(Timer::Reserve, now);
         if is_large(request) {
-            let keys: KeySet = refused().map(|it| it.0).chain(membership.keys.iter()).collect();
+            let keys: KeySet = refused().map(|it| it.0).chain(presence.keys.iter()).collect();
             // Further queues do not help against a rival in the present ones.
-            if keys == membership.keys {
+            if keys == presence.keys {
                 return;
             }
             // The request has lost no race, so its next attempt needs no random delay.
-            pace.misses = 0;
+            history.misses = 0;
             starts_period |= keys.len() > SMALL_MAX;
-            membership.contested = keys;
+            presence.contested = keys;
         }
         if starts_period {
             let longest = request.spec().ttl.duration().max(RESERVE_MIN);
-            membership.reserve_for = (membership.reserve_for.min(longest) * 2).max(RESERVE_MIN);
-            timers.set(Timer::Reserve, now.after(membership.reserve_for.min(longest)));
+            presence.reserve_for = (presence.reserve_for.min(longest) * 2).max(RESERVE_MIN);
+            timers.set(Timer::Reserve, now.after(presence.reserve_for.min(longest)));
         }
     }
 }
@@ -68,18 +68,18 @@ impl Waiter {
     /// reservation and queues behind that waiter, so that few requests reserve at the same time.
     /// One that finds a holder reserves all its keys, because each further miss could cost a hold.
     pub(super) fn review_keys(&mut self, now: Time, request: &Request, quorum: Quorum) {
-        let Self { state, membership, timers, .. } = self;
-        let survey = state.survey().expect("the waiter is listening");
-        membership.awaited_key = survey.key_to_await(membership.awaited_key, quorum);
-        if survey.keys.len() == 1 || !is_large(request) {
+        let Self { state, presence, timers, .. } = self;
+        let results = state.results().expect("the waiter is listening");
+        presence.awaited_key = results.key_to_await(presence.awaited_key, quorum);
+        if results.keys.len() == 1 || !is_large(request) {
             return;
         }
-        if let Some(key) = survey.key_with_earlier_waiter(quorum) {
-            (membership.awaited_key, membership.reserve_for) = (key, Duration::ZERO);
+        if let Some(key) = results.key_with_earlier_waiter(quorum) {
+            (presence.awaited_key, presence.reserve_for) = (key, Duration::ZERO);
             timers.set(Timer::Reserve, now);
-        } else if !survey.is_in_flight(quorum) && survey.has_held_key(quorum) {
-            membership.contested = (0..request.keys().count()).collect();
-            if membership.contested != survey.keys {
+        } else if !results.is_in_flight(quorum) && results.has_held_key(quorum) {
+            presence.contested = (0..request.keys().count()).collect();
+            if presence.contested != results.keys {
                 timers.advance(Timer::Refresh, now);
             }
         }
@@ -87,11 +87,11 @@ impl Waiter {
 
     /// Returns the keys in whose queues `request`, which needs several, should be.
     pub(super) fn keys_to_join(&self, now: Time, request: &Request) -> KeySet {
-        let membership = &self.membership;
+        let presence = &self.presence;
         if !self.timers.is_running(Timer::Reserve, now) {
-            KeySet::one(membership.awaited_key)
-        } else if is_large(request) && membership.reserve_for == RESERVE_MIN {
-            membership.contested.iter().chain([membership.awaited_key]).collect()
+            KeySet::one(presence.awaited_key)
+        } else if is_large(request) && presence.reserve_for == RESERVE_MIN {
+            presence.contested.iter().chain([presence.awaited_key]).collect()
         } else {
             (0..request.keys().count()).collect()
         }

@@ -2,7 +2,7 @@
 
 use super::Waiters;
 use crate::redlock::{
-    keys::Company,
+    keys::SharingClass,
     lease::Lease,
     request::Request,
     util::{RequestId, RequestTag, Slab},
@@ -28,7 +28,7 @@ impl Waiters {
         let entry = self.keys.get(kind, key)?;
         let needs_lease = |id: &RequestId| {
             let request = &requests[*id];
-            request.is_idle() || Company::of(request).has_one_place()
+            request.is_idle() || SharingClass::of(request).has_one_place()
         };
         entry.active().find(needs_lease).or_else(|| entry.next_alike())
     }

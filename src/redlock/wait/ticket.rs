@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use super::{Waiting, membership::overdue, outlook::Status, waiter::State};
+use super::{Waiting, availability::Status, presence::overdue, waiter::State};
 use crate::{
     redlock::{
         util::{NodeId, NodeSet, RequestId},
@@ -19,8 +19,8 @@ impl Waiting<'_> {
     /// well enough.
     pub(super) fn ticket(&mut self, now: Time, id: RequestId, usable: NodeSet) -> Option<Ticket> {
         let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
-        if waiter.membership.ticket.is_some() {
-            return waiter.membership.ticket;
+        if waiter.presence.ticket.is_some() {
+            return waiter.presence.ticket;
         }
         let session = |node: NodeId| &self.sessions[node.index()];
         let clock = |node| session(node).clock_on_arrival(waiter.position.rank);
@@ -35,9 +35,9 @@ impl Waiting<'_> {
             let mut times: SmallVec<[u64; 7]> = usable.filter_map(clock).collect();
             times.sort_unstable();
             let (micros, serial) = (times[(times.len() - 1) / 2], waiter.position.serial);
-            waiter.membership.ticket = Some(Ticket::new(micros, self.waiters.locker, serial));
+            waiter.presence.ticket = Some(Ticket::new(micros, self.waiters.locker, serial));
         }
-        waiter.membership.ticket
+        waiter.presence.ticket
     }
 
     /// Reads the clock of each of `nodes` that lacks a precise reading, so that later requests can
@@ -57,8 +57,8 @@ impl Waiting<'_> {
     pub(super) fn clock_received(&mut self, now: Time, id: RequestId) {
         let (needed, waiter) = (self.quorum.needed(), self.waiter(id));
         let patience = waiter.patience();
-        if let Some(survey) = waiter.survey().filter(|it| it.replies >= needed) {
-            let is_complete = survey.views().all(|view| view.status != Status::Asked);
+        if let Some(results) = waiter.results().filter(|it| it.replies >= needed) {
+            let is_complete = results.reports().all(|report| report.status != Status::Asked);
             self.refresh_by(id, if is_complete { now } else { now.after(patience) });
         }
     }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{
+    availability::NodeReport,
+    check_results::CheckResults,
     congestion::Congestion,
-    membership::Membership,
-    outlook::View,
+    presence::QueuePresence,
     queued::Queued,
-    survey::Survey,
     timer::{Timer, TimerTable},
 };
 use crate::{
@@ -26,8 +26,8 @@ pub(super) struct Waiter {
     pub(super) state: State,
     pub(super) timers: TimerTable,
     pub(super) position: Position,
-    pub(super) membership: Membership,
-    pub(super) pace: Pace,
+    pub(super) presence: QueuePresence,
+    pub(super) history: RetryHistory,
     /// The nodes that failed the latest attempt for a reason other than contention.
     pub(super) failing: NodeSet,
     /// `true` if a node did not answer the latest attempt in time.
@@ -53,7 +53,7 @@ pub(super) enum State {
     /// The request is in the nodes' wait queues, or joins them as soon as it has a ticket.
     Queued(Queued),
     /// The request cannot use those queues, and watches the key in order to race for it.
-    Polling(Survey),
+    Polling(CheckResults),
 }
 
 /// The reason for an attempt.
@@ -72,7 +72,7 @@ pub(super) enum Cause {
 
 /// The history that keeps a waiter from asking the nodes too often or too rarely.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct RetryHistory {
     /// How long a quorum of nodes takes to reply.
     pub(super) round_trip: Duration,
     pub(super) congestion: Congestion,
@@ -101,14 +101,14 @@ impl Waiter {
     }
 
     /// Returns the nodes' reports, if the waiter is in a state that listens to them.
-    pub(super) fn survey(&mut self) -> Option<&mut Survey> {
-        self.state.survey()
+    pub(super) fn results(&mut self) -> Option<&mut CheckResults> {
+        self.state.results()
     }
 
-    /// Returns the view that `query` asks `node` for. The query must be part of the current check.
-    pub(super) fn queried_view(&mut self, query: WaitQuery, node: NodeId) -> &mut View {
-        let survey = self.survey().expect("a check has begun");
-        survey.view(query.key_index.into(), node).expect("the check includes the key")
+    /// Returns the report that `query` asks `node` for. The query must be part of the current check.
+    pub(super) fn queried_report(&mut self, query: WaitQuery, node: NodeId) -> &mut NodeReport {
+        let results = self.results().expect("a check has begun");
+        results.report(query.key_index.into(), node).expect("the check includes the key")
     }
 
     pub(super) fn is_polling(&self) -> bool {
@@ -117,17 +117,17 @@ impl Waiter {
 
     /// Returns how long to wait for the remaining nodes after some have reported a turn or a grant.
     pub(super) fn patience(&self) -> Duration {
-        PATIENCE_MIN.max(self.pace.round_trip * 4)
+        PATIENCE_MIN.max(self.history.round_trip * 4)
     }
 
     /// Returns `true` if notifications keep arriving although the key does not change, as from a
     /// server whose tracking table is full.
     pub(super) fn distrusts_tracking(&self) -> bool {
-        self.pace.futile_checks >= FUTILE_CHECKS_MAX
+        self.history.futile_checks >= FUTILE_CHECKS_MAX
     }
 }
 
-impl Pace {
+impl RetryHistory {
     /// Returns the time by which the random delay before an attempt is scaled.
     pub(super) fn jitter_unit(&self) -> Duration {
         self.round_trip.clamp(JITTER_MIN, JITTER_MAX)
@@ -135,9 +135,9 @@ impl Pace {
 }
 
 impl State {
-    pub(super) fn survey(&mut self) -> Option<&mut Survey> {
+    pub(super) fn results(&mut self) -> Option<&mut CheckResults> {
         match self {
-            Self::Queued(Queued { survey, .. }) | Self::Polling(survey) => Some(survey),
+            Self::Queued(Queued { results, .. }) | Self::Polling(results) => Some(results),
             Self::Away | Self::Behind | Self::Resting | Self::Attempting(_) => None,
         }
     }

@@ -23,13 +23,13 @@ use crate::{
 
 /// A request's presence in the wait queues on the nodes.
 #[derive(Debug, Default)]
-pub(super) struct Membership {
+pub(super) struct QueuePresence {
     pub(super) ticket: Option<Ticket>,
     /// The indices of the keys in whose queues the request may have entries.
     pub(super) keys: KeySet,
     /// When the request first joined.
     pub(super) joined_at: Option<Time>,
-    pub(super) offers: Offers,
+    pub(super) offer_mode: OfferMode,
     pub(super) relay: Relay,
     /// The number of holders on each node when the request last found a semaphore full, and the
     /// time until which it waits for one of them to leave.
@@ -50,7 +50,7 @@ pub(super) struct Membership {
 
 /// Whether a request for one key offers a token.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(super) enum Offers {
+pub(super) enum OfferMode {
     #[default]
     Allowed,
     /// The request gave up a minority of grants. It offers again only if the lock may be free,
@@ -74,7 +74,7 @@ pub(super) enum Relay {
     Ended,
 }
 
-impl Membership {
+impl QueuePresence {
     pub(super) fn has_entries(&self) -> bool {
         !self.keys.is_empty()
     }
@@ -101,10 +101,10 @@ impl Membership {
     }
 
     /// Changes to `mode`, unless an offer has failed. Also ends the wait for a holder to leave.
-    pub(super) fn set_offer_mode(&mut self, mode: Offers) {
+    pub(super) fn set_offer_mode(&mut self, mode: OfferMode) {
         self.full_until = Time::default();
-        if self.offers != Offers::Failed {
-            self.offers = mode;
+        if self.offer_mode != OfferMode::Failed {
+            self.offer_mode = mode;
         }
     }
 }
@@ -112,7 +112,7 @@ impl Membership {
 impl Waiter {
     /// Returns `true` if the waiter is making an attempt because the nodes have called its copy.
     fn has_relayed_turn(&self) -> bool {
-        self.membership.relay == Relay::Active
+        self.presence.relay == Relay::Active
             && matches!(self.state, State::Attempting(Cause::Chance))
     }
 }
@@ -127,15 +127,15 @@ impl Waiting<'_> {
             return None;
         }
         let waiter = self.waiters.by_request.at(id.slot());
-        if waiter.membership.retry_at <= now {
-            waiter.membership.rejected_by = NodeSet::default();
+        if waiter.presence.retry_at <= now {
+            waiter.presence.rejected_by = NodeSet::default();
         }
         let is_usable = |node: &NodeId| {
             self.sessions[node.index()].can_queue()
                 && self.quarantines.remaining(now, *node, request.keys()).is_none()
         };
         let usable =
-            nodes.filter(is_usable).collect::<NodeSet>().without(waiter.membership.rejected_by);
+            nodes.filter(is_usable).collect::<NodeSet>().without(waiter.presence.rejected_by);
         self.quorum.is_met_by(usable.without(waiter.failing)).then_some(usable)
     }
 
@@ -152,7 +152,7 @@ impl Waiting<'_> {
     /// Claims the turn of a request whose attempt for `token` is about to be sent to `nodes`, if it
     /// has a ticket.
     pub(crate) fn claim(&mut self, now: Time, id: RequestId, token: Token, nodes: NodeSet) {
-        let Some(ticket) = self.waiter(id).membership.ticket else {
+        let Some(ticket) = self.waiter(id).presence.ticket else {
             return;
         };
         let Some(usable) = self.usable_nodes_or_leave(now, id) else {
@@ -167,7 +167,7 @@ impl Waiting<'_> {
         }
         let operation = Operation::Claim(entry, token);
         let claimed = match is_large(request) {
-            true if waiter.membership.has_entries() => waiter.membership.keys.clone(),
+            true if waiter.presence.has_entries() => waiter.presence.keys.clone(),
             true => waiter.keys_to_join(now, request),
             false => (0..kind.split(keys).count()).collect(),
         };
@@ -185,7 +185,7 @@ impl Waiting<'_> {
         let kept = match request.slots().current() {
             // The slot may still be held, so the waiter keeps its place for the others.
             Some(slot) if matches!(waiter.state, State::Attempting(Cause::Guess)) => {
-                waiter.membership.keys.iter().chain([slot]).collect()
+                waiter.presence.keys.iter().chain([slot]).collect()
             }
             Some(slot) => KeySet::one(slot),
             None => claimed,
@@ -214,28 +214,28 @@ impl Waiting<'_> {
     ) {
         let request = &self.requests[id];
         let last = request.keys().skip(1).last().filter(|_| request.needs_any_key());
-        let is_relayed = self.waiters.by_request.at(id.slot()).membership.relay == Relay::Untried
+        let is_relayed = self.waiters.by_request.at(id.slot()).presence.relay == Relay::Untried
             && last.is_some_and(|key| nodes.all(|it| self.sessions[it.index()].may_relay(key)));
         self.occupy(now, id, if is_relayed { keys.last().into_iter().collect() } else { keys });
-        self.waiter(id).membership.relay = if is_relayed { Relay::Active } else { Relay::Ended };
+        self.waiter(id).presence.relay = if is_relayed { Relay::Active } else { Relay::Ended };
     }
 
     /// Records that request `id` is about to join the queues of the keys with the indices `keys`,
     /// and removes its entries from all others.
     pub(super) fn occupy(&mut self, now: Time, id: RequestId, keys: KeySet) {
-        let membership = &mut self.waiters.by_request.at(id.slot()).membership;
-        if !keys.is_empty() && membership.joined_at.is_none() {
-            membership.joined_at = Some(now);
+        let presence = &mut self.waiters.by_request.at(id.slot()).presence;
+        if !keys.is_empty() && presence.joined_at.is_none() {
+            presence.joined_at = Some(now);
             self.stats.queued += 1;
         }
-        membership.relay = match membership.relay {
+        presence.relay = match presence.relay {
             _ if keys.is_empty() => Relay::Untried,
             Relay::Active => Relay::Ended,
             relay => relay,
         };
-        let before = std::mem::replace(&mut membership.keys, keys);
-        let keys = &membership.keys;
-        let Some(ticket) = membership.ticket.filter(|_| !before.is_empty()) else {
+        let before = std::mem::replace(&mut presence.keys, keys);
+        let keys = &presence.keys;
+        let Some(ticket) = presence.ticket.filter(|_| !before.is_empty()) else {
             return;
         };
         let request = &self.requests[id];
@@ -258,13 +258,13 @@ impl Waiting<'_> {
         let (request, waiter) = self.parts(id);
         request.has_one_key()
             && request.spec().token.is_none()
-            && waiter.membership.offers != Offers::Failed
+            && waiter.presence.offer_mode != OfferMode::Failed
     }
 
     /// Records that the offer of request `id` has become its lock. Each grant has removed the entry
     /// on that node. The lease takes over the others, so that their nodes still grant the token.
     pub(crate) fn offer_completed(&mut self, id: RequestId) {
-        self.waiter(id).membership.keys = KeySet::default();
+        self.waiter(id).presence.keys = KeySet::default();
     }
 
     /// Records that request `id` has found all permits taken, unless `lists` is empty.
@@ -279,14 +279,14 @@ impl Waiting<'_> {
         lists: Vec<(NodeId, usize)>,
     ) {
         if !lists.is_empty() {
-            let membership = &mut self.waiter(id).membership;
-            (membership.full_lists, membership.full_until) = (lists, now.after(CALL));
+            let presence = &mut self.waiter(id).presence;
+            (presence.full_lists, presence.full_until) = (lists, now.after(CALL));
         }
     }
 
     /// Records that a grant of the offer of request `id` did not count.
     pub(crate) fn offer_failed(&mut self, id: RequestId) {
-        self.waiter(id).membership.offers = Offers::Failed;
+        self.waiter(id).presence.offer_mode = OfferMode::Failed;
     }
 }
 

@@ -3,9 +3,9 @@
 use smallvec::SmallVec;
 
 use super::{
+    availability::{Availability, NodeReport, Status, Tracking},
     key_set::KeySet,
-    outlook::{Outlook, Status, Tracking, View},
-    waiter::Pace,
+    waiter::RetryHistory,
 };
 use crate::{
     redlock::{
@@ -16,13 +16,13 @@ use crate::{
     types::Time,
 };
 
-/// One check, and a waiter's view of each checked key on each node.
+/// One check, and each node's latest report on each checked key.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct CheckResults {
     pub(super) sent_at: Time,
     /// The indices of the checked keys among the request's keys.
     pub(super) keys: KeySet,
-    views: SmallVec<[View; 5]>,
+    reports: SmallVec<[NodeReport; 5]>,
     /// The nodes on which the keys were tracked, unchanged and unexpired when the check began. If a
     /// key turns out to be gone there, the node has failed to send a notification.
     pub(super) unchanged: NodeSet,
@@ -37,7 +37,7 @@ pub(super) struct Survey {
     pub(super) recheck_at: Time,
 }
 
-impl Survey {
+impl CheckResults {
     pub(super) fn new(
         now: Time,
         keys: KeySet,
@@ -45,11 +45,11 @@ impl Survey {
         poll_at: Time,
         recheck_at: Time,
     ) -> Self {
-        let views = SmallVec::from_elem(View::default(), keys.len() * nodes);
+        let reports = SmallVec::from_elem(NodeReport::default(), keys.len() * nodes);
         Self {
             sent_at: now,
             keys,
-            views,
+            reports,
             unchanged: NodeSet::default(),
             replies: 0,
             has_news: false,
@@ -60,38 +60,38 @@ impl Survey {
     }
 
     fn nodes(&self) -> usize {
-        self.views.len() / self.keys.len()
+        self.reports.len() / self.keys.len()
     }
 
-    /// Returns the view of the request's key with the index `key`, if that key was checked.
-    pub(super) fn view(&mut self, key: usize, node: NodeId) -> Option<&mut View> {
+    /// Returns the report on the request's key with the index `key`, if that key was checked.
+    pub(super) fn report(&mut self, key: usize, node: NodeId) -> Option<&mut NodeReport> {
         let index = self.keys.position(key)? * self.nodes() + node.index();
-        self.views.get_mut(index)
+        self.reports.get_mut(index)
     }
 
-    pub(super) fn views(&self) -> impl Iterator<Item = &View> {
-        self.views.iter()
+    pub(super) fn reports(&self) -> impl Iterator<Item = &NodeReport> {
+        self.reports.iter()
     }
 
-    /// Iterates over the views of all keys on `node`.
-    pub(super) fn on(&mut self, node: NodeId) -> impl Iterator<Item = &mut View> {
+    /// Iterates over the reports of `node` on all keys.
+    pub(super) fn on(&mut self, node: NodeId) -> impl Iterator<Item = &mut NodeReport> {
         let nodes = self.nodes();
-        self.views.iter_mut().skip(node.index()).step_by(nodes)
+        self.reports.iter_mut().skip(node.index()).step_by(nodes)
     }
 
     pub(super) fn set_all(&mut self, node: NodeId, status: Status) {
-        self.on(node).for_each(|view| *view = View { status, ..View::default() });
+        self.on(node).for_each(|report| *report = NodeReport { status, ..NodeReport::default() });
     }
 
     /// Records that the `unchanged` nodes still track the keys since the previous check.
     pub(super) fn keep_tracking(&mut self, unchanged: NodeSet) {
         self.unchanged = unchanged;
-        unchanged.for_each(|node| self.on(node).for_each(|view| view.tracking = Tracking::On));
+        unchanged.for_each(|node| self.on(node).for_each(|report| report.tracking = Tracking::On));
     }
 
     /// Returns `true` if no key can become free on `node` before `until` without a notification.
     pub(super) fn is_watched(&mut self, node: NodeId, until: Time) -> bool {
-        self.on(node).all(|view| match (view.status, view.tracking) {
+        self.on(node).all(|report| match (report.status, report.tracking) {
             (Status::Taken { place, at }, Tracking::On) => {
                 place.state == State::Held && place.ttl.is_some_and(|ttl| until < at.after(ttl))
             }
@@ -101,18 +101,18 @@ impl Survey {
 
     /// Returns `true` if every quorum includes a node that has yet to answer the check.
     pub(super) fn is_in_flight(&self, quorum: Quorum) -> bool {
-        let last_key = self.views.iter().rev().take(self.nodes());
-        last_key.filter(|view| view.status == Status::Asked).count() > quorum.spare()
+        let last_key = self.reports.iter().rev().take(self.nodes());
+        last_key.filter(|report| report.status == Status::Asked).count() > quorum.spare()
     }
 
     /// Returns the waiter's most promising place for any key. While a key may be held on so many nodes
     /// that no quorum is left, movement on its other nodes is ignored.
     pub(super) fn best_place(&self, quorum: Quorum) -> Option<Place> {
         let is_held = |place: &Place| place.state == State::Held;
-        let places = self.views.chunks(self.nodes()).flat_map(|views| {
-            let places = views.iter().filter_map(View::place);
+        let places = self.reports.chunks(self.nodes()).flat_map(|reports| {
+            let places = reports.iter().filter_map(NodeReport::place);
             let held = places.clone().filter(is_held).count();
-            let asked = views.iter().filter(|view| view.status == Status::Asked).count();
+            let asked = reports.iter().filter(|report| report.status == Status::Asked).count();
             let is_blocked = held > 0 && held + asked > quorum.spare();
             places.filter(move |place| !is_blocked || is_held(place))
         });
@@ -122,8 +122,8 @@ impl Survey {
     /// Returns the index of the key that a request for all keys waits for next. That stays `current`
     /// until it is free and another key is known to have no free quorum.
     pub(super) fn key_to_await(&self, current: usize, quorum: Quorum) -> usize {
-        let is_free = |(index, key): (usize, Outlook)| index == current && key.is_open;
-        if !self.outlooks(quorum, &Pace::default()).any(is_free) {
+        let is_free = |(index, key): (usize, Availability)| index == current && key.is_open;
+        if !self.availabilities(quorum, &RetryHistory::default()).any(is_free) {
             return current;
         }
         self.blocked_key(quorum, |_| true).unwrap_or(current)
@@ -143,23 +143,25 @@ impl Survey {
 
     /// Returns the index of the first key for which every quorum reports a place that `blocks`.
     fn blocked_key(&self, quorum: Quorum, blocks: fn(&Place) -> bool) -> Option<usize> {
-        let count = |views: &[View]| views.iter().filter_map(View::place).filter(blocks).count();
-        let mut keys = self.keys.iter().zip(self.views.chunks(self.nodes()));
-        keys.find(|(_, views)| count(views) > quorum.spare()).map(|(index, _)| index)
+        let count = |reports: &[NodeReport]| {
+            reports.iter().filter_map(NodeReport::place).filter(blocks).count()
+        };
+        let mut keys = self.keys.iter().zip(self.reports.chunks(self.nodes()));
+        keys.find(|(_, reports)| count(reports) > quorum.spare()).map(|(index, _)| index)
     }
 
     /// Returns `true` if a quorum of nodes would grant one of the checked keys.
     pub(super) fn is_any_open(&self, quorum: Quorum) -> bool {
-        self.outlooks(quorum, &Pace::default()).any(|(_, key)| key.is_open)
+        self.availabilities(quorum, &RetryHistory::default()).any(|(_, key)| key.is_open)
     }
 
-    /// Iterates over the index and the outlook of each checked key.
-    pub(super) fn outlooks(
+    /// Iterates over the index and the availability of each checked key.
+    pub(super) fn availabilities(
         &self,
         quorum: Quorum,
-        pace: &Pace,
-    ) -> impl Iterator<Item = (usize, Outlook)> {
-        let outlook = move |views| Outlook::of(views, quorum, pace.round_trip);
-        self.keys.iter().zip(self.views.chunks(self.nodes()).map(outlook))
+        history: &RetryHistory,
+    ) -> impl Iterator<Item = (usize, Availability)> {
+        let availability = move |reports| Availability::of(reports, quorum, history.round_trip);
+        self.keys.iter().zip(self.reports.chunks(self.nodes()).map(availability))
     }
 }

@@ -12,9 +12,9 @@ use crate::{
     types::Time,
 };
 
-/// A waiter's knowledge of one key on one node.
+/// What one node has last reported to a waiter about one key.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct View {
+pub(super) struct NodeReport {
     pub(super) status: Status,
     pub(super) tracking: Tracking,
 }
@@ -52,7 +52,7 @@ pub(super) enum Status {
     Disconnected,
 }
 
-impl View {
+impl NodeReport {
     /// Returns the waiter's place, if the node has reported that the lock is not available.
     pub(super) fn place(&self) -> Option<Place> {
         match self.status {
@@ -141,9 +141,9 @@ pub(super) fn backup_delay(place: Place) -> Duration {
     BACKUP_STEP * place.position.into()
 }
 
-/// The prospects of one key across all nodes.
+/// Whether and when a quorum of nodes may grant one key.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Outlook {
+pub(super) struct Availability {
     /// `true` if a quorum of nodes has reported that it would grant the lock.
     pub(super) is_open: bool,
     /// When the lock may be free on a quorum, if that is known.
@@ -155,14 +155,15 @@ pub(super) struct Outlook {
     pub(super) is_next: bool,
 }
 
-impl Outlook {
-    pub(super) fn of(views: &[View], quorum: Quorum, round_trip: Duration) -> Self {
+impl Availability {
+    pub(super) fn of(reports: &[NodeReport], quorum: Quorum, round_trip: Duration) -> Self {
         let needed = usize::from(quorum.needed());
-        let count = |is: &dyn Fn(&View) -> bool| views.iter().filter(|view| is(view)).count();
+        let count =
+            |is: &dyn Fn(&NodeReport) -> bool| reports.iter().filter(|report| is(report)).count();
         let mut dues: SmallVec<[Time; 7]> =
-            views.iter().filter_map(|view| view.due(round_trip)).collect();
+            reports.iter().filter_map(|report| report.due(round_trip)).collect();
         dues.sort_unstable();
-        let is_next = |view: &View| match view.status {
+        let is_next = |report: &NodeReport| match report.status {
             Status::Open => true,
             Status::Changed { place, .. } => {
                 place.position == 0 && place.state != State::Reserved && !will_be_called(place)
@@ -170,29 +171,29 @@ impl Outlook {
             Status::Taken { place, .. } => place.position == 0 && place.state == State::Held,
             _ => false,
         };
-        let open = count(&|view| view.status == Status::Open);
-        let changed = count(&|view| matches!(view.status, Status::Changed { .. }));
-        let reserved = count(&|view| {
-            view.is_notified() && view.place().is_some_and(|it| it.state == State::Reserved)
+        let open = count(&|report| report.status == Status::Open);
+        let changed = count(&|report| matches!(report.status, Status::Changed { .. }));
+        let reserved = count(&|report| {
+            report.is_notified() && report.place().is_some_and(|it| it.state == State::Reserved)
         });
-        let silent = count(&|view| view.place().is_some() && !view.is_notified());
+        let silent = count(&|report| report.place().is_some() && !report.is_notified());
         // The nodes that send no notifications may have seen the same change. A reservation also
         // shows that the holder has gone, but its node may never become due.
         let may_be_free_unseen = [changed, changed + reserved]
             .into_iter()
             .any(|seen| seen > 0 && (open + seen + 1..=open + seen + silent).contains(&needed));
-        let can_become_due = count(&|view| view.status != Status::Unknown) >= needed;
+        let can_become_due = count(&|report| report.status != Status::Unknown) >= needed;
         Self {
             is_open: open >= needed,
             due: dues.get(needed - 1).copied(),
-            is_notified: count(&View::is_notified) > quorum.spare()
+            is_notified: count(&NodeReport::is_notified) > quorum.spare()
                 && can_become_due
                 && !may_be_free_unseen,
             is_next: count(&is_next) >= needed,
         }
     }
 
-    /// Combines the outlooks of two keys that are both needed.
+    /// Combines the availabilities of two keys that are both needed.
     pub(super) fn and(self, other: Self) -> Self {
         // A closed key needs attention when it is due, because its queue may have to be served.
         match (self.is_open, other.is_open) {
@@ -202,7 +203,7 @@ impl Outlook {
         }
     }
 
-    /// Combines the outlooks of two keys of which either is enough.
+    /// Combines the availabilities of two keys of which either is enough.
     pub(super) fn or(self, other: Self) -> Self {
         let first = if other.rank() < self.rank() { other } else { self };
         Self { is_notified: self.is_notified && other.is_notified, ..first }
@@ -229,61 +230,65 @@ mod tests {
         Time::from_nanos(millis * 1_000_000)
     }
 
-    fn held(millis: u64, position: u16, is_tracked: bool) -> View {
+    fn held(millis: u64, position: u16, is_tracked: bool) -> NodeReport {
         let place = Place { position, ..Place::held(Some(Duration::from_millis(millis))) };
         let tracking = if is_tracked { Tracking::On } else { Tracking::Unavailable };
-        View { status: Status::Taken { place, at: at(0) }, tracking }
+        NodeReport { status: Status::Taken { place, at: at(0) }, tracking }
     }
 
-    fn view(status: Status) -> View {
-        View { status, ..View::default() }
+    fn report(status: Status) -> NodeReport {
+        NodeReport { status, ..NodeReport::default() }
     }
 
-    fn outlook(views: &[View]) -> Outlook {
-        let quorum = Quorum::of(views.len().try_into().unwrap());
-        Outlook::of(views, quorum, Duration::from_millis(2))
+    fn availability(reports: &[NodeReport]) -> Availability {
+        let quorum = Quorum::of(reports.len().try_into().unwrap());
+        Availability::of(reports, quorum, Duration::from_millis(2))
     }
 
     #[test]
     fn a_quorum_may_be_free_once_enough_keys_have_ended() {
-        let (open, unknown) = (view(Status::Open), view(Status::Unknown));
-        let quarantined = view(Status::Quarantined { until: at(20) });
+        let (open, unknown) = (report(Status::Open), report(Status::Unknown));
+        let quarantined = report(Status::Quarantined { until: at(20) });
         let (late, early) = (held(30, 0, true), held(10, 0, true));
-        assert_eq!(outlook(&[late, early, unknown, unknown, unknown]).due, None);
-        assert_eq!(outlook(&[late, early, quarantined, unknown, open]).due, Some(at(20)));
-        assert_eq!(outlook(&[late, early, quarantined, open, open]).due, Some(at(11)));
-        assert!(outlook(&[open, early, quarantined, open, open]).is_open);
-        assert_eq!(outlook(&[held(10, 3, true)]).due, Some(at(17)), "three round trips later");
-        assert_eq!(outlook(&[held(10, 1020, true)]).due, Some(at(111)), "in time for a call");
+        assert_eq!(availability(&[late, early, unknown, unknown, unknown]).due, None);
+        assert_eq!(availability(&[late, early, quarantined, unknown, open]).due, Some(at(20)));
+        assert_eq!(availability(&[late, early, quarantined, open, open]).due, Some(at(11)));
+        assert!(availability(&[open, early, quarantined, open, open]).is_open);
+        assert_eq!(availability(&[held(10, 3, true)]).due, Some(at(17)), "three round trips later");
+        assert_eq!(availability(&[held(10, 1020, true)]).due, Some(at(111)), "in time for a call");
     }
 
     #[test]
     fn waiter_needs_notifications_from_enough_nodes() {
         let (tracked, untracked) = (held(9, 0, true), held(9, 0, false));
-        assert!(!outlook(&[tracked, untracked, untracked]).is_notified);
-        assert!(!outlook(&[tracked, untracked, view(Status::Unknown)]).is_notified);
-        assert!(outlook(&[tracked, untracked, view(Status::Disconnected)]).is_notified);
-        assert!(!outlook(&[tracked, view(Status::Unknown)]).is_notified, "one node is no quorum");
+        assert!(!availability(&[tracked, untracked, untracked]).is_notified);
+        assert!(!availability(&[tracked, untracked, report(Status::Unknown)]).is_notified);
+        assert!(availability(&[tracked, untracked, report(Status::Disconnected)]).is_notified);
+        assert!(
+            !availability(&[tracked, report(Status::Unknown)]).is_notified,
+            "one node is no quorum"
+        );
     }
 
     #[test]
     fn waiter_polls_if_changed_and_untracked_nodes_form_a_quorum() {
         let (tracked, untracked) = (held(9, 0, true), held(9, 0, false));
-        let changed = view(Status::Changed { place: Place::held(None), at: at(1) });
-        assert!(outlook(&[tracked, untracked]).is_notified);
-        assert!(!outlook(&[changed, untracked]).is_notified);
-        assert!(!outlook(&[changed, tracked, untracked]).is_notified);
-        assert!(outlook(&[changed, tracked, tracked]).is_notified);
+        let changed = report(Status::Changed { place: Place::held(None), at: at(1) });
+        assert!(availability(&[tracked, untracked]).is_notified);
+        assert!(!availability(&[changed, untracked]).is_notified);
+        assert!(!availability(&[changed, tracked, untracked]).is_notified);
+        assert!(availability(&[changed, tracked, tracked]).is_notified);
         let place = Place { state: State::Reserved, ..Place::held(Some(CALL)) };
-        let reserved = View { status: Status::Taken { place, at: at(1) }, ..tracked };
-        assert!(!outlook(&[reserved, untracked]).is_notified);
-        assert!(!outlook(&[changed, reserved, untracked]).is_notified);
-        assert!(outlook(&[changed, changed, untracked]).is_notified, "the key is due already");
+        let reserved = NodeReport { status: Status::Taken { place, at: at(1) }, ..tracked };
+        assert!(!availability(&[reserved, untracked]).is_notified);
+        assert!(!availability(&[changed, reserved, untracked]).is_notified);
+        assert!(availability(&[changed, changed, untracked]).is_notified, "the key is due already");
     }
 
     #[test]
     fn several_keys_are_open_if_all_or_any_are() {
-        let (open, closed) = (outlook(&[view(Status::Open)]), outlook(&[held(9, 0, true)]));
+        let (open, closed) =
+            (availability(&[report(Status::Open)]), availability(&[held(9, 0, true)]));
         assert_eq!((open.and(closed).is_open, open.and(closed).due), (false, Some(at(10))));
         assert!(open.and(open).is_open && closed.or(open).is_open && !closed.or(closed).is_open);
     }
