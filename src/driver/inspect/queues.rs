@@ -13,7 +13,7 @@ use crate::{
         node_query,
         notification::{self, RemainingTtl},
         queue::{QUEUE_SUFFIX, TAIL_SUFFIX, queue_key},
-        queue_query::{self, Entry},
+        queue_query::{self, StoredWaiter},
     },
     types::Waiter,
 };
@@ -55,7 +55,7 @@ pub(super) fn read(
     }
     let has_waiters = queues.iter().flatten().any(|queue| !queue.entries.is_empty());
     let now = if has_waiters { server_time(connection)? } else { Duration::ZERO };
-    let waiters = |queue: Listing<Entry>| Listing {
+    let waiters = |queue: Listing<StoredWaiter>| Listing {
         entries: queue.entries.into_iter().map(|entry| entry.into_waiter(now)).collect(),
         tail_error: queue.tail_error,
     };
@@ -67,7 +67,7 @@ pub(super) fn read(
 fn add_relayed(
     connection: &mut BlockingConnection,
     key: &[u8],
-    queue: &mut Listing<Entry>,
+    queue: &mut Listing<StoredWaiter>,
 ) -> Result<(), NodeError> {
     let stem_and_slot = (0..COUNT_MAX)
         .find_map(|slot| key.strip_suffix(format!(":{slot}").as_bytes()).map(|stem| (stem, slot)));
@@ -91,7 +91,7 @@ fn add_relayed(
 fn read_entries(
     connection: &mut BlockingConnection,
     keys: &[&[u8]],
-) -> Result<Vec<Result<Listing<Entry>, NodeError>>, NodeError> {
+) -> Result<Vec<Result<Listing<StoredWaiter>, NodeError>>, NodeError> {
     let mut queues = Vec::new();
     for keys in keys.chunks(KEYS_PER_BATCH) {
         let names: Vec<_> = keys.iter().map(|key| key_on(connection, key)).collect();
@@ -114,12 +114,12 @@ fn read_entries(
 }
 
 /// The entries of one tail, or the error that prevented reading them.
-type Entries = Result<Vec<Entry>, NodeError>;
+type Entries = Result<Vec<StoredWaiter>, NodeError>;
 
 /// Completes each of `queues` with the entries in its tail, whose key is given.
 fn add_tails(
     connection: &mut BlockingConnection,
-    queues: Vec<(Vec<u8>, &mut Listing<Entry>)>,
+    queues: Vec<(Vec<u8>, &mut Listing<StoredWaiter>)>,
 ) -> Result<(), NodeError> {
     // Few queues have a tail, and only reading one needs a further permission.
     connection

@@ -1,9 +1,9 @@
 //! What this locker holds and wants, by key.
 //!
-//! A key has an [`Entry`] while a request waits for it, and for a second after contention. A lock
+//! A key has a [`LocalQueue`] while a request waits for it, and for a second after contention. A lock
 //! that is only held needs none, because a locker may hold very many.
 
-mod entry;
+mod local_queue;
 mod release;
 
 use std::{
@@ -14,7 +14,7 @@ use std::{
 use smallvec::SmallVec;
 
 pub(super) use self::{
-    entry::{Entry, Position, Seniority, SharingClass},
+    local_queue::{LocalQueue, Position, Seniority, SharingClass},
     release::Release,
 };
 use crate::{
@@ -26,18 +26,18 @@ use crate::{
     types::Time,
 };
 
-/// The entries and the exclusive locks of one locker.
+/// The queues and the exclusive locks of one locker.
 #[derive(Debug)]
 pub(super) struct Keys {
     /// The same bytes can be one key, a list of keys that are all needed, or a list of which any one
     /// is enough. Each meaning has its own table.
-    tables: [HashMap<Vec<u8>, Box<Entry>, KeyHasher>; 3],
+    tables: [HashMap<Vec<u8>, Box<LocalQueue>, KeyHasher>; 3],
     /// The supervised exclusive locks, whose end the engine always notices, by the hash of each
     /// lease's key. If two hashes collide, the waiters for the older lock ask the nodes instead.
     holders: HashMap<u64, LeaseId, KeyHasher>,
     spare_buffers: Spares<Vec<u8>>,
-    spare_entries: Spares<Box<Entry>>,
-    /// The entries that were kept only for what they remember, each with the time to remove it.
+    spare_queues: Spares<Box<LocalQueue>>,
+    /// The queues that were kept only for what they remember, each with the time to remove it.
     lingering: VecDeque<(Time, LockKind, Box<[u8]>)>,
 }
 
@@ -45,9 +45,9 @@ impl Keys {
     /// Creates an empty table. `seed` keeps others from choosing names that collide.
     pub(super) fn new(seed: u64) -> Self {
         let tables = [(); 3].map(|()| HashMap::with_hasher(KeyHasher(seed)));
-        let (spare_buffers, spare_entries) = Default::default();
+        let (spare_buffers, spare_queues) = Default::default();
         let holders = HashMap::with_hasher(KeyHasher(seed));
-        Self { tables, holders, spare_buffers, spare_entries, lingering: VecDeque::new() }
+        Self { tables, holders, spare_buffers, spare_queues, lingering: VecDeque::new() }
     }
 
     /// Returns the ID of the lease that is recorded as the holder of `key`.
@@ -93,55 +93,55 @@ impl Keys {
         self.holders.hasher().hash_one(key) ^ u64::try_from(table_of(kind)).unwrap_or(0)
     }
 
-    pub(super) fn get(&self, kind: LockKind, key: &[u8]) -> Option<&Entry> {
+    pub(super) fn get(&self, kind: LockKind, key: &[u8]) -> Option<&LocalQueue> {
         self.tables[table_of(kind)].get(key).map(Box::as_ref)
     }
 
-    pub(super) fn get_mut(&mut self, kind: LockKind, key: &[u8]) -> Option<&mut Entry> {
+    pub(super) fn get_mut(&mut self, kind: LockKind, key: &[u8]) -> Option<&mut LocalQueue> {
         self.tables[table_of(kind)].get_mut(key).map(Box::as_mut)
     }
 
-    /// Returns the entry for `key`, and creates it if necessary.
-    pub(super) fn open(&mut self, kind: LockKind, key: &[u8]) -> &mut Entry {
+    /// Returns the queue for `key`, and creates it if necessary.
+    pub(super) fn open(&mut self, kind: LockKind, key: &[u8]) -> &mut LocalQueue {
         let table = &mut self.tables[table_of(kind)];
         if !table.contains_key(key) {
             let mut buffer = self.spare_buffers.take();
             buffer.extend_from_slice(key);
-            table.insert(buffer, self.spare_entries.take());
+            table.insert(buffer, self.spare_queues.take());
         }
         self.get_mut(kind, key).expect("the table contains the key")
     }
 
-    /// Removes the entry for `key` if it is unused, along with the entries that have lingered for
+    /// Removes the queue for `key` if it is unused, along with the queues that have lingered for
     /// long enough. Call this after a hold or a request has ended.
     pub(super) fn close(&mut self, now: Time, kind: LockKind, key: &[u8]) {
         self.remove_unused(now, kind, key);
         while self.lingering.front().is_some_and(|(until, ..)| *until <= now) {
-            let (_, kind, key) = self.lingering.pop_front().expect("the queue has a front");
-            self.get_mut(kind, &key).expect("a lingering entry is kept").is_lingering = false;
+            let (_, kind, key) = self.lingering.pop_front().expect("the list has a front");
+            self.get_mut(kind, &key).expect("a lingering queue is kept").is_lingering = false;
             self.remove_unused(now, kind, &key);
         }
     }
 
-    /// Removes the entry for `key`, unless it still has a request or something to remember.
+    /// Removes the queue for `key`, unless it still has a request or something to remember.
     fn remove_unused(&mut self, now: Time, kind: LockKind, key: &[u8]) {
-        let Some(entry) = self.tables[table_of(kind)].get_mut(key) else {
+        let Some(queue) = self.tables[table_of(kind)].get_mut(key) else {
             return;
         };
-        if entry.head().is_some() || entry.is_lingering {
+        if queue.head().is_some() || queue.is_lingering {
             return;
         }
-        if entry.remembered_until() > now {
-            entry.is_lingering = true;
-            return self.lingering.push_back((entry.remembered_until(), kind, key.into()));
+        if queue.remembered_until() > now {
+            queue.is_lingering = true;
+            return self.lingering.push_back((queue.remembered_until(), kind, key.into()));
         }
-        if entry.retaken_since.is_some() && self.holders.contains_key(&self.hash(kind, key)) {
+        if queue.retaken_since.is_some() && self.holders.contains_key(&self.hash(kind, key)) {
             return;
         }
         let table = &mut self.tables[table_of(kind)];
-        let (mut buffer, mut entry) = table.remove_entry(key).expect("the table contains the key");
-        *entry = Entry::default();
-        self.spare_entries.put(entry);
+        let (mut buffer, mut queue) = table.remove_entry(key).expect("the table contains the key");
+        *queue = LocalQueue::default();
+        self.spare_queues.put(queue);
         buffer.clear();
         self.spare_buffers.put(buffer);
         if table.capacity() / 8 > table.len().max(SPARE_MAX) {
@@ -150,7 +150,7 @@ impl Keys {
     }
 }
 
-/// The emptied parts of removed entries, so that a new entry usually allocates nothing.
+/// The emptied parts of removed queues, so that a new queue usually allocates nothing.
 #[derive(Debug, Default)]
 struct Spares<T>(Vec<T>);
 
@@ -204,7 +204,7 @@ impl Hasher for KeyHasher {
     }
 }
 
-/// The number of entries for which memory is kept after a burst.
+/// The number of queues for which memory is kept after a burst.
 const SPARE_MAX: usize = 1024;
 
 #[cfg(test)]
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_bytes_with_different_meanings_get_different_entries() {
+    fn equal_bytes_with_different_meanings_get_different_queues() {
         let mut keys = Keys::new(7);
         keys.open(LockKind::Exclusive, b"k").record_contention(Time::default());
         assert!(keys.get(LockKind::Shared, b"k").is_some());
@@ -230,7 +230,7 @@ mod tests {
             keys.close(start, kind, &name);
         }
         assert!(names().all(|name| keys.get(kind, &name).is_some_and(|it| it.is_contended(start))));
-        keys.close(start.after(entry::MEMORY), kind, b"other");
+        keys.close(start.after(local_queue::MEMORY), kind, b"other");
         assert_eq!((keys.tables[0].len(), keys.lingering.len()), (0, 0));
         assert!(keys.tables[0].capacity() <= 8 * SPARE_MAX + 8);
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Entry;
+use super::LocalQueue;
 use crate::{
     redlock::{lease::Lease, request::Request},
     types::Time,
@@ -22,7 +22,7 @@ pub(crate) enum Release {
     Free,
 }
 
-impl Entry {
+impl LocalQueue {
     /// Decides what the release of `lease` does for the waiter `next`. `can_queue` is `true` if that
     /// waiter can use the nodes' queues.
     pub(crate) fn on_release(

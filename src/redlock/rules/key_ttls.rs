@@ -88,7 +88,7 @@ impl OwnHolds {
 #[derive(Debug, Default)]
 pub struct KeyTtls {
     /// The entries by the hash of their key. A collision can only lengthen a quarantine.
-    by_key: HashMap<u64, Entry, BuildHasherDefault<DefaultHasher>>,
+    by_key: HashMap<u64, KeyRecord, BuildHasherDefault<DefaultHasher>>,
     /// The number of keys that were in use at the latest [`trim`](Self::trim).
     in_use: usize,
     /// The configured limit of a TTL, if any.
@@ -97,13 +97,13 @@ pub struct KeyTtls {
 
 /// The times of one key. Each held lock with a long TTL has an entry, so it is kept small.
 #[derive(Debug, Default)]
-struct Entry {
+struct KeyRecord {
     requested: Option<Ttl>,
     min_hold: Option<Box<MinHold>>,
     used_at: Time,
 }
 
-impl Entry {
+impl KeyRecord {
     fn times(&self) -> KeyTtl {
         KeyTtl { requested: self.requested, min_hold: self.min_hold.as_deref().copied() }
     }
@@ -167,7 +167,7 @@ impl KeyTtls {
             return KeyTtl::default();
         }
         let entries = keys.into_iter().filter_map(|key| self.by_key.get(&names::hash(key)));
-        entries.map(Entry::times).fold(KeyTtl::default(), KeyTtl::merge)
+        entries.map(KeyRecord::times).fold(KeyTtl::default(), KeyTtl::merge)
     }
 }
 

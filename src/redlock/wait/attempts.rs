@@ -54,11 +54,11 @@ impl Waiting<'_> {
     /// waiters in the others notice the release as they notice that of another library.
     pub(crate) fn joins_after(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> NodeSet {
         let request = &self.requests[id];
-        let entry = self.waiters.keys.get(request.kind(), request.key());
+        let queue = self.waiters.keys.get(request.kind(), request.key());
         let joins = request.latest_retry(now).is_some()
             && (!request.kind().has_many_keys() || is_large(request) && attempt.is_contended())
             && attempt.granted() == 0
-            && !entry.is_some_and(|entry| entry.is_surplus(id))
+            && !queue.is_some_and(|queue| queue.is_surplus(id))
             && !self.is_held_here(id);
         joins.then(|| self.usable_nodes(now, id)).flatten().unwrap_or_default()
     }
@@ -83,10 +83,10 @@ impl Waiting<'_> {
             history.missed_at = now;
         }
         history.round_trip = attempt.elapsed;
-        let entry = self.waiters.keys.open(request.kind(), request.key());
-        entry.close_window();
-        entry.limit_met = attempt.has_met_limit().then(|| Box::new(attempt.clone()));
-        entry.retaken_since.take_if(|_| !is_held_here);
+        let queue = self.waiters.keys.open(request.kind(), request.key());
+        queue.close_window();
+        queue.limit_met = attempt.has_met_limit().then(|| Box::new(attempt.clone()));
+        queue.retaken_since.take_if(|_| !is_held_here);
         let lacked_validity = attempt.granted() >= attempt.quorum() && !attempt.is_contended();
         match cause {
             // An offer ages while it waits, so an acquire may still leave enough validity.
@@ -95,7 +95,7 @@ impl Waiting<'_> {
                 self.forfeit_turn(now, id);
                 return Step::Wait;
             }
-            _ if entry.is_surplus(id) => {
+            _ if queue.is_surplus(id) => {
                 self.step_back(now, id);
                 return Step::Wait;
             }

@@ -43,10 +43,10 @@ impl Waiting<'_> {
             self.stay_away(now, id, delay);
             return Step::Wait;
         }
-        let entry = self.waiters.keys.open(request.kind(), request.key());
+        let queue = self.waiters.keys.open(request.kind(), request.key());
         // On a contended lock, a plain acquire would only be refused or split the votes.
-        let is_contended = entry.is_contended(now);
-        let seniority = entry.take_seniority(now);
+        let is_contended = queue.is_contended(now);
+        let seniority = queue.take_seniority(now);
         waiter.presence.reserve_for = seniority.reserve_for;
         waiter.timers.set(Timer::Reserve, seniority.reserved_until);
         match self.join_locally(id, seniority.rank) {
@@ -63,8 +63,8 @@ impl Waiting<'_> {
         self.waiters.serial += 1;
         let (request, waiter) = (&self.requests[id], self.waiters.by_request.at(id.slot()));
         waiter.position = Position { rank, serial: self.waiters.serial };
-        let entry = self.waiters.keys.open(request.kind(), request.key());
-        let is_active = entry.join(id, waiter.position, SharingClass::of(request));
+        let queue = self.waiters.keys.open(request.kind(), request.key());
+        let is_active = queue.join(id, waiter.position, SharingClass::of(request));
         waiter.enter(if is_active { State::Resting } else { State::Behind });
         if let Some(deadline) = request.spec().deadline.filter(|_| !is_active) {
             self.timers.set(id.slot(), deadline);
@@ -79,9 +79,9 @@ impl Waiting<'_> {
         let refusals = results.map_or(0, |it| it.reports().filter_map(NodeReport::place).count());
         refusals > self.quorum.spare() && {
             let request = &self.requests[id];
-            let entry = self.waiters.keys.open(request.kind(), request.key());
-            entry.close_window();
-            request.is_idle() && entry.is_surplus(id)
+            let queue = self.waiters.keys.open(request.kind(), request.key());
+            queue.close_window();
+            request.is_idle() && queue.is_surplus(id)
         }
     }
 
@@ -121,8 +121,8 @@ impl Waiting<'_> {
             return Step::Check;
         }
         let has_ticket = presence.ticket.is_some();
-        let entry = self.waiters.keys.get(request.kind(), request.key());
-        match has_ticket || entry.is_some_and(|entry| entry.is_contended(now)) {
+        let queue = self.waiters.keys.get(request.kind(), request.key());
+        match has_ticket || queue.is_some_and(|queue| queue.is_contended(now)) {
             true => self.enter_queue(now, id).0,
             false => Step::Attempt,
         }
@@ -154,25 +154,25 @@ impl Waiting<'_> {
         self.occupy(now, id, KeySet::default());
         let request = &self.requests[id];
         self.waiters.stop_listening(id, request);
-        let entry = self.waiters.keys.open(request.kind(), request.key());
-        entry.leave(id, position);
+        let queue = self.waiters.keys.open(request.kind(), request.key());
+        queue.leave(id, position);
         let was_busy = request.obstacle().is_contention()
-            || entry.obstacle_since(request.requested_at()).is_some_and(Obstacle::is_contention);
+            || queue.obstacle_since(request.requested_at()).is_some_and(Obstacle::is_contention);
         // A permit or slot that was handed off shows that the requests behind it must queue too.
         let is_pooled = lease.is_some_and(|it| it.is_handed_off() && it.pool().is_some());
         if is_pooled || matches!(request.obstacle(), Obstacle::Holder(_)) {
-            entry.record_contention(now);
+            queue.record_contention(now);
         } else if lease.is_some() && !was_busy {
-            entry.forget_contention();
+            queue.forget_contention();
         }
         // A delayed request inherits no seniority, so it leaves none.
         let has_seniority = !is_away && request.spec().initial_delay.is_zero();
-        let has_others = entry.head().is_some() || entry.has_inactive();
+        let has_others = queue.head().is_some() || queue.has_inactive();
         match lease {
             Some(lease) if !has_others || lease.is_handed_off() => {}
-            Some(lease) if is_slow(lease, self.sessions) => entry.narrow_window(),
-            Some(_) => entry.widen_window(),
-            None if has_seniority && (was_busy || has_others) => entry.vacate(now, seniority),
+            Some(lease) if is_slow(lease, self.sessions) => queue.narrow_window(),
+            Some(_) => queue.widen_window(),
+            None if has_seniority && (was_busy || has_others) => queue.vacate(now, seniority),
             None => {}
         }
         let exit = if lease.is_some() { Exit::WithLock } else { Exit::WithoutLock };
@@ -182,16 +182,16 @@ impl Waiting<'_> {
     /// Starts the requests that become active because request `left` has left the local queue.
     fn advance_queue(&mut self, now: Time, left: RequestId, exit: Exit) {
         let request = &self.requests[left];
-        let entry = self.waiters.keys.open(request.kind(), request.key());
+        let queue = self.waiters.keys.open(request.kind(), request.key());
         // The others may have too little time left to learn anything from the nodes.
         let news = match exit {
-            Exit::WithLock => entry.has_inactive().then_some(Obstacle::Holder(None)),
+            Exit::WithLock => queue.has_inactive().then_some(Obstacle::Holder(None)),
             Exit::WithoutLock => request.obstacle().for_others(),
         };
         if let Some(news) = news {
-            entry.record_obstacle(now, news);
+            queue.record_obstacle(now, news);
         }
-        let mut next = entry.admit();
+        let mut next = queue.admit();
         self.waiters.keys.close(now, request.kind(), request.key());
         while let Some(id) = next {
             let request = &self.requests[id];
@@ -207,14 +207,14 @@ impl Waiting<'_> {
     /// Updates the obstacle of request `id` from this locker's other requests and locks.
     pub(crate) fn share_obstacle(&mut self, id: RequestId) {
         let request = &self.requests[id];
-        let entry = self.waiters.keys.get(request.kind(), request.key());
+        let queue = self.waiters.keys.get(request.kind(), request.key());
         let known = |id| self.requests[id].obstacle().for_others();
         let news = match self.is_held_here(id) {
             true => Some(Obstacle::Holder(None)),
-            false => entry.and_then(|entry| {
-                let current = entry.active().find_map(known);
+            false => queue.and_then(|queue| {
+                let current = queue.active().find_map(known);
                 let earlier =
-                    entry.obstacle_since(request.requested_at()).filter(|_| known(id).is_none());
+                    queue.obstacle_since(request.requested_at()).filter(|_| known(id).is_none());
                 current.or_else(|| earlier.cloned())
             }),
         };
@@ -290,16 +290,16 @@ impl Waiting<'_> {
         let lease = &self.leases[id];
         let can_queue = self.usable_nodes(now, request).is_some();
         let next = &self.requests[request];
-        let entry = self.waiters.keys.open(lease.kind(), lease.key());
-        let (step, joins) = match entry.on_release(now, lease, next, can_queue) {
+        let queue = self.waiters.keys.open(lease.kind(), lease.key());
+        let (step, joins) = match queue.on_release(now, lease, next, can_queue) {
             Release::Free => return None,
             Release::Join => self.enter_queue(now, request),
             Release::Retake => {
-                entry.retaken_since.get_or_insert_with(|| lease.acquired_at());
+                queue.retaken_since.get_or_insert_with(|| lease.acquired_at());
                 (Step::Attempt, NodeSet::default())
             }
             Release::Pause => {
-                entry.retaken_since = Some(now);
+                queue.retaken_since = Some(now);
                 let (round_trip, latest) = (lease.round_trip(), next.latest_retry(now));
                 let (min, max) = (PAUSE_MIN.max(round_trip * 4), PAUSE_MAX.max(round_trip * 16));
                 let at = now.after(self.random.delay(min, max));
@@ -323,11 +323,11 @@ impl Waiting<'_> {
             return;
         };
         let was_holder = self.waiters.keys.remove_holder(id, lease);
-        if let Some(entry) = self.waiters.keys.get_mut(lease.kind(), lease.key()) {
-            if was_holder && entry.head().is_some() {
-                entry.record_obstacle(now, Obstacle::Holder(None));
+        if let Some(queue) = self.waiters.keys.get_mut(lease.kind(), lease.key()) {
+            if was_holder && queue.head().is_some() {
+                queue.record_obstacle(now, Obstacle::Holder(None));
             }
-            let active = entry.active().collect::<SmallVec<[_; 2]>>();
+            let active = queue.active().collect::<SmallVec<[_; 2]>>();
             for id in active.into_iter().filter(|id| Some(*id) != successor) {
                 if matches!(self.waiter(id).state, State::Resting) {
                     self.wake(now, id);

@@ -45,7 +45,7 @@ pub(super) use self::{
 use self::{timer::Timer, waiter::Waiter};
 use super::{
     connection::session::Session,
-    keys::{Entry, Keys},
+    keys::{Keys, LocalQueue},
     kind::LockKind,
     lease::Lease,
     quarantines::Quarantines,
@@ -100,7 +100,7 @@ impl Waiters {
 
     /// Returns the first request in the local queue for `key`.
     pub(super) fn head(&self, kind: LockKind, key: &[u8]) -> Option<RequestId> {
-        self.keys.get(kind, key).and_then(Entry::head)
+        self.keys.get(kind, key).and_then(LocalQueue::head)
     }
 
     /// Returns the first request that waits for the lock of `lease`.
@@ -110,7 +110,7 @@ impl Waiters {
 
     /// Returns `true` if a request waits for the active ones in the local queue of `request`.
     pub(super) fn has_inactive(&self, request: &Request) -> bool {
-        self.keys.get(request.kind(), request.key()).is_some_and(Entry::has_inactive)
+        self.keys.get(request.kind(), request.key()).is_some_and(LocalQueue::has_inactive)
     }
 
     /// Returns the latest failed attempt for the lock of `request`, if it has met a limit.

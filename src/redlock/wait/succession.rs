@@ -25,11 +25,11 @@ impl Waiters {
             return head;
         }
         let (kind, key) = lease.pool()?;
-        let entry = self.keys.get(kind, key)?;
+        let queue = self.keys.get(kind, key)?;
         let needs_lease = |id: &RequestId| {
             let request = &requests[*id];
             request.is_idle() || SharingClass::of(request).has_one_place()
         };
-        entry.active().find(needs_lease).or_else(|| entry.next_alike())
+        queue.active().find(needs_lease).or_else(|| queue.next_alike())
     }
 }

@@ -241,7 +241,7 @@ impl Pair {
         let entry = |index| {
             let mode = Mode { kind: rng.pick(&['x', 'x', 'r']), limit: 1 };
             let is_movable = label_len == 1 && rng.permille(950);
-            waiters::Entry {
+            waiters::QueuedWaiter {
                 label: "l".repeat(label_len),
                 is_movable,
                 ..self.entry(micros + index, mode, rng)
@@ -275,7 +275,7 @@ impl Pair {
             let (round, ttl_ms, fresh_ms, counter_ttl_ms) = (1, 300, 50, 600_000);
             let offer = waiters::Offer { token, round, ttl_ms, fresh_ms, block, counter_ttl_ms };
             let entry = self.entry(millis(self.now) * 1000 + index, mode, rng);
-            waiters::Entry {
+            waiters::QueuedWaiter {
                 offer: Some(offer).filter(|_| entry.channel.is_some()),
                 is_movable: true,
                 ..entry
@@ -304,9 +304,9 @@ impl Pair {
     }
 
     /// Returns the entry of a waiter that never responds.
-    fn entry(&self, micros: u64, mode: Mode, rng: &mut Random) -> waiters::Entry {
+    fn entry(&self, micros: u64, mode: Mode, rng: &mut Random) -> waiters::QueuedWaiter {
         let locker = draw_locker(rng);
-        waiters::Entry {
+        waiters::QueuedWaiter {
             ticket: Ticket::new(micros, locker, 0),
             mode,
             channel: rng.permille(900).then(|| self.channel_number(locker)),
@@ -320,9 +320,9 @@ impl Pair {
     }
 
     /// Stores a queue that has `front_len` of its movable entries in the string.
-    fn set_queue(&mut self, entries: Vec<waiters::Entry>, front_len: usize) {
+    fn set_queue(&mut self, entries: Vec<waiters::QueuedWaiter>, front_len: usize) {
         let mut movable = 0;
-        let (tail, entries) = entries.into_iter().partition(|entry: &waiters::Entry| {
+        let (tail, entries) = entries.into_iter().partition(|entry: &waiters::QueuedWaiter| {
             movable += usize::from(entry.is_movable);
             entry.is_movable && movable > front_len
         });
@@ -461,7 +461,7 @@ impl Pair {
 
         let queue = self.model.queues.get(QUEUE.as_bytes()).filter(|(_, until)| self.now <= *until);
         let has_gap = queue.is_some_and(|(queue, _)| queue.gap > 1);
-        let is_asked = |entry: &waiters::Entry| !entry.is_called && entry.due > 0;
+        let is_asked = |entry: &waiters::QueuedWaiter| !entry.is_called && entry.due > 0;
         let has_asked =
             queue.is_some_and(|(it, _)| it.entries.iter().filter(|it| is_asked(it)).count() > 1);
         let tail = queue.iter().flat_map(|(queue, _)| &queue.tail);

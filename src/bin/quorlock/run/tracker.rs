@@ -29,7 +29,7 @@ use crate::{
     output::log,
     system::{
         processes::raw,
-        ps::{self, Entry, Failure},
+        ps::{self, Failure, ListedProcess},
         terminal,
     },
 };
@@ -43,7 +43,7 @@ pub(super) struct Tracker {
     /// and the one that the command may create. A group is removed once its ID could be reused.
     groups: Vec<Pid>,
     /// The descendants outside `groups`, as of the last scan.
-    others: Vec<Entry>,
+    others: Vec<ListedProcess>,
     /// Whether the command was started in quorlock's own process group.
     shares_group: bool,
     scanned_at: Instant,
@@ -167,13 +167,13 @@ impl Tracker {
 
     /// Lists the processes before a signal whose orphans no later scan could find. A stopped job
     /// does no work without the lock, so it can wait for a slow `ps`.
-    fn stop_and_list(&mut self) -> Result<Vec<Entry>, Failure> {
+    fn stop_and_list(&mut self) -> Result<Vec<ListedProcess>, Failure> {
         self.is_stopped = true;
         self.signal(Signal::STOP, Recipients::All, |_| true);
         ps::list(STOPPED_SCAN_TIMEOUT)
     }
 
-    fn record_scan(&mut self, all: Result<Vec<Entry>, Failure>) {
+    fn record_scan(&mut self, all: Result<Vec<ListedProcess>, Failure>) {
         match all {
             Ok(all) => self.others = self.find_others(all),
             Err(_) if self.shares_group && !self.warned_cannot_scan => {
@@ -193,7 +193,7 @@ impl Tracker {
         &self,
         signal: Signal,
         recipients: Recipients,
-        filter: impl Fn(&Entry) -> bool,
+        filter: impl Fn(&ListedProcess) -> bool,
     ) {
         let reached =
             self.groups.iter().filter(|&&group| kill_process_group(group, signal).is_ok());
@@ -223,13 +223,13 @@ impl Tracker {
 
     /// Returns the job's processes in `all`, except the command, the members of its groups, and
     /// daemons with their descendants.
-    fn find_others(&self, mut all: Vec<Entry>) -> Vec<Entry> {
-        let is_covered = |entry: &Entry| {
+    fn find_others(&self, mut all: Vec<ListedProcess>) -> Vec<ListedProcess> {
+        let is_covered = |entry: &ListedProcess| {
             Some(entry.pid) == self.command
                 || self.groups.iter().any(|&group| raw(group) == entry.group)
         };
         // Comparing the group too guards against a reused PID.
-        let is_known = |entry: &Entry| {
+        let is_known = |entry: &ListedProcess| {
             self.others.iter().any(|known| (known.pid, known.group) == (entry.pid, entry.group))
         };
         all.retain(|entry| !entry.is_daemon || is_covered(entry));
@@ -278,9 +278,9 @@ const STOPPED_SCAN_TIMEOUT: Duration = Duration::from_secs(15);
 mod tests {
     use super::*;
 
-    fn entry((pid, parent, group): (i32, i32, i32)) -> Entry {
+    fn entry((pid, parent, group): (i32, i32, i32)) -> ListedProcess {
         let pid = Pid::from_raw(pid).unwrap();
-        Entry {
+        ListedProcess {
             pid,
             parent,
             group,
@@ -305,7 +305,7 @@ mod tests {
         };
         // Process 6 is another member of quorlock's pipeline, and 13 is a daemon.
         let all = [(5, 2, 5), (6, 2, 5), (10, 5, 5), (11, 10, 5), (12, 11, 12), (14, 13, 13)];
-        let daemon = Entry { is_daemon: true, ..entry((13, 10, 13)) };
+        let daemon = ListedProcess { is_daemon: true, ..entry((13, 10, 13)) };
         tracker.others = tracker.find_others(all.map(entry).into_iter().chain([daemon]).collect());
         assert_eq!(tracker.others, [(11, 10, 5), (12, 11, 12)].map(entry));
 

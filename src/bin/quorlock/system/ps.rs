@@ -19,7 +19,7 @@ use super::processes::raw;
 
 /// A process that has not exited.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Entry {
+pub(crate) struct ListedProcess {
     pub(crate) pid: Pid,
     pub(crate) parent: i32,
     pub(crate) group: i32,
@@ -41,7 +41,7 @@ pub(crate) enum Failure {
 }
 
 /// Returns all processes, if `ps` lists them within `timeout`.
-pub(crate) fn list(timeout: Duration) -> Result<Vec<Entry>, Failure> {
+pub(crate) fn list(timeout: Duration) -> Result<Vec<ListedProcess>, Failure> {
     let mut ps = Command::new("ps");
     // In POSIX, a column's title extends to the end of its argument.
     ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "stat=", "-o", "tty="]);
@@ -56,7 +56,8 @@ pub(crate) fn list(timeout: Duration) -> Result<Vec<Entry>, Failure> {
     };
     let all = parse(&text, getpid()).filter(|_| ps.wait().is_ok_and(|status| status.success()));
     // With the `/proc` of another PID namespace, the numbers would mean other processes.
-    let is_ps = |entry: &Entry| entry.pid == Pid::from_child(&ps) && entry.parent == raw(getpid());
+    let is_ps =
+        |entry: &ListedProcess| entry.pid == Pid::from_child(&ps) && entry.parent == raw(getpid());
     all.filter(|all| all.iter().any(is_ps)).ok_or(Failure::Unusable)
 }
 
@@ -77,14 +78,14 @@ fn read_in_time(mut output: ChildStdout, timeout: Duration) -> Option<String> {
 
 /// Parses lines of the form `PID PARENT GROUP STATE TERMINAL`, and omits zombies. Returns `None` if
 /// the process `this` is not listed.
-fn parse(text: &str, this: Pid) -> Option<Vec<Entry>> {
+fn parse(text: &str, this: Pid) -> Option<Vec<ListedProcess>> {
     let columns = |line| <[&str; 5]>::try_from(Vec::from_iter(str::split_whitespace(line))).ok();
     let rows: Vec<_> = text.lines().filter_map(columns).collect();
     let &[_, _, our_group, _, our_terminal] =
         rows.iter().find(|[pid, ..]| pid.parse() == Ok(raw(this)))?;
     let living = rows.into_iter().filter(|[.., state, _]| !state.starts_with('Z'));
     let entries = living.filter_map(|[pid, parent, group, state, terminal]| {
-        Some(Entry {
+        Some(ListedProcess {
             pid: Pid::from_raw(pid.parse().ok().filter(|pid| *pid > 0)?)?,
             parent: parent.parse().ok()?,
             group: group.parse().ok()?,

@@ -19,12 +19,12 @@ pub(crate) struct SlotRecord {
     /// of the server that stores this record.
     pub(crate) latest_failover: Option<i64>,
     /// The record's slot ranges, sorted and disjoint.
-    entries: Vec<Entry>,
+    entries: Vec<RecordedRange>,
 }
 
 /// A range of hash slots that clients have seen on a cluster master.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Entry {
+pub(crate) struct RecordedRange {
     from: u16,
     to: u16,
     /// The time of the latest failover that may have lost locks in these slots. That failover
@@ -48,7 +48,7 @@ impl SlotRecord {
         let entry = |word: &str| {
             let mut parts = word.split(':');
             let (from, to) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-            (from <= to).then_some(Entry { from, to, failover: time(parts.next()?)? })
+            (from <= to).then_some(RecordedRange { from, to, failover: time(parts.next()?)? })
         };
         let mut words = std::str::from_utf8(value).ok()?.strip_prefix("slots ")?.split(' ');
         let is_own = words.next()? == process;
@@ -61,7 +61,7 @@ impl SlotRecord {
     pub(crate) fn encode(&self, process: &str) -> String {
         let time = |time: Option<i64>| time.map_or_else(|| "-".into(), |time| time.to_string());
         let mut value = format!("slots {process} {}", time(self.latest_failover));
-        for Entry { from, to, failover } in &self.entries {
+        for RecordedRange { from, to, failover } in &self.entries {
             // Writing to a string cannot fail.
             let _ = write!(value, " {from}:{to}:{}", time(*failover));
         }
@@ -69,7 +69,7 @@ impl SlotRecord {
     }
 
     /// Returns the entry that contains `slot`, if any.
-    pub(crate) fn entry(&self, slot: u16) -> Option<Entry> {
+    pub(crate) fn entry(&self, slot: u16) -> Option<RecordedRange> {
         self.entry_from(slot).filter(|entry| entry.from <= slot)
     }
 
@@ -97,7 +97,7 @@ impl SlotRecord {
                     None => (*range.end(), failover),
                 };
                 let to = to.min(*range.end());
-                record.push(Entry { from, to, failover });
+                record.push(RecordedRange { from, to, failover });
                 from = to + 1;
             }
         }
@@ -105,15 +105,15 @@ impl SlotRecord {
     }
 
     /// Returns the entry that contains `slot`, or else the next one.
-    fn entry_from(&self, slot: u16) -> Option<Entry> {
+    fn entry_from(&self, slot: u16) -> Option<RecordedRange> {
         self.entries.get(self.entries.partition_point(|entry| entry.to < slot)).copied()
     }
 
     /// Appends a range of slots. To keep the record short, merges it with an adjacent range whose
     /// failover time is in the same second. The times need not be equal, because each client
     /// computes a slightly different time for the same failover.
-    fn push(&mut self, entry: Entry) {
-        let second = |entry: &Entry| entry.failover.map(|millis| millis / 1000);
+    fn push(&mut self, entry: RecordedRange) {
+        let second = |entry: &RecordedRange| entry.failover.map(|millis| millis / 1000);
         match self.entries.last_mut() {
             Some(last) if last.to + 1 == entry.from && second(last) == second(&entry) => {
                 (last.to, last.failover) = (entry.to, last.failover.max(entry.failover));

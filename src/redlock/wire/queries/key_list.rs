@@ -27,12 +27,12 @@ pub(crate) fn is_list(start: &[u8]) -> bool {
 pub(crate) struct HolderList {
     is_shared: bool,
     /// The entries in order of arrival.
-    entries: Vec<Entry>,
+    entries: Vec<ListEntry>,
 }
 
 /// One holder or waiter in the list that a shared lock or a semaphore stores in its key.
 #[derive(Debug, Eq, PartialEq)]
-struct Entry {
+struct ListEntry {
     is_waiter: bool,
     /// Expiry time in milliseconds on the server's clock, or 0 for a sole holder that expires with
     /// the key.
@@ -53,7 +53,7 @@ impl HolderList {
             return None;
         }
         let mut entries: Vec<_> =
-            value.split(|byte| *byte == b'\n').skip(1).filter_map(Entry::parse).collect();
+            value.split(|byte| *byte == b'\n').skip(1).filter_map(ListEntry::parse).collect();
         entries.sort_by(|one, other| one.token.cmp(&other.token));
         entries.dedup_by(|one, other| one.token == other.token);
         entries.sort_by_key(|entry| entry.since);
@@ -74,7 +74,7 @@ impl HolderList {
         };
         let last = last(false).or_else(|| last(true)).unwrap_or(0);
         let (mut holders, mut waiting) = (Vec::new(), Vec::new());
-        for Entry { is_waiter, expires_at, token, label, permits, .. } in self.entries {
+        for ListEntry { is_waiter, expires_at, token, label, permits, .. } in self.entries {
             let remaining = key_ttl.map(|key_ttl| {
                 let millis = key_ttl.as_millis().saturating_add(expires_at.into());
                 let millis = millis.saturating_sub(u128::from(last) + 1);
@@ -93,7 +93,7 @@ impl HolderList {
     }
 }
 
-impl Entry {
+impl ListEntry {
     /// Parses one holder or waiter from a line of the form `KIND END SINCE TOKEN LABEL`. `END` is
     /// its expiry time and `SINCE` its arrival time. The label is optional, and a number of permits
     /// may follow it.
@@ -184,7 +184,7 @@ mod tests {
             (" limit 0", Some("limit 0"), None),
             (" limit 99999999999", Some("limit 99999999999"), None),
         ] {
-            let entry = Entry::parse(format!("p 9 1 aa{end}").as_bytes()).unwrap();
+            let entry = ListEntry::parse(format!("p 9 1 aa{end}").as_bytes()).unwrap();
             let parsed = (&*entry.token, entry.label.as_deref(), entry.permits);
             assert_eq!(parsed, ("aa", label, permits), "{end:?}");
         }

@@ -33,7 +33,7 @@ const BYTES_MAX: u32 = 512 * 1024;
 
 /// One waiter, as stored on a node.
 #[derive(Debug, Eq, PartialEq)]
-pub(crate) struct Entry {
+pub(crate) struct StoredWaiter {
     ticket: Ticket,
     mode: WaitMode,
     /// The number of slots that an exclusive waiter can choose from.
@@ -48,7 +48,7 @@ pub(crate) fn encode(out: &mut impl BufMut, queue: &[u8]) {
 }
 
 /// Parses the reply to [`encode`]. Returns the entries in the order in which they are served.
-pub(crate) fn parse(reply: Reply<'_>) -> Result<Vec<Entry>, NodeError> {
+pub(crate) fn parse(reply: Reply<'_>) -> Result<Vec<StoredWaiter>, NodeError> {
     let entries = match reply.kind() {
         // Some servers reply with null instead of an empty string if the key does not exist.
         ReplyKind::Null => Some(Vec::new()),
@@ -64,15 +64,15 @@ pub(crate) fn parse(reply: Reply<'_>) -> Result<Vec<Entry>, NodeError> {
 }
 
 /// Appends the command that reads the next page of the sorted set `tail`, behind the entry `after`.
-pub(crate) fn encode_tail(out: &mut impl BufMut, tail: &[u8], after: Option<&Entry>) {
+pub(crate) fn encode_tail(out: &mut impl BufMut, tail: &[u8], after: Option<&StoredWaiter>) {
     let from = after.map_or_else(|| "-".into(), |entry| format!("(\n{}~", entry.ticket));
     command(out, &[b"ZRANGEBYLEX", tail, from.as_bytes(), b"+", b"LIMIT", b"0", b"5000"]);
 }
 
 /// Parses the reply to [`encode_tail`]. The script ignores other data under that name too.
-pub(crate) fn parse_tail(reply: Reply<'_>) -> Result<Vec<Entry>, NodeError> {
+pub(crate) fn parse_tail(reply: Reply<'_>) -> Result<Vec<StoredWaiter>, NodeError> {
     let entry = |member: Reply<'_>| match member.kind() {
-        ReplyKind::Bulk([b'\n', line @ ..]) => Entry::parse(line),
+        ReplyKind::Bulk([b'\n', line @ ..]) => StoredWaiter::parse(line),
         _ => None,
     };
     match reply.kind() {
@@ -85,7 +85,7 @@ pub(crate) fn parse_tail(reply: Reply<'_>) -> Result<Vec<Entry>, NodeError> {
 }
 
 /// Puts `entries` in the order in which they are served, and removes repeated ones.
-pub(crate) fn order(entries: &mut Vec<Entry>) {
+pub(crate) fn order(entries: &mut Vec<StoredWaiter>) {
     entries.sort_by_key(|entry| entry.ticket);
     entries.dedup_by_key(|entry| entry.ticket);
 }
@@ -99,21 +99,26 @@ pub(crate) fn has_waiter(value: &[u8]) -> bool {
 pub(crate) fn blocked(value: &[u8]) -> Option<impl Iterator<Item = Ticket>> {
     let lines = value.strip_prefix(HEADING)?.split(|byte| *byte == b'\n').skip(1);
     let lines = lines.filter(|line| line.split(|byte| *byte == b' ').nth(3) != Some(b"called"));
-    Some(lines.filter_map(Entry::parse).map(|entry| entry.ticket).filter(|it| !it.is_of_try()))
+    Some(
+        lines
+            .filter_map(StoredWaiter::parse)
+            .map(|entry| entry.ticket)
+            .filter(|it| !it.is_of_try()),
+    )
 }
 
 /// Returns `None` if `value` is neither empty nor a wait queue.
-fn parse_value(value: &[u8]) -> Option<Vec<Entry>> {
+fn parse_value(value: &[u8]) -> Option<Vec<StoredWaiter>> {
     if !value.is_empty() && !value.starts_with(HEADING) {
         return None;
     }
     let lines = value.split(|byte| *byte == b'\n').skip(1);
-    let mut entries: Vec<_> = lines.filter_map(Entry::parse).collect();
+    let mut entries: Vec<_> = lines.filter_map(StoredWaiter::parse).collect();
     order(&mut entries);
     Some(entries)
 }
 
-impl Entry {
+impl StoredWaiter {
     /// Parses a line of the form `TICKET MODE WAKE STATE SEEN DUE OFFER LABEL`.
     fn parse(line: &[u8]) -> Option<Self> {
         let mut fields = line.splitn(8, |byte| *byte == b' ');
@@ -149,7 +154,7 @@ mod tests {
         let value = (1..=99).rev().fold(format!("queue:1 0 - -\n{lines}"), |value, secs| {
             value.replace(&format!("@{secs}"), &Ticket::new(secs * 1_000_000, 7, 0).to_string())
         });
-        let show = |entry: Entry| {
+        let show = |entry: StoredWaiter| {
             let Waiter { mode, label, waited, .. } = entry.into_waiter(Duration::from_secs(10));
             format!("{mode:?} {} {waited:?}", label.as_deref().unwrap_or("-"))
         };

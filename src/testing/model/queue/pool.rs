@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     QueueCall,
-    waiters::{Entry, Mode, Queue},
+    waiters::{Mode, Queue, QueuedWaiter},
 };
 use crate::{
     redlock::{
@@ -144,7 +144,7 @@ impl<'a> Pools<'a> {
     }
 
     /// Returns a copy of the waiter behind the `dropped` copy, as `lua/parts/successor.lua` finds it.
-    pub(super) fn successor(&self, dropped: Choice) -> Option<Entry> {
+    pub(super) fn successor(&self, dropped: Choice) -> Option<QueuedWaiter> {
         let Choice { ticket, count, .. } = dropped;
         let (line, _) = self.stored(count - 1).filter(|_| count - 1 != self.own_slot)?;
         let [front, tail] = [&line.entries, &line.tail]
@@ -176,16 +176,30 @@ impl<'a> Pools<'a> {
 }
 
 /// Iterates over copies of the first `len` entries of `line` that are for `count` slots.
-fn first_entries(line: &[Entry], count: u64, len: usize) -> impl Iterator<Item = Entry> {
+fn first_entries(
+    line: &[QueuedWaiter],
+    count: u64,
+    len: usize,
+) -> impl Iterator<Item = QueuedWaiter> {
     let entries = line.iter().filter(move |entry| entry.mode.slots() == Some(count)).take(len);
-    entries.map(|entry| Entry { is_called: false, is_movable: false, due: 0, ..entry.clone() })
+    entries.map(|entry| QueuedWaiter {
+        is_called: false,
+        is_movable: false,
+        due: 0,
+        ..entry.clone()
+    })
 }
 
 /// Adds `copies` to `queue`, and removes the copies for `count` slots whose waiters have left `line`.
-fn with_copies(mut queue: Queue, copies: &[Entry], line: &[Entry], count: u64) -> Queue {
+fn with_copies(
+    mut queue: Queue,
+    copies: &[QueuedWaiter],
+    line: &[QueuedWaiter],
+    count: u64,
+) -> Queue {
     let mode = Mode { kind: 'x', limit: count };
     let is_in_line =
-        |copy: &Entry| line.iter().any(|it| (it.ticket, it.mode) == (copy.ticket, mode));
+        |copy: &QueuedWaiter| line.iter().any(|it| (it.ticket, it.mode) == (copy.ticket, mode));
     queue.entries.retain(|entry| entry.mode != mode || is_in_line(entry));
     copies.iter().for_each(|copy| queue.insert_if_absent(copy.clone()));
     queue

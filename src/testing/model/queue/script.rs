@@ -6,7 +6,7 @@ use super::{
     Operation, QueueCall, Waiter,
     holders::{Holders, PERMITS, RESERVATION, SHARED},
     pool::{Choice, Pools},
-    waiters::{Entry, FRONT_BYTES, Mode, Offer, Queue},
+    waiters::{FRONT_BYTES, Mode, Offer, Queue, QueuedWaiter},
 };
 use crate::{
     redlock::wire::queue::{CHANNEL_PREFIX, Ticket, shard_channel},
@@ -86,7 +86,7 @@ struct Run<'a> {
     list: Holders,
     is_held: bool,
     is_managed: bool,
-    own_entry: Option<Entry>,
+    own_entry: Option<QueuedWaiter>,
     is_left_out: bool,
     own_offer: Option<Offer>,
     is_notified: bool,
@@ -94,11 +94,11 @@ struct Run<'a> {
     /// The notices for other waiters, which are published after all probes.
     notices: Vec<(Ticket, u16, Vec<u8>)>,
     /// The waiters whose turn it is.
-    called: Vec<Entry>,
+    called: Vec<QueuedWaiter>,
     /// The deadlines of those that the script parses.
     dues: Vec<u64>,
     /// The first waiter that must go on waiting.
-    first: Option<Entry>,
+    first: Option<QueuedWaiter>,
     has_granted: bool,
     has_called: bool,
     /// The number of waiters that were dropped because they did not respond in time.
@@ -260,7 +260,7 @@ impl<'a> Run<'a> {
         }
         let stored_token = old.as_ref().and_then(|old| old.offer).map(|offer| offer.token);
         self.own_offer = waiter.offer.filter(|_| waiter.is_new || stored_token == waiter.token);
-        let mut entry = Entry {
+        let mut entry = QueuedWaiter {
             ticket,
             mode: waiter.mode,
             channel: waiter.channel,
@@ -329,7 +329,7 @@ impl<'a> Run<'a> {
     }
 
     /// Gives the lock to the offered token. Returns the notice, or `None` if the offer cannot be used.
-    fn grant(&mut self, entry: &Entry, offer: Offer) -> Option<String> {
+    fn grant(&mut self, entry: &QueuedWaiter, offer: Offer) -> Option<String> {
         let (token, Mode { kind, limit }) = (offer.token.as_str(), entry.mode);
         let is_barred = self.list.lines.iter().any(|line| line.token == token || line.kind == 'w');
         if self.now.abs_diff(entry.seen) > offer.fresh_ms || is_barred {
@@ -358,7 +358,7 @@ impl<'a> Run<'a> {
     }
 
     /// Serves a waiter whose turn it is. Returns `true` if it stays in the queue, as a called waiter.
-    fn serve(&mut self, entry: &mut Entry, is_own: bool) -> bool {
+    fn serve(&mut self, entry: &mut QueuedWaiter, is_own: bool) -> bool {
         if !is_own && entry.is_called {
             if entry.seen == UNTOLD && self.is_connected(entry) == Some(true) {
                 (entry.seen, entry.offer) = (self.now, None);
@@ -389,11 +389,11 @@ impl<'a> Run<'a> {
     }
 
     /// Keeps the called waiter `entry` and, if it `is_settled`, those that were called with it.
-    fn keep_called(&mut self, entry: Entry, is_settled: bool) {
+    fn keep_called(&mut self, entry: QueuedWaiter, is_settled: bool) {
         let mode = entry.mode;
         self.dues.push(entry.due);
         self.called.push(entry);
-        let is_alike = |next: &Entry| is_settled && next.mode == mode && next.is_called;
+        let is_alike = |next: &QueuedWaiter| is_settled && next.mode == mode && next.is_called;
         while self.queue.entries.first().is_some_and(is_alike) && self.has_room_for(mode) {
             self.called.push(self.queue.entries.remove(0));
         }
@@ -401,7 +401,7 @@ impl<'a> Run<'a> {
 
     /// Keeps the first waiter that must go on waiting informed. Returns `true` if it stays in the
     /// queue.
-    fn inform(&mut self, entry: &mut Entry, is_own: bool) -> bool {
+    fn inform(&mut self, entry: &mut QueuedWaiter, is_own: bool) -> bool {
         let is_reserved = !self.called.is_empty() && self.list.reserved_until() > 0;
         let is_told = self.is_managed || is_reserved && !entry.is_called;
         let is_blocked_by_list = self.is_listed() && self.called.is_empty();
@@ -421,7 +421,7 @@ impl<'a> Run<'a> {
         is_reachable != Some(false)
     }
 
-    fn next_entry(&mut self) -> Option<Entry> {
+    fn next_entry(&mut self) -> Option<QueuedWaiter> {
         self.queue.refill();
         (!self.queue.entries.is_empty()).then(|| self.queue.entries.remove(0))
     }
@@ -430,7 +430,7 @@ impl<'a> Run<'a> {
     fn serve_front(&mut self) {
         let mut silent_before = 0;
         while let Some(mut entry) = self.next_entry() {
-            let Entry { ticket, mode, .. } = entry;
+            let QueuedWaiter { ticket, mode, .. } = entry;
             let (is_own, called_before) = (ticket == self.call.ticket, self.called.len());
             if entry.channel.is_none() && entry.seen < silent_before {
                 self.is_changed = true;
@@ -472,7 +472,10 @@ impl<'a> Run<'a> {
             self.own_notice = Some(self.place(0, true, true));
         } else if own.ticket != ticket {
             let channel = if self.call.is_cluster_mode { own.channel } else { Some(0) };
-            self.notify(&Entry { ticket, channel, ..own }, &format!("yield {}", token.as_str()));
+            self.notify(
+                &QueuedWaiter { ticket, channel, ..own },
+                &format!("yield {}", token.as_str()),
+            );
         }
     }
 
@@ -480,7 +483,7 @@ impl<'a> Run<'a> {
     /// counts as last.
     fn own_position(&self) -> usize {
         let Queue { entries, tail, .. } = &self.queue;
-        let is_ahead = |entry: &Entry| self.is_left_out || entry.ticket < self.call.ticket;
+        let is_ahead = |entry: &QueuedWaiter| self.is_left_out || entry.ticket < self.call.ticket;
         if !self.first.as_ref().is_some_and(is_ahead) {
             return 0;
         }
@@ -542,7 +545,7 @@ impl<'a> Run<'a> {
 
     /// Sets the contention marker while a client that does not know the queue bypasses it.
     fn mark(&mut self) {
-        let has_waited = |first: &Entry| self.now > first.ticket.micros / 1000 + GAP;
+        let has_waited = |first: &QueuedWaiter| self.now > first.ticket.micros / 1000 + GAP;
         let is_overtaken =
             self.is_held && !self.is_managed && self.first.as_ref().is_some_and(has_waited);
         if is_overtaken && self.marker == Marker::Absent {
@@ -565,7 +568,7 @@ impl<'a> Run<'a> {
         self.server.queues.insert(self.call.queue.clone(), (queue, until));
     }
 
-    fn front(&self) -> Option<&Entry> {
+    fn front(&self) -> Option<&QueuedWaiter> {
         self.called.first().or(self.first.as_ref())
     }
 
@@ -589,13 +592,13 @@ impl<'a> Run<'a> {
     }
 
     /// Returns whether the locker of `entry` listens, or `None` if the caller cannot publish to it.
-    fn is_connected(&mut self, entry: &Entry) -> Option<bool> {
+    fn is_connected(&mut self, entry: &QueuedWaiter) -> Option<bool> {
         let channel = entry.channel?;
         Some(self.publish(entry.ticket, channel, b"")? > self.publish(Ticket::NONE, channel, b"")?)
     }
 
     /// Adds `notice` to those for the locker of `entry`.
-    fn notify(&mut self, &Entry { ticket, channel, .. }: &Entry, notice: &str) {
+    fn notify(&mut self, &QueuedWaiter { ticket, channel, .. }: &QueuedWaiter, notice: &str) {
         let message = [format!("{ticket} {notice}\n").as_bytes(), &self.call.key].concat();
         self.notices.extend(channel.map(|channel| (ticket, channel, message)));
     }

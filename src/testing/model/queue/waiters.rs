@@ -13,14 +13,14 @@ pub struct Queue {
     /// The ticket and lock token of the last waiter that the queue let in.
     pub admitted: Option<(Ticket, Token)>,
     /// The waiters in the queue's string, sorted by ticket.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<QueuedWaiter>,
     /// The waiters in the sorted set of `lua/parts/tail.lua`, sorted by ticket.
-    pub tail: Vec<Entry>,
+    pub tail: Vec<QueuedWaiter>,
 }
 
 /// One waiter in a [`Queue`]. Times are in milliseconds of the server's clock.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Entry {
+pub struct QueuedWaiter {
     pub ticket: Ticket,
     pub mode: Mode,
     /// The channel on which the waiter's locker listens: 0, or the number of a shard channel.
@@ -73,7 +73,7 @@ impl Queue {
     }
 
     /// Adds `entry` to the string, unless that has an entry with the same ticket.
-    pub(super) fn insert_if_absent(&mut self, entry: Entry) {
+    pub(super) fn insert_if_absent(&mut self, entry: QueuedWaiter) {
         if let Err(index) = self.locate(entry.ticket) {
             self.entries.insert(index, entry);
         }
@@ -105,7 +105,7 @@ impl Queue {
             match is_moved {
                 true => self
                     .tail
-                    .insert(self.count_before(entry.ticket), Entry { offer: None, ..entry }),
+                    .insert(self.count_before(entry.ticket), QueuedWaiter { offer: None, ..entry }),
                 false => self.entries.push(entry),
             }
         }
@@ -124,7 +124,7 @@ impl Queue {
     /// Iterates over the offsets of the word `movable` in the text of the entries.
     fn movable_offsets(&self) -> impl Iterator<Item = usize> {
         let mut end = 0;
-        self.entries.iter().map(Entry::to_string).filter_map(move |line| {
+        self.entries.iter().map(QueuedWaiter::to_string).filter_map(move |line| {
             end += line.len();
             Some(end - line.len() + line.find(" movable ")?)
         })
@@ -150,7 +150,7 @@ impl fmt::Display for Queue {
     }
 }
 
-impl fmt::Display for Entry {
+impl fmt::Display for QueuedWaiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { ticket, mode: Mode { kind, limit }, seen, due, label, .. } = self;
         let wake = self.channel.map_or("pull", |it| if it == 0 { "push" } else { "shard" });

@@ -19,7 +19,7 @@ use quorlock::{
         list::List,
         queue::{
             Operation, QueueCall, Waiter,
-            waiters::{Entry, Mode, Offer},
+            waiters::{Mode, Offer, QueuedWaiter},
         },
         server::Server,
     },
@@ -261,7 +261,7 @@ pub fn holders(server: &Server) -> usize {
     list(server).map_or(0, |(_, list)| list.holders())
 }
 
-pub fn entries(server: &mut Server) -> &mut [Entry] {
+pub fn entries(server: &mut Server) -> &mut [QueuedWaiter] {
     server.queues.get_mut(QUEUE).map_or(&mut [], |(queue, _)| &mut queue.entries)
 }
 

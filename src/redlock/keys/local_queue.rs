@@ -24,9 +24,9 @@ use crate::{
     types::Time,
 };
 
-/// This locker's use of one key, or of one list of keys.
+/// This locker's requests for one key or one list of keys, and what earlier ones have learned.
 #[derive(Debug, Default)]
-pub(crate) struct Entry {
+pub(crate) struct LocalQueue {
     /// When the locker first acquired the lock, if it has retaken it since without a wait queue.
     pub(crate) retaken_since: Option<Time>,
     /// The active requests, in the order of their ranks.
@@ -45,7 +45,7 @@ pub(crate) struct Entry {
     vacated: BinaryHeap<Reverse<(Seniority, Time)>>,
     /// The latest of those times.
     vacated_until: Time,
-    /// `true` while the table has scheduled the entry's removal.
+    /// `true` while the table has scheduled the queue's removal.
     pub(super) is_lingering: bool,
 }
 
@@ -94,8 +94,8 @@ impl SharingClass {
     }
 }
 
-// The local queue.
-impl Entry {
+// The waiting requests.
+impl LocalQueue {
     /// Returns the first of the active requests.
     pub(crate) fn head(&self) -> Option<RequestId> {
         self.active().next()
@@ -198,8 +198,8 @@ impl Entry {
     }
 }
 
-// What the entry remembers of requests that have ended.
-impl Entry {
+// What the queue remembers of requests that have ended.
+impl LocalQueue {
     /// Records that another client held or wanted the lock at this locker's latest request.
     pub(crate) fn record_contention(&mut self, now: Time) {
         self.contended_until = now.after(MEMORY);
@@ -248,7 +248,7 @@ impl Entry {
     }
 }
 
-/// How long an entry remembers contention and the seniority of a request that gave up.
+/// How long a queue remembers contention and the seniority of a request that gave up.
 pub(super) const MEMORY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -263,39 +263,39 @@ mod tests {
         Position { rank: Time::default(), serial: serial.try_into().unwrap() }
     }
 
-    /// Returns an entry whose first request was refused before the others arrived.
-    fn queue(classes: &[SharingClass]) -> (Entry, Vec<RequestId>) {
-        let (mut slab, mut entry) = (Slab::<(), RequestTag>::new(), Entry::default());
+    /// Returns a queue whose first request was refused before the others arrived.
+    fn refused_queue(classes: &[SharingClass]) -> (LocalQueue, Vec<RequestId>) {
+        let (mut slab, mut queue) = (Slab::<(), RequestTag>::new(), LocalQueue::default());
         let ids: Vec<_> = classes.iter().map(|_| slab.claim().0).collect();
         for (index, (id, class)) in ids.iter().zip(classes).enumerate() {
-            assert_eq!(entry.join(*id, position(index), *class), index == 0);
-            entry.close_window();
+            assert_eq!(queue.join(*id, position(index), *class), index == 0);
+            queue.close_window();
         }
-        (entry, ids)
+        (queue, ids)
     }
 
-    fn admitted(entry: &mut Entry) -> Vec<RequestId> {
-        std::iter::from_fn(|| entry.admit()).collect()
+    fn admitted(queue: &mut LocalQueue) -> Vec<RequestId> {
+        std::iter::from_fn(|| queue.admit()).collect()
     }
 
     /// Many requests can time out together, wherever they are in the queue.
     #[test]
     fn leaving_does_not_search_the_queue() {
-        let (mut entry, ids) = queue(&[WRITER; 1000]);
+        let (mut queue, ids) = refused_queue(&[WRITER; 1000]);
         COMPARISONS.set(0);
-        (1..1000).rev().for_each(|index| entry.leave(ids[index], position(index)));
+        (1..1000).rev().for_each(|index| queue.leave(ids[index], position(index)));
         assert_eq!(COMPARISONS.get(), 0);
-        assert_eq!((entry.admit(), entry.head()), (None, Some(ids[0])));
+        assert_eq!((queue.admit(), queue.head()), (None, Some(ids[0])));
     }
 
     #[test]
     fn grants_widen_the_window_up_to_the_limit_or_the_next_writer() {
-        let (mut entry, ids) =
-            queue(&[READERS, READERS, READERS, READERS, READERS, WRITER, READERS]);
+        let (mut queue, ids) =
+            refused_queue(&[READERS, READERS, READERS, READERS, READERS, WRITER, READERS]);
         let mut grant = |index: usize| {
-            entry.leave(ids[index], position(index));
-            entry.widen_window();
-            admitted(&mut entry)
+            queue.leave(ids[index], position(index));
+            queue.widen_window();
+            admitted(&mut queue)
         };
         assert_eq!(grant(0), ids[1..3]);
         assert_eq!(grant(2), ids[3..5]);
@@ -305,34 +305,34 @@ mod tests {
 
     #[test]
     fn timeout_on_a_taken_lock_activates_one_request() {
-        let (mut entry, ids) = queue(&[READERS; 4]);
-        entry.leave(ids[0], position(0));
-        assert_eq!(admitted(&mut entry), ids[1..2]);
+        let (mut queue, ids) = refused_queue(&[READERS; 4]);
+        queue.leave(ids[0], position(0));
+        assert_eq!(admitted(&mut queue), ids[1..2]);
     }
 
     #[test]
     fn heir_does_not_wait_behind_a_later_request_that_was_active_with_it() {
-        let (mut slab, mut entry) = (Slab::<(), RequestTag>::new(), Entry::default());
+        let (mut slab, mut queue) = (Slab::<(), RequestTag>::new(), LocalQueue::default());
         let [first, later, heir] = [(); 3].map(|()| slab.claim().0);
         let ranked = |rank, serial| Position { rank: Time::from_nanos(rank), serial };
         assert!(
-            entry.join(first, ranked(1, 1), READERS) && entry.join(later, ranked(2, 2), READERS)
+            queue.join(first, ranked(1, 1), READERS) && queue.join(later, ranked(2, 2), READERS)
         );
-        entry.close_window();
-        entry.leave(first, ranked(1, 1));
-        assert!(entry.join(heir, ranked(1, 3), READERS));
-        assert_eq!(entry.head(), Some(heir));
+        queue.close_window();
+        queue.leave(first, ranked(1, 1));
+        assert!(queue.join(heir, ranked(1, 3), READERS));
+        assert_eq!(queue.head(), Some(heir));
     }
 
     #[test]
     fn vacated_ranks_are_inherited_in_order_once_and_only_for_a_while() {
-        let (mut entry, at) = (Entry::default(), Time::from_nanos);
+        let (mut queue, at) = (LocalQueue::default(), Time::from_nanos);
         let since = |rank| Seniority { rank, ..Seniority::default() };
-        entry.vacate(at(10), since(at(5)));
-        entry.vacate(at(11), since(at(2)));
-        assert_eq!([12, 13, 14].map(|now| entry.take_seniority(at(now)).rank), [2, 5, 14].map(at));
-        entry.vacate(at(20), since(at(2)));
+        queue.vacate(at(10), since(at(5)));
+        queue.vacate(at(11), since(at(2)));
+        assert_eq!([12, 13, 14].map(|now| queue.take_seniority(at(now)).rank), [2, 5, 14].map(at));
+        queue.vacate(at(20), since(at(2)));
         let late = at(20).after(MEMORY);
-        assert_eq!(entry.take_seniority(late).rank, late);
+        assert_eq!(queue.take_seniority(late).rank, late);
     }
 }
