@@ -40,7 +40,7 @@ pub(crate) struct LocalQueue {
     contended_until: Time,
     /// The latest obstacle known from a request or a hold that has ended, and when it ended.
     obstacle: (Obstacle, Time),
-    /// The seniorities of requests that gave up, oldest first, each with the time until which another
+    /// The seniority of each request that gave up, oldest first, with the time until which another
     /// may inherit it. Every request removes one, so they never outnumber the concurrent requests.
     vacated: BinaryHeap<Reverse<(Seniority, Time)>>,
     /// The latest of those times.

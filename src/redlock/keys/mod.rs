@@ -1,7 +1,7 @@
 //! What this locker holds and wants, by key.
 //!
-//! A key has a [`LocalQueue`] while a request waits for it, and for a second after contention. A lock
-//! that is only held needs none, because a locker may hold very many.
+//! A key has a [`LocalQueue`] while a request waits for it, and for a second after contention.
+//! A lock that is only held needs none, because a locker may hold very many.
 
 mod local_queue;
 mod release;

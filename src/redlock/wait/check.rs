@@ -171,7 +171,7 @@ impl Waiting<'_> {
         asked
     }
 
-    /// Updates the timers that outlast a check. `granted` are the nodes that have granted the offer.
+    /// Updates the timers that outlast a check. The nodes in `granted` have granted the offer.
     fn carry_over_timers(&mut self, now: Time, id: RequestId, granted: NodeSet) {
         let (request, waiter) = self.parts(id);
         let yield_at = now.after(waiter.patience().max(request.spec().node_timeout));

@@ -105,7 +105,7 @@ impl Waiter {
         self.state.results()
     }
 
-    /// Returns the report that `query` asks `node` for. The query must be part of the current check.
+    /// Returns the report that `query` asks `node` for. The query must belong to the current check.
     pub(super) fn queried_report(&mut self, query: WaitQuery, node: NodeId) -> &mut NodeReport {
         let results = self.results().expect("a check has begun");
         results.report(query.key_index.into(), node).expect("the check includes the key")
