@@ -221,7 +221,7 @@ fn caching_and_watching_clients_among_others() {
 
 #[test]
 fn cache_hits_among_faults_and_rivals() {
-    let tally = hold_all((STICKY..).take(48).chain((STICKY + COMPANY..).take(16)));
+    let tally = hold_all((STICKY..).take(96).chain((STICKY + COMPANY..).take(32)));
     assert!(tally.cache_hits > tally.schedules && tally.fenced > 0, "{tally}");
 }
 
