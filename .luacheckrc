@@ -3,6 +3,11 @@
 std = "lua51"
 read_globals = { "ARGV", "KEYS", "bit", "cjson", "cmsgpack", "redis", "struct" }
 
+-- The build script replaces these names with numbers. Run luacheck from the repository's root.
+for line in io.lines("lua/constants.lua") do
+  read_globals[#read_globals + 1] = line:match("^local ([%w_]+)")
+end
+
 -- A part defines local functions for the scripts that it is joined to.
 files["lua/parts"] = { ignore = { "211" } }
 

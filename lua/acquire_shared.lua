@@ -30,10 +30,10 @@ end
 
 -- include parts/list
 stored = stored or 'shared:1'
-local token = string.sub(value, 1, 40)
+local token = string.sub(value, 1, TOKEN_LEN)
 local reservation, is_listed = string.find(stored, '\nw ', 1, true), string.find(stored, token, 1, true)
--- An entry takes at least 71 bytes.
-local may_be_full = #stored > 71 * (limit - 1)
+-- The length of the list bounds the number of its entries.
+local may_be_full = #stored > HOLDER_LINE_LEN_MIN * (limit - 1)
 local reserved_until = reservation and tonumber(string.match(stored, '^(%d+) %d+ %x', reservation + 3) or 0) or 0
 if not is_listed and not may_be_full and reserved_until >= now then
   return 'taken ' .. id

@@ -22,7 +22,7 @@ for i = 1, locks do
   if values[i] ~= token then
     -- GET replaces MGET if the user lacks +mget, and reports a key of another type, which MGET hides.
     local value = values[i] or redis.pcall('GET', keys[i])
-    if type(value) ~= 'string' or value ~= token and string.sub(value, 1, 41) ~= token .. ' ' then
+    if type(value) ~= 'string' or value ~= token and string.sub(value, 1, AFTER_TOKEN) ~= token .. ' ' then
       marks = marks or {}
       marks[i] = type(value) == 'table' and '?' or '0'
     end

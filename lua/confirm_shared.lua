@@ -11,7 +11,7 @@
 local value, proposal, counter_ttl, run = unpack(ARGV)
 local id = string.sub(value, 1, 8)
 -- include parts/list
-local own = read(redis.call('GET', KEYS[1]) or '', string.sub(value, 1, 40)).own
+local own = read(redis.call('GET', KEYS[1]) or '', string.sub(value, 1, TOKEN_LEN)).own
 if not own or own.kind ~= 'r' then
   return 'gone ' .. id
 end

@@ -13,7 +13,7 @@ local token, ttl, step, stamp = unpack(ARGV)
 local value = redis.call('GET', KEYS[1])
 if not value then
   return -2
-elseif value ~= token and string.sub(value, 1, 41) ~= token .. ' ' then
+elseif value ~= token and string.sub(value, 1, AFTER_TOKEN) ~= token .. ' ' then
   return -3
 end
 

@@ -9,7 +9,7 @@ local values = read_values()
 for i = 1, #KEYS do
   if not values[i] then
     return -2
-  elseif string.sub(values[i], 1, 40) ~= token then
+  elseif string.sub(values[i], 1, TOKEN_LEN) ~= token then
     return -3
   end
 end

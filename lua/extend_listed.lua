@@ -24,7 +24,7 @@ if at and at > BEFORE_TOKEN and string.sub(value, 1, 9) == 'shared:1\n' and stri
   local line = at - BEFORE_TOKEN
   local ends, since, start, holder, label, stop = string.match(value, '^\nr (%d+) (%d+) ()(%x+)([^\n]*)()', line)
   local key_ttl = redis.call('PTTL', KEYS[1])
-  local is_live = start == at and #holder == 40 and key_ttl > 0 and now <= tonumber(ends)
+  local is_live = start == at and #holder == TOKEN_LEN and key_ttl > 0 and now <= tonumber(ends)
   local is_simple = is_live and not string.find(value, holder, stop, true) and not string.find(label, '^ stamp %d')
   if is_simple and (not own or ends - now <= tonumber(ttl)) then
     local others = own and string.sub(value, 1, line - 1) .. string.sub(value, stop) or value
@@ -35,7 +35,7 @@ end
 
 local list, heading = read(value, token), string.match(value, '^[^\n]*')
 local entry = list.own
-if string.sub(value, 1, 40) == token then
+if string.sub(value, 1, TOKEN_LEN) == token then
   local key_ttl = redis.call('PTTL', KEYS[1])
   heading, entry = 'shared:1', {kind = 'r', ends = clock() + key_ttl, rest = string.format('%.0f %s', now, value)}
 elseif source and not entry then

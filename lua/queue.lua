@@ -71,9 +71,9 @@ local is_held = value and not list.heading
 -- True if the key lists holders, or reservations of older clients.
 local is_listed = list.at <= #list.text
 -- True if the holder came through the queue, so that its release will serve it.
-local is_managed = is_held and sub(value, 1, 40) == queue.token or is_listed and queue.token ~= '-'
+local is_managed = is_held and sub(value, 1, TOKEN_LEN) == queue.token or is_listed and queue.token ~= '-'
 
--- The caller's `entry`, `offer` and `notice`. Its `flags` are 2 if it will be notified, plus 4 if its offer is stored.
+-- The caller's `entry`, `offer` and `notice`, and the `flags` of its place.
 local own = {offer = '-', flags = 0}
 -- The lines of the visited entries that stay in the queue.
 local kept = {}
@@ -138,7 +138,7 @@ local function update_entry()
 
   -- The client repeats an offer as new only if it knows that this node has neither stored nor granted it. Any other
   -- call can only refresh a stored offer, so a node grants each token at most once.
-  if terms and (is_new == '1' or old and sub(old.offer, 1, 40) == token) then
+  if terms and (is_new == '1' or old and sub(old.offer, 1, TOKEN_LEN) == token) then
     own.offer = token .. ',' .. terms
   end
   local entry = {
@@ -161,7 +161,7 @@ local function update_entry()
     splice(queue, from, to, format_entry(entry))
   end
   record_choice(entry)
-  own.entry, own.flags = entry, (is_notified and 2 or 0) + (entry.offer ~= '-' and 4 or 0)
+  own.entry, own.flags = entry, (is_notified and FLAG_SUBSCRIBED or 0) + (entry.offer ~= '-' and FLAG_HAS_OFFER or 0)
 end
 
 -- Leaves every other turn to older clients, which set the marker to "1" when they lose a race.
@@ -207,7 +207,7 @@ local function place(position, is_turn, flags)
   elseif called.head then
     state, ttl = 'reserved', math.max(called.first_due - now + 1, 0)
   end
-  flags = (flags or 0) + ((is_managed or called.head) and 1 or 0)
+  flags = (flags or 0) + ((is_managed or called.head) and FLAG_MANAGED or 0)
   return string.format('%s %d %.0f %d', state, math.min(position, 65535), ttl, flags)
 end
 
@@ -248,7 +248,8 @@ local function grant(entry, offer)
   else
     local since = now
     if entry.kind == 'p' then
-      since, labelled = math.min(now, tonumber(sub(entry.ticket, 1, 13))), labelled .. ' limit ' .. entry.limit
+      since = math.min(now, tonumber(sub(entry.ticket, 1, TICKET_MILLIS_END)))
+      labelled = labelled .. ' limit ' .. entry.limit
       notice = is_listed and notice .. ' among' or notice
     end
     list[#list + 1] = string.format('\n%s %.0f %.0f %s', entry.kind, now + ttl, since, labelled)
@@ -293,7 +294,7 @@ local function keep_called(entry, is_settled)
   called.head, called.count = called.head or entry, called.count + 1
   called.first_due, called.last_due = math.min(called.first_due, entry.due), math.max(called.last_due, entry.due)
   local from, alike = queue.at, '^' .. entry.kind .. entry.limit .. ' %l+ called '
-  while is_settled and find(queue.text, alike, queue.at + 42) and has_room_for(entry) do
+  while is_settled and find(queue.text, alike, queue.at + ENTRY_AFTER_TICKET) and has_room_for(entry) do
     called.count, queue.at = called.count + 1, next_line(queue.text, queue.at)
   end
   kept[#kept + 1] = format_entry(entry) .. sub(queue.text, from, queue.at - 1)
@@ -390,14 +391,14 @@ end
 
 -- Returns the number of waiters between the caller and the front. A caller that did not fit counts as last.
 local function own_position()
-  local rank = own.is_left_out and string.rep('9', 40) or ticket
+  local rank = own.is_left_out and string.rep('9', TICKET_LEN) or ticket
   if not first or rank <= first.ticket then
     return 0
   end
   local stop = locate(queue, rank)
   local lines, at = lines_before(stop)
   -- Further lines are estimated from their size.
-  return 1 + #lines + math.floor((stop - at) / 80) + (tail and tail.count_before(rank) or 0)
+  return 1 + #lines + math.floor((stop - at) / ENTRY_LEN_TYPICAL) + (tail and tail.count_before(rank) or 0)
 end
 
 -- Tells the last waiter and those at doubling distances their positions, from which they know when to check. The
@@ -439,7 +440,8 @@ local function reserve()
   elseif has_called or list.reserved_until < (is_listed and now + RENEW_WITHIN or called.last_due) then
     -- Calling a waiter always writes the key, because only that tells a waiter without a subscription of its turn.
     needs_write, list.reserved_until = true, is_listed and now + BLOCK or called.last_due
-    list.reservation = string.format('\nw %.0f %s %s', list.reserved_until, sub(front.ticket, 1, 13), RESERVATION)
+    list.reservation = string.format('\nw %.0f %s %s', list.reserved_until,
+      sub(front.ticket, 1, TICKET_MILLIS_END), RESERVATION)
     list.heading = is_listed and list.heading or heading_of(front)
   end
   if needs_write then
@@ -449,7 +451,7 @@ end
 
 -- Sets the marker while an older client keeps retaking the lock. That client pauses if it finds the marker.
 local function mark()
-  local is_overtaken = is_held and not is_managed and first and now - sub(first.ticket, 1, 13) > GAP
+  local is_overtaken = is_held and not is_managed and first and now - sub(first.ticket, 1, TICKET_MILLIS_END) > GAP
   if is_overtaken and marker == false then
     redis.call('SET', KEYS[3], 'queue', 'PX', 10000)
   elseif marker == 'queue' and not is_overtaken then

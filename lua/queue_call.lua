@@ -6,13 +6,15 @@ local function run_queue(KEYS, ARGV, stored) -- luacheck: ignore 212
   -- include queue
 end
 
--- Runs the queue script and returns its reply. Adds 8 to the flags of a caller whose entry stands for all its slots.
+-- Runs the queue script and returns its reply. Sets FLAG_RELAYED for a caller whose entry stands for all its slots.
 local function call_queue(KEYS, ARGV, stored) -- luacheck: ignore 211 212
   local reply, choices = run_queue(KEYS, ARGV, stored)
   if choices then
     -- include parts/pool
     if update_pools(choices) then
-      return string.sub(reply, 1, -2) .. string.sub(reply, -1) + 8
+      -- The reply ends with the sum of the other flags, which is a single digit.
+      local flags = string.sub(reply, -1) + FLAG_RELAYED
+      return string.sub(reply, 1, -2) .. flags
     end
   end
   return reply

@@ -9,7 +9,7 @@ local token, hold = ARGV[1], ARGV[2]
 local value = redis.call('GET', KEYS[1])
 if not value then
   return 0
-elseif value ~= token and string.sub(value, 1, 41) ~= token .. ' ' then
+elseif value ~= token and string.sub(value, 1, AFTER_TOKEN) ~= token .. ' ' then
   return -1
 elseif not hold then
   return redis.call('DEL', KEYS[1])

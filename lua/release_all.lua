@@ -11,7 +11,7 @@ for i = 1, #KEYS do
   local value = values[i]
   if not value then
     reply = math.min(reply, 0)
-  elseif string.sub(value, 1, 40) ~= token then
+  elseif string.sub(value, 1, TOKEN_LEN) ~= token then
     reply = -1
   elseif hold then
     update_key(KEYS[i], value, remove_stamp(value), hold)

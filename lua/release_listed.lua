@@ -15,8 +15,8 @@ if not value then
 end
 
 -- The only holder deletes the key, even if its entry has expired.
-local first = string.match(value, '^%l+:1\n%l %d+ %d+ (%x+)') or string.sub(value, 1, 40)
-if first == token and not hold and not string.find(value, '\n', 11, true) then
+local first = string.match(value, '^%l+:1\n%l %d+ %d+ (%x+)') or string.sub(value, 1, TOKEN_LEN)
+if first == token and not hold and not string.find(value, '\n', WITHIN_FIRST_HOLDER, true) then
   return redis.call('DEL', KEYS[1])
 end
 local at, is_pattern = string.find(value, token, 1, true), string.sub(token, -1) == '.'
@@ -41,7 +41,7 @@ if at then
   local ends, start = string.match(value, '^\n%l (%d+) %d+ ()', line)
   local next_ends = stop and string.match(value, '^[pr] (%d+) %d+ %x', stop + 1)
   local is_outlasted = start == at and next_ends and now <= tonumber(ends) and tonumber(ends) <= tonumber(next_ends)
-  if is_outlasted and not hold and not string.find(value, token, at + 40, true) then
+  if is_outlasted and not hold and not string.find(value, token, at + TOKEN_LEN, true) then
     local key_ttl = redis.call('PTTL', KEYS[1])
     if key_ttl > 0 then
       overwrite(string.sub(value, 1, line - 1) .. string.sub(value, stop), key_ttl)

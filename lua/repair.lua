@@ -18,7 +18,7 @@ for i = 1, locks do
   local stored = redis.call('GET', KEYS[i])
   if is_vacant(stored) then
     absent[#absent + 1] = KEYS[i]
-  elseif string.sub(stored, 1, 40) ~= string.sub(value, 1, 40) then
+  elseif string.sub(stored, 1, TOKEN_LEN) ~= string.sub(value, 1, TOKEN_LEN) then
     return -4
   end
 end

@@ -13,7 +13,7 @@ local failure
 local function serve(key, run)
   local keys = {key, key .. ':wait-queue', key .. ':somebody-waits', key .. ':fencing-counter'}
   local stored = redis.pcall('GET', keys[2])
-  if type(stored) ~= 'string' or string.sub(stored, 1, 8) ~= 'queue:1 ' then
+  if type(stored) ~= 'string' or string.sub(stored, 1, QUEUE_PREFIX_LEN) ~= 'queue:1 ' then
     return stored
   elseif not string.find(stored, '\n', 1, true) then
     -- The queue has no entries: its last waiter has been served, or the holder has watched it.

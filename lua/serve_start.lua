@@ -5,7 +5,7 @@
 if not KEYS[2] then
   local key = KEYS[1]
   local value = redis.call('GET', key)
-  if value ~= ARGV[1] and not (value and string.sub(value, 1, 41) == ARGV[1] .. ' ') then
+  if value ~= ARGV[1] and not (value and string.sub(value, 1, AFTER_TOKEN) == ARGV[1] .. ' ') then
     return value and -1 or 0
   end
   redis.call('DEL', key)

@@ -4,6 +4,7 @@
 //! Constant evaluation could do the same, but takes several seconds in every compiler run.
 
 mod compact;
+mod constants;
 #[allow(unreachable_pub)] // The library exports the same function.
 #[path = "../../src/redlock/util/sha1.rs"]
 mod sha1;
@@ -51,9 +52,9 @@ fn scripts() -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Returns the compacted source of the file `name`, with its includes.
+/// Returns the compacted source of the file `name`, with its includes and constants.
 fn assemble(name: &str) -> String {
-    compact::compact(&expand(&read(name)))
+    compact::compact(&constants::inline(&expand(&read(name)), &read("constants")))
 }
 
 fn read(name: &str) -> String {

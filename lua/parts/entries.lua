@@ -42,11 +42,11 @@ end
 local function locate(queue, ticket)
   local text, low, high = queue.text, queue.at, #queue.text + 1
   -- Most tickets belong at the end, so the binary search starts there.
-  local middle = high - low > 160 and high - 160 or low
+  local middle = high - low > 2 * ENTRY_LEN_TYPICAL and high - 2 * ENTRY_LEN_TYPICAL or low
   while low < high do
     local line = find(text, '\n', middle, true) or high
     line = line < high and line or low
-    local other = sub(text, line + 1, line + 40)
+    local other = sub(text, line + 1, line + TICKET_LEN)
     if other == ticket then
       return line, next_line(text, line)
     elseif other < ticket then

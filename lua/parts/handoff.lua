@@ -18,7 +18,8 @@ local function hand_off(key, queue)
     or not string.find(stored, ' movable ', at + REFILL_BELOW, true) and redis.call('EXISTS', queue .. ':tail') > 0 then
     return false
   end
-  local holder, waiter = 'quorlock:wake:' .. string.sub(ticket, 17, 34), 'quorlock:wake:' .. string.sub(second, 17, 34)
+  local holder = 'quorlock:wake:' .. string.sub(ticket, TICKET_LOCKER_START, TICKET_LOCKER_END)
+  local waiter = 'quorlock:wake:' .. string.sub(second, TICKET_LOCKER_START, TICKET_LOCKER_END)
   local bystanders = redis.call('PUBLISH', 'quorlock:wake:000000000000000000', '')
   -- A server flushes its connections in reverse order, so testing the new holder last sends its grant sooner.
   if redis.call('PUBLISH', waiter, '') <= bystanders or redis.call('PUBLISH', holder, '') <= bystanders then

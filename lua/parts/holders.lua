@@ -50,8 +50,8 @@ local function count_holders(list)
   if not list.count then
     local text, at = list.text, list.at
     -- Readers without labels have the shortest lines, so this is never too low. Pruning corrects a coincidence.
-    local count = (#text + 1 - at) / 71
-    if count % 1 ~= 0 or next_line(text, at) - at ~= 71 then
+    local count = (#text + 1 - at) / HOLDER_LINE_LEN_MIN
+    if count % 1 ~= 0 or next_line(text, at) - at ~= HOLDER_LINE_LEN_MIN then
       count = 0
       while at and at <= #text do
         count, at = count + 1, find(text, '\n', at + 1, true)

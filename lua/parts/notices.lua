@@ -15,7 +15,8 @@ end
 -- Returns false if the locker of `entry` has disconnected, and nothing if the caller cannot publish to it.
 -- A locker that is connected may still be paused.
 local function is_connected(entry)
-  local receivers = entry.channel and publish(string.sub(entry.ticket, 17, 34), entry.channel, '')
+  local receivers = entry.channel
+    and publish(string.sub(entry.ticket, TICKET_LOCKER_START, TICKET_LOCKER_END), entry.channel, '')
   if type(receivers) ~= 'number' then
     return nil
   elseif entry.channel > 0 then
@@ -35,6 +36,6 @@ end
 local function send_notices()
   for i = 1, #notices do
     local channel, message = notices[i][1], notices[i][2]
-    publish(string.sub(message, 17, 34), channel, message)
+    publish(string.sub(message, TICKET_LOCKER_START, TICKET_LOCKER_END), channel, message)
   end
 end

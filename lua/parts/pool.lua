@@ -65,7 +65,7 @@ end
 local function first_entries(line, mode, count)
   local copies, at = {}, find(line, mode, 1, true)
   while at and #copies < count do
-    local entry = parse_entry(line, at - 41)
+    local entry = parse_entry(line, at - ENTRY_TICKET_END)
     if entry then
       entry.state, entry.due = 'waits', 0
       copies[#copies + 1] = format_entry(entry)
@@ -85,11 +85,11 @@ local function with_copies(old, copies, line, mode)
     end)
   end
   for _, copy in ipairs(copies) do
-    local from, to = locate(queue, sub(copy, 2, 41))
+    local from, to = locate(queue, sub(copy, ENTRY_TICKET_START, ENTRY_TICKET_END))
     splice(queue, from, from, from == to and copy or '')
   end
-  queue.has_new_front = sub(queue.text, 1, 41) ~= sub(old, 1, 41)
-  queue.is_copy = sub(queue.text, 42, 41 + #mode) == mode
+  queue.has_new_front = sub(queue.text, 1, ENTRY_TICKET_END) ~= sub(old, 1, ENTRY_TICKET_END)
+  queue.is_copy = sub(queue.text, ENTRY_AFTER_TICKET, ENTRY_TICKET_END + #mode) == mode
   return queue
 end
 

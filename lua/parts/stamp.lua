@@ -6,7 +6,7 @@
 
 -- Returns `holder`, which is a lock's value or the end of a list entry, without its stamp. Also returns the stamp.
 local function remove_stamp(holder)
-  local from, to, stamp = string.find(holder, ' stamp (%d+)', 41)
+  local from, to, stamp = string.find(holder, ' stamp (%d+)', AFTER_TOKEN)
   if from then
     return string.sub(holder, 1, from - 1) .. string.sub(holder, to + 1), stamp
   end

@@ -13,7 +13,7 @@ local function copy_successor(queue, dropped)
     line = table.concat(redis.pcall('ZRANGEBYLEX', key .. ':tail', '(\n' .. dropped.ticket .. '~', '+', 'LIMIT', 0, 16))
     at = find(line, mode, 1, true)
   end
-  local entry = at and parse_entry(line, at - 41)
+  local entry = at and parse_entry(line, at - ENTRY_TICKET_END)
   if entry then
     entry.state, entry.due = 'waits', 0
     local from, to = locate(queue, entry.ticket)

@@ -70,7 +70,7 @@ local function open_tail(queue, key, front_bytes)
       return
     end
     for i, line in ipairs(lines) do
-      local from, to = locate(queue, sub(line, 2, 41))
+      local from, to = locate(queue, sub(line, ENTRY_TICKET_START, ENTRY_TICKET_END))
       if from > #queue.text then
         return splice(queue, from, to, table.concat(lines, '', i))
       elseif from == to then

@@ -18,3 +18,5 @@ mod watch_model;
 // Cargo does not run the tests of a build script.
 #[path = "../../lua/build/compact.rs"]
 mod compact;
+#[path = "../../lua/build/constants.rs"]
+mod constants;
