@@ -1,5 +1,4 @@
 -- The entry point of the queue script. queue.lua describes its keys, arguments and reply.
--- This file adds the operation "time", which only reads the clock.
 -- luacheck: read globals call_queue
 
 -- A server tracks a key until its next write. The lock or its queue may have been absent when the
@@ -15,8 +14,8 @@ if ARGV[1] == 'leave' and tonumber(ARGV[2]) ~= 0 then
   end
 end
 
--- Most calls follow the release of a lock that has no queue, and end here. So does "time".
-local stored = ARGV[1] ~= 'time' and redis.pcall('GET', KEYS[2])
+-- Most calls follow the release of a lock that has no queue, and end here.
+local stored = redis.pcall('GET', KEYS[2])
 if not stored and not ARGV[4] then
   local time, marker = redis.call('TIME'), KEYS[3] and redis.pcall('GET', KEYS[3])
   return string.format('%.0f %s', time[1] * 1000000 + time[2], marker == '1' and 'wanted' or 'left')
