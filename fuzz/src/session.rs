@@ -209,8 +209,8 @@ impl Model {
     }
 
     fn send(&mut self, choice: u8) {
-        let lease = Slab::<(), LeaseTag>::new().claim().0;
-        let request = Slab::<(), RequestTag>::new().claim().0;
+        let lease = Slab::<(), LeaseTag>::new().allocate().0;
+        let request = Slab::<(), RequestTag>::new().allocate().0;
         let overdue = self.now.after(Duration::from_secs(1));
         let Some(verb) = VERBS[usize::from(choice % 8)] else {
             let check = self.asked.try_into().expect("few");

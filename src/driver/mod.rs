@@ -126,7 +126,8 @@ impl Driver {
             return;
         }
         self.engine.expedite_releases(now, deadline);
-        for node in self.engine.nodes().filter(|node| !self.engine.sessions().has_claim(*node)) {
+        for node in self.engine.nodes().filter(|node| !self.engine.sessions().may_take_lock(*node))
+        {
             if let Some(cluster) = self.clusters.get_mut(node) {
                 cluster.router.replace_if_idle(now, deadline);
             }

@@ -167,7 +167,7 @@ impl Drop for Acquire {
                 self.handle.send(Message::Cancel { acquisition: self.acquisition.clone() });
             }
             // The lock was granted, but the caller never received the guard.
-            Poll::Ready(Some(Ok(granted))) if granted.held.claim() => {
+            Poll::Ready(Some(Ok(granted))) if granted.held.take() => {
                 self.handle.send(Message::decline(granted));
             }
             Poll::Ready(_) => {}

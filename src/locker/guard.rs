@@ -54,7 +54,7 @@ impl LockGuard {
     pub(super) fn new(handle: Arc<Handle>, granted: Granted) -> Self {
         let Granted { grant, held } = granted;
         let mut state = GuardState::new(grant);
-        if !held.claim() {
+        if !held.take() {
             state.released = true;
             held.end(LostReason::Expired);
         }

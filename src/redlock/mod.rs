@@ -47,14 +47,14 @@
 //!
 //! - **Waiter**: a request that waits for a lock. Each node orders the waiters of all clients in a
 //!   *wait queue*. A *local waiter* belongs to this engine, and is in the *local queue* of its key.
+//! - **Entry**: one client's item in a list on a node: a wait queue, or the holders of a lock.
 //! - **Ticket**: a waiter's rank, which is the same in the wait queues of all nodes. Lower tickets
 //!   are served first.
 //! - **Check**: the queries that a waiter sends between attempts, one per key to each node.
 //! - **Offer**: a lock token that a waiter leaves in the wait queues, so that the nodes can grant
 //!   it the lock as part of the previous holder's release.
 //! - **Called waiter**: a waiter whose turn has come, and for which a node briefly reserves the lock.
-//! - **Claim**: in a wait queue, the command by which a waiter takes its turn if no offer was used.
-//!   For a lease, the first round: an acquire or an adoption (`Phase::Claiming`).
+//! - **Claim**: the command by which a waiter takes its turn if no offer was used.
 //! - **Inquiry**: the reads that find out whether a key is locked, without taking the lock or
 //!   joining its queue. All callers that query one key share an inquiry.
 //!
@@ -68,6 +68,7 @@
 //!   keeps its lock token and gets a new ID.
 //! - **Idle lease**: a lease whose holder has released it, but whose keys stay on the nodes for a
 //!   later handoff. It is watched, and extended only to give a late node its vote.
+//! - **Group**: local readers, its *members*, that share the entry of one lease, its *host*.
 //! - **Recall**: a sign of another client, such as a change of the wait queue, that ends an idle
 //!   lease and limits further handoffs.
 //! - **Detach**: to stop extending a lock without releasing it, so that another process can adopt

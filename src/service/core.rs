@@ -68,7 +68,7 @@ pub(super) struct Core {
     holders: BySlot<Option<Holder>>,
     /// When to give up each lock that was kept alive before its caller took the grant. Indexed like
     /// `holders`. A timer can outlive its lock.
-    unclaimed: Timers,
+    untaken: Timers,
     /// The callers waiting for each held lock's extensions, in the order in which the engine
     /// completes them. Indexed like `holders`.
     extending: BySlot<VecDeque<Promise<Extended>>>,
@@ -103,7 +103,7 @@ impl Core {
             pending: BySlot::default(),
             awaited_results: 0,
             holders: BySlot::default(),
-            unclaimed: Timers::default(),
+            untaken: Timers::default(),
             extending: BySlot::default(),
             held_pool: ArcPool::new(),
             releasing: BySlot::default(),
@@ -133,7 +133,7 @@ impl Core {
         }
         if !is_done() {
             self.handle_messages(inbox);
-            self.decline_unclaimed();
+            self.decline_untaken();
         }
         if self.messages.is_empty() && !self.flushes.is_empty() && self.end_flushes(inbox) {
             return None;
@@ -207,7 +207,7 @@ impl Core {
     }
 
     fn due(&self) -> Time {
-        let own = Time::earliest(self.flushes.deadline(), self.unclaimed.next());
+        let own = Time::earliest(self.flushes.deadline(), self.untaken.next());
         Time::earliest(self.driver.next_timer(), own).unwrap_or(Time::NEVER)
     }
 
@@ -509,7 +509,7 @@ impl Core {
         self.awaited_results -= 1;
         telemetry.acquired(&grant.attempt, grant.is_queue_grant);
         let (resource, until) = (grant.resource(answer.target.resource()), grant.valid_until);
-        let held = self.held_pool.claim(|spare| spare.reset(resource, until));
+        let held = self.held_pool.allocate(|spare| spare.reset(resource, until));
         let is_adopted = grant.adopted;
         let undelivered = answer.offer(Ok(Granted { grant, held: held.clone() }));
         if let Some(Ok(granted)) = undelivered {
@@ -518,20 +518,20 @@ impl Core {
             // dropped the lease as lost while nodes can still grant it.
             return self.handle_message(Message::decline(granted));
         }
-        let holder = Holder { lease, held, telemetry, claim_by: until, is_adopted };
+        let holder = Holder { lease, held, telemetry, take_by: until, is_adopted };
         *self.holders.at(lease.slot()) = Some(holder);
     }
 
     /// Gives up the kept-alive locks whose callers have not taken their grants in time.
-    fn decline_unclaimed(&mut self) {
-        if self.unclaimed.next().is_none() {
+    fn decline_untaken(&mut self) {
+        if self.untaken.next().is_none() {
             return;
         }
         let now = clock::now();
-        while let Some(slot) = self.unclaimed.pop_due(now) {
+        while let Some(slot) = self.untaken.pop_due(now) {
             let holder = self.holders.at(slot).as_ref();
             let Some(&Holder { lease, is_adopted, .. }) =
-                holder.filter(|holder| holder.claim_by <= now && holder.held.claim())
+                holder.filter(|holder| holder.take_by <= now && holder.held.take())
             else {
                 continue;
             };
@@ -550,9 +550,9 @@ impl Core {
         };
         // Update the shared state first, because the woken caller reads it next.
         holder.held.extended(&result);
-        if !holder.held.is_claimed() {
-            let claim_by = holder.claim_by;
-            self.unclaimed.set(lease.slot(), claim_by);
+        if !holder.held.is_taken() {
+            let take_by = holder.take_by;
+            self.untaken.set(lease.slot(), take_by);
         }
         if is_requested {
             if let Some(answer) = self.extending.at(lease.slot()).pop_front() {
@@ -593,7 +593,7 @@ struct Holder {
     telemetry: LockTelemetry,
     /// The end of the validity with which the lock was granted. Keep-alive runs until then without
     /// a guard, so that a caller that is a little late does not get a lock that is about to expire.
-    claim_by: Time,
+    take_by: Time,
     is_adopted: bool,
 }
 

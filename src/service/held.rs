@@ -34,8 +34,8 @@ pub(crate) struct Held {
     /// marked as ended. To avoid overstating the validity, it is lowered before a shorter TTL is
     /// sent to the nodes, and raised only after a quorum has confirmed an extension.
     valid_until: AtomicU64,
-    /// Whether the caller or the event loop has [claimed](Self::claim) the lock.
-    is_claimed: AtomicBool,
+    /// Whether the caller or the event loop has [taken](Self::take) the lock.
+    is_taken: AtomicBool,
     /// Whether the guard has returned its lock token. Only the guard uses this flag, and its release
     /// follows all of its borrows, so relaxed ordering is enough.
     is_token_known: AtomicBool,
@@ -102,7 +102,7 @@ impl Held {
         self.resource.clear();
         self.resource.extend_from_slice(resource);
         *self.valid_until.get_mut() = valid_until.as_nanos();
-        *self.is_claimed.get_mut() = false;
+        *self.is_taken.get_mut() = false;
         *self.is_token_known.get_mut() = false;
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         state.extensions.as_deref_mut().map(mem::take);
@@ -116,15 +116,15 @@ impl Held {
 
     /// Takes responsibility for releasing the lock. Returns `true` only for the first call.
     ///
-    /// The caller claims the lock when it takes the grant, and the event loop when it stops waiting
+    /// The caller takes the lock when it receives the grant, and the event loop when it stops waiting
     /// for that. They must not both release it, because a handoff passes the token to another
     /// holder.
-    pub(crate) fn claim(&self) -> bool {
-        !self.is_claimed.swap(true, Ordering::SeqCst)
+    pub(crate) fn take(&self) -> bool {
+        !self.is_taken.swap(true, Ordering::SeqCst)
     }
 
-    pub(super) fn is_claimed(&self) -> bool {
-        self.is_claimed.load(Ordering::SeqCst)
+    pub(super) fn is_taken(&self) -> bool {
+        self.is_taken.load(Ordering::SeqCst)
     }
 
     pub(crate) fn set_token_known(&self) {
@@ -273,7 +273,7 @@ impl Held {
             return Poll::Ready(selected);
         }
         let wakers = state.wakers.get_or_insert_default();
-        let waker_id = *waker_id.get_or_insert_with(|| wakers.claim().0);
+        let waker_id = *waker_id.get_or_insert_with(|| wakers.allocate().0);
         let Some(waker) = wakers.get_mut(waker_id) else {
             return Poll::Pending;
         };

@@ -223,7 +223,7 @@ pub(crate) type Acquirer = Promise<Acquired, Acquisition>;
 pub(crate) type Acquired = Result<Granted, AcquireError>;
 
 /// A granted lock on its way to the caller. Dropping this value does not release the lock; its
-/// receiver must [claim](Held::claim) it, and then create a guard or send [`Message::decline`].
+/// receiver must [take](Held::take) it, and then create a guard or send [`Message::decline`].
 #[derive(Debug)]
 pub(crate) struct Granted {
     pub(crate) grant: Grant,
@@ -240,9 +240,9 @@ impl Acquisition {
             pooled.answer.reset();
             pooled.request = OnceLock::new();
         };
-        let pooled = POOL.try_with(|pool| pool.borrow_mut().claim(init));
+        let pooled = POOL.try_with(|pool| pool.borrow_mut().allocate(init));
         // The thread-local pool is gone if the thread is exiting.
-        let acquisition = pooled.unwrap_or_else(|_| ArcPool::new().claim(init));
+        let acquisition = pooled.unwrap_or_else(|_| ArcPool::new().allocate(init));
         (Promise::with_target(&acquisition), acquisition)
     }
 

@@ -13,8 +13,8 @@
 //!   `Promise::offer` delivers a result, and is unrelated to an offer in a wait queue.
 //! - **Flush**: a wait for the nodes to acknowledge the releases that are pending when the event
 //!   loop handles the message. A flush can also close the locker.
-//! - **Claim**: taking responsibility for releasing a granted lock (`Held::claim`). Either the
-//!   caller or the event loop succeeds, never both. This is unrelated to the protocol's claims.
+//! - **Take**: to accept the responsibility for releasing a granted lock (`Held::take`). Either the
+//!   caller or the event loop succeeds, never both.
 //! - **Poller**: the object on which the event loop's owner sleeps until there is work.
 //!
 //! # Threading model

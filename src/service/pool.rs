@@ -17,7 +17,7 @@ impl<T: Default> ArcPool<T> {
     /// Returns a value that `init` has initialized. Reuses a pooled value if a short search finds
     /// an unused one, and allocates otherwise. A reused value still has its previous contents when
     /// `init` is called.
-    pub(super) fn claim(&mut self, init: impl FnOnce(&mut T)) -> Arc<T> {
+    pub(super) fn allocate(&mut self, init: impl FnOnce(&mut T)) -> Arc<T> {
         let mut value = self.take().unwrap_or_default();
         init(Arc::get_mut(&mut value).expect("an unused value has no other references"));
         self.0.push_back(value.clone());
@@ -62,16 +62,16 @@ mod tests {
     fn allocations(at_a_time: usize) -> Vec<usize> {
         let mut pool: ArcPool<bool> = ArcPool::new();
         let (mut allocations, mut in_use) = (0, Vec::new());
-        let claim = |step: usize| {
+        let allocate = |step: usize| {
             if in_use.len() == at_a_time {
                 drop(in_use.swap_remove(step * 7 % at_a_time));
             }
             in_use.push(
-                pool.claim(|is_used| allocations += usize::from(!mem::replace(is_used, true))),
+                pool.allocate(|is_used| allocations += usize::from(!mem::replace(is_used, true))),
             );
             allocations
         };
-        (0..10_000).map(claim).collect()
+        (0..10_000).map(allocate).collect()
     }
 
     #[test]
@@ -87,14 +87,14 @@ mod tests {
     #[test]
     fn values_in_use_are_not_reused() {
         let mut pool: ArcPool<bool> = ArcPool::new();
-        let mut claim =
-            |is_kept| pool.claim(|is_in_use| assert!(!mem::replace(is_in_use, is_kept)));
+        let mut allocate =
+            |is_kept| pool.allocate(|is_in_use| assert!(!mem::replace(is_in_use, is_kept)));
         // Keep more values in use than the pool can track, then check that others are still reused.
-        let kept: Vec<_> = (0..1_000).map(|_| claim(true)).collect();
-        let last = claim(false);
+        let kept: Vec<_> = (0..1_000).map(|_| allocate(true)).collect();
+        let last = allocate(false);
         let address = Arc::as_ptr(&last);
         drop(last);
-        assert_eq!(Arc::as_ptr(&claim(false)), address);
+        assert_eq!(Arc::as_ptr(&allocate(false)), address);
         assert_eq!(pool.0.len(), MAX_POOLED);
         drop(kept);
     }

@@ -2,7 +2,7 @@
 
 use std::{future::Future, time::Duration};
 
-use super::{Group, ShardedLocker, builder::ShardedBuilder, join_all, rendezvous};
+use super::{NodeGroup, ShardedLocker, builder::ShardedBuilder, join_all, rendezvous};
 use crate::{
     config::Config,
     error::ConnectError,
@@ -88,7 +88,7 @@ impl ShardedBuilder {
         mut open: impl FnMut(Config) -> Result<Locker, ConnectError>,
     ) -> Result<ShardedLocker, ConnectError> {
         let groups = self.parse()?.into_iter().map(|group| match open(group.config) {
-            Ok(locker) => Ok(Group {
+            Ok(locker) => Ok(NodeGroup {
                 hash: rendezvous::hash(group.name.as_bytes()),
                 name: group.name,
                 locker,

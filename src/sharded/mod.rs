@@ -111,10 +111,10 @@ use crate::{
 #[derive(Clone)]
 pub struct ShardedLocker {
     /// Invariant: not empty, sorted by name, and without duplicate names.
-    groups: Arc<[Group]>,
+    groups: Arc<[NodeGroup]>,
 }
 
-struct Group {
+struct NodeGroup {
     name: Box<str>,
     /// The rendezvous hash of `name`.
     hash: u64,
@@ -355,7 +355,7 @@ impl ShardedLocker {
         groups.try_for_each(|group| group.locker.set_credentials(&*user, &*password))
     }
 
-    fn group(&self, resource: &[u8]) -> &Group {
+    fn group(&self, resource: &[u8]) -> &NodeGroup {
         let groups = self.groups.iter().map(|group| (group.hash, &*group.name));
         &self.groups[rendezvous::choose(groups, resource)]
     }

@@ -146,10 +146,10 @@ impl Commands {
 
     /// Parses and queues the next command. Returns `None` if no complete command is left.
     pub(super) fn next(&mut self, key_ttls: &KeyTtls) -> Option<CommandNumber> {
-        let is_claim = self.bytes.get(self.at(self.end)) == Some(&CLAIM);
-        let start = self.end + u64::from(is_claim);
+        let takes_lock = self.bytes.get(self.at(self.end)) == Some(&CLAIM);
+        let start = self.end + u64::from(takes_lock);
         let parsed = ParsedCommand::read(&self.bytes[self.at(start)..])?;
-        let effect = if is_claim { Effect::Acquires } else { parsed.effect() };
+        let effect = if takes_lock { Effect::Acquires } else { parsed.effect() };
         let (target, key_ttl) = (parsed.target(), key_ttls.of(parsed.keys().iter().copied()));
         self.end = start + count(parsed.len);
         self.commands.push_back(Command {

@@ -29,7 +29,7 @@ impl Engine {
     #[inline]
     pub(super) fn begin_request(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
         self.offers.record_node_timeout(spec.node_timeout);
-        let (id, request) = self.requests.claim();
+        let (id, request) = self.requests.allocate();
         request.begin(&self.settings.key_prefix, spec, now);
         if self.settings.max_handoffs > 0 && !self.groups.token_reads.are_common() {
             request.allow_sharing();
@@ -105,12 +105,12 @@ impl Engine {
             (self.waiting().attempt_started(now, id), NodeSet::first_n(self.sessions.all.len()));
         let request = &mut self.requests[id];
         let token = self.groups.token_for(request, &self.leases, self.random.token());
-        let (lease_id, lease) = self.leases.claim();
+        let (lease_id, lease) = self.leases.allocate();
         self.groups.add_attempt(request, lease_id);
         request.begin_attempt(lease_id, slot, || self.random.number());
         lease.begin(now, (id, request), token, &self.settings);
         self.stats.attempts += 1;
-        let (verb, token) = (lease.claim_verb(), *lease.token());
+        let (verb, token) = (lease.acquire_verb(), *lease.token());
         let has_deadline = request.spec().deadline.is_some();
         if lease.needs_agreement() {
             self.propose_counter_start(now, lease_id);
@@ -139,7 +139,7 @@ impl Engine {
     ) -> NodeSet {
         let mut targets = NodeSet::default();
         let (lease, request) = (&mut self.leases[id], &self.requests[by]);
-        let command = lease.command(id, lease.claim_verb());
+        let command = lease.command(id, lease.acquire_verb());
         for node in nodes {
             // All slots of a request count, so that it does not keep choosing a quarantined one.
             match self.quarantines.error(now, node, request.keys()) {
@@ -166,7 +166,13 @@ impl Engine {
     /// - Starts the confirmation round.
     /// - Grants the lock to request `by`.
     /// - Releases the keys of the failed attempt, and then retries or fails the request.
-    pub(super) fn settle_claim(&mut self, now: Time, id: LeaseId, by: RequestId, verdict: Verdict) {
+    pub(super) fn settle_attempt(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        by: RequestId,
+        verdict: Verdict,
+    ) {
         let lease = &mut self.leases[id];
         let is_complete = verdict == Verdict::Won && lease.try_complete(self.quorum);
         let retries = || lease.retries_admission(now) && !self.requests[by].is_try();
@@ -175,7 +181,7 @@ impl Engine {
             return;
         }
         let (lease, request) = (&mut self.leases[id], &self.requests[by]);
-        let mut attempt = lease.end_claim(now, verdict, request.attempts(), &self.settings);
+        let mut attempt = lease.end_attempt(now, verdict, request.attempts(), &self.settings);
         self.stats.permit_mismatches += u64::from(attempt.permit_mismatch.is_some());
         let validity = lease.valid_until().since(now);
         let is_in_time = request.final_deadline().is_none_or(|deadline| now <= deadline);

@@ -102,8 +102,7 @@ impl Engine {
     /// Starts as many postponed commands as the nodes now have room for. Returns `true` if any left
     /// the backlog.
     ///
-    /// Extensions and releases alternate with new acquires, so that neither group can starve the
-    /// other.
+    /// Extensions and releases alternate with new acquires, so that neither can starve the other.
     #[inline]
     pub(super) fn drain_backlog(&mut self, now: Time) -> bool {
         !self.backlog.is_empty() && self.drain(now)

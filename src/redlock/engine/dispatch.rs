@@ -135,7 +135,7 @@ impl Engine {
         };
         let lease = &self.leases[command.lease];
         let quarantine = self.quarantines.error(now, node, lease.keys());
-        if let Some(error) = quarantine.filter(|_| command.verb.is_claim()) {
+        if let Some(error) = quarantine.filter(|_| command.verb.takes_lock()) {
             self.record_vote(now, node, command, Vote::NotSent(error));
             return false;
         }

@@ -109,7 +109,7 @@ impl Inquiries {
         key: &[u8],
         holder: HolderRead,
     ) -> bool {
-        let (id, inquiry) = self.open.claim();
+        let (id, inquiry) = self.open.allocate();
         *inquiry = Inquiry { key: key.into(), holder: Some(holder), ..Inquiry::default() };
         let read = InquiryRead { inquiry: id, round: 0, tracks: true };
         let is_sent = session.query_state(now, key, read, now.after(holder.timeout));
@@ -199,7 +199,7 @@ impl Inquiring<'_> {
         let node_timeout = widen(question.node_timeout, self.distance, Duration::MAX);
         let Inquiries { open, by_key, .. } = &mut *self.inquiries;
         let id = *by_key.entry(question.key.clone()).or_insert_with(|| {
-            let (id, inquiry) = open.claim();
+            let (id, inquiry) = open.allocate();
             *inquiry = Inquiry {
                 key: question.key.clone(),
                 node_timeout,

@@ -27,8 +27,8 @@ pub(super) struct Leases {
 // Access.
 impl Leases {
     /// Allocates a lease, which the caller must reset.
-    pub(super) fn claim(&mut self) -> (LeaseId, &mut Lease) {
-        let (id, _) = self.slab.claim();
+    pub(super) fn allocate(&mut self) -> (LeaseId, &mut Lease) {
+        let (id, _) = self.slab.allocate();
         (id, &mut self[id])
     }
 

@@ -92,7 +92,7 @@ impl Engine {
             return lease;
         }
         let token = self.groups.token_for(request, &self.leases, self.random.token());
-        let (lease_id, lease) = self.leases.claim();
+        let (lease_id, lease) = self.leases.allocate();
         self.groups.add_attempt(request, lease_id);
         lease.begin(now, (id, request), token, &self.settings);
         lease.begin_offer(now, id, ticket);

@@ -76,7 +76,7 @@ impl Engine {
     pub(super) fn recover(&mut self, now: Time, owner: Ownership<'_>) -> LeaseId {
         // A release has no validity to protect, so no TTL limits its timeout.
         let node_timeout = widen(owner.node_timeout, self.sessions.distance(), Duration::MAX);
-        let (id, lease) = self.leases.claim();
+        let (id, lease) = self.leases.allocate();
         lease.recover(now, Ownership { node_timeout, ..owner }, &self.settings);
         id
     }
@@ -128,12 +128,12 @@ impl Engine {
         let lease = &mut self.leases[id];
         let was_held = match lease.phase() {
             Phase::Detached | Phase::Releasing(_) => unreachable!("a lease is given up once"),
-            Phase::Claiming { .. } | Phase::Confirming { .. } if lease.is_adopted() => {
+            Phase::Acquiring { .. } | Phase::Confirming { .. } if lease.is_adopted() => {
                 // A failed adoption leaves the lock to its holder, though its TTL may have changed.
                 lease.lose(now);
                 return;
             }
-            Phase::Offered { .. } | Phase::Claiming { .. } | Phase::Confirming { .. } => false,
+            Phase::Offered { .. } | Phase::Acquiring { .. } | Phase::Confirming { .. } => false,
             Phase::Held | Phase::Extending { .. } => {
                 count_release(&mut self.stats, now, lease);
                 true

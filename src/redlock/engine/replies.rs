@@ -175,8 +175,9 @@ impl Engine {
         if lease.retract_extension(node, command) {
             return record_delivery(lease, node, command, self.sessions[node].park(command));
         }
-        if let Phase::Claiming { request } | Phase::Confirming { request } = lease.phase() {
-            self.requests[request].record_interruption(lease.claim_deadline(), lease.tie_retries());
+        if let Phase::Acquiring { request } | Phase::Confirming { request } = lease.phase() {
+            self.requests[request]
+                .record_interruption(lease.acquire_deadline(), lease.tie_retries());
         }
         self.command_lost(now, node, command, vote);
     }

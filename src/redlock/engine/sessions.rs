@@ -206,8 +206,8 @@ impl Sessions {
     /// Returns `true` if the connection to `node` has an unanswered command that acquires, adopts
     /// or repairs a lock. The connection should then be kept, because a release on a new connection
     /// could overtake that command.
-    pub fn has_claim(&self, node: NodeId) -> bool {
-        self[node].has_claim()
+    pub fn may_take_lock(&self, node: NodeId) -> bool {
+        self[node].may_take_lock()
     }
 
     /// Returns `true` if the handshake with `node` has completed.

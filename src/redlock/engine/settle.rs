@@ -65,15 +65,15 @@ impl Engine {
         let lease = &self.leases[id];
         match (lease.phase(), lease.verdict(self.quorum)) {
             (
-                Phase::Claiming { request } | Phase::Confirming { request },
+                Phase::Acquiring { request } | Phase::Confirming { request },
                 Some(Verdict::Contended),
             ) => match self.settle_tie(now, id, request) {
-                TieStep::Fail => self.settle_claim(now, id, request, Verdict::Contended),
+                TieStep::Fail => self.settle_attempt(now, id, request, Verdict::Contended),
                 TieStep::Wait(_) => return Progress::Done,
                 TieStep::Acquire(_) | TieStep::Confirm(_) => {}
             },
-            (Phase::Claiming { request } | Phase::Confirming { request }, Some(verdict)) => {
-                self.settle_claim(now, id, request, verdict);
+            (Phase::Acquiring { request } | Phase::Confirming { request }, Some(verdict)) => {
+                self.settle_attempt(now, id, request, verdict);
             }
             (Phase::Extending { until }, Some(verdict)) => {
                 self.settle_extension(now, id, until, verdict);
@@ -83,8 +83,8 @@ impl Engine {
             (Phase::Held, None) if now < lease.valid_until() && lease.is_denied(self.quorum) => {
                 self.lose(now, id, LostReason::Refused);
             }
-            (Phase::Claiming { request }, None) if self.is_split(now, lease, request) => {
-                self.settle_claim(now, id, request, Verdict::Contended);
+            (Phase::Acquiring { request }, None) if self.is_split(now, lease, request) => {
+                self.settle_attempt(now, id, request, Verdict::Contended);
             }
             (_, None) => {
                 let can_spread = lease.can_spread();
@@ -110,7 +110,7 @@ impl Engine {
         };
         if at <= now {
             let (verb, mut targets) = lease.begin_repeat(now);
-            if let Phase::Claiming { request } = lease.phase() {
+            if let Phase::Acquiring { request } = lease.phase() {
                 targets = self.exclude_quarantined(now, id, request, targets);
             }
             self.broadcast(now, id, verb, targets);

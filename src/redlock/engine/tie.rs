@@ -45,7 +45,7 @@ impl Engine {
                 self.query_occupants(now, id, nodes);
             }
             TieStep::Acquire(nodes) => {
-                let (verb, used) = (lease.claim_verb(), lease.take_used_tie_queues());
+                let (verb, used) = (lease.acquire_verb(), lease.take_used_tie_queues());
                 self.leave_tie_queues(now, id, used);
                 let targets = self.exclude_quarantined(now, id, by, nodes);
                 self.claim_for_tie(now, id, by, targets);
@@ -143,7 +143,7 @@ impl Engine {
 
     /// Records the `occupants` that `node` has reported to the attempt `id`, unless that has ended.
     pub(super) fn handle_occupants(&mut self, node: NodeId, id: LeaseId, occupants: &Occupants) {
-        if let Some(Phase::Claiming { .. }) = self.leases.get(id).map(Lease::phase) {
+        if let Some(Phase::Acquiring { .. }) = self.leases.get(id).map(Lease::phase) {
             self.leases[id].record_occupants(node, occupants);
         }
     }

@@ -84,7 +84,7 @@ impl Engine {
     pub(super) fn lease_timeout(&mut self, now: Time, id: LeaseId) {
         let lease = &mut self.leases[id];
         let request = match lease.phase() {
-            Phase::Claiming { request } | Phase::Confirming { request } => {
+            Phase::Acquiring { request } | Phase::Confirming { request } => {
                 Some(&self.requests[request])
             }
             _ => None,

@@ -266,7 +266,7 @@ mod tests {
     /// Returns a queue whose first request was refused before the others arrived.
     fn refused_queue(classes: &[SharingClass]) -> (LocalQueue, Vec<RequestId>) {
         let (mut slab, mut queue) = (Slab::<(), RequestTag>::new(), LocalQueue::default());
-        let ids: Vec<_> = classes.iter().map(|_| slab.claim().0).collect();
+        let ids: Vec<_> = classes.iter().map(|_| slab.allocate().0).collect();
         for (index, (id, class)) in ids.iter().zip(classes).enumerate() {
             assert_eq!(queue.join(*id, position(index), *class), index == 0);
             queue.close_window();
@@ -313,7 +313,7 @@ mod tests {
     #[test]
     fn heir_does_not_wait_behind_a_later_request_that_was_active_with_it() {
         let (mut slab, mut queue) = (Slab::<(), RequestTag>::new(), LocalQueue::default());
-        let [first, later, heir] = [(); 3].map(|()| slab.claim().0);
+        let [first, later, heir] = [(); 3].map(|()| slab.allocate().0);
         let ranked = |rank, serial| Position { rank: Time::from_nanos(rank), serial };
         assert!(
             queue.join(first, ranked(1, 1), READERS) && queue.join(later, ranked(2, 2), READERS)

@@ -31,7 +31,7 @@ impl Verb {
 
     /// Returns `true` for an operation by which a client first obtains a lock: an acquire or an
     /// adoption.
-    pub fn is_claim(self) -> bool {
+    pub fn takes_lock(self) -> bool {
         matches!(self, Self::Acquire | Self::AcquireFenced | Self::Adopt)
     }
 
@@ -47,8 +47,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn acquires_and_adoptions_are_claims() {
-        let claims = Verb::ALL.into_iter().filter(|verb| verb.is_claim());
+    fn acquires_and_adoptions_take_a_lock() {
+        let claims = Verb::ALL.into_iter().filter(|verb| verb.takes_lock());
         assert!(claims.eq([Verb::Acquire, Verb::AcquireFenced, Verb::Adopt]));
     }
 }

@@ -1,4 +1,4 @@
-//! Acquiring a lease: the claim, the optional confirmation round and the fencing token.
+//! Acquiring a lease: the first round, the optional confirmation round and the fencing token.
 
 use std::{sync::Arc, time::Duration};
 
@@ -79,7 +79,7 @@ impl FencingState {
     /// Returns the fencing counter value to send with `verb`: the proposed start for an acquire,
     /// the proposed token for a confirmation, and the highest reserved token for a repair.
     pub(super) fn count(&self, verb: Verb) -> u64 {
-        if verb.is_claim() {
+        if verb.takes_lock() {
             return self.start;
         }
         self.token.map_or_else(|| self.fence.proposed(), |_| self.block.last())
@@ -129,9 +129,9 @@ impl Lease {
 
     /// See [`Fence::take_lagging`]. Returns `None` while the lock has no fencing token.
     pub fn take_lagging(&mut self) -> Option<(u64, NodeSet)> {
-        let pending = self.claim.pending().within(self.nodes.setting());
+        let pending = self.acquire.pending().within(self.nodes.setting());
         let fencing = self.fencing.get_mut().filter(|it| it.token.is_some())?;
-        fencing.fence.take_lagging(self.claim.granted(), pending)
+        fencing.fence.take_lagging(self.acquire.granted(), pending)
     }
 
     /// Moves on to the next reserved fencing token for a handoff.
@@ -143,7 +143,7 @@ impl Lease {
 
     /// Returns the operation that obtains the lock: a plain acquire, an acquire with a fencing
     /// token, or an adoption.
-    pub fn claim_verb(&self) -> Verb {
+    pub fn acquire_verb(&self) -> Verb {
         match self.is_fenced() {
             _ if self.is_adopted() => Verb::Adopt,
             true => Verb::AcquireFenced,
@@ -154,17 +154,17 @@ impl Lease {
     /// Records the vote of `node` on the acquire or adoption. A node whose grant arrives after the
     /// quorum was reached is still recorded as having the lock.
     #[inline(always)] // See `record_vote`.
-    pub(super) fn record_claim(&mut self, node: NodeId, vote: Vote) {
+    pub(super) fn record_acquire(&mut self, node: NodeId, vote: Vote) {
         let is_late = self.fencing_token().is_some();
         match vote {
-            Vote::Granted => self.nodes.claim_granted(node, is_late),
+            Vote::Granted => self.nodes.acquire_granted(node, is_late),
             Vote::Refused => self.nodes.deny(node),
             Vote::NotSent(_) if !self.is_adopted() && !self.has_retried(node) => {
                 self.nodes.set_reached(self.nodes.reached().without(node.into()));
             }
             Vote::Failed(_) | Vote::NotSent(_) | Vote::Pending | Vote::Unknown(_) => {}
         }
-        self.claim.cast(node, vote);
+        self.acquire.cast(node, vote);
     }
 
     /// Handles a reply in which `node` has the lock and reports its fencing counter as `count`.
@@ -175,7 +175,7 @@ impl Lease {
     /// vote is a refusal.
     pub fn record_count(&mut self, node: NodeId, verb: Verb, round: u32, count: u64) -> Vote {
         let is_exclusive = self.kind().is_exclusive();
-        let is_confirmation = !verb.is_claim();
+        let is_confirmation = !verb.takes_lock();
         let Some(FencingState { fence, .. }) = self.fencing.get_mut_if(is_confirmation) else {
             return Vote::Granted;
         };
@@ -207,7 +207,7 @@ impl Lease {
             _ => {
                 let first_round = match self.is_offer() {
                     true => self.round_trip(),
-                    false => now.since(self.claim.started()),
+                    false => now.since(self.acquire.started()),
                 };
                 self.fencing.force().patience = (first_round * 2).max(CONFIRM_PATIENCE_MIN);
                 deadline.min(self.valid_until)
@@ -217,7 +217,7 @@ impl Lease {
             return None;
         }
         self.phase = Phase::Confirming { request };
-        self.fencing.force().fence.propose(self.claim.granted());
+        self.fencing.force().fence.propose(self.acquire.granted());
         self.kind.begin_round(self.valid_until);
         Some(self.begin_round(now, deadline, self.fencing.read(|it| it.fence.members())))
     }
@@ -226,7 +226,7 @@ impl Lease {
     /// current round, its grant from the first round is revoked too.
     pub(super) fn record_confirmation(&mut self, node: NodeId, round: u32, vote: Vote) {
         let vote = match vote {
-            // The node granted the claim, so the key may exist there.
+            // The node granted the acquire, so the key may exist there.
             Vote::NotSent(error) => Vote::Unknown(error),
             // The node has denied an earlier round.
             Vote::Granted if !self.nodes.holders().contains(node) => Vote::Refused,
@@ -237,7 +237,7 @@ impl Lease {
         }
         if self.is_confirming(round) {
             if !matches!(vote, Vote::Granted) {
-                self.claim.revoke(node, vote.clone());
+                self.acquire.revoke(node, vote.clone());
             }
             self.change.cast(node, vote);
         }
@@ -256,7 +256,7 @@ impl Lease {
     /// Returns `true` if a node granted the lock too late to take part in the current confirmation
     /// round.
     pub(super) fn has_late_grants(&self) -> bool {
-        !self.claim.granted().without(self.fencing.read(|it| it.fence.members())).is_empty()
+        !self.acquire.granted().without(self.fencing.read(|it| it.fence.members())).is_empty()
     }
 
     /// Returns `true` if a semaphore acquire should query the nodes again at once, after its
@@ -274,7 +274,7 @@ impl Lease {
     /// that a semaphore does not have too many holders.
     pub fn try_complete(&mut self, quorum: Quorum) -> bool {
         if self.kind().has_admission_rule() {
-            return quorum.is_met_by(self.kind.admitted(self.claim.granted()));
+            return quorum.is_met_by(self.kind.admitted(self.acquire.granted()));
         }
         if !self.is_fenced() {
             return true;
@@ -285,7 +285,7 @@ impl Lease {
                 let witnesses = self.change.granted();
                 fence.confirmed(witnesses, quorum).map(|token| (token, witnesses))
             }
-            _ => fence.one_round_token(self.claim.granted(), quorum),
+            _ => fence.one_round_token(self.acquire.granted(), quorum),
         };
         let Some((last, witnesses)) = taken else {
             return false;
@@ -298,7 +298,7 @@ impl Lease {
 
     /// Returns the nodes' votes on an acquire or adoption that ended with `verdict`, as a report
     /// for the caller. `number` says which attempt of the request this was.
-    pub fn end_claim(
+    pub fn end_attempt(
         &mut self,
         now: Time,
         verdict: Verdict,
@@ -308,11 +308,11 @@ impl Lease {
         let is_confirming = matches!(self.phase, Phase::Confirming { .. });
         if self.is_adopted() && is_confirming && verdict == Verdict::Contended {
             // A node that has the adopted permit must not be reported as a refusal.
-            self.claim.revoke_unadmitted(&self.kind);
+            self.acquire.revoke_unadmitted(&self.kind);
         }
         let permit_mismatch = self.kind.permit_mismatch();
         let attempt =
-            Attempt { permit_mismatch, ..self.claim.record(now, number, &settings.names) };
+            Attempt { permit_mismatch, ..self.acquire.record(now, number, &settings.names) };
         let is_refused = verdict == Verdict::Contended && !self.is_adopted();
         let limit = is_refused.then(|| self.kind.limit_met()).flatten();
         Attempt { ending: limit.unwrap_or(attempt.ending), ..attempt }
@@ -336,7 +336,7 @@ impl Lease {
     /// node that refused the acquire.
     pub fn name_conflicts(&self, attempt: &mut Attempt, settings: &Settings) {
         let refused =
-            self.nodes.all().filter(|node| matches!(self.claim.vote(*node), Vote::Refused));
+            self.nodes.all().filter(|node| matches!(self.acquire.vote(*node), Vote::Refused));
         let name = |node: NodeId| {
             let key = self.refused_key(node)?;
             Some((node.index(), key.get(settings.key_prefix.len()..)?.into()))

@@ -34,9 +34,9 @@ impl Lease {
     pub fn batchable_on(&self, now: Time, verb: Verb, targets: NodeSet, quorum: Quorum) -> NodeSet {
         let is_plain_extension = verb == Verb::Extend && self.kind().is_plain();
         let is_batchable = (is_plain_extension || self.is_plain_deletion(now, verb))
-            && self.claim.verdict(quorum) == Verdict::Won;
+            && self.acquire.verdict(quorum) == Verdict::Won;
         match is_batchable {
-            true => targets.without(self.claim.failed()).without(self.change.failed()),
+            true => targets.without(self.acquire.failed()).without(self.change.failed()),
             false => NodeSet::default(),
         }
     }
@@ -149,7 +149,7 @@ impl Lease {
         let targets = candidates.within(self.nodes.reached());
         for node in self.nodes.all().without(targets) {
             // Report why the node never got the lock, if that is known.
-            let vote = match self.claim.vote(node).error() {
+            let vote = match self.acquire.vote(node).error() {
                 _ if self.nodes.with(Membership::Denied).contains(node) => Vote::Refused,
                 None | Some(NodeError::Timeout | NodeError::Connecting) => {
                     Vote::NotSent(NodeError::LeftOut)
@@ -169,7 +169,7 @@ impl Lease {
             // Send it even if the lock was won without this node, so that more than a bare quorum
             // has the lock.
             Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => {
-                !matches!(self.phase, Phase::Releasing(_)) && self.claim.is_pending(node)
+                !matches!(self.phase, Phase::Releasing(_)) && self.acquire.is_pending(node)
             }
             Verb::Confirm => self.is_confirming(command.round) && self.change.is_pending(node),
             Verb::Repair => {
@@ -207,7 +207,7 @@ impl Lease {
 
     /// Records that `command` was answered, lost or never sent.
     pub fn command_settled(&mut self, node: NodeId, command: Command) {
-        if command.verb.is_claim() || command.verb == Verb::Repair {
+        if command.verb.takes_lock() || command.verb == Verb::Repair {
             self.nodes.setting_settled(node.into());
         } else if command.round == self.round {
             self.nodes.change_settled(node.into());
@@ -227,7 +227,7 @@ impl Lease {
     ) {
         self.command_settled(node, command);
         match command.verb {
-            Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => self.record_claim(node, vote),
+            Verb::Acquire | Verb::AcquireFenced | Verb::Adopt => self.record_acquire(node, vote),
             Verb::Confirm => self.record_confirmation(node, command.round, vote),
             Verb::Extend => self.record_extension(node, command.round, vote, quarantine),
             Verb::Release => {
@@ -283,7 +283,7 @@ impl Lease {
     /// Does nothing unless `round` is the acquire's round (0) or the current round.
     pub fn record_listed(&mut self, now: Time, node: NodeId, round: u32, drift: Drift) {
         let started = match round {
-            0 => self.claim.started(),
+            0 => self.acquire.started(),
             _ if round == self.round => self.change.started(),
             _ => return,
         };
@@ -321,7 +321,7 @@ impl Lease {
     pub fn expire(&mut self, now: Time) {
         let reached = self.nodes.reached();
         match self.phase {
-            Phase::Claiming { .. } => self.claim.expire(reached),
+            Phase::Acquiring { .. } => self.acquire.expire(reached),
             // The timer was set for `reconfirm_at`.
             Phase::Confirming { .. } if now < self.change.deadline() => {}
             Phase::Confirming { .. } => {
@@ -334,13 +334,13 @@ impl Lease {
                         );
                     }
                 }
-                self.claim.expire(reached);
+                self.acquire.expire(reached);
             }
             Phase::Extending { .. } | Phase::Releasing(_) => {
                 self.change.expire(self.nodes.changing());
             }
             Phase::Detached => {
-                self.claim.expire(reached);
+                self.acquire.expire(reached);
                 self.nodes.all().for_each(|node| self.offer_not_stored(node));
                 self.nodes.setting_settled(self.nodes.all());
                 self.nodes.change_settled(self.nodes.all());

@@ -111,7 +111,7 @@ impl Lease {
         if matches!(due.goal, Goal::Ttl(_)) && !self.is_host() {
             self.node_timeout = due.node_timeout;
         }
-        let may_get_lock = self.nodes.with(Membership::Absent).within(self.claim.pending());
+        let may_get_lock = self.nodes.with(Membership::Absent).within(self.acquire.pending());
         let candidates = self.nodes.holders() | may_get_lock;
         let deadline = now.after(due.node_timeout).min(self.valid_until);
         let targets = self.begin_round(now, deadline, candidates);

@@ -112,10 +112,10 @@ impl Lease {
         *self.extensions.force() = share.extensions;
         self.kind.begin_like(&host.kind);
         self.set_key(host.key());
-        self.claim.begin(self.nodes.all(), share.acquired_at, now);
-        self.claim.copy_votes(&host.claim);
+        self.acquire.begin(self.nodes.all(), share.acquired_at, now);
+        self.acquire.copy_votes(&host.acquire);
         // The remaining replies go to the host.
-        self.claim.expire(NodeSet::default());
+        self.acquire.expire(NodeSet::default());
     }
 
     /// Prepares the next extension or the release to go to the nodes that list `host`.

@@ -110,7 +110,7 @@ impl Lease {
         self.hold.begin(now);
         self.nodes = NodeStates::new(settings.names.len());
         self.nodes.set_reached(self.nodes.all());
-        self.claim.begin(self.nodes.all(), now, now);
+        self.acquire.begin(self.nodes.all(), now, now);
     }
 
     /// Returns `true` if the lease was [recovered](Self::recover) in order to be released.
@@ -125,7 +125,7 @@ impl Lease {
 
     /// Returns when the lock was requested from the nodes, before any local handoffs.
     pub fn acquired_at(&self) -> Time {
-        self.claim.started()
+        self.acquire.started()
     }
 
     /// Returns when the current holder got the lock.
@@ -172,7 +172,7 @@ impl Lease {
         // A member that leaves makes no room before its host is released.
         let is_release = verb == Verb::Release && !self.awaits_departure();
         match is_release || verb == Verb::Extend && self.hold.is_downgrading {
-            true => nodes.without(self.claim.refused().without(self.nodes.repaired())),
+            true => nodes.without(self.acquire.refused().without(self.nodes.repaired())),
             false => NodeSet::default(),
         }
     }
@@ -217,7 +217,7 @@ impl Lease {
 
     /// Returns the votes on the acquire, to report to a holder that has made no attempt itself.
     pub fn original_attempt(&self, now: Time, settings: &Settings) -> Attempt {
-        Attempt { elapsed: self.round_trip(), ..self.claim.record(now, 0, &settings.names) }
+        Attempt { elapsed: self.round_trip(), ..self.acquire.record(now, 0, &settings.names) }
     }
 
     /// Detaches a held lock.
@@ -274,9 +274,9 @@ impl Lease {
         match (self.phase, self.deferred()) {
             (Phase::Detached, _) => {
                 let offered = self.offering().map(Offering::outstanding).unwrap_or_default();
-                let claimed: NodeSet =
-                    self.nodes.all().filter(|node| self.awaits_claim(*node)).collect();
-                claimed | self.nodes.changing() | self.nodes.repairing() | offered
+                let acquiring: NodeSet =
+                    self.nodes.all().filter(|node| self.awaits_acquire(*node)).collect();
+                acquiring | self.nodes.changing() | self.nodes.repairing() | offered
             }
             (_, Some(_)) => self.nodes.reached(),
             (_, None) => self.nodes.release_pending(),
@@ -334,7 +334,7 @@ impl Lease {
     /// Returns `true` if `node` may have the lock's key. This is ruled out only if the node
     /// answered the acquire with an error and has not been given the key since.
     pub fn may_be_on(&self, node: NodeId) -> bool {
-        let was_rejected = match self.claim.vote(node) {
+        let was_rejected = match self.acquire.vote(node) {
             // A cluster router reports these errors for a grant that it does not trust.
             Vote::Failed(error) => !matches!(error, NodeError::Io(_) | NodeError::Restarted { .. }),
             _ => false,

@@ -59,7 +59,7 @@ impl Lease {
         *late_entry = LateEntry { pauses: &late_entry.pauses[1..], repeat_at: None };
         let deadline = now.after(self.node_timeout);
         if self.is_adopted() {
-            let refused = reopen(&mut self.claim, deadline);
+            let refused = reopen(&mut self.acquire, deadline);
             self.nodes.reopen(refused);
             (Verb::Adopt, refused)
         } else {
@@ -72,7 +72,7 @@ impl Lease {
     /// Returns `true` if a node has refused the token, and no quorum has accepted it.
     fn lacks_entry(&self, quorum: Quorum) -> bool {
         let round = match self.phase {
-            Phase::Claiming { .. } => &self.claim,
+            Phase::Acquiring { .. } => &self.acquire,
             Phase::Releasing(Reporting::Awaited) if self.is_recovered() => &self.change,
             _ => return false,
         };

@@ -5,9 +5,9 @@
 //! nothing itself: its transitions return the nodes that the engine has to send a command to.
 //!
 //! ```text
-//! Offered ──▶ Claiming ──▶ Confirming ──▶ Held ◀──▶ Extending
-//!    │            │            │           ├──▶ Lost, Detached
-//!    └────────────┴────────────┴───────────┴──▶ Releasing
+//! Offered ──▶ Acquiring ──▶ Confirming ──▶ Held ◀──▶ Extending
+//!    │            │             │           ├──▶ Lost, Detached
+//!    └────────────┴─────────────┴───────────┴──▶ Releasing
 //! ```
 //!
 //! Only a token that the nodes' wait queues may grant starts as `Offered`. `Confirming` is skipped
@@ -88,7 +88,7 @@ pub struct Lease {
     nodes: NodeStates,
     shortening: Lazy<Shortening>,
     /// The nodes' votes on the first command: the acquire or adoption.
-    claim: Round,
+    acquire: Round,
     /// The nodes' votes on the latest command after the first: the confirmation round, an extension
     /// or the release.
     change: Round,
@@ -113,7 +113,7 @@ pub enum Phase {
         request: RequestId,
     },
     /// The nodes are voting on the acquire or adoption.
-    Claiming {
+    Acquiring {
         request: RequestId,
     },
     /// A quorum has granted the lock. The confirmation round now makes the nodes agree on the
@@ -224,7 +224,7 @@ impl Lease {
         settings: &Settings,
     ) {
         let (spec, (kind, key)) = (request.spec(), request.target());
-        self.phase = Phase::Claiming { request: id };
+        self.phase = Phase::Acquiring { request: id };
         self.kind.begin(kind, spec.max_holders, request.requested_at());
         if request.needs_any_key() {
             self.kind.set_slots(request.key(), spec.max_holders);
@@ -239,7 +239,7 @@ impl Lease {
         self.valid_until = valid_until(now, spec.ttl, settings.drift);
         self.nodes = NodeStates::new(settings.names.len());
         let shared = request.shared_deadline().map(|deadline| deadline.max(now));
-        self.claim.begin(
+        self.acquire.begin(
             self.nodes.all(),
             now,
             shared.unwrap_or_else(|| request.attempt_deadline(now)),
@@ -310,8 +310,8 @@ impl Lease {
     }
 
     /// Returns the deadline for the votes on the acquire or adoption.
-    pub fn claim_deadline(&self) -> Time {
-        self.claim.deadline()
+    pub fn acquire_deadline(&self) -> Time {
+        self.acquire.deadline()
     }
 
     pub fn valid_until(&self) -> Time {
@@ -335,7 +335,7 @@ impl Lease {
     #[cfg(feature = "internals")]
     pub fn votes(&self, now: Time, settings: &Settings) -> Votes {
         let change = (self.round > 0).then(|| self.change.record(now, 1, &settings.names));
-        (self.claim.record(now, 1, &settings.names), change)
+        (self.acquire.record(now, 1, &settings.names), change)
     }
 
     /// Returns the outcome of the nodes' vote on the current acquire, extension or release. Returns
@@ -344,12 +344,12 @@ impl Lease {
     #[inline]
     pub fn verdict(&self, quorum: Quorum) -> Option<Verdict> {
         let verdict = match self.phase {
-            Phase::Claiming { .. } => self.claim.verdict(quorum),
+            Phase::Acquiring { .. } => self.acquire.verdict(quorum),
             Phase::Confirming { .. } => match self.change.verdict(quorum) {
                 Verdict::Won => self.admission_verdict(quorum),
                 Verdict::Open => Verdict::Open,
                 // The remaining grants may still be enough for another confirmation round.
-                Verdict::Contended | Verdict::NoQuorum => self.claim.verdict(quorum),
+                Verdict::Contended | Verdict::NoQuorum => self.acquire.verdict(quorum),
             },
             Phase::Extending { .. } => match self.change.verdict(quorum) {
                 Verdict::Won if self.kind().has_admission_rule() => self.admission_verdict(quorum),
@@ -378,8 +378,8 @@ impl Lease {
     #[inline]
     pub fn needs_settling_after_grant(&self, quorum: Quorum) -> bool {
         match self.phase {
-            Phase::Claiming { .. } => {
-                self.claim.has_refusal() || self.claim.verdict(quorum) != Verdict::Open
+            Phase::Acquiring { .. } => {
+                self.acquire.has_refusal() || self.acquire.verdict(quorum) != Verdict::Open
             }
             Phase::Held => self.schedule().is_some(),
             Phase::Releasing(Reporting::Awaited) => self.change.verdict(quorum) != Verdict::Open,
@@ -398,7 +398,7 @@ impl Lease {
         match self.phase {
             _ if quorum.is_met_by(self.kind.admitted(self.change.granted())) => Verdict::Won,
             _ if self.change.is_open() => Verdict::Open,
-            // The claim stands, and another round can include the nodes that granted it late.
+            // The acquire stands, and another round can include the nodes that granted it late.
             Phase::Confirming { .. } if self.has_late_grants() => Verdict::Won,
             _ => Verdict::Contended,
         }
@@ -407,8 +407,9 @@ impl Lease {
     /// Returns `true` if a node has refused the acquire, and a quorum of grants would need a node
     /// for which `is_unresponsive` holds.
     pub fn is_stalled(&self, quorum: Quorum, is_unresponsive: impl Fn(NodeId) -> bool) -> bool {
-        let may_grant = self.claim.pending().filter(|node| !is_unresponsive(*node));
-        self.claim.has_refusal() && !quorum.is_met_by(self.claim.granted() | may_grant.collect())
+        let may_grant = self.acquire.pending().filter(|node| !is_unresponsive(*node));
+        self.acquire.has_refusal()
+            && !quorum.is_met_by(self.acquire.granted() | may_grant.collect())
     }
 
     /// Returns `true` if a quorum of nodes has replied that it does not have the lock. A repaired
@@ -426,8 +427,8 @@ impl Lease {
             return Some(at);
         }
         match (self.phase, self.deferred()) {
-            (Phase::Claiming { .. }, _) => {
-                self.tie_resumes_at(quorum).or_else(|| Some(self.claim.deadline()))
+            (Phase::Acquiring { .. }, _) => {
+                self.tie_resumes_at(quorum).or_else(|| Some(self.acquire.deadline()))
             }
             (Phase::Confirming { .. }, _) => {
                 let repeat_at = self.tie_resumes_at(quorum).or_else(|| self.reconfirm_at(quorum));
@@ -462,7 +463,7 @@ impl Lease {
     pub fn excuse(&mut self, now: Time, request_deadline: Option<Time>) -> bool {
         let (round, limit) = match self.phase {
             _ if self.deferred().is_some() => return false,
-            Phase::Claiming { .. } => (&mut self.claim, request_deadline),
+            Phase::Acquiring { .. } => (&mut self.acquire, request_deadline),
             Phase::Extending { .. } => (&mut self.change, Some(self.valid_until)),
             Phase::Releasing(Reporting::Awaited) => (&mut self.change, None),
             _ => return false,
@@ -496,9 +497,9 @@ impl Lease {
                 lease.nodes.command_sent(node.into(), super::kind::Verb::Acquire);
             }
         }
-        lease.claim.begin(all, start, start);
+        lease.acquire.begin(all, start, start);
         lease.change.begin(all, start, start);
-        lease.claim.expire(all);
+        lease.acquire.expire(all);
         *lease.fencing.force() = FencingState::with_token();
         lease
     }

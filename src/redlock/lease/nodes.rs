@@ -215,8 +215,8 @@ impl NodeStates {
     /// Records that `node` granted the acquire or adoption. `is_late` means that the fencing token
     /// was already chosen, so the node cannot vote yet.
     #[inline]
-    pub(super) fn claim_granted(&mut self, node: NodeId, is_late: bool) {
-        // A denied node stays denied: an extension overtook a claim that had to be sent again.
+    pub(super) fn acquire_granted(&mut self, node: NodeId, is_late: bool) {
+        // A denied node stays denied: an extension overtook an acquire that had to be sent again.
         self.voting |= NodeSet::from(node).without(self.denied | self.late | self.joining);
         self.refused = self.refused.without(self.voting);
         if is_late {

@@ -112,8 +112,8 @@ impl Lease {
             && (count > 0) == is_fenced
             && offer.offering.grant(node, round);
         if counts {
-            self.record_count(node, self.claim_verb(), 0, count);
-            self.record_claim(node, Vote::Granted);
+            self.record_count(node, self.acquire_verb(), 0, count);
+            self.record_acquire(node, Vote::Granted);
         }
         counts
     }
@@ -149,7 +149,7 @@ impl Lease {
         }
     }
 
-    /// Moves an offer that a quorum has granted to [`Phase::Claiming`], where it is settled like
+    /// Moves an offer that a quorum has granted to [`Phase::Acquiring`], where it is settled like
     /// an acquire. Returns `false` if no quorum has granted it.
     ///
     /// `round_trip` is how long the nodes take to reply.
@@ -165,9 +165,9 @@ impl Lease {
         let Some(started) = offering.and_then(Offering::started) else {
             return false;
         };
-        self.phase = Phase::Claiming { request: id };
+        self.phase = Phase::Acquiring { request: id };
         self.valid_until = valid_until(started, self.ttl, settings.drift);
-        self.claim.reschedule(started, request.attempt_deadline(now));
+        self.acquire.reschedule(started, request.attempt_deadline(now));
         self.hold.begin(now);
         self.begin_hold(now, request.spec());
         self.hold.set_round_trip(round_trip);
@@ -180,8 +180,8 @@ impl Lease {
     }
 
     /// Returns `true` if `node` has yet to reply to the acquire. A node owes no reply to an offer.
-    pub(super) fn awaits_claim(&self, node: NodeId) -> bool {
-        self.claim.is_pending(node) && !self.is_offer()
+    pub(super) fn awaits_acquire(&self, node: NodeId) -> bool {
+        self.acquire.is_pending(node) && !self.is_offer()
     }
 }
 

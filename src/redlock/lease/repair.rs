@@ -45,7 +45,7 @@ impl Lease {
     /// flight.
     pub fn missing(&self, nodes: impl Iterator<Item = NodeId>) -> NodeSet {
         let is_missing = |node: &NodeId| {
-            let may_come = self.nodes.setting().contains(*node) || self.awaits_claim(*node);
+            let may_come = self.nodes.setting().contains(*node) || self.awaits_acquire(*node);
             !self.nodes.holders().contains(*node) && !may_come
         };
         nodes.filter(is_missing).collect()

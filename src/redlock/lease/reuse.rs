@@ -168,7 +168,7 @@ impl ReuseRule<'_> {
     /// A lease that is younger than the node timeout is exempt, because a new lock can rest on
     /// grants of that age too.
     fn survives_like_new(&self) -> bool {
-        let rejects_locks = |node| matches!(self.lease.claim.vote(node), Vote::Failed(_));
+        let rejects_locks = |node| matches!(self.lease.acquire.vote(node), Vote::Failed(_));
         self.usable.without(self.reliable_voters()).all(rejects_locks)
             || self.lease.hold.streak.age(self.now) < self.lease.node_timeout
     }

@@ -65,7 +65,7 @@ impl Lease {
             return;
         }
         self.shortening.force().stamped_in = Some(self.round);
-        let round = if command.verb == Verb::Adopt { &mut self.claim } else { &mut self.change };
+        let round = if command.verb == Verb::Adopt { &mut self.acquire } else { &mut self.change };
         let replied_at = now.min(round.started().after(self.node_timeout));
         let deadline = replied_at.after(self.node_timeout).min(self.valid_until);
         round.reschedule(round.started(), deadline.max(round.deadline()));
@@ -75,7 +75,7 @@ impl Lease {
     pub fn unshortened(&self) -> NodeSet {
         match self.shortening.read(|it| it.stamped_in) {
             _ if !self.phase.is_held() => NodeSet::default(),
-            Some(0) => self.claim.pending(),
+            Some(0) => self.acquire.pending(),
             Some(round) if round == self.round => self.nodes.changing(),
             _ => NodeSet::default(),
         }

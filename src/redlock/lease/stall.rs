@@ -39,8 +39,8 @@ impl Lease {
         };
         // A lock that is released by its token alone has no known TTL.
         let ttl = if self.is_recovered() { Duration::MAX } else { self.ttl.duration() };
-        let is_claim = matches!(self.phase, Phase::Claiming { .. });
-        let round = if is_claim { &mut self.claim } else { &mut self.change };
+        let is_acquiring = matches!(self.phase, Phase::Acquiring { .. });
+        let round = if is_acquiring { &mut self.acquire } else { &mut self.change };
         let last = limit.min(round.started().after(stall_timeout(ttl)));
         let until = awaited.map(patience).fold(last.min(now.after(self.node_timeout)), Time::min);
         let waits = round.deadline() <= now && now < until && quorum.is_met_by(counted | awaited);
@@ -58,9 +58,9 @@ impl Lease {
     fn shortfall(&self, quorum: Quorum) -> Option<(NodeSet, NodeSet)> {
         let (counted, late) = match self.phase {
             _ if self.deferred().is_some() => return None,
-            Phase::Claiming { .. } => (self.claim.granted(), self.claim.pending()),
+            Phase::Acquiring { .. } => (self.acquire.granted(), self.acquire.pending()),
             Phase::Confirming { .. } => {
-                (self.change.granted(), self.change.pending() | self.claim.pending())
+                (self.change.granted(), self.change.pending() | self.acquire.pending())
             }
             Phase::Extending { .. } if !self.extensions.read(Extensions::is_current_awaited) => {
                 return None;
@@ -70,7 +70,7 @@ impl Lease {
             }
             _ => return None,
         };
-        let counted = if self.is_adopted() { counted } else { counted | self.claim.refused() };
+        let counted = if self.is_adopted() { counted } else { counted | self.acquire.refused() };
         (!quorum.is_met_by(counted)).then_some((counted, late))
     }
 }

@@ -50,10 +50,10 @@ impl Lease {
         responsive: NodeSet,
         order: impl Fn(NodeId) -> K,
     ) -> Role {
-        let awaited = self.claim.pending().within(self.nodes.setting()).within(responsive);
-        let awaited = if now < self.claim.deadline() { awaited } else { NodeSet::default() };
+        let awaited = self.acquire.pending().within(self.nodes.setting()).within(responsive);
+        let awaited = if now < self.acquire.deadline() { awaited } else { NodeSet::default() };
         let is_confirming = matches!(self.phase, Phase::Confirming { .. });
-        match Role::of(self.claim.granted(), self.claim.refused(), awaited, order) {
+        match Role::of(self.acquire.granted(), self.acquire.refused(), awaited, order) {
             // A late grant can still complete a quorum that has room for the permit.
             Role::Yields if is_confirming && !awaited.is_empty() => Role::Undecided,
             role => role,
@@ -75,21 +75,21 @@ impl Lease {
         let left = request.final_deadline().map_or(last, |it| it.min(last)).since(now);
         let patience = tie::patience(self.node_timeout, distance, left);
         let is_lost = is_confirming
-            && (self.claim.verdict(quorum) != Verdict::Won
+            && (self.acquire.verdict(quorum) != Verdict::Won
                 || self.kind.yields(now.after(patience), self.token()));
         if role == Role::Yields || is_lost || left.is_zero() {
             return TieStep::Fail;
         }
-        let (own, refused) = (RivalId::of(self.token().as_bytes()), self.claim.refused());
+        let (own, refused) = (RivalId::of(self.token().as_bytes()), self.acquire.refused());
         let Tie { rivals, asked, retries, retried, resume_at, .. } = &mut self.delays.force().tie;
         if rivals.has_winner(quorum) {
             return TieStep::Fail;
         }
         let (at, unasked) = if role == Role::Undecided {
             let unasked = refused.without(std::mem::replace(asked, refused));
-            (self.claim.deadline(), if is_confirming { NodeSet::default() } else { unasked })
+            (self.acquire.deadline(), if is_confirming { NodeSet::default() } else { unasked })
         } else {
-            let round_trip = now.since(self.claim.started());
+            let round_trip = now.since(self.acquire.started());
             let retries = retries.get_or_insert_with(|| {
                 request.interrupted_tie().unwrap_or_else(|| Retries::new(now, round_trip, patience))
             });
@@ -110,11 +110,11 @@ impl Lease {
         }
         match is_confirming {
             _ if now < at => TieStep::Wait(unasked),
-            true => TieStep::Confirm(self.claim.granted()),
+            true => TieStep::Confirm(self.acquire.granted()),
             false => {
-                self.claim.reschedule(self.claim.started(), deadline);
+                self.acquire.reschedule(self.acquire.started(), deadline);
                 *retried |= refused;
-                self.claim.take_refusals();
+                self.acquire.take_refusals();
                 self.nodes.reopen(refused);
                 TieStep::Acquire(refused)
             }
@@ -124,7 +124,7 @@ impl Lease {
     /// Returns when the attempt goes on, if it is waiting in a tie.
     pub fn tie_resumes_at(&self, quorum: Quorum) -> Option<Time> {
         let at = self.delays.get()?.tie.resume_at?;
-        let is_attempt = matches!(self.phase, Phase::Claiming { .. } | Phase::Confirming { .. });
+        let is_attempt = matches!(self.phase, Phase::Acquiring { .. } | Phase::Confirming { .. });
         (is_attempt && self.verdict(quorum).is_some()).then_some(at)
     }
 
@@ -145,7 +145,7 @@ impl Lease {
     pub fn lists_open_to_newcomers(&self) -> NodeSet {
         match self.phase {
             Phase::Confirming { .. } => {
-                self.claim.granted().without(self.delays.read(|it| it.tie.closed))
+                self.acquire.granted().without(self.delays.read(|it| it.tie.closed))
             }
             _ => NodeSet::default(),
         }
@@ -153,7 +153,7 @@ impl Lease {
 
     /// Returns the nodes that have granted the attempt, and in whose wait queues it is not.
     pub fn granted_without_queue(&self) -> NodeSet {
-        self.claim.granted().without(self.delays.read(|it| it.tie.queued))
+        self.acquire.granted().without(self.delays.read(|it| it.tie.queued))
     }
 
     /// Returns `true` if `node` has refused an earlier acquire of this attempt.
@@ -175,7 +175,7 @@ impl Lease {
     /// leader recognizes any other winner, but a new permit looks like a request for one.
     pub(super) fn may_have_beaten_leader(&self, now: Time) -> bool {
         let patience = tie::patience(self.node_timeout, self.round_trip(), Duration::MAX);
-        self.kind().has_admission_rule() && now.since(self.claim.started()) < patience * 4
+        self.kind().has_admission_rule() && now.since(self.acquire.started()) < patience * 4
     }
 
     pub fn is_queued_for_tie(&self) -> bool {
@@ -192,7 +192,7 @@ impl Lease {
     pub fn take_used_tie_queues(&mut self) -> NodeSet {
         let Tie { queued, .. } = &mut self.delays.force().tie;
         let used = match self.phase {
-            Phase::Claiming { .. } => queued.within(self.claim.granted()),
+            Phase::Acquiring { .. } => queued.within(self.acquire.granted()),
             _ => NodeSet::default(),
         };
         *queued = queued.without(used);
@@ -214,8 +214,8 @@ impl Lease {
             let blocks = if can_share { self.kind.is_filled_by(ids.len()) } else { ids.len() > 0 };
             // Permits that outlast the quick retries count as held.
             let is_held = !occupants.is_tentative || retries.is_some_and(|it| it.are_slow());
-            let group = (blocks && is_held).then(|| RivalId::of_group(ids));
-            rivals.record(node, group.into_iter(), has_waiter);
+            let holders = (blocks && is_held).then(|| RivalId::of_holders(ids));
+            rivals.record(node, holders.into_iter(), has_waiter);
         } else {
             rivals.record(node, ids, has_waiter);
         }

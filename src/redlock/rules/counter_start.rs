@@ -7,13 +7,13 @@
 /// Returns a start that as many nodes as possible will accept, or zero if no clock is known.
 /// `clocks` are the nodes' expected times on the acquire's arrival, in microseconds.
 pub(crate) fn propose_start(clocks: &[u64]) -> u64 {
-    let group = |slowest: u64| {
+    let agreeing = |slowest: u64| {
         let near = move |clock: &u64| clock.checked_sub(slowest).is_some_and(|it| it <= SPREAD_MAX);
         clocks.iter().copied().filter(near)
     };
-    let slowest = clocks.iter().copied().max_by_key(|clock| (group(*clock).count(), *clock));
+    let slowest = clocks.iter().copied().max_by_key(|clock| (agreeing(*clock).count(), *clock));
     slowest.map_or(0, |slowest| {
-        let fastest = group(slowest).max().unwrap_or(slowest);
+        let fastest = agreeing(slowest).max().unwrap_or(slowest);
         // The acquire script is faster if the start ends in a zero.
         fastest.saturating_add(LEAD_MIN).max(slowest.saturating_add(LEAD)) / 10 * 10
     })
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn start_suits_the_largest_group_of_clocks() {
+    fn start_suits_the_most_clocks() {
         for (millis, expected) in [
             (&[][..], 0),
             (&[100, 101, 99], 129),

@@ -47,7 +47,7 @@ impl<T: Default, Tag> Slab<T, Tag> {
 
     /// Allocates a slot and returns its ID and value. A reused slot still contains its previous
     /// value, which the caller must reset.
-    pub fn claim(&mut self) -> (Id<Tag>, &mut T) {
+    pub fn allocate(&mut self) -> (Id<Tag>, &mut T) {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::default());
             u32::try_from(self.slots.len() - 1).expect("fewer than 2^32 locks at a time")
@@ -60,7 +60,7 @@ impl<T: Default, Tag> Slab<T, Tag> {
 
     /// Allocates an ID without a value, for an item that is stored elsewhere.
     pub fn reserve(&mut self) -> Id<Tag> {
-        let (id, _) = self.claim();
+        let (id, _) = self.allocate();
         self.slots[index_of(id.slot())].state = State::Reserved;
         self.reserved += 1;
         id
@@ -200,11 +200,11 @@ mod tests {
     #[test]
     fn id_is_stale_after_its_slot_is_freed() {
         let mut slab: Slab<Vec<u8>> = Slab::new();
-        let (first, value) = slab.claim();
+        let (first, value) = slab.allocate();
         value.extend(b"buffer");
         slab.free(first);
         assert_eq!(slab.get(first), None);
-        let (second, value) = slab.claim();
+        let (second, value) = slab.allocate();
         assert_eq!(value, b"buffer", "the slot keeps its buffer");
         assert_eq!(second.slot(), first.slot());
         assert_ne!(second, first);
@@ -228,9 +228,9 @@ mod tests {
     #[test]
     fn renew_invalidates_the_old_id() {
         let mut slab: Slab<u8> = Slab::new();
-        let (before, _) = slab.claim();
+        let (before, _) = slab.allocate();
         slab.free(before);
-        let (first, value) = slab.claim();
+        let (first, value) = slab.allocate();
         *value = 7;
         let second = slab.renew(first);
         assert_eq!((slab.get(first), slab.get(second)), (None, Some(&7)));

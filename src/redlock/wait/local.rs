@@ -319,9 +319,7 @@ impl Waiting<'_> {
     /// A hold ends with a release, a loss, a downgrade or a detach.
     pub(crate) fn hold_ended(&mut self, now: Time, id: LeaseId, successor: Option<RequestId>) {
         let leases = self.leases;
-        let Some(lease) = leases.get(id) else {
-            return;
-        };
+        let lease = &leases[id];
         let was_holder = self.waiters.keys.remove_holder(id, lease);
         if let Some(queue) = self.waiters.keys.get_mut(lease.kind(), lease.key()) {
             if was_holder && queue.head().is_some() {

@@ -84,7 +84,7 @@ impl Waiting<'_> {
     /// may have arrived after its attempt had ended.
     pub(crate) fn acquire_rejected(&mut self, now: Time, node: NodeId, id: LeaseId) {
         let leases = self.leases;
-        for key in leases.get(id).iter().flat_map(|lease| lease.keys()) {
+        for key in leases[id].keys() {
             for (id, _) in self.listeners(Some(key)) {
                 self.node_failed(now, id, node);
             }

@@ -532,7 +532,7 @@ impl Denied {
     /// it also covers the permissions for fencing. It does not cover the permissions that all locks
     /// need.
     pub fn refusal(&self, kind: LockKind, verb: Verb) -> Option<NodeError> {
-        let is_checked = !self.is_empty() && (verb.is_claim() || verb == Verb::Repair);
+        let is_checked = !self.is_empty() && (verb.takes_lock() || verb == Verb::Repair);
         if is_checked { self.missing_for(kind, verb) } else { None }
     }
 

@@ -36,7 +36,7 @@ impl RivalId {
     }
 
     /// Returns one ID for `members`, which fill a holder list only together.
-    pub fn of_group(members: impl IntoIterator<Item = Self>) -> Self {
+    pub fn of_holders(members: impl IntoIterator<Item = Self>) -> Self {
         Self(members.into_iter().fold(0, |id, member| id.wrapping_add(member.0)))
     }
 }

@@ -248,7 +248,7 @@ impl Model {
             converges: false,
             unknown_run: false,
             single: false,
-            lease: Slab::<(), LeaseTag>::new().claim().0,
+            lease: Slab::<(), LeaseTag>::new().allocate().0,
             forgets: true,
         }
     }

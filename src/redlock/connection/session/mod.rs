@@ -371,11 +371,11 @@ impl Session {
 
     /// Returns `true` if the node has yet to answer a command that can take a lock: an acquire, an
     /// offer, an adoption or a repair.
-    pub fn has_claim(&self) -> bool {
+    pub fn may_take_lock(&self) -> bool {
         self.current.queue.has_offer()
             || self.connection.pending().iter().chain(&self.current.postponed).any(|it| {
                 match it.purpose {
-                    Purpose::Command(sent) => sent.verb.is_claim() || sent.verb == Verb::Repair,
+                    Purpose::Command(sent) => sent.verb.takes_lock() || sent.verb == Verb::Repair,
                     _ => false,
                 }
             })
@@ -392,7 +392,7 @@ impl Session {
         let idle_until = self.silent_since.min(now);
         let is_idle = self.has_pending_replies() && idle_until.since(self.input_at) >= IDLE_MIN;
         let is_earlier = self.current.replace_at.is_none_or(|scheduled| at < scheduled);
-        if is_idle && is_earlier && !self.has_claim() {
+        if is_idle && is_earlier && !self.may_take_lock() {
             self.current.replace_at = Some(at);
         }
     }

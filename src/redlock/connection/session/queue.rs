@@ -155,7 +155,7 @@ impl Session {
         self.begin_command(now);
         self.forget_queue(names::hash(call.key));
         if joins {
-            self.check_role_for_claim(now);
+            self.check_role_for_acquire(now);
             self.subscribe(call.ticket.locker, deadline);
         }
         let (by, has_source) = self.queue_invocation(now, deadline);

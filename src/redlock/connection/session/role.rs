@@ -71,7 +71,7 @@ impl Session {
     /// Sends a check with each write that can take a lock through a proxy. The proxy can move the
     /// connection to a promoted replica at any moment, so no demoted server would refuse the lock.
     #[inline]
-    pub(super) fn check_role_for_claim(&mut self, now: Time) {
+    pub(super) fn check_role_for_acquire(&mut self, now: Time) {
         if self.current.role.poll_at != Time::NEVER
             && !self.connection.handshake().is_direct()
             && self.identity().replication.id().is_some()

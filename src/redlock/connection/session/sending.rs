@@ -51,8 +51,8 @@ impl Session {
                 return delivery;
             }
         }
-        if command.verb.is_claim() {
-            self.check_role_for_claim(now);
+        if command.verb.takes_lock() {
+            self.check_role_for_acquire(now);
         }
         match self.send(bytes, command, by, may_batch, deadline) {
             Ok(end) => {
@@ -111,9 +111,9 @@ impl Session {
             (Invocation::Digest, Some(script)) => _ = self.provide_script(script, deadline),
             _ => {}
         }
-        let is_claim = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
+        let takes_lock = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
         let Range { start, end } = self.connection.append(|out| {
-            if is_claim {
+            if takes_lock {
                 out.extend_from_slice(&[CLAIM]);
             }
             out.extend_from_slice(bytes);

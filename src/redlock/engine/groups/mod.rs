@@ -177,7 +177,7 @@ impl Groups {
         };
         let Latest { host, attempt, .. } = self.latest(self.name(request.key(), terms));
         let may_host = |lease: &&Lease| match lease.phase() {
-            Phase::Offered { .. } | Phase::Claiming { .. } => true,
+            Phase::Offered { .. } | Phase::Acquiring { .. } => true,
             phase => phase.is_held() && lease.is_host(),
         };
         match [host, attempt].into_iter().flatten().map(|id| &leases[id]).find(may_host) {
