@@ -13,7 +13,9 @@ use quorlock::{
     testing::{Cluster, Servers},
 };
 use test_support::{
-    block_on, eventually, ms, patient_shared, polled_once, proxies,
+    block_on, eventually, ms,
+    occupancy::Occupancy,
+    patient_shared, polled_once, proxies,
     proxy::{Plan, Proxy},
     secs, size, values,
 };
@@ -39,16 +41,15 @@ fn handles_and_futures_are_send() {
 fn lock_is_exclusive_across_threads() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
-    let inside = AtomicUsize::new(0);
+    let occupancy = Occupancy::default();
     let rounds = AtomicUsize::new(0);
     thread::scope(|scope| {
         for _ in 0..8 {
-            let (locker, inside, rounds) = (locker.clone(), &inside, &rounds);
+            let (locker, occupancy, rounds) = (locker.clone(), &occupancy, &rounds);
             scope.spawn(move || {
                 for _ in 0..10 {
                     let guard = locker.lock("r").timeout(secs(60)).acquire().unwrap();
-                    assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0);
-                    inside.fetch_sub(1, Ordering::SeqCst);
+                    occupancy.hold_for(ms(1));
                     rounds.fetch_add(1, Ordering::SeqCst);
                     guard.release().unwrap();
                 }

@@ -1,16 +1,13 @@
 //! `ShardedLocker` on real servers: routing, group outages and shutdown.
 
-use std::{
-    sync::atomic::{AtomicUsize, Ordering},
-    thread,
-};
+use std::thread;
 
 use quorlock::{
     AcquireError, CloseError, ConnectError, KeepAlive, KeyState, LockGuard, LostReason,
     ShardedBuilder, ShardedLocker, Vote,
     testing::{Server, Servers},
 };
-use test_support::{eventually, ms, secs, size, unhurried, values};
+use test_support::{eventually, ms, occupancy::Occupancy, secs, size, unhurried, values};
 
 /// Starts two groups of three servers and returns them with a builder for both.
 fn two_groups() -> ([Servers; 2], ShardedBuilder) {
@@ -108,7 +105,7 @@ fn lock_is_exclusive_regardless_of_group_and_node_order() {
         guard.release().unwrap();
     }
     let resources = [resources(&one, "a", 1), resources(&one, "b", 1)].concat();
-    let inside = [const { AtomicUsize::new(0) }; 2];
+    let inside = <[Occupancy; 2]>::default();
     thread::scope(|scope| {
         for i in 0..8 {
             let (locker, resources, inside) = ([&one, &other][i % 2], &resources, &inside);
@@ -117,8 +114,7 @@ fn lock_is_exclusive_regardless_of_group_and_node_order() {
                     let at = (i / 2 + round) % 2;
                     let request = locker.lock(&resources[at]).timeout(secs(60));
                     let guard = request.acquire().unwrap();
-                    assert_eq!(inside[at].fetch_add(1, Ordering::SeqCst), 0);
-                    inside[at].fetch_sub(1, Ordering::SeqCst);
+                    inside[at].hold_for(ms(1));
                     guard.release().unwrap();
                 }
             });
