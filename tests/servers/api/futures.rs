@@ -57,10 +57,18 @@ fn cancelled_acquires_leave_no_keys() {
             // Half of the acquires find the lock held and have to wait.
             let holder = match i % 2 {
                 0 => None,
-                _ => Some(other.lock("r").timeout(secs(60)).acquire_async().await.unwrap()),
+                _ => Some(
+                    other
+                        .lock("r")
+                        .ttl(secs(3600))
+                        .timeout(secs(60))
+                        .acquire_async()
+                        .await
+                        .unwrap(),
+                ),
             };
             let moment = Duration::from_micros(random.below(600));
-            let acquire = locker.lock("r").timeout(secs(20)).acquire_async();
+            let acquire = locker.lock("r").ttl(secs(3600)).timeout(secs(20)).acquire_async();
             if let Ok(guard) = timeout(moment, acquire).await {
                 drop(guard.unwrap());
                 finished += 1;

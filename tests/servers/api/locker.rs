@@ -3,7 +3,7 @@
 use std::{
     pin::pin,
     sync::atomic::{AtomicUsize, Ordering},
-    task::{Context, Waker},
+    task::{Context, Poll, Waker},
     thread,
     time::{Duration, Instant},
 };
@@ -64,19 +64,21 @@ fn lock_is_exclusive_across_threads() {
 fn dropped_acquire_future_leaves_no_keys() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
+    // A key that is left behind must not expire during the test.
+    let request = || locker.lock("r").ttl(secs(3600));
     for i in 0..200 {
-        let mut acquire = pin!(locker.lock("r").acquire_async());
+        let mut acquire = pin!(request().acquire_async());
         if i % 2 == 0 {
             let poll = acquire.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-            assert!(poll.is_pending() || poll.is_ready());
+            assert!(!matches!(poll, Poll::Ready(Err(_))), "{poll:?}");
         }
         if i % 3 == 0 {
             thread::sleep(Duration::from_micros(50 * i));
         }
     }
-    let holder = locker.lock("r").timeout(secs(60)).acquire().unwrap();
-    // Drop a waiter during its retry delay.
-    drop(locker.lock("r").timeout(secs(60)).acquire_async());
+    let holder = request().timeout(secs(60)).acquire().unwrap();
+    // Drop a waiter that is certain to be pending.
+    polled_once(request().timeout(secs(60)).acquire_async());
     holder.release().unwrap();
     locker.close(secs(60)).unwrap();
     assert_eq!(values(&servers, "r"), [None, None, None]);
