@@ -9,7 +9,7 @@ use std::{
 };
 
 use quorlock::{AcquireError, Builder, LockGuard, Locker, testing::Servers};
-use test_support::{block_on, on_all, patient_shared};
+use test_support::{block_on, eventually, on_all, patient_shared};
 
 const TTL: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_millis(500);
@@ -85,17 +85,21 @@ fn slot_request_does_not_queue_behind_a_multi_resource_waiter() {
 fn permit_waiter_is_woken_while_its_locker_holds_another_permit() {
     let (servers, locker) = locker();
     let [other, third] = [(); 2].map(|()| patient_shared(servers.tcp_urls()));
-    let semaphore = |locker: &Locker| locker.semaphore("p", 2).ttl(TTL).timeout(TTL * 2);
+    // Neither an expiry nor the last attempt may make up for a missed wake-up.
+    let hour = Duration::from_secs(3600);
+    let semaphore = |locker: &Locker| locker.semaphore("p", 2).ttl(hour).timeout(hour);
     let ours = semaphore(&locker).acquire().unwrap();
     let theirs = semaphore(&other).acquire().unwrap();
     let before = semaphore(&third).acquire_async();
     thread::sleep(Duration::from_millis(50));
     let behind = semaphore(&locker).acquire_async();
     thread::sleep(Duration::from_millis(50));
-    ours.extend(TTL).unwrap();
+    ours.extend(hour).unwrap();
     drop(theirs);
+    eventually("the first waiter is served", || third.stats().unwrap().acquired == 1);
     drop(block_on(before).unwrap());
     let begun = Instant::now();
+    eventually("the second waiter is served", || locker.stats().unwrap().acquired == 2);
     drop(block_on(behind).unwrap());
     assert!(begun.elapsed() < SOON);
     drop(ours);

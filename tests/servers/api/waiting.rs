@@ -1,7 +1,8 @@
 //! Waiting for a lock by notification, on real servers.
 //!
-//! Most tests set the retry delay to an hour, so a waiter that gets the lock well before its
-//! deadline must have been notified. A queued waiter can poll sooner, which `await_silence` detects.
+//! Most tests set the retry delay, the recheck interval and the holder's TTL to an hour, so a
+//! waiter that gets the lock well before its deadline must have been notified. A queued waiter can
+//! poll sooner, which `await_silence` detects.
 
 use std::{
     thread,
@@ -25,11 +26,11 @@ use test_support::{
 
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// The timeout of waiters that expect a notification.
+/// The timeout of waiters that expect a notification. `eventually` gives up long before it ends.
 const LONG: Duration = Duration::from_secs(300);
 
 fn patient(urls: &[String]) -> Builder {
-    unhurried().nodes(urls).retry(RetryPolicy::jittered(HOUR, HOUR))
+    unhurried().nodes(urls).retry(RetryPolicy::jittered(HOUR, HOUR)).recheck(HOUR)
 }
 
 /// Connects to every server and resets the command counts, because a handshake also sends `PTTL`.
@@ -72,12 +73,13 @@ fn await_silence(servers: &[Server]) {
 }
 
 /// Returns the waiter's guard, and asserts that it arrived well before the deadline.
+///
+/// The caller must rule out the other timers that end a wait: a retry, a recheck and the expiry of
+/// the holder's lock.
 #[track_caller]
-fn is_told(waiter: thread::ScopedJoinHandle<'_, Result<LockGuard, AcquireError>>) -> LockGuard {
-    let free = Instant::now();
-    let guard = waiter.join().unwrap().unwrap();
-    assert!(free.elapsed() < LONG / 2, "that was its last chance, at the deadline");
-    guard
+fn await_guard(waiter: thread::ScopedJoinHandle<'_, Result<LockGuard, AcquireError>>) -> LockGuard {
+    eventually("the waiter is served", || waiter.is_finished());
+    waiter.join().unwrap().unwrap()
 }
 
 #[test]
@@ -97,7 +99,7 @@ fn release_by_another_locker_wakes_the_waiter() {
                 await_silence(&servers);
             }
             guard.release().unwrap();
-            is_told(waiter).release().unwrap();
+            await_guard(waiter).release().unwrap();
         });
     }
 }
@@ -121,7 +123,7 @@ fn expiry_deletion_and_flushall_wake_the_waiter() {
         thread::scope(|scope| {
             let waiter = wait_for(scope, &theirs, LONG);
             free();
-            is_told(waiter).release().unwrap();
+            await_guard(waiter).release().unwrap();
         });
     };
     hold(secs(5));
@@ -193,7 +195,7 @@ fn waiter_with_tracking_does_not_poll() {
         let asked: Vec<_> = servers.iter().map(asked).collect();
         assert_eq!(asked, [0; 3]);
         guard.release().unwrap();
-        is_told(waiter).release().unwrap();
+        await_guard(waiter).release().unwrap();
     });
     assert!(theirs.stats().unwrap().told > 0);
 }
@@ -207,7 +209,7 @@ fn waiter_checks_the_ttl_once_per_extension() {
     }
     let ours = patient_shared(servers.tcp_urls());
     let theirs = connect_and_reset(unhurried().nodes(servers.tcp_urls()).recheck(LONG), &servers);
-    let request = ours.lock("r").ttl(secs(3)).keep_alive(KeepAlive::default().every(ms(200)));
+    let request = ours.lock("r").ttl(HOUR).keep_alive(KeepAlive::default().every(ms(200)));
     let guard = request.try_acquire().unwrap();
     all_have(&servers, "r");
     thread::scope(|scope| {
@@ -224,7 +226,7 @@ fn waiter_checks_the_ttl_once_per_extension() {
         let looked = (last.0 - first.0).saturating_sub(extended);
         assert!(looked <= extended + 3, "{looked} times for {extended} extensions");
         guard.release().unwrap();
-        is_told(waiter).release().unwrap();
+        await_guard(waiter).release().unwrap();
     });
 }
 
@@ -270,7 +272,7 @@ fn recheck_recovers_from_missing_notifications() {
             // A release would call the waiter through its subscription.
             guard.into_token();
             on_all(&servers, &["DEL", "r"]);
-            is_told(waiter).release().unwrap();
+            await_guard(waiter).release().unwrap();
         });
         eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
     }
@@ -298,11 +300,11 @@ fn waiter_without_tracking_polls_after_the_retry_delay_or_sooner_if_queued() {
     });
     for builder in [unhurried().nodes(servers.tcp_urls()), patient(&servers.tcp_urls())] {
         let often = builder.tracking(false).connect().unwrap();
-        let guard = ours.lock("r").timeout(LONG).acquire().unwrap();
+        let guard = ours.lock("r").ttl(HOUR).timeout(LONG).acquire().unwrap();
         thread::scope(|scope| {
             let waiter = wait_for(scope, &often, LONG);
             guard.release().unwrap();
-            is_told(waiter).release().unwrap();
+            await_guard(waiter).release().unwrap();
         });
     }
 }
@@ -315,7 +317,7 @@ fn local_release_serves_the_next_waiter() {
     thread::scope(|scope| {
         for _ in 0..10 {
             scope.spawn(|| {
-                let guard = locker.lock("r").timeout(LONG).acquire().unwrap();
+                let guard = locker.lock("r").ttl(HOUR).timeout(LONG).acquire().unwrap();
                 occupancy.hold_for(ms(1));
                 drop(guard);
             });
@@ -330,11 +332,11 @@ fn local_release_serves_the_next_waiter() {
 fn local_release_after_try_acquire_wakes_the_waiter() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers.tcp_urls()).connect().unwrap();
-    let guard = locker.lock("r").try_acquire().unwrap();
+    let guard = locker.lock("r").ttl(HOUR).try_acquire().unwrap();
     thread::scope(|scope| {
         let waiter = wait_for(scope, &locker, LONG);
         guard.release().unwrap();
-        is_told(waiter).release().unwrap();
+        await_guard(waiter).release().unwrap();
     });
 }
 
@@ -392,14 +394,14 @@ fn waiter_retries_after_reconnecting() {
 fn queued_waiter_keeps_its_own_deadline() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers.tcp_urls()).connect().unwrap();
-    let guard = locker.lock("r").try_acquire().unwrap();
+    let guard = locker.lock("r").ttl(HOUR).try_acquire().unwrap();
     thread::scope(|scope| {
         let first = wait_for(scope, &locker, LONG);
         let second = locker.lock("r").timeout(ms(200)).acquire();
         assert!(matches!(second, Err(AcquireError::DeadlineExceeded(_))));
         assert!(!first.is_finished());
         guard.release().unwrap();
-        is_told(first).release().unwrap();
+        await_guard(first).release().unwrap();
     });
 }
 
@@ -424,7 +426,7 @@ fn cancelling_the_first_waiter_promotes_the_next() {
     thread::scope(|scope| {
         let second = scope.spawn(|| block_on(second));
         guard.release().unwrap();
-        is_told(second).release().unwrap();
+        await_guard(second).release().unwrap();
     });
 }
 
@@ -434,8 +436,8 @@ fn waiter_survives_dropped_connections() {
     let proxies = proxies(&servers);
     let urls: Vec<_> = proxies.iter().map(Proxy::url).collect();
     let ours = patient_shared(servers.tcp_urls());
-    let theirs = unhurried().nodes(&urls).connect().unwrap();
-    let guard = ours.lock("r").try_acquire().unwrap();
+    let theirs = unhurried().nodes(&urls).recheck(HOUR).connect().unwrap();
+    let guard = ours.lock("r").ttl(HOUR).try_acquire().unwrap();
     thread::scope(|scope| {
         let waiter = wait_for(scope, &theirs, LONG);
         for proxy in proxies.iter() {
@@ -444,6 +446,6 @@ fn waiter_survives_dropped_connections() {
             proxy.set(Plan::default());
         }
         guard.release().unwrap();
-        is_told(waiter).release().unwrap();
+        await_guard(waiter).release().unwrap();
     });
 }
