@@ -36,28 +36,32 @@ fn labelled_lock_is_extended_and_released() {
     let guard = locker.lock("r").try_acquire().unwrap();
     guard.extend(secs(10)).unwrap();
     guard.release().unwrap();
+    locker.lock("r").try_acquire().expect("the lock is free").release().unwrap();
 }
 
 #[test]
 fn exclusive_outcome_excludes_and_wakes_waiters() {
     let (cluster, ann) = with(Outcome::Exclusive);
-    let bob = Locker::connect(cluster.urls()).unwrap();
+    // Neither a recheck nor the last attempt may make up for a missed wake-up.
+    let bob = Locker::builder().nodes(cluster.urls()).recheck(secs(3600)).connect().unwrap();
     let first = ann.lock("r").ttl(secs(600)).fencing(Fencing::Confirmed).try_acquire().unwrap();
     assert!(matches!(bob.lock("r").try_acquire(), Err(AcquireError::Contended(_))));
     let wait = |bob: Locker| {
         thread::spawn(move || {
-            bob.lock("r").ttl(secs(600)).fencing(Fencing::Confirmed).timeout(secs(60)).acquire()
+            bob.lock("r").ttl(secs(600)).fencing(Fencing::Confirmed).timeout(secs(300)).acquire()
         })
     };
     let second = wait(bob.clone());
-    eventually("bob has asked", || bob.stats().unwrap().attempts >= 2);
+    eventually("bob waits", || bob.stats().unwrap().queued == 1);
     let token = first.fencing_token();
     first.release().unwrap();
+    eventually("bob is woken", || second.is_finished());
     let second = second.join().unwrap().unwrap();
     assert!(second.fencing_token() > token);
 
     let third = wait(ann);
     cluster.take_away("r");
+    eventually("ann is served", || third.is_finished());
     assert!(third.join().unwrap().unwrap().fencing_token() > second.fencing_token());
     assert!(matches!(second.extend(secs(9)), Err(ExtendError::Lost(_))));
     assert!(matches!(second.release(), Err(ReleaseError::NotHeld(_))));
@@ -171,6 +175,8 @@ fn no_quorum_outcome_fails_extensions_and_allows_releases() {
     assert!(matches!(guard.extend(secs(9)), Err(ExtendError::NoQuorum { .. })));
     assert!(guard.is_valid());
     guard.release().unwrap();
+    cluster.set(Outcome::Exclusive);
+    locker.lock("r").try_acquire().expect("the lock is free").release().unwrap();
 }
 
 #[test]
