@@ -36,14 +36,17 @@ fn number(term: &Term) -> u64 {
 fn resigned_leader_is_replaced() {
     let servers = Servers::start(3).unwrap();
     let (first, second) = (patient_shared(servers.tcp_urls()), patient_shared(servers.tcp_urls()));
-    let leader = campaign(&first);
+    // The lock must not pass on by expiring.
+    let leader = first.lock("leader").ttl(secs(3600)).campaign().unwrap();
     let term = leader.elected(secs(60)).unwrap();
     let next = campaign(&second);
     assert!(leader.is_leader() && !next.is_leader());
     assert!(matches!(next.elected(ms(20)), Err(AcquireError::DeadlineExceeded(_))));
     drop(leader);
     assert_eq!(term.lost_signal().reason(), Some(LostReason::Released));
-    let later = block_on(next.elected_async()).unwrap();
+    let election = thread::spawn(move || (block_on(next.elected_async()).unwrap(), next));
+    eventually("the other candidate is elected", || election.is_finished());
+    let (later, next) = election.join().unwrap();
     assert!(number(&later) > number(&term));
     assert_eq!(next.term().map(|term| number(&term)), Some(number(&later)));
 }

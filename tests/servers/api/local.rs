@@ -55,7 +55,7 @@ fn connects_by_unix_socket_ipv6_and_host_name() {
 fn second_locker_is_refused_until_the_release() {
     let servers = Servers::start(3).unwrap();
     let (ours, theirs) = (connected(&servers), connected(&servers));
-    let guard = ours.lock("r").try_acquire().unwrap();
+    let guard = ours.lock("r").ttl(secs(3600)).try_acquire().unwrap();
     let AcquireError::Contended(attempt) = theirs.lock("r").try_acquire().unwrap_err() else {
         panic!()
     };

@@ -60,7 +60,7 @@ fn paused_majority_is_reported_and_leaves_no_keys() {
     let locker = connected_by(unhurried().node_timeout(secs(2)), &servers);
     servers[0].pause().unwrap();
     servers[2].pause().unwrap();
-    let attempt = no_quorum(locker.lock("r").try_acquire().unwrap_err());
+    let attempt = no_quorum(locker.lock("r").ttl(secs(3600)).try_acquire().unwrap_err());
     assert_eq!(said(&attempt), ["timed out after sending", "granted", "timed out after sending"]);
     for (server, (name, _)) in servers.iter().zip(attempt.votes()) {
         assert_eq!(name, format!("127.0.0.1:{}", server.port()));

@@ -217,7 +217,7 @@ fn p7_unwinding_releases_the_lock() {
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers);
     let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        let _guard = locker.lock("r").try_acquire().unwrap();
+        let _guard = locker.lock("r").ttl(secs(3600)).try_acquire().unwrap();
         std::panic::resume_unwind(Box::new("work failed"));
     }));
     assert!(result.is_err());

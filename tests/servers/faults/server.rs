@@ -376,7 +376,7 @@ fn s11_paused_server_runs_the_set_and_its_release_late() {
         let mut tries = 0;
         eventually("the pause begins", || {
             tries += 1;
-            let error = locker.lock("r").try_acquire().map(drop).err();
+            let error = locker.lock("r").ttl(secs(3600)).try_acquire().map(drop).err();
             error.is_some_and(|error| {
                 assert_not_acquired(error, "timed out after sending");
                 true
