@@ -46,6 +46,8 @@ fn keep_alive_extends_periodically_until_release() {
     assert_eq!(world.lost(grant.lease), None);
     assert_eq!(world.nodes[0].take_log().len(), 20, "one extension every quarter of the ttl");
     world.release(grant.lease);
+    world.settle();
+    assert_eq!(world.holders("r"), [None, None, None], "before the lock could expire");
     world.live(TTL * 2);
     assert_eq!(world.nodes[0].take_log().len(), 1, "the release, and nothing after it");
     assert_eq!(world.holders("r"), [None, None, None]);

@@ -7,7 +7,7 @@ use quorlock::{
     internal::{engine::Event, kind::LockKind, names, request::Spec, script::Script},
 };
 use test_support::world::{
-    CONNECT_TIMEOUT, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, votes, watched,
+    CONNECT_TIMEOUT, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, ttl, votes, watched,
 };
 
 #[test]
@@ -223,7 +223,7 @@ fn deferred_release_runs_when_the_node_recovers() {
 #[test]
 fn release_rejected_by_a_replica_is_sent_to_the_next_master() {
     let mut world = World::new(3);
-    let grant = world.acquired("r");
+    let grant = world.acquired_by(Spec { ttl: ttl(secs(60)), ..spec("r") });
     world.settle();
     world.nodes[0].instead = Some(Box::new(|command| {
         command[0].starts_with(b"EVAL").then(|| b"-READONLY You can't write\r\n".into())
@@ -258,6 +258,9 @@ fn deferred_release_is_retried_without_other_traffic() {
     world.nodes[0].instead = None;
     world.live(ms(250));
     assert_eq!(world.take_logs()[0].len(), 3, "the others behind the first");
+    for resource in ["a", "b", "c"] {
+        assert_eq!(world.holders(resource), [None, None, None]);
+    }
     assert_eq!(world.engine.releasing(), 0);
     assert_eq!(world.engine.poll_timeout(), None);
 }
