@@ -13,7 +13,7 @@ use super::{
 use crate::{
     redlock::{
         rules::{KeyTtl, KeyTtls},
-        wire::cluster::{CLAIM, POSTPONED, RESUMED},
+        wire::cluster::{POSTPONED, RESUMED, TAKES_LOCK},
     },
     types::Time,
 };
@@ -146,7 +146,7 @@ impl Commands {
 
     /// Parses and queues the next command. Returns `None` if no complete command is left.
     pub(super) fn next(&mut self, key_ttls: &KeyTtls) -> Option<CommandNumber> {
-        let takes_lock = self.bytes.get(self.at(self.end)) == Some(&CLAIM);
+        let takes_lock = self.bytes.get(self.at(self.end)) == Some(&TAKES_LOCK);
         let start = self.end + u64::from(takes_lock);
         let parsed = ParsedCommand::read(&self.bytes[self.at(start)..])?;
         let effect = if takes_lock { Effect::Acquires } else { parsed.effect() };

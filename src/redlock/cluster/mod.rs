@@ -43,7 +43,7 @@ use self::{
 };
 pub use crate::redlock::wire::cluster::endpoint::Endpoint;
 #[cfg(feature = "internals")]
-pub use crate::redlock::wire::cluster::{CLAIM, POSTPONED, RESUMED};
+pub use crate::redlock::wire::cluster::{POSTPONED, RESUMED, TAKES_LOCK};
 use crate::{
     config::{Credentials, RestartGuard},
     error::{NodeError, ProtocolError},

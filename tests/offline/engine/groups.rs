@@ -39,6 +39,7 @@ fn release(world: &mut World, lease: Option<LeaseId>, token: Token) {
         Some(lease) => world.engine.release_owned(world.now, lease, owner, Reporting::Awaited),
         None => world.engine.release_token(world.now, owner, Reporting::Awaited),
     };
+    world.carry();
 }
 
 /// Takes all events, and returns the results of the releases among them.

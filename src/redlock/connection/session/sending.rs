@@ -17,7 +17,7 @@ use crate::{
         kind::{LockKind, Verb, script::Script},
         wire::{
             acl::{FAST_EXTENSION, Permission},
-            cluster::CLAIM,
+            cluster::TAKES_LOCK,
             command::Invocation,
             occupants,
             resp::encode,
@@ -114,7 +114,7 @@ impl Session {
         let takes_lock = self.is_cluster && matches!(command.verb, Verb::Adopt | Verb::Confirm);
         let Range { start, end } = self.connection.append(|out| {
             if takes_lock {
-                out.extend_from_slice(&[CLAIM]);
+                out.extend_from_slice(&[TAKES_LOCK]);
             }
             out.extend_from_slice(bytes);
         });

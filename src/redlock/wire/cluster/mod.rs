@@ -12,7 +12,7 @@ pub(crate) mod slot_record;
 ///
 /// Adoptions and confirmation rounds need the prefix, because they complete a new lock but can look
 /// like an extension.
-pub const CLAIM: u8 = b'!';
+pub const TAKES_LOCK: u8 = b'!';
 
 /// The router's reply to a command whose real reply will follow those of later commands. A server
 /// cannot imitate it, because the router appends the server's address to each of its errors.

@@ -49,7 +49,7 @@ fn pauses(retry: RetryPolicy, wait_queue: bool) -> Vec<Duration> {
 }
 
 #[test]
-fn retries_leave_no_keys_and_stop_at_the_deadline() {
+fn retries_pause_and_stop_at_the_deadline() {
     for wait_queue in [true, false] {
         let pauses = pauses(RetryPolicy::default(), wait_queue);
         // The last two attempts start one node timeout before the deadline and as late as possible.

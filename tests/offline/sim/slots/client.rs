@@ -11,8 +11,8 @@ use quorlock::{
         Credentials,
         ballot::{Ballot, ballot},
         cluster::{
-            CLAIM, Cluster, Endpoint, Event as Told, IoAction, POSTPONED, RESUMED, ServerId,
-            Settings,
+            Cluster, Endpoint, Event as Told, IoAction, POSTPONED, RESUMED, ServerId, Settings,
+            TAKES_LOCK,
         },
         command::{CommandArgs, Invocation, ScriptArgs, Verb, encode},
         handshake::HandshakeConfig,
@@ -176,7 +176,7 @@ impl Client {
             run_id: "0",
             script_args: ScriptArgs::default(),
         };
-        self.written.extend((verb == Verb::Adopt).then_some(CLAIM));
+        self.written.extend((verb == Verb::Adopt).then_some(TAKES_LOCK));
         encode(&mut self.written, verb, Invocation::Digest, subject);
         self.expected.push_back((verb, token));
     }
