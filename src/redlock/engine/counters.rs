@@ -19,6 +19,7 @@ impl Engine {
 
     /// Raises the counters that lag behind the highest one that the lock `id` has seen. No caller
     /// waits for that. Also reads the clocks again, because a node may have declined the start.
+    #[inline(never)] // Keeps the settling of a plain pair small.
     pub(super) fn align_counters(&mut self, now: Time, id: LeaseId) {
         let lease = &mut self.leases[id];
         let Some((highest, nodes)) = lease.take_lagging() else {

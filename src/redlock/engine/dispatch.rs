@@ -63,9 +63,9 @@ impl Engine {
         let is_served = may_serve && self.settings.wait_queue;
         let freed = if is_served { lease.frees(verb, targets) } else { NodeSet::default() };
         let is_deletion = lease.is_plain_deletion(now, verb);
-        let mut sent = targets;
+        let (mut sent, sessions) = (targets, &mut self.sessions.all[..]);
         for node in targets {
-            let session = &mut self.sessions[node];
+            let session = &mut sessions[node.index()];
             let checks_key = session.identity().replaces_other_types;
             let serves = freed.contains(node) && session.may_queue();
             let by = if serves && is_deletion && session.supports_batches(now) {

@@ -68,6 +68,7 @@ impl Engine {
 
     /// Reports the outcome of an extension. If the outcome means that the lock is lost, marks it as
     /// lost. Otherwise starts the next extension if one is due.
+    #[inline(never)] // Keeps the settling of a plain pair small.
     pub(super) fn settle_extension(
         &mut self,
         now: Time,
@@ -97,6 +98,7 @@ impl Engine {
     ///
     /// One step is to repair the nodes that lack the lock. The other is to schedule an early
     /// extension, because a node that got the lock late may vote only after an extension.
+    #[inline(never)] // Keeps the settling of a plain pair small.
     pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
         let missing = self.repair_targets(id);
         let can_vote = |lease: &Lease, node: NodeId| {

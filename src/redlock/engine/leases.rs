@@ -8,7 +8,7 @@ use std::{
 use crate::redlock::{
     connection::session::Command,
     lease::Lease,
-    util::{BySlot, LeaseId, LeaseTag, Slab},
+    util::{LeaseId, LeaseTag, Slab},
 };
 
 /// A slab of leases in which mutable access *marks* a lease, so that `settle.rs` acts on the change.
@@ -21,7 +21,7 @@ pub(super) struct Leases {
     /// The slab slots of the marked leases, in the order in which they are settled.
     marked: VecDeque<u32>,
     /// `true` for the slots in `marked`, and for the one that is being settled.
-    is_marked: BySlot<bool>,
+    is_marked: Vec<bool>,
 }
 
 // Access.
@@ -29,6 +29,7 @@ impl Leases {
     /// Allocates a lease, which the caller must reset.
     pub(super) fn allocate(&mut self) -> (LeaseId, &mut Lease) {
         let (id, _) = self.slab.allocate();
+        self.is_marked.resize(self.slab.slots(), false);
         (id, &mut self[id])
     }
 
@@ -40,6 +41,7 @@ impl Leases {
     /// Gives the reserved `id` a lease, which the caller must reset.
     pub(super) fn occupy(&mut self, id: LeaseId) {
         self.slab.occupy(id);
+        self.is_marked.resize(self.slab.slots(), false);
     }
 
     /// Gives a lease a new ID, and makes the old one stale.
@@ -103,14 +105,16 @@ impl Leases {
     /// Marks the lease `id`, because something that concerns it has changed.
     #[inline]
     pub(super) fn mark(&mut self, id: LeaseId) {
-        if !std::mem::replace(self.is_marked.at(id.slot()), true) {
+        if !*self.flag(id.slot()) {
+            *self.flag(id.slot()) = true;
             self.marked.push_back(id.slot());
         }
     }
 
     /// Marks the lease `id` ahead of all others, unless it is marked already.
     pub(super) fn mark_first(&mut self, id: LeaseId) {
-        if !std::mem::replace(self.is_marked.at(id.slot()), true) {
+        if !*self.flag(id.slot()) {
+            *self.flag(id.slot()) = true;
             self.marked.push_front(id.slot());
         }
     }
@@ -128,7 +132,12 @@ impl Leases {
 
     #[inline]
     pub(super) fn unmark(&mut self, slot: u32) {
-        *self.is_marked.at(slot) = false;
+        *self.flag(slot) = false;
+    }
+
+    #[inline]
+    fn flag(&mut self, slot: u32) -> &mut bool {
+        &mut self.is_marked[usize::try_from(slot).unwrap_or(usize::MAX)]
     }
 }
 

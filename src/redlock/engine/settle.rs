@@ -53,16 +53,19 @@ impl Engine {
     /// Acts on the outcome of the acquire, extension or release of lease `id`, if there is one.
     #[inline]
     fn act_on_votes(&mut self, now: Time, id: LeaseId) -> Progress {
-        let lease = &self.leases[id];
+        let mut lease = &self.leases[id];
         // A confirmation does not wait for a silent node if others have granted the lock since.
         if let Phase::Confirming { request } = lease.phase() {
             if lease.reconfirm_at(self.quorum).is_some_and(|at| at <= now) {
                 self.begin_confirmation(now, id, request);
+                lease = &self.leases[id];
             }
-        } else if lease.allows_late_entry() && self.awaits_late_entry(now, id) {
-            return Progress::Done;
+        } else if lease.allows_late_entry() {
+            if self.awaits_late_entry(now, id) {
+                return Progress::Done;
+            }
+            lease = &self.leases[id];
         }
-        let lease = &self.leases[id];
         match (lease.phase(), lease.verdict(self.quorum)) {
             (
                 Phase::Acquiring { request } | Phase::Confirming { request },

@@ -19,6 +19,7 @@ use crate::{
 impl Engine {
     /// Chooses and returns the next step of the contended attempt `id` of request `by`. Also takes
     /// that step, unless it is `TieStep::Fail`.
+    #[inline(never)] // Keeps the settling of a plain pair small.
     pub(super) fn settle_tie(&mut self, now: Time, id: LeaseId, by: RequestId) -> TieStep {
         let (distance, nodes, sessions) = (self.sessions.distance(), self.nodes(), &self.sessions);
         let (lease, request) = (&mut self.leases[id], &self.requests[by]);

@@ -108,6 +108,11 @@ impl<T: Default, Tag> Slab<T, Tag> {
         (age(id.generation()) <= age(slot.generation)).then(|| Id::new(id.slot(), slot.generation))
     }
 
+    /// Returns the number of slots, including the free ones.
+    pub(crate) fn slots(&self) -> usize {
+        self.slots.len()
+    }
+
     /// Returns the number of values.
     pub(crate) fn used(&self) -> usize {
         self.slots.len() - self.free.len() - self.reserved
