@@ -628,6 +628,7 @@ mod tests {
         },
         testing::{Server, Servers},
         types::Fencing,
+        types::Ttl,
     };
 
     const TTL: Duration = Duration::from_secs(3600);
