@@ -32,6 +32,9 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
             if only.is_none() && first == 0 && !is_endpoint && seed < POOL_SCHEDULES {
                 progress::pools::run(seed, false).map_err(|it| format!("{:?}", it.check))?;
             }
+            if only.is_none() && seed == 0 {
+                progress::rejoin::run()?;
+            }
             let name = |violation: Violation| format!("{:?}", violation.check);
             let seed = caching + first + seed;
             let mut world = World::new(mode(seed), seed, false);

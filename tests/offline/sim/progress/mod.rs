@@ -16,6 +16,7 @@ mod oracle;
 mod plan;
 pub mod pools;
 mod process;
+pub mod rejoin;
 mod saturation;
 mod scenes;
 mod world;
