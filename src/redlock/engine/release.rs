@@ -52,9 +52,13 @@ impl Engine {
         let (token, kind) = (*self.leases[id].token(), self.leases[id].kind());
         // A lost lock may have come from an offer, which a node can still grant.
         self.offers.release(token, kind, now);
-        for holder in self.waiting().holders_of(id) {
-            if *self.leases[holder].token() == token {
-                self.leases[holder].forbid_reuse();
+        let mut holders = self.waiting().holders_of(id);
+        holders.retain(|holder| *self.leases[*holder].token() == token);
+        for holder in holders {
+            self.leases[holder].forbid_reuse();
+            // No caller holds an idle lease, so the token's release must not find it.
+            if self.leases[holder].is_idle() {
+                self.release_lease(now, holder, Reporting::Unawaited);
             }
         }
         self.release_lease(now, id, reporting);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::{
-    Fencing,
+    Fencing, ReleaseError,
     internal::{
         engine::{Event, Grant, Reporting, Settings},
         kind::LockKind,
@@ -91,6 +91,22 @@ fn lock_that_was_released_by_its_token_is_not_reused() {
         let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold };
         world.engine.release_token(world.now, owner, Reporting::Unawaited);
     }));
+}
+
+#[test]
+fn token_of_a_cached_lease_is_not_held() {
+    let mut world = world();
+    let Grant { lease, kind, token, .. } = world.acquired_by(cached(watched("r")));
+    world.engine.release(world.now, lease, Reporting::Unawaited);
+    assert_eq!(world.engine.counts().cached, 1);
+    let (node_timeout, min_hold) = (NODE_TIMEOUT, None);
+    let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold };
+    world.engine.release_token(world.now, owner, Reporting::Awaited);
+    world.carry();
+    world.settle();
+    let [Event::Released { result, .. }] = &world.events[..] else { panic!("{:?}", world.events) };
+    assert!(matches!(result, Err(ReleaseError::NotHeld(_))), "{result:?}");
+    assert_eq!(world.holders("r"), [None, None, None]);
 }
 
 #[test]
