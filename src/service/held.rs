@@ -116,9 +116,9 @@ impl Held {
 
     /// Takes responsibility for releasing the lock. Returns `true` only for the first call.
     ///
-    /// The caller takes the lock when it receives the grant, and the event loop when it stops waiting
-    /// for that. They must not both release it, because a handoff passes the token to another
-    /// holder.
+    /// The caller takes the lock when it receives the grant, and the event loop when it stops
+    /// waiting for that. They must not both release it, because a handoff passes the token to
+    /// another holder.
     pub(crate) fn take(&self) -> bool {
         !self.is_taken.swap(true, Ordering::SeqCst)
     }

@@ -221,8 +221,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Watches the lock `id` for its current holder. [`Event::Wanted`] reports the first waiter, and
-    /// [`Event::Lost`] the deletion of the lock.
+    /// Watches the lock `id` for its current holder. [`Event::Wanted`] reports the first waiter,
+    /// and [`Event::Lost`] the deletion of the lock.
     pub fn watch(&mut self, now: Time, id: LeaseId) {
         self.step(now, |engine| match engine.lock(id) {
             Lock::Own(_) => {
@@ -241,7 +241,8 @@ impl Engine {
                 engine.watching().open(id);
                 engine.leases.mark(id);
             }),
-            // The watch of a group or of the cache detects deletion too, while a holder listens to it.
+            // The watch of a group or of the cache detects deletion too, while a holder listens to
+            // it.
             _ => self.watch(now, id),
         }
     }
@@ -335,8 +336,8 @@ impl Engine {
         });
     }
 
-    /// Releases the lock of a token that a caller has supplied. Returns the ID that the release runs
-    /// under.
+    /// Releases the lock of a token that a caller has supplied. Returns the ID that the release
+    /// runs under.
     pub fn release_token(
         &mut self,
         now: Time,

@@ -11,7 +11,8 @@ use crate::redlock::{
     util::{LeaseId, LeaseTag, Slab},
 };
 
-/// A slab of leases in which mutable access *marks* a lease, so that `settle.rs` acts on the change.
+/// A slab of leases in which mutable access *marks* a lease, so that `settle.rs` acts on the
+/// change.
 ///
 /// Only settling frees a lease. An ID that was checked where it entered the engine therefore stays
 /// valid until then, unless a handoff replaces it.
@@ -124,7 +125,8 @@ impl Leases {
         self.marked.is_empty()
     }
 
-    /// Returns the slot of the next lease to settle. It stays marked until [`unmark`](Self::unmark).
+    /// Returns the slot of the next lease to settle. It stays marked until
+    /// [`unmark`](Self::unmark).
     #[inline]
     pub(super) fn next_marked(&mut self) -> Option<u32> {
         self.marked.pop_front()

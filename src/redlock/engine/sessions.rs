@@ -146,8 +146,8 @@ impl Sessions {
         self.lookups[node.index()] = error;
     }
 
-    /// Explains each vote whose command still waits for a connection. The reason is a DNS lookup or,
-    /// if the other nodes have already failed the `attempt`, the node's last error.
+    /// Explains each vote whose command still waits for a connection. The reason is a DNS lookup
+    /// or, if the other nodes have already failed the `attempt`, the node's last error.
     pub(super) fn explain_unconnected(&self, attempt: &mut Attempt) {
         let is_outage = attempt.lacks_quorum();
         let explain = |(node, vote): (NodeId, &Vote)| {

@@ -116,8 +116,8 @@ impl ReuseRule<'_> {
             && !self.lease.extensions.read(Extensions::has_failed)
     }
 
-    /// Returns `true` if the lease, a host, is as good as a new acquire for the reader `next`, which has the
-    /// same terms.
+    /// Returns `true` if the lease, a host, is as good as a new acquire for the reader `next`,
+    /// which has the same terms.
     pub(crate) fn admits(&self, next: &Request) -> bool {
         let elapsed = match self.lease.is_offer() {
             true => self.lease.held_since().since(self.lease.acquired_at()),

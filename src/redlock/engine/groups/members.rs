@@ -59,7 +59,8 @@ impl Engine {
                     if until < before {
                         self.output.emit(Event::Shortened { lease: id, until });
                     }
-                    // The host starts at its timer, so that it serves all members that ask until then.
+                    // The host starts at its timer, so that it serves all members that ask until
+                    // then.
                     group.await_extension(id, due.node_timeout);
                     self.leases[group.host].request_cover(due.node_timeout);
                 }

@@ -201,7 +201,8 @@ impl Groups {
         self.seats.at(id.slot()).name = Some(name);
     }
 
-    /// Returns the name of the group that `request` could join, and its latest entries that are held.
+    /// Returns the name of the group that `request` could join, and its latest entries that are
+    /// held.
     fn held_entries(&self, request: &Request, leases: &Leases) -> Option<(u64, Latest)> {
         let terms = request.terms().filter(|_| !self.token_reads.are_common())?;
         let name = self.name(request.key(), terms);

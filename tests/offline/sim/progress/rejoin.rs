@@ -1,7 +1,7 @@
 //! A scene in which the holders of both permits use different quorums.
 //!
-//! Two nodes then have room for a waiter and grant its offer, but its confirmation fails. The waiter
-//! has to join again. The other scenes repair their permits before that can happen.
+//! Two nodes then have room for a waiter and grant its offer, but its confirmation fails. The
+//! waiter has to join again. The other scenes repair their permits before that can happen.
 
 use quorlock::internal::kind::LockKind;
 
