@@ -70,6 +70,8 @@ impl Engine {
         }
         let fresh_for = fresh_for(self.requests[id].spec(), &self.settings);
         for node in plan.nodes {
+            // A busy or backlogged node is sent no join, so the token does not reach it.
+            let offer = offer.filter(|_| self.sessions[node].can_queue());
             let offer = offer.map(|it| self.leases[it].send_offer(node, fresh_for, &self.settings));
             self.waiting().send_check(now, id, node, offer);
         }
