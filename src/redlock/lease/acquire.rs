@@ -202,6 +202,7 @@ impl Lease {
         request: RequestId,
         deadline: Time,
     ) -> Option<NodeSet> {
+        self.backdate_to_oldest_grant();
         let deadline = match self.phase {
             Phase::Confirming { .. } => self.change.deadline(),
             _ => {

@@ -179,6 +179,19 @@ impl Lease {
         true
     }
 
+    /// Counts the validity from the oldest round of the offer that a node has granted. A late grant
+    /// can name an earlier round than the first quorum did, and its key then expires sooner.
+    pub(super) fn backdate_to_oldest_grant(&mut self) {
+        let Some(oldest) = self.offering().and_then(Offering::started) else {
+            return;
+        };
+        self.valid_until = self.valid_until.before(self.acquire.started().since(oldest));
+        self.acquire.reschedule(oldest, self.acquire.deadline());
+        if let Some(schedule) = self.schedule_mut() {
+            schedule.extended(oldest);
+        }
+    }
+
     /// Returns `true` if `node` has yet to reply to the acquire. A node owes no reply to an offer.
     pub(super) fn awaits_acquire(&self, node: NodeId) -> bool {
         self.acquire.is_pending(node) && !self.is_offer()
