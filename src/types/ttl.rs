@@ -5,20 +5,33 @@
 //! (Gray & Cheriton, "Leases", SOSP 1989). The servers' own rounding can only lengthen a key's
 //! life.
 
-use std::{ops::RangeInclusive, time::Duration};
+use std::{fmt, num::NonZeroU64, ops::RangeInclusive, time::Duration};
 
 use super::{drift::Drift, time::Time};
 use crate::error::InvalidRequest;
 
 /// The time to live of a lock's keys, in whole milliseconds.
-#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Ttl {
-    millis: u64,
+    /// The offset keeps an `Option<Ttl>`, which every held lock has two of, in one word.
+    millis_plus_one: NonZeroU64,
+}
+
+impl Default for Ttl {
+    fn default() -> Self {
+        Self::ZERO
+    }
+}
+
+impl fmt::Debug for Ttl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ttl").field("millis", &self.millis()).finish()
+    }
 }
 
 impl Ttl {
     /// The lower bound of all TTLs, which no lock has.
-    pub const ZERO: Self = Self { millis: 0 };
+    pub const ZERO: Self = Self::from_millis(0);
 
     /// The allowed range of a TTL. With a shorter TTL, the drift allowance and the network round
     /// trip leave no time for work. With a longer one, a crashed holder would block the resource
@@ -40,7 +53,7 @@ impl Ttl {
     /// Returns `time` rounded up to whole milliseconds, without checking the range.
     pub fn round_up(time: Duration) -> Self {
         let fraction = time.subsec_nanos().div_ceil(1_000_000);
-        Self { millis: time.as_secs().saturating_mul(1000).saturating_add(fraction.into()) }
+        Self::from_millis(time.as_secs().saturating_mul(1000).saturating_add(fraction.into()))
     }
 
     /// Returns about the shortest TTL, up to this one, whose validity is at least `validity`.
@@ -50,12 +63,12 @@ impl Ttl {
 
     /// Returns the TTL in milliseconds, as sent to the nodes.
     pub fn millis(self) -> u64 {
-        self.millis
+        self.millis_plus_one.get() - 1
     }
 
     /// Returns the TTL as a `Duration`.
     pub fn duration(self) -> Duration {
-        Duration::from_millis(self.millis)
+        Duration::from_millis(self.millis())
     }
 
     /// Returns this TTL limited to `limit`, or `None` if the result is outside the allowed range.
@@ -70,9 +83,13 @@ impl Ttl {
         self.duration().saturating_sub(allowance(self, drift))
     }
 
+    const fn from_millis(millis: u64) -> Self {
+        Self { millis_plus_one: NonZeroU64::MIN.saturating_add(millis) }
+    }
+
     /// Returns `duration` rounded down to whole milliseconds, without checking the range.
     fn whole_millis(duration: Duration) -> Self {
-        Self { millis: u64::try_from(duration.as_millis()).unwrap_or(u64::MAX) }
+        Self::from_millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
@@ -98,7 +115,7 @@ pub(crate) fn exceeds_drift(ttl: Duration, drift: Drift) -> bool {
 /// Returns the drift allowance for `ttl`. No rounding is needed: milliseconds multiplied by parts
 /// per million give whole nanoseconds.
 fn allowance(ttl: Ttl, drift: Drift) -> Duration {
-    let nanos = ttl.millis.saturating_mul(u64::from(drift.ppm));
+    let nanos = ttl.millis().saturating_mul(u64::from(drift.ppm));
     Duration::from_nanos(nanos).saturating_add(drift.constant)
 }
 

@@ -123,7 +123,7 @@ impl Lease {
     pub fn knows_value(&self, now: Time) -> bool {
         self.owner.origin == Origin::Acquired
             && self.keep_for(now).is_zero()
-            && !self.shortening.read(|it| it.may_be_stamped)
+            && !self.extensions.read(|it| it.shortening.may_be_stamped)
     }
 
     /// Returns the reply deadline for a command that is sent at `now`. If a node has not answered

@@ -102,7 +102,7 @@ impl Lease {
         self.valid_until = shortened_to.unwrap_or(self.valid_until);
         // A host's entry carries the minimum holds of the members that have left.
         if lowers_expiry && self.keep_until() <= now {
-            self.shortening.force().requested_in = Some(self.round + 1);
+            self.extensions.force().shortening.requested_in = Some(self.round + 1);
         }
         (self.phase, self.ttl) = (Phase::Extending { until }, ttl);
         self.longest_ttl = self.longest_ttl.max(Some(ttl));

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::Reporting;
+use super::{Reporting, shorten::Shortening};
 use crate::{
     error::ExtendError,
     redlock::rules::Schedule,
@@ -23,6 +23,7 @@ pub(super) struct Extensions {
     latest_expiry: Option<Time>,
     /// `true` if the latest finished extension found no quorum.
     has_failed: bool,
+    pub(super) shortening: Shortening,
 }
 
 /// The parameters of one extension.
@@ -68,6 +69,7 @@ impl Extensions {
     /// Forgets the extensions of the previous lock, and keeps the queue's buffer.
     pub(super) fn reset(&mut self) {
         self.queue.clear();
+        self.shortening = Shortening::default();
         (self.shortest_ttl, self.latest_expiry) = (None, None);
         (self.current, self.has_failed) = (None, false);
     }

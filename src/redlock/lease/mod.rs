@@ -38,8 +38,7 @@ use smallvec::SmallVec;
 pub(crate) use self::reuse::{Reuse, ReuseRule};
 use self::{
     acquire::FencingState, extensions::Extensions, hold::Hold, late_entry::LateEntry,
-    nodes::NodeStates, offer::Offered, repair::Repairs, round::Round, shorten::Shortening,
-    tie::Tie,
+    nodes::NodeStates, offer::Offered, repair::Repairs, round::Round, tie::Tie,
 };
 pub use self::{
     extend::BegunExtension,
@@ -86,7 +85,6 @@ pub struct Lease {
     /// The end of the lock's validity. Only an extension that a quorum granted moves it forward.
     valid_until: Time,
     nodes: NodeStates,
-    shortening: Lazy<Shortening>,
     /// The nodes' votes on the first command: the acquire or adoption.
     acquire: Round,
     /// The nodes' votes on the latest command after the first: the confirmation round, an extension
@@ -248,7 +246,6 @@ impl Lease {
         if let Some(fencing) = self.fencing.get_mut_if(spec.fencing != Fencing::Off) {
             fencing.begin(request, settings);
         }
-        self.shortening.update(|shortening| *shortening = Shortening::default());
         self.delays.update(|delays| *delays = Delays::default());
         self.extensions.update(Extensions::reset);
         self.repairs.update(Repairs::reset_backoff);

@@ -34,7 +34,7 @@ impl Lease {
             Verb::Adopt => true,
             Verb::Extend => {
                 // A script that cannot read the expiry must assume that it lowers it.
-                self.shortening.read(|it| it.requested_in) == Some(command.round)
+                self.extensions.read(|it| it.shortening.requested_in) == Some(command.round)
                     || session.lacks_pttl()
             }
             _ => false,
@@ -42,7 +42,7 @@ impl Lease {
         if !prepares || !self.may_shorten() {
             return ExtendStep::Raise;
         }
-        self.shortening.force().may_be_stamped = true;
+        self.extensions.force().shortening.may_be_stamped = true;
         ExtendStep::Prepare(random.id())
     }
 
@@ -64,7 +64,7 @@ impl Lease {
         if !self.may_shorten() || command.round != self.round {
             return;
         }
-        self.shortening.force().stamped_in = Some(self.round);
+        self.extensions.force().shortening.stamped_in = Some(self.round);
         let round = if command.verb == Verb::Adopt { &mut self.acquire } else { &mut self.change };
         let replied_at = now.min(round.started().after(self.node_timeout));
         let deadline = replied_at.after(self.node_timeout).min(self.valid_until);
@@ -73,7 +73,7 @@ impl Lease {
 
     /// Returns the nodes that have yet to shorten this held lock, if any node has begun to.
     pub fn unshortened(&self) -> NodeSet {
-        match self.shortening.read(|it| it.stamped_in) {
+        match self.extensions.read(|it| it.shortening.stamped_in) {
             _ if !self.phase.is_held() => NodeSet::default(),
             Some(0) => self.acquire.pending(),
             Some(round) if round == self.round => self.nodes.changing(),
