@@ -125,7 +125,8 @@ fn r1_fenced_grant_for_another_token_is_rejected() {
     let losing = Arc::new(AtomicBool::new(false));
     let loses = losing.clone();
     let fake = Fake::start(servers[0].tcp_url(), move |command| {
-        let is_lost = command[0] == b"EVALSHA" && loses.swap(false, Ordering::SeqCst);
+        let is_first = command[0] == b"EVALSHA" && command.iter().any(|word| word == b"first");
+        let is_lost = is_first && loses.swap(false, Ordering::SeqCst);
         if is_lost { Act::Ignore } else { Act::Forward }
     });
     let fake = fake.unwrap();
