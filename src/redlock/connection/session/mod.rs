@@ -8,6 +8,7 @@ mod batching;
 mod clock;
 mod counters;
 mod expected;
+mod leftovers;
 mod parked;
 mod postponed;
 mod queue;
@@ -26,6 +27,7 @@ use self::{
     batching::{Batching, Role},
     clock::ServerClock,
     expected::{stale_error, unsolicited_error},
+    leftovers::Leftovers,
     parked::Parked,
     queue::{QueueCalls, QueueErrors, Subscription},
     role::RoleChecks,
@@ -68,6 +70,7 @@ use crate::{
 pub struct Session {
     connection: Connection<Expected>,
     parked: Parked,
+    leftovers: Leftovers,
     connect_timeout: Duration,
     /// When the current connection attempt times out. It covers the handshake too.
     connect_deadline: Time,
@@ -135,6 +138,7 @@ impl Session {
         Self {
             connection: Connection::new(handshake, Limits::default(), now),
             parked: Parked::default(),
+            leftovers: Leftovers::default(),
             connect_timeout,
             connect_deadline: now,
             patience: Patience::default(),
@@ -510,6 +514,9 @@ impl Session {
         self.connection.backoff_mut().record_failure();
         self.last_error = error;
         self.has_disconnected = true;
+        for (key, ticket) in self.current.queue.unanswered_leaves() {
+            self.leftovers.add(key, ticket);
+        }
         let mut unanswered = std::mem::take(&mut self.current).postponed;
         self.parked.retry_at = None;
         let written = self.connection.written();

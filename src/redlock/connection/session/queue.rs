@@ -86,6 +86,14 @@ impl QueueCalls {
     pub(super) fn has_offer(&self) -> bool {
         self.pending.iter().any(|call| call.has_offer)
     }
+
+    /// Returns the lock's key and the ticket of each unanswered `leave`.
+    pub(super) fn unanswered_leaves(&self) -> impl Iterator<Item = (&[u8], Ticket)> {
+        self.pending.iter().filter_map(|call| match &call.follow_up {
+            Some((key, FollowUp::Leave(ticket))) => Some((key.as_slice(), *ticket)),
+            _ => None,
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -131,8 +139,7 @@ impl Session {
 
     /// Returns `true` if a `leave` for `ticket` is unanswered.
     pub fn is_leaving(&self, ticket: Ticket) -> bool {
-        let mut follow_ups = self.current.queue.pending.iter().flat_map(|call| &call.follow_up);
-        follow_ups.any(|(_, it)| matches!(it, FollowUp::Leave(other) if *other == ticket))
+        self.current.queue.unanswered_leaves().any(|(_, other)| other == ticket)
     }
 
     /// Sends `call`, unless the node cannot have a queue for its key. Returns `true` if it was sent.
@@ -151,6 +158,7 @@ impl Session {
         let joins = matches!(call.operation, Operation::Join(..) | Operation::Claim(..));
         if joins {
             self.retract_serving(call.key);
+            self.leftovers.record_join(call.ticket);
         }
         self.begin_command(now);
         self.forget_queue(names::hash(call.key));
@@ -202,6 +210,7 @@ impl Session {
     }
 
     /// Removes the entry with `ticket` from the queue of each of `keys`, and serves those queues.
+    /// A disconnected session does so when it has reconnected.
     pub fn leave_queues<'a>(
         &mut self,
         now: Time,
@@ -211,12 +220,21 @@ impl Session {
         deadline: Time,
     ) {
         for key in keys {
-            self.call_queue(
-                now,
-                Call { key, ticket, operation: Operation::Leave },
-                caller,
-                deadline,
-            );
+            if self.is_ready() && self.current.stale.is_none() {
+                let call = Call { key, ticket, operation: Operation::Leave };
+                self.call_queue(now, call, caller, deadline);
+            } else {
+                self.leftovers.add(key, ticket);
+            }
+        }
+    }
+
+    /// Removes the entries that the previous connection has left in the node's queues. Call it
+    /// before any waiter joins again, because a waiter keeps its ticket.
+    pub(crate) fn remove_leftovers(&mut self, now: Time) {
+        let deadline = now.after(self.connect_timeout);
+        for (key, ticket) in self.leftovers.take() {
+            self.leave_queues(now, [&*key], ticket, Caller::None, deadline);
         }
     }
 

@@ -155,3 +155,26 @@ fn split_vote_does_not_wait_for_unresponsive_nodes() {
         assert_eq!(world.held_by(token), healthy);
     });
 }
+
+#[test]
+fn entry_of_a_request_that_ends_in_an_outage_is_removed_afterwards() {
+    for is_leave_sent in [false, true] {
+        let mut world = World::new(3);
+        let (id, _) = offer(&mut world, watched("r"));
+        world.nodes[2].up = false;
+        if !is_leave_sent {
+            world.cut(2);
+        }
+        world.engine.cancel(world.now, id);
+        world.carry();
+        if is_leave_sent {
+            world.nodes[2].inbox.clear();
+            world.cut(2);
+        }
+        world.live(ms(100));
+        assert_eq!(world.entries(2).len(), 1);
+        world.nodes[2].up = true;
+        world.live(secs(1));
+        assert_eq!((world.ready(), world.entries(2).len()), (3, 0), "{is_leave_sent}");
+    }
+}
