@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, time::Duration};
 
 use crate::{
-    driver::inspect::{KeyStatus, queues::Queue},
+    driver::inspect::{KeyStatus, holds::Holds, queues::Queue},
     error::NodeError,
     types::{Holder, KeyState, Waiter},
 };
@@ -16,14 +16,15 @@ pub struct NodeStatus {
     pub(super) state: KeyState,
     pub(super) is_reserved: bool,
     pub(super) queue: Queue,
+    holds: Holds,
     pub(super) unfit: Option<NodeError>,
     pub(super) tells: Option<bool>,
 }
 
 impl NodeStatus {
     pub(super) fn new(name: Box<str>, status: KeyStatus, tells: Option<bool>) -> Self {
-        let KeyStatus { state, is_reserved, queue, unfit, master } = status;
-        Self { name, master, state, is_reserved, queue, unfit, tells }
+        let KeyStatus { state, is_reserved, queue, holds, unfit, master } = status;
+        Self { name, master, state, is_reserved, queue, holds, unfit, tells }
     }
 
     /// Returns the node's [name](crate::NodeConfig::name), which is its address without
@@ -169,6 +170,29 @@ impl NodeStatus {
         holders.into_iter().map(|(_, holder)| holder).collect()
     }
 
+    /// Returns how long ago the holder with `token` took the lock, as the median over `nodes`.
+    ///
+    /// Readers and permits have an age. An exclusive lock has one if its client has a
+    /// [label](crate::Builder::label), is version 0.1.12 or later, and has read a node's clock.
+    ///
+    /// The age can be a second too high, and can include the last ten seconds of a wait. For a
+    /// permit without a label, it includes the whole wait. An adoption, a handoff within a locker
+    /// and a hit in the lease cache do not reset it.
+    pub fn holder_age(nodes: &[Self], token: &str) -> Option<Duration> {
+        let mut ages: Vec<_> = nodes.iter().filter_map(|node| node.holds.of(token).age).collect();
+        ages.sort_unstable();
+        ages.get(ages.len() / 2).copied()
+    }
+
+    /// Returns `true` if a quorum of `nodes` shows that the holder with `token` has released the lock,
+    /// which stays only for its [minimum hold](crate::LockGuard::at_least).
+    ///
+    /// Only clients of version 0.1.12 or later that have a [label](crate::Builder::label) record
+    /// this.
+    pub fn is_minimum_hold(nodes: &[Self], token: &str) -> bool {
+        nodes.iter().filter(|node| node.holds.of(token).is_released).count() > nodes.len() / 2
+    }
+
     /// Returns the requests that are in the [wait queue](crate::Builder::wait_queue) on any of
     /// `nodes`, in the order in which they are served. Each [`waited`](Waiter::waited) time is the
     /// median over the nodes that list the request.
@@ -220,7 +244,14 @@ mod tests {
 
     fn node_in(state: KeyState) -> NodeStatus {
         let queue = Ok(Vec::new().into());
-        let status = KeyStatus { state, is_reserved: false, queue, unfit: None, master: None };
+        let status = KeyStatus {
+            state,
+            is_reserved: false,
+            queue,
+            holds: Holds::default(),
+            unfit: None,
+            master: None,
+        };
         NodeStatus::new("".into(), status, None)
     }
 

@@ -1,6 +1,6 @@
 //! Lock tokens, which are unique across all attempts of all processes.
 
-use std::{fmt, str::FromStr};
+use std::{fmt, io::Write, str::FromStr};
 
 use crate::error::InvalidRequest;
 
@@ -12,7 +12,8 @@ use crate::error::InvalidRequest;
 ///
 /// The token is enough to release the lock, so `Debug` shows only its first eight digits. Readers
 /// that [share an entry](crate::manual::lock_types#many-readers) have those digits in common, and
-/// 14 random bytes of their own.
+/// 14 random bytes of their own. Any other lock with a [label](crate::Builder::label) has 13 random
+/// bytes, followed by the time at which it was taken.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub struct Token {
     digits: [u8; Self::LEN],
@@ -45,6 +46,28 @@ impl Token {
             pair.copy_from_slice(&[hex(byte >> 4), hex(byte & 15)]);
         }
         Self { digits }
+    }
+}
+
+// The tokens of locks with a label.
+impl Token {
+    /// The last digits of a token that has a date.
+    const DATED_SUFFIX: &str = "da7ed0";
+
+    /// The index of the date's eight digits.
+    const DATE_AT: usize = Self::LEN - Self::DATED_SUFFIX.len() - 8;
+
+    /// Returns this token with `date`, in Unix seconds, in place of its last digits.
+    pub(crate) fn with_date(mut self, date: u32) -> Self {
+        let mut end = &mut self.digits[Self::DATE_AT..];
+        write!(end, "{date:08x}{}", Self::DATED_SUFFIX).expect("the digits fit");
+        self
+    }
+
+    /// Returns the token's date. By chance, one other token in 16 million has one too.
+    pub(crate) fn date(&self) -> Option<u32> {
+        let digits = self.as_str()[Self::DATE_AT..].strip_suffix(Self::DATED_SUFFIX)?;
+        u32::from_str_radix(digits, 16).ok()
     }
 }
 
@@ -113,6 +136,14 @@ impl fmt::Debug for Token {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn date_is_stored_in_the_last_digits() {
+        let random = Token::from_random([0x11; Token::BYTES]);
+        let dated = random.with_date(0x6b37_1a80);
+        assert_eq!(dated.as_str(), "111111111111111111111111116b371a80da7ed0");
+        assert_eq!((random.date(), dated.date()), (None, Some(0x6b37_1a80)));
+    }
 
     #[test]
     fn parse_round_trips_and_rejects_malformed_text() {

@@ -31,8 +31,11 @@ fn conflict_names_the_holders_of_every_lock_kind() {
         (&["-n", "-s", "plain"], format!("\"plain\": {held}")),
         (&["-n", "-r", "a", "-r", "plain"], format!("\"a\", \"plain\": \"plain\": {held}")),
         (&["-w", "0.2", "plain"], format!("\"plain\" within 200ms: {held}")),
-        (&["-n", "read"], format!("\"read\": shared by 1: {bob}\n")),
-        (&["-n", "--permits", "1", "permit"], format!("\"permit\": 1 permit is taken: {eve}\n")),
+        (&["-n", "read"], format!("\"read\": shared by 1: {bob} taken ")),
+        (
+            &["-n", "--permits", "1", "permit"],
+            format!("\"permit\": 1 permit is taken: {eve} taken "),
+        ),
     ] {
         let message = conflict(&servers, args);
         assert!(message.starts_with(&format!("quorlock: cannot lock {expected}")), "{message}");

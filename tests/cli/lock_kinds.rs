@@ -68,7 +68,7 @@ fn status_lists_a_waiting_writer() {
     let shown = status(&servers, &["--all"], 0);
     let (start, rest) = shown.split_once("expires in ").expect(&shown);
     assert_eq!(start, "\"r\": shared by 1: 0a0a0a0a… (ann) on 2 of 3 nodes, ");
-    assert!(rest.ends_with(&format!("s; 0c0c0c0c… (carl) waits; {first}: free\n")), "{shown}");
+    assert!(rest.ends_with(&format!("s ago; 0c0c0c0c… (carl) waits; {first}: free\n")), "{shown}");
     let shown = status(&servers, &["--json", "r"], 0);
     let shown: Value = serde_json::from_str(&shown).expect("JSON");
     assert!(is_like(&shown, &example("status")), "{shown:#}");

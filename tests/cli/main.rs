@@ -15,6 +15,7 @@ mod exit_codes;
 mod flock;
 mod group_signals;
 mod hold_limits;
+mod holder_ages;
 mod invalid_input;
 mod json_examples;
 mod killed;

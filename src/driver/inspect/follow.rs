@@ -13,7 +13,8 @@ use std::{
 use super::{
     GRACE, KeyStatus,
     blocking::{BlockingConnection, Notification, time_left},
-    masters::{follow_redirect, is_redirect, masters, parse_redirect, unowned},
+    holds,
+    masters::{Master, follow_redirect, is_redirect, masters, parse_redirect, unowned},
     queues, state,
 };
 use crate::{
@@ -100,7 +101,7 @@ struct Follower {
 enum Stop {
     /// The receiver of the observations has been dropped.
     Dropped,
-    /// Reading the wait queue broke the connection.
+    /// Reading the wait queue or the holders' ages broke the connection.
     QueueFailed(NodeError),
 }
 
@@ -142,12 +143,7 @@ impl Follower {
         let masters = masters(config, node, deadline)?;
         let master = masters.iter().find(|master| master.owns(key)).ok_or_else(unowned)?;
         let node = &*master.node;
-        let credentials = credentials(node)?;
-        let handshake = handshake_config(node, config, probe_key(config)?);
-        // A watcher casts no votes, so it does not update the failover marker.
-        let handshake = HandshakeConfig { credentials, marker: None, ..handshake };
-        let mut connection =
-            BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
+        let mut connection = connect(config, master, deadline)?;
         let is_tracking = connection.handshake().capabilities().supports_tracking
             && enable_tracking(&mut connection)?;
         connection.set_queue_key(queues::key_on(&connection, key));
@@ -173,9 +169,10 @@ impl Follower {
                 }
                 _ => Err(error),
             })?;
-            let queue = match &self.queue_failure {
-                Some((at, error)) if at.elapsed() < QUEUE_RETRY_INTERVAL => Err(error.clone()),
-                _ => match queues::read(&mut connection, &[key]) {
+            let failure = self.recent_queue_failure();
+            let queue = match failure {
+                Some(error) => Err(error.clone()),
+                None => match queues::read(&mut connection, &[key]) {
                     Ok(mut queues) => queues.remove(0),
                     Err(error) => return Ok(Stop::QueueFailed(error)),
                 },
@@ -183,7 +180,13 @@ impl Follower {
             let waiters =
                 queue.as_ref().map_or(0, |it| it.entries.len().try_into().unwrap_or(u32::MAX));
             let interval = READ_INTERVAL_MIN.max(READ_INTERVAL_PER_WAITER * waiters);
-            let status = KeyStatus::new(state, queue, node, &connection);
+            let mut status = KeyStatus::new(state, queue, node, &connection);
+            if failure.is_none() {
+                let statuses = std::slice::from_mut(&mut status);
+                if let Err(error) = holds::read(&mut connection, &[key], statuses, read_at) {
+                    return Ok(Stop::QueueFailed(error));
+                }
+            }
             let delay = if is_tracked { self.recheck_delay(&status) } else { POLL_INTERVAL };
             let sends_notifications = Some(is_tracked);
             let observation =
@@ -196,6 +199,11 @@ impl Follower {
             // Limit the read rate for a lock that changes owners constantly.
             thread::sleep(interval.saturating_sub(read_at.elapsed()));
         }
+    }
+
+    fn recent_queue_failure(&self) -> Option<&NodeError> {
+        let (at, error) = self.queue_failure.as_ref()?;
+        (at.elapsed() < QUEUE_RETRY_INTERVAL).then_some(error)
     }
 
     /// Returns how long to wait for a change notification before reading the key again anyway. This
@@ -211,6 +219,21 @@ impl Follower {
         let ends = ends.chain(status.is_reserved.then_some(POLL_INTERVAL));
         ends.fold(self.config.recheck, Duration::min)
     }
+}
+
+/// Connects to `master` with a locker's handshake.
+fn connect(
+    config: &Config,
+    master: &Master<'_>,
+    deadline: Instant,
+) -> Result<BlockingConnection, NodeError> {
+    let node = &*master.node;
+    let credentials = credentials(node)?;
+    let handshake = handshake_config(node, config, probe_key(config)?);
+    // A watcher casts no votes, so it does not update the failover marker.
+    let handshake = HandshakeConfig { credentials, marker: None, ..handshake };
+
+    BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)
 }
 
 /// Turns on client tracking, so that the server sends a notification when a key that was read on

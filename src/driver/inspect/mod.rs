@@ -6,6 +6,7 @@
 mod blocking;
 mod counters;
 pub(crate) mod follow;
+pub(crate) mod holds;
 mod masters;
 pub(crate) mod queues;
 pub(crate) mod search;
@@ -13,7 +14,7 @@ mod trial;
 pub(crate) mod visit;
 
 use std::{
-    process,
+    mem, process,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak, mpsc::channel},
     thread,
     time::{Duration, Instant},
@@ -21,6 +22,7 @@ use std::{
 
 use self::{
     blocking::{BlockingConnection, basic_handshake, time_left},
+    holds::Holds,
     masters::{Master, follow_redirect, is_redirect, masters, on_each_master, unowned},
     queues::Queue,
 };
@@ -43,6 +45,7 @@ pub(crate) struct KeyStatus {
     /// Whether the wait queue has reserved the key for its waiters.
     pub(crate) is_reserved: bool,
     pub(crate) queue: Queue,
+    pub(crate) holds: Holds,
     /// The error if the node replied but cannot vote because commands or ACL permissions are
     /// missing. Other causes, such as a restart quarantine, are not reported here.
     pub(crate) unfit: Option<NodeError>,
@@ -83,16 +86,22 @@ pub(crate) fn inspect(config: &Config, keys: Vec<Box<[u8]>>) -> Vec<Vec<KeyStatu
 
 impl KeyStatus {
     /// Creates the status for a key and its queue that were read from `node` over `connection`.
-    fn new(key: Reading, queue: Queue, node: &NodeConfig, connection: &BlockingConnection) -> Self {
+    fn new(
+        mut key: Reading,
+        queue: Queue,
+        node: &NodeConfig,
+        connection: &BlockingConnection,
+    ) -> Self {
         let is_reserved = key.reservation.is_some();
+        let holds = Holds::from_ages(mem::take(&mut key.ages));
         let state = key.into_state(queue.as_ref().ok().and_then(|queue| queue.entries.first()));
         let unfit = connection.handshake().unusable_reason();
-        Self { state, is_reserved, queue, unfit, master: node.master() }
+        Self { state, is_reserved, queue, holds, unfit, master: node.master() }
     }
 
     fn unknown(error: NodeError, master: Option<Box<str>>) -> Self {
         let (state, queue) = (KeyState::Unknown(error.clone()), Err(error));
-        Self { state, is_reserved: false, queue, unfit: None, master }
+        Self { state, is_reserved: false, queue, holds: Holds::default(), unfit: None, master }
     }
 }
 
@@ -108,18 +117,25 @@ fn read_keys(
     let handshake = HandshakeConfig { probe_key, ..basic_handshake(node, config)? };
     let mut connection =
         BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
+    let read_at = Instant::now();
     let states = states(&mut connection, node, keys, deadline)?;
     let follow = |(state, key): (Result<_, _>, &&[u8])| {
         state.or_else(|error| follow_redirect(config, (master, masters), key, error, deadline))
     };
     let states: Vec<_> = states.into_iter().zip(keys).map(follow).collect();
-    let queues =
-        queues::read(&mut connection, keys).unwrap_or_else(|error| vec![Err(error); keys.len()]);
+    let queues = queues::read(&mut connection, keys);
+    let is_usable = queues.is_ok();
+    let queues = queues.unwrap_or_else(|error| vec![Err(error); keys.len()]);
     let status = |(state, queue)| match state {
         Ok(state) => KeyStatus::new(state, queue, node, &connection),
         Err(error) => KeyStatus::unknown(error, node.master()),
     };
-    Ok(states.into_iter().zip(queues).map(status).collect())
+    let mut statuses: Vec<_> = states.into_iter().zip(queues).map(status).collect();
+    if is_usable {
+        // After a failure, the holders are shown without their ages.
+        let _ = holds::read(&mut connection, keys, &mut statuses, read_at);
+    }
+    Ok(statuses)
 }
 
 /// Runs `query` for each node on its own thread, with sentinel nodes resolved to their current

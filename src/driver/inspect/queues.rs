@@ -152,7 +152,7 @@ fn read_tail(connection: &mut BlockingConnection, key: &[u8]) -> Result<Entries,
 }
 
 /// Returns the server's time since the Unix epoch, or the local time if the server rejects `TIME`.
-fn server_time(connection: &mut BlockingConnection) -> Result<Duration, NodeError> {
+pub(super) fn server_time(connection: &mut BlockingConnection) -> Result<Duration, NodeError> {
     connection.send(node_query::encode_time)?;
     let local = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Ok(connection.reply(node_query::parse_time)?.unwrap_or_else(local))

@@ -103,8 +103,8 @@ impl Engine {
         self.survey_slots(now, id);
         let (slot, nodes) =
             (self.waiting().attempt_started(now, id), NodeSet::first_n(self.sessions.all.len()));
+        let token = self.new_token(now, id);
         let request = &mut self.requests[id];
-        let token = self.groups.token_for(request, &self.leases, self.random.token());
         let (lease_id, lease) = self.leases.allocate();
         self.groups.add_attempt(request, lease_id);
         request.begin_attempt(lease_id, slot, || self.random.number());

@@ -35,6 +35,10 @@ impl Engine {
     /// Sends `command` to `targets`.
     pub(super) fn send(&mut self, now: Time, command: Command, targets: NodeSet, serving: Serving) {
         let (kind, verb) = (command.kind, command.verb);
+        // The records come first, because the process may exit as soon as the release is answered.
+        if verb == Verb::Release {
+            self.send_hold_records(now, command.lease, targets);
+        }
         // The arms are equal on purpose. In the first two, `kind` and `verb` are constants, which
         // lets the compiler remove most branches from the loop over the nodes.
         match (kind, verb) {

@@ -31,6 +31,7 @@ mod cache;
 mod commands;
 mod connections;
 mod counters;
+mod diagnostics;
 mod dispatch;
 mod event;
 mod extend;

@@ -60,6 +60,9 @@ impl Offers {
 impl Engine {
     /// Sends a check for the waiting request `id`, and offers a token if it can.
     pub(super) fn check(&mut self, now: Time, id: RequestId, step: Step) {
+        if self.has_outdated_offer(now, id) {
+            self.withdraw_offer(now, id, self.nodes().collect());
+        }
         let offering = self.requests[id].offer().and_then(|offer| self.leases[offer].offering());
         let granted = offering.map(|offering| offering.granted());
         let was_queued = self.waiters.has_joined(id);
@@ -88,12 +91,12 @@ impl Engine {
 
     /// Starts the next round of the request's offer, or creates the offer. Returns its lease.
     fn renew_offer(&mut self, now: Time, id: RequestId, ticket: Ticket) -> LeaseId {
-        let request = &mut self.requests[id];
-        if let Some(lease) = request.offer() {
+        if let Some(lease) = self.requests[id].offer() {
             self.leases[lease].refresh_offer(now);
             return lease;
         }
-        let token = self.groups.token_for(request, &self.leases, self.random.token());
+        let token = self.new_token(now, id);
+        let request = &mut self.requests[id];
         let (lease_id, lease) = self.leases.allocate();
         self.groups.add_attempt(request, lease_id);
         lease.begin(now, (id, request), token, &self.settings);

@@ -12,6 +12,7 @@ pub mod command;
 pub mod compare_commands;
 pub mod failover;
 pub mod handshake;
+pub(crate) mod hold_record;
 pub mod notification;
 pub mod occupants;
 mod queries;

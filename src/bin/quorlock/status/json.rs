@@ -1,6 +1,9 @@
 //! JSON output of `quorlock status` and `quorlock watch`.
 
-use std::time::{Duration, SystemTime};
+use std::{
+    slice,
+    time::{Duration, SystemTime},
+};
 
 use quorlock::{KeyState, NodeStatus};
 use serde::Serialize;
@@ -39,6 +42,8 @@ struct Holder {
     token_hex: Option<String>,
     label: Option<Box<str>>,
     remaining_secs: Option<f64>,
+    age_secs: Option<f64>,
+    minimum_hold: bool,
 }
 
 #[derive(Serialize)]
@@ -88,7 +93,7 @@ pub(crate) fn line(
         Outcome::Unknown(_) => ("unknown", None, 0),
     };
     let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let convert = |holder| convert_holder(holder, full_token);
+    let convert = |holder| convert_holder(holder, nodes, full_token);
     let holders = holders(nodes);
     let holders = holders.iter().map(|it| VotedHolder {
         holder: convert(&it.holder),
@@ -101,7 +106,7 @@ pub(crate) fn line(
         resource: resource.text,
         resource_hex: resource.hex,
         outcome,
-        holder: state.and_then(|state| holder(state, full_token)),
+        holder: state.and_then(|state| holder(state, nodes, full_token)),
         holders: holders.collect(),
         waiting: waiting(nodes).into_iter().map(convert).collect(),
         queue: queue(nodes).into_iter().map(convert_waiter).collect(),
@@ -126,7 +131,7 @@ fn convert_node(node: &NodeStatus, full_token: bool) -> Node<'_> {
         name: node.name(),
         master: node.master(),
         state,
-        holder: holder(node.state(), full_token),
+        holder: holder(node.state(), slice::from_ref(node), full_token),
         error: error.or_else(|| node.unfit()).map(ToString::to_string),
         tells: node.tells(),
         reserved: node.is_reserved(),
@@ -135,18 +140,20 @@ fn convert_node(node: &NodeStatus, full_token: bool) -> Node<'_> {
     }
 }
 
-fn holder(state: &KeyState, full_token: bool) -> Option<Holder> {
+fn holder(state: &KeyState, nodes: &[NodeStatus], full_token: bool) -> Option<Holder> {
     let KeyState::Held { .. } = state else { return None };
-    state.holders().first().map(|holder| convert_holder(holder, full_token))
+    state.holders().first().map(|holder| convert_holder(holder, nodes, full_token))
 }
 
-fn convert_holder(holder: &quorlock::Holder, full_token: bool) -> Holder {
+fn convert_holder(holder: &quorlock::Holder, nodes: &[NodeStatus], full_token: bool) -> Holder {
     let token = JsonText::new(token_prefix(&unescape(&holder.token), full_token));
     Holder {
         token: token.text,
         token_hex: token.hex,
         label: holder.label.clone(),
         remaining_secs: holder.remaining.map(secs),
+        age_secs: NodeStatus::holder_age(nodes, &holder.token).map(secs),
+        minimum_hold: NodeStatus::is_minimum_hold(nodes, &holder.token),
     }
 }
 
@@ -167,12 +174,18 @@ seconds, `time` is a Unix time, and absent or unknown values are null:
     "time": 1767225600.0,
     "resource": "nightly-report",
     "outcome": "held",
-    "holder": {"token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1},
+    "holder": {
+      "token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1,
+      "age_secs": 95.3, "minimum_hold": false
+    },
     "holders": [{
       "token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1,
-      "votes": 3, "permits": null
+      "age_secs": 95.3, "minimum_hold": false, "votes": 3, "permits": null
     }],
-    "waiting": [{"token": "0c4d9912", "label": "bob@web-1:815", "remaining_secs": 0.4}],
+    "waiting": [{
+      "token": "0c4d9912", "label": "bob@web-1:815", "remaining_secs": 0.4,
+      "age_secs": null, "minimum_hold": false
+    }],
     "queue": [{
       "ticket": "1767225597500000482915003718264530000001",
       "mode": "exclusive", "label": "eve@web-3:902", "waited_secs": 2.5, "votes": 3
@@ -184,7 +197,10 @@ seconds, `time` is a Unix time, and absent or unknown values are null:
       "name": "10.0.0.1:6379",
       "master": null,
       "state": "held",
-      "holder": {"token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1},
+      "holder": {
+        "token": "6d1bdd7b", "label": "ann@web-2:4711", "remaining_secs": 24.1,
+        "age_secs": 95.3, "minimum_hold": false
+      },
       "error": null,
       "tells": true,
       "reserved": false,
@@ -201,6 +217,9 @@ seconds, `time` is a Unix time, and absent or unknown values are null:
   holders   every holder that any node lists; it needs a quorum of votes to hold
             the lock
   token     the first eight characters, unless --full-token is given
+  age_secs  the time since the holder took the lock
+  minimum_hold
+            whether the holder has finished, and only --at-least keeps the lock
   permits   the number that a permit holder passed to --permits
   waiting   the waiters whose reservations block new holders
   queue     all waiters, in the order in which they are served

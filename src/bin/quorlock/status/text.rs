@@ -1,6 +1,6 @@
 //! Human-readable output of a lock's state.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, slice, time::Duration};
 
 use quorlock::{Holder, KeyState, NodeError, NodeStatus, Waiter};
 
@@ -18,7 +18,7 @@ use crate::{
 pub(crate) struct Renderer {
     full_token: bool,
     /// The time since the nodes reported their states. It is subtracted from the remaining TTLs
-    /// that are displayed, and added to the wait times.
+    /// that are displayed, and added to the ages and wait times.
     age: Duration,
 }
 
@@ -55,7 +55,11 @@ impl Renderer {
             Outcome::Held { .. } => String::new(),
             Outcome::Shared(_) | Outcome::Permits(_) => {
                 let holders = NodeStatus::holders(nodes);
-                let names = holders.iter().map(|it| self.name(&it.token, it.label.as_deref()));
+                let names = holders.iter().map(|holder| {
+                    let name = self.name(&holder.token, holder.label.as_deref());
+                    let hold = self.hold(nodes, &holder.token);
+                    hold.map_or_else(|| name.clone(), |hold| format!("{name} {hold}"))
+                });
                 format!(": {}", front(names))
             }
             Outcome::Split if blocked(nodes).is_some() => String::new(),
@@ -86,8 +90,8 @@ impl Renderer {
 
     fn waiter(self, waiter: &Waiter) -> String {
         let label = label_suffix(waiter.label.as_deref());
-        let waited = waiter.waited.saturating_add(self.age);
-        format!("{}{label} for {waited:.1?}", mode_name(waiter.mode))
+        let waited = duration(waiter.waited.saturating_add(self.age));
+        format!("{}{label} for {waited}", mode_name(waiter.mode))
     }
 
     /// Describes each holder and waiter of a shared lock or semaphore. Returns nothing for other
@@ -102,8 +106,8 @@ impl Renderer {
         let holders = holders.into_iter().map(|HolderVotes { holder, votes }| {
             let limit = holder.permits.filter(|_| limits.len() > 1);
             let limit = limit.map(|limit| format!(", uses --permits {limit}")).unwrap_or_default();
-            let expires = self.expires(holder.remaining);
-            format!("{} on {votes} of {} nodes, {expires}{limit}", name(&holder), nodes.len())
+            let times = self.times(nodes, &holder.token, holder.remaining);
+            format!("{} on {votes} of {} nodes, {times}{limit}", name(&holder), nodes.len())
         });
         let waiters = waiting(nodes).into_iter().map(|waiter| format!("{} waits", name(waiter)));
         holders.chain(waiters).collect()
@@ -114,7 +118,7 @@ impl Renderer {
         let (total, quorum) = (nodes.len(), quorum(nodes));
         match Outcome::of(nodes) {
             Outcome::Held { state, votes } => {
-                self.state(state, &format!(" on {votes} of {total} nodes"))
+                self.state(state, nodes, &format!(" on {votes} of {total} nodes"))
             }
             Outcome::Shared(holders) => shared(holders),
             // A request is listed like a holder until it withdraws.
@@ -145,20 +149,21 @@ impl Renderer {
         let unfit = node.unfit().map(|error| format!("; has no vote: {error}"));
         let which = if node.queue().is_ok() { "further " } else { "" };
         let queue = queue_error(node).map(|error| format!("; {which}waiters unknown: {error}"));
+        let nodes = slice::from_ref(node);
         let state = match node.state() {
-            state if !node.is_reserved() => self.state(state, ""),
+            state if !node.is_reserved() => self.state(state, nodes, ""),
             state if state.holders().is_empty() => RESERVED.into(),
-            state => format!("{}, then {RESERVED}", self.state(state, "")),
+            state => format!("{}, then {RESERVED}", self.state(state, nodes, "")),
         };
         state + &queue.unwrap_or_default() + &unfit.unwrap_or_default()
     }
 
-    fn state(self, state: &KeyState, votes: &str) -> String {
+    fn state(self, state: &KeyState, nodes: &[NodeStatus], votes: &str) -> String {
         match state {
             KeyState::Free => "free".into(),
             KeyState::Held { token, label, remaining } => {
                 let name = self.name(token, label.as_deref());
-                format!("held by {name}{votes}, {}", self.expires(*remaining))
+                format!("held by {name}{votes}, {}", self.times(nodes, token, *remaining))
             }
             KeyState::Shared { holders, waiting } | KeyState::Permits { holders, waiting }
                 if holders.is_empty() =>
@@ -184,13 +189,47 @@ impl Renderer {
         format!("{}{dots}{}", printable(start), label_suffix(label))
     }
 
-    fn expires(self, remaining: Option<Duration>) -> String {
-        match remaining {
-            Some(left) => format!("expires in {:.1?}", left.saturating_sub(self.age)),
+    /// Describes when the lock of the holder with `token` ends, and when it began.
+    fn times(self, nodes: &[NodeStatus], token: &str, remaining: Option<Duration>) -> String {
+        let expiry = match remaining {
+            Some(left) => format!("expires in {}", duration(left.saturating_sub(self.age))),
             None => "never expires (the key has no TTL)".into(),
+        };
+        match self.hold(nodes, token) {
+            Some(hold) => format!("{expiry}, {hold}"),
+            None => expiry,
+        }
+    }
+
+    /// Describes the age of the holder with `token` and whether it has finished, if either is known.
+    fn hold(self, nodes: &[NodeStatus], token: &str) -> Option<String> {
+        let age = NodeStatus::holder_age(nodes, token);
+        let age = age.map(|age| duration(age.saturating_add(self.age)));
+        match (age, NodeStatus::is_minimum_hold(nodes, token)) {
+            (Some(age), true) => Some(format!("taken {age} ago and {FINISHED}")),
+            (Some(age), false) => Some(format!("taken {age} ago")),
+            (None, true) => Some(FINISHED.into()),
+            (None, false) => None,
         }
     }
 }
+
+/// Formats a time of a minute or more in its two largest units, such as `3d4h` or `30d`.
+fn duration(time: Duration) -> String {
+    const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)];
+    let secs = time.as_secs();
+    let Some(index) = UNITS[..3].iter().position(|(_, unit)| secs >= *unit) else {
+        return format!("{time:.1?}");
+    };
+    let ((large_name, large), (small_name, small)) = (UNITS[index], UNITS[index + 1]);
+    let rounded = secs.saturating_add(small / 2);
+    match (rounded / large, rounded % large / small) {
+        (whole, 0) => format!("{whole}{large_name}"),
+        (whole, rest) => format!("{whole}{large_name}{rest}{small_name}"),
+    }
+}
+
+const FINISHED: &str = "finished (minimum hold)";
 
 /// The number of holders or waiters that a one-line summary names.
 const FRONT_LEN: usize = 3;
@@ -243,4 +282,24 @@ fn shared(holders: usize) -> String {
 
 fn permits(holders: usize) -> String {
     format!("{holders} {} taken", if holders == 1 { "permit is" } else { "permits are" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_times_have_two_units() {
+        for (secs, text) in [
+            (0.25, "250.0ms"),
+            (25.7, "25.7s"),
+            (60.0, "1m"),
+            (3599.0, "59m59s"),
+            (7195.0, "2h"),
+            (273_600.0, "3d4h"),
+            (2_591_995.5, "30d"),
+        ] {
+            assert_eq!(duration(Duration::from_secs_f64(secs)), text);
+        }
+    }
 }

@@ -67,7 +67,7 @@ pub enum Purpose {
     Watch,
     /// A read for callers that ask whether a key is locked.
     Inquiry(InquiryRead),
-    /// A write whose outcome does not matter: of a contention marker.
+    /// A write whose outcome does not matter: of a contention marker or a hold record.
     Marker,
     /// The creation of an empty wait queue for a watch.
     EmptyQueue,

@@ -1,5 +1,7 @@
 //! The outgoing side of a session, which sends, parks or refuses each command.
 
+use std::time::Duration;
+
 use std::{collections::VecDeque, ops::Range};
 
 use bytes::BytesMut;
@@ -19,11 +21,11 @@ use crate::{
             acl::{FAST_EXTENSION, Permission},
             cluster::TAKES_LOCK,
             command::Invocation,
-            occupants,
+            hold_record, occupants,
             resp::encode,
         },
     },
-    types::Time,
+    types::{Time, Token},
 };
 
 impl Session {
@@ -172,6 +174,22 @@ impl Session {
     /// not about to close and has no large backlog.
     pub fn accepts_optional_commands(&self) -> bool {
         self.is_ready() && self.current.stale.is_none() && !self.has_backlog()
+    }
+
+    /// Writes the hold record for the holder of the lock `key` with `token`, if the node is available.
+    pub(crate) fn write_hold_record(
+        &mut self,
+        now: Time,
+        (key, token): (&[u8], &Token),
+        rest: Duration,
+        deadline: Time,
+    ) {
+        let record = hold_record::key(key, token.as_bytes(), self.identity().is_cluster_mode);
+        if let Some(record) = record.filter(|_| self.begin_optional_command(now)) {
+            self.expect(Purpose::Marker, Invocation::Digest, deadline, |out| {
+                hold_record::encode(out, &record, rest);
+            });
+        }
     }
 
     /// Returns `true` if too much is unwritten, and one lock on many resources cannot explain that.

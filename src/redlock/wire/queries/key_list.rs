@@ -3,7 +3,7 @@
 //! `lua/parts/list.lua` defines the format. The key may contain arbitrary bytes, so this parser
 //! ignores malformed entries, as the scripts do.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     redlock::kind::{semaphore::split_limit, stamp::strip_stamp},
@@ -58,6 +58,18 @@ impl HolderList {
         entries.dedup_by(|one, other| one.token == other.token);
         entries.sort_by_key(|entry| entry.since);
         Some(Self { is_shared: value.starts_with(SHARED), entries })
+    }
+
+    /// Returns the time from the arrival to the expiry of each entry, by token.
+    pub(crate) fn lifetimes(&self) -> BTreeMap<Box<str>, Duration> {
+        let millis = |entry: &ListEntry| match entry.expires_at {
+            0 => entry.since,
+            expires_at => expires_at.saturating_sub(entry.since),
+        };
+        self.entries
+            .iter()
+            .map(|it| (it.token.clone(), Duration::from_millis(millis(it))))
+            .collect()
     }
 
     /// Returns the unexpired holders and waiters. `key_ttl` is the key's remaining TTL, or `None`

@@ -1,6 +1,6 @@
 //! The read-only query for the state of one lock key on one node.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::BufMut;
 
@@ -94,11 +94,14 @@ pub(crate) struct Reading {
     pub(crate) state: KeyState,
     /// The wait queue's reservation of the key, if it has one.
     pub(crate) reservation: Option<Holder>,
+    /// The token of each holder in a list, and the time since its arrival.
+    pub(crate) ages: Vec<(Box<str>, Duration)>,
 }
 
 impl Reading {
     /// The reading of a value that [is oversized](is_oversized).
-    pub(crate) const OVERSIZED: Self = Self { state: KeyState::NotALock, reservation: None };
+    pub(crate) const OVERSIZED: Self =
+        Self { state: KeyState::NotALock, reservation: None, ages: Vec::new() };
 
     /// Returns the key's state. If the reservation keeps newcomers out of a list of holders, the
     /// state lists the `first` waiter in the queue as its owner.
@@ -121,13 +124,19 @@ impl Reading {
 /// Combines the replies to `GET` and `PTTL`, and separates the wait queue's reservation from the
 /// clients that the key lists.
 pub(crate) fn reading(value: Value, pttl: i64) -> Reading {
+    let lifetimes = if let Value::List(list) = &value { list.lifetimes() } else { BTreeMap::new() };
     let mut state = state(value, pttl);
+    let age = |holder: Holder| {
+        let age = lifetimes.get(&holder.token)?.saturating_sub(holder.remaining?);
+        Some((holder.token, age))
+    };
+    let ages = state.holders().into_iter().filter_map(age).collect();
     let is_reservation = |entry: &Holder| entry.token.as_bytes() == RESERVATION;
     let reservation = state.waiting().iter().find(|entry| is_reservation(entry)).cloned();
     if let KeyState::Shared { waiting, .. } | KeyState::Permits { waiting, .. } = &mut state {
         waiting.retain(|entry| !is_reservation(entry));
     }
-    Reading { state, reservation }
+    Reading { state, reservation, ages }
 }
 
 /// The token of the wait queue's reservation in a holder list. `RESERVATION` in `lua/queue.lua`.

@@ -290,3 +290,31 @@ fn late_grant_of_a_lost_lock_is_released() {
     world.settle();
     assert_eq!(world.held_by(token), [0; 0]);
 }
+
+/// The date in a labelled lock's token would otherwise be the start of its wait.
+#[test]
+fn only_a_waiter_with_a_label_replaces_its_token_as_it_ages() {
+    let date = |token: Token| u64::from_str_radix(&token.as_str()[26..34], 16).unwrap();
+    for label in ["", "ann"] {
+        let world = World::with_settings(World::greetings(3), |it| it.label = label.into());
+        let mut world = world.connected();
+        let (_, first) = offer(&mut world, watched("r"));
+        let (ticket, mut tokens) = (world.entries(0)[0].0, vec![first]);
+        for _ in 0..100 {
+            world.live(secs(1));
+            assert_eq!(world.entries(0)[0].0, ticket, "the waiter keeps its rank");
+            tokens.push(world.entries(0)[0].1.unwrap());
+        }
+        tokens.dedup();
+        grant_on(&mut world, &[0, 1, 2]);
+        world.live(ms(10));
+        let granted = world.granted().token;
+        if label.is_empty() {
+            assert_eq!(tokens, [granted]);
+        } else {
+            assert!((90..=101).contains(&(date(granted) - date(first))), "{first} {granted}");
+            assert!(tokens.len() <= 11, "{tokens:?}");
+        }
+        assert_eq!(world.engine.releasing(), 0);
+    }
+}
