@@ -261,3 +261,18 @@ fn serialized_stats() {
         describe("stats", &probe.request("stats"))
     });
 }
+
+#[test]
+fn releases_see_neither_the_date_nor_the_hold_record() {
+    let server = Server::start().unwrap();
+    let current = Cli::with_nodes(Build::current(), &[server.tcp_url()]);
+    current.stdout(&["acquire", "-t", "10m", "--label", "ann", "held"]);
+    current.stdout(&["run", "--at-least", "1h", "--label", "ann", "finished", "true"]);
+    for release in Build::releases(2) {
+        let all =
+            Cli::with_nodes(release, &[server.tcp_url()]).stdout(&["status", "--json", "--all"]);
+        let locks = all.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        let labels: Vec<_> = locks.map(|lock| lock["holder"]["label"].clone()).collect();
+        assert_eq!(labels, ["ann", "ann"], "{release}");
+    }
+}
