@@ -37,6 +37,7 @@ mod upgrades;
 mod usage;
 mod user_text;
 mod variables;
+mod waiting;
 mod watch;
 mod without_proc;
 

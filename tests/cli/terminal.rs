@@ -348,3 +348,13 @@ fn messages_do_not_stop_a_background_run_with_tostop() {
     terminal.see_status(0);
     assert_eq!(keys(&servers), 0);
 }
+
+#[test]
+fn waiter_on_a_terminal_names_the_holder() {
+    let servers = servers(1);
+    let Some(mut terminal) = Terminal::start("waiter", &servers) else { return };
+    terminal.enter("$Q acquire -t 10m r; $Q run r true");
+    terminal.see("waiting for \"r\": held by ");
+    terminal.press("\u{3}");
+    terminal.see("interrupted");
+}

@@ -10,6 +10,7 @@ use rustix::process::Signal;
 
 use super::{
     lock_args::LockArgs,
+    notice::WaitNotice,
     quarantine,
     report::RunRecord,
     wait::{Backoff, CHECK_INTERVAL, Wait},
@@ -70,6 +71,7 @@ pub(super) fn connect(
 /// Returns `Ok(Err(_))` if another client holds the lock.
 pub(super) fn acquire(
     locker: &Locker,
+    builder: &Builder,
     lock_args: &LockArgs,
     target: &Target,
     keep_alive: Option<KeepAlive>,
@@ -87,8 +89,13 @@ pub(super) fn acquire(
     let mut check_permits = |attempt: Option<&Attempt>| {
         has_warned = has_warned || warn_about_permits(locker, target, attempt);
     };
-    let result = try_then_wait(locker, &request, lock_args, wait, || check_permits(None))
-        .map_err(interrupted)?;
+    let mut notice = WaitNotice::new(builder, lock_args);
+    let on_check = || {
+        check_permits(None);
+        notice.start_if_blocked(locker, target);
+    };
+    let result = try_then_wait(locker, &request, lock_args, wait, on_check).map_err(interrupted)?;
+    drop(notice);
     let attempt = result.as_ref().map_or_else(AcquireError::attempt, |guard| Some(guard.attempt()));
     check_permits(attempt);
     attempt.into_iter().for_each(|attempt| record.record_votes(attempt));

@@ -1,6 +1,10 @@
 //! The arguments that describe a lock, shared by `run`, `acquire` and `hold`.
 
-use std::{ffi::OsString, time::Duration};
+use std::{
+    ffi::OsString,
+    io::{IsTerminal, stderr},
+    time::Duration,
+};
 
 use clap::{Args, ValueEnum};
 use quorlock::{Fencing, RestartGuard, Settings};
@@ -89,6 +93,7 @@ pub(crate) struct LockArgs {
     no_label: bool,
 
     /// Report how long it took to acquire the lock, or why that failed, with the nodes' votes.
+    /// After a second of waiting, name the holder, which is the default on a terminal.
     #[arg(short, long, env = "QUORLOCK_VERBOSE", hide_env = true, value_parser = flag_parser())]
     pub(crate) verbose: bool,
 
@@ -137,6 +142,12 @@ impl LockArgs {
             _ => return Ok(Target { resources, mode }),
         };
         Err(Failure::usage(message))
+    }
+
+    /// Returns `true` if the reason for a wait should be printed. Output from a scheduled job that
+    /// succeeds would make cron send mail.
+    pub(super) fn shows_progress(&self) -> bool {
+        !self.quiet && (self.verbose || stderr().is_terminal())
     }
 
     /// Returns the settings that these arguments override.

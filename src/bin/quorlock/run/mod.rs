@@ -9,6 +9,7 @@ pub(crate) mod exec;
 pub(crate) mod flock;
 pub(crate) mod lock_args;
 mod mark;
+mod notice;
 pub(crate) mod options;
 mod policy;
 mod quarantine;
@@ -112,7 +113,7 @@ pub(crate) fn with_lock(
         warn_about_even_count(nodes);
     }
     warn_about_nodes(&locker, settings.restart_guard.unwrap_or_default());
-    let result = match acquire(&locker, lock_args, &target, keep_alive, &wait, record) {
+    let result = match acquire(&locker, &builder, lock_args, &target, keep_alive, &wait, record) {
         Ok(Ok(guard)) => {
             let waited = record.acquired();
             // If the lock is deleted, a waiter gets it long before the next extension.

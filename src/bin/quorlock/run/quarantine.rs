@@ -6,7 +6,6 @@
 use std::{
     collections::BTreeSet,
     future::pending,
-    io::{IsTerminal, stderr},
     pin::pin,
     time::{Duration, Instant},
 };
@@ -35,8 +34,7 @@ pub(super) fn first_attempt(
     }
     let mut awaited: BTreeSet<_> = dated_on_arrival(locker).collect();
     let deadline = Instant::now() + WAIT_MAX;
-    // Output from a scheduled job that succeeds would make cron send mail.
-    let mut should_log = lock_args.verbose || stderr().is_terminal();
+    let mut should_log = lock_args.shows_progress();
     while let Some(left) = time_to_quorum(&result, &awaited) {
         if left > time_until(deadline) || wait.remaining() > Some(left + CHECK_INTERVAL) {
             break;
