@@ -14,6 +14,7 @@ mod exclusion;
 mod exit_codes;
 mod flock;
 mod group_signals;
+mod hints;
 mod hold_limits;
 mod holder_ages;
 mod invalid_input;

@@ -85,6 +85,9 @@ pub(crate) enum Parsed {
 
 impl Cli {
     pub(crate) fn parse_args(args: &[OsString]) -> Result<Parsed, Failure> {
+        if let Some(hint) = subcommand_hint(args) {
+            return Err(Failure::usage(hint));
+        }
         let mut definition = Self::command().mut_subcommands(|it| it.mut_args(normalize_variable));
         let partial = parse_run_leniently(definition.clone(), args);
         if partial.as_ref().is_some_and(has_resource_option) {
@@ -115,6 +118,21 @@ impl Cli {
             }
         }
     }
+}
+
+/// Returns the error message for a bare `status`, or for a subcommand that users often guess.
+fn subcommand_hint(args: &[OsString]) -> Option<String> {
+    let name = args.get(1)?.to_str()?;
+    let forms = match name {
+        "status" if args.len() == 2 => {
+            return Some(format!("status needs a resource or --all; use one of:{STATUS_FORMS}"));
+        }
+        "list" | "ls" => STATUS_FORMS,
+        "lock" => LOCK_FORMS,
+        "unlock" => UNLOCK_FORMS,
+        _ => return None,
+    };
+    Some(format!("unrecognized subcommand '{name}'; use one of:{forms}"))
 }
 
 /// Parses the arguments of `quorlock run` up to the first error. Returns `None` for other
@@ -149,6 +167,18 @@ fn truncate_args(message: String, args: &[OsString]) -> String {
         )
     })
 }
+
+const STATUS_FORMS: &str = "
+  quorlock status --all  # list all locks
+  quorlock status NAME   # show one lock";
+
+const LOCK_FORMS: &str = "
+  quorlock run NAME COMMAND  # hold a lock while a command runs
+  quorlock acquire NAME      # take a lock and print its handle";
+
+const UNLOCK_FORMS: &str = "
+  quorlock release HANDLE        # release a lock from `quorlock acquire`
+  quorlock release --force NAME  # release a lock regardless of its holder";
 
 const CONFIG_HELP: &str = r#"`config` warns on stderr about values that `run` would reject, but still exits
 with 0.

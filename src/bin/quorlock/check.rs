@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::Args;
-use quorlock::{NodeReport, Report, Settings, Severity};
+use quorlock::{NodeError, NodeReport, Reached, Report, Settings, Severity};
 use serde::Serialize;
 
 use crate::{
@@ -110,7 +110,16 @@ fn name(it: impl Serialize) -> String {
 /// Returns a one-line summary of a node, or the error that prevented its inspection.
 fn describe_node(node: &NodeReport) -> String {
     if let Some(error) = &node.error {
-        return error.to_string();
+        return match (node.reached, error) {
+            (Reached::Address, _) => format!("cannot connect: {error}"),
+            (Reached::Port, NodeError::Timeout) => {
+                "connected, but the TLS handshake timed out".into()
+            }
+            (Reached::Channel, NodeError::Timeout) => {
+                "connected, but the handshake timed out".into()
+            }
+            _ => error.to_string(),
+        };
     }
     let size = |bytes: &u64| format!("{} MiB", bytes.div_ceil(1 << 20));
     let limit =

@@ -85,6 +85,12 @@ impl Config {
         settings
     }
 
+    /// Returns the key of `resource` on the nodes, including the key prefix.
+    pub(crate) fn key(&self, resource: &[u8]) -> Vec<u8> {
+        let configured = self.settings().key_prefix.unwrap_or_default();
+        [self.key_prefix.as_deref().unwrap_or(configured.as_bytes()), resource].concat()
+    }
+
     /// Returns a builder for the nodes that are responsible for `resource`.
     pub(crate) fn builder(&self, resource: &[u8]) -> Result<Builder, Failure> {
         self.builder_of(&self.settings(), resource)

@@ -65,7 +65,8 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
         return force(&config()?, &resource()?, options.yes);
     }
     if let Some(token) = &options.token {
-        let (token, resources) = (token.parse().map_err(Failure::usage)?, vec![resource()?]);
+        let invalid = |error| Failure::usage(format_args!("{error}\n  {FULL_TOKEN_HINT}"));
+        let (token, resources) = (token.parse().map_err(invalid)?, vec![resource()?]);
         // A bare token does not identify the kind of lock, so try both.
         let kinds = [Mode::Exclusive, Mode::Shared];
         let kinds = kinds.map(|mode| Target { resources: resources.clone(), mode });
@@ -120,7 +121,10 @@ fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, 
     let nodes = config.status(bytes)?;
     log(format_args!("{}: {}", quoted(bytes), Renderer::new(false).line(&nodes)));
     let tokens = tokens(&nodes)?;
-    if !tokens.is_empty() {
+    if tokens.is_empty() {
+        // The holder may use another key prefix.
+        log(format_args!("nothing to release at the key {}", quoted(&config.key(bytes))));
+    } else {
         log(FORCE_WARNING);
         if !is_confirmed && !confirm()? {
             return Err(not_released("cancelled"));
@@ -193,6 +197,8 @@ fn release_tokens(config: &Config, target: &Target, tokens: &[Token]) -> Result<
 fn not_released(reason: &str) -> Failure {
     Failure::new(exit::CONFLICT, format_args!("nothing was released: {reason}"))
 }
+
+const FULL_TOKEN_HINT: &str = "`quorlock status --full-token NAME` shows the whole token";
 
 const FORCE_WARNING: &str = "warning: the holder may keep working until it next extends the lock, so two clients may run at once";
 
