@@ -18,6 +18,7 @@ mod hints;
 mod hold_limits;
 mod holder_ages;
 mod invalid_input;
+mod invisible;
 mod json_examples;
 mod killed;
 mod lock_kinds;

@@ -64,6 +64,8 @@ pub(crate) fn main(options: &Options) -> Result<u8, Failure> {
         }
         let Some(interval) = options.watch else {
             print(text)?;
+            let nodes = reports.iter().flat_map(|(_, report)| &report.nodes);
+            config.explain_rejected_password(nodes.filter_map(|node| node.error.as_ref()));
             return Ok(reports.iter().map(|(_, report)| exit_code(report)).max().unwrap_or(0));
         };
         let clear = if stdout().is_terminal() && !options.json { CLEAR } else { "" };

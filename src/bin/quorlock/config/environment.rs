@@ -15,7 +15,7 @@ use crate::{exit::Failure, output::log};
 
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
 const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
-const PASSWORD: &str = "QUORLOCK_PASSWORD";
+pub(super) const PASSWORD: &str = "QUORLOCK_PASSWORD";
 
 /// The variables of flags that are not settings.
 const FLAGS: [&str; 3] = ["QUORLOCK_CLEAR_ENV", "QUORLOCK_QUIET", "QUORLOCK_VERBOSE"];

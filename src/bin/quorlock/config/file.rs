@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::{
     environment::{text, value},
-    explain,
+    explain, invisible,
     nodes::NodeArgs,
     unused,
 };
@@ -31,7 +31,9 @@ impl File {
         toml::from_str(text).map_err(|error| {
             let line = 1 + error.span().map_or(0, |span| text[..span.start].matches('\n').count());
             let reason = explain::file_error(text, &error);
-            Failure::usage(format_args!("{}:{line}: {reason}", path.display()))
+            let hint = text.lines().nth(line - 1).and_then(invisible::in_line);
+            let hint = hint.map(|hint| format!("\n  {hint}")).unwrap_or_default();
+            Failure::usage(format_args!("{}:{line}: {reason}{hint}", path.display()))
         })
     }
 

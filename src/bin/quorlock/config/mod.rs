@@ -6,6 +6,7 @@
 mod environment;
 mod explain;
 mod file;
+mod invisible;
 mod nodes;
 mod scope;
 mod show;
@@ -13,13 +14,16 @@ mod unused;
 
 use std::{
     ffi::OsString,
-    fs,
+    fmt, fs,
     os::unix::{ffi::OsStrExt, fs::PermissionsExt},
     thread,
     time::Duration,
 };
 
-use quorlock::{Builder, ConfigError, InvalidRequest, NodeStatus, Settings, ShardedBuilder};
+use quorlock::{
+    Builder, ConfigError, FileKind, InvalidRequest, KeyState, LockState, NodeStatus, Settings,
+    ShardedBuilder,
+};
 
 pub(crate) use self::{
     environment::{NODES, SECRETS, fencing_parser, flag_parser, normalize_variable},
@@ -27,7 +31,7 @@ pub(crate) use self::{
     scope::Scope,
     show::main,
 };
-use crate::{exit::Failure, output::log, system::identity};
+use crate::{escape::quoted, exit::Failure, output::log, system::identity};
 
 /// The settings from the arguments, the environment, the configuration file and the defaults.
 ///
@@ -126,7 +130,35 @@ impl Config {
 
     /// Returns the state of `resource` on each node that is responsible for it.
     pub(crate) fn status(&self, resource: &[u8]) -> Result<Vec<NodeStatus>, Failure> {
-        self.builder(resource)?.status(resource).map_err(Failure::usage)
+        let nodes = self.builder(resource)?.status(resource).map_err(Failure::usage)?;
+        let states = || nodes.iter().map(NodeStatus::state);
+        if LockState::of(states()) == LockState::Unknown {
+            self.explain_rejected_password(states().filter_map(|state| match state {
+                KeyState::Unknown(error) => Some(error),
+                _ => None,
+            }));
+        }
+        Ok(nodes)
+    }
+
+    /// Warns about invisible characters in the password if one of `errors` is its rejection. They
+    /// are valid in a password, so only a subcommand that fails should call this.
+    pub(crate) fn explain_rejected_password(
+        &self,
+        errors: impl IntoIterator<Item = impl fmt::Display>,
+    ) {
+        if !errors.into_iter().any(|error| error.to_string().contains("(WRONGPASS)")) {
+            return;
+        }
+        // Reading a pipe again could block.
+        let (source, password) = match self.settings().password_file.filter(|path| path.is_file()) {
+            Some(path) => (quoted(path.as_os_str().as_bytes()), FileKind::Password.read(path).ok()),
+            None => (environment::PASSWORD.into(), self.password.clone()),
+        };
+        let password = password.and_then(|bytes| String::from_utf8(bytes).ok());
+        if let Some(flaw) = password.as_deref().and_then(invisible::in_password) {
+            log(format_args!("warning: the password in {source} {flaw}"));
+        }
     }
 
     /// Runs `query` on every group of nodes in parallel and returns each result with its group's

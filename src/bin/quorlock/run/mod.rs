@@ -107,7 +107,8 @@ pub(crate) fn with_lock(
     let mut wait = Wait::new(settings.timeout, sender, events);
     let connect_timeout = settings.connect_timeout.unwrap_or_default();
     let started = Instant::now();
-    let locker = connect(&builder, connect_timeout, &mut wait, record)?;
+    let locker = connect(&builder, connect_timeout, &mut wait, record)
+        .inspect_err(|failure| config.explain_rejected_password([&failure.message]))?;
     let connecting = started.elapsed();
     if let Some(nodes) = config.group_sizes().into_iter().find(|nodes| nodes % 2 == 0) {
         warn_about_even_count(nodes);

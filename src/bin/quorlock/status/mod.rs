@@ -115,6 +115,8 @@ fn show_all(config: &Config, prefix: &OsStr, format: Format) -> Result<u8, Failu
     if is_complete {
         return Ok(0);
     }
+    let unsearched = groups.iter().flat_map(|locks| &locks.unsearched);
+    config.explain_rejected_password(unsearched.map(|(_, error)| error));
     log("the list may be incomplete, because too few nodes were scanned completely");
     Ok(exit::NO_QUORUM)
 }

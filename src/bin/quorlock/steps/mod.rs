@@ -66,7 +66,8 @@ fn print_handle(
 
 /// Connects to the nodes that are responsible for `target`, without retrying.
 fn connect(config: &Config, target: &Target) -> Result<Locker, Failure> {
-    Ok(config.builder_for_all(&target.resources)?.connect()?)
+    let connected = config.builder_for_all(&target.resources)?.connect();
+    Ok(connected.inspect_err(|error| config.explain_rejected_password([error]))?)
 }
 
 /// Returns `Ok` with a failure that reports the lock as lost and shows the current state of each
