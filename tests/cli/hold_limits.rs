@@ -160,3 +160,20 @@ fn nested_run_does_not_wait_for_an_enclosing_lock() {
     assert_eq!(scratch.line("behind"), "behind");
     eventually("its end", || keys(&servers) == 0);
 }
+
+#[test]
+fn release_on_failure_lets_a_retry_run_until_it_succeeds() {
+    let servers = servers(1);
+    let tick = |args: &[&str]| {
+        let options = ["-n", "-E", "0", "--at-least", "1h", "--release-on-failure", "tick"];
+        output(run(&servers, &options).args(args))
+    };
+    assert_code(&tick(&["-c", "exit 3"]), 3);
+    assert_ended_by(&tick(&["-c", "kill -KILL $$"]), Signal::KILL);
+    // The scheduler sees a failure, although the command exits with 0.
+    assert_code(&tick(&["--max-hold", "0.5", "-c", "trap 'exit 0' TERM; sleep 60 & wait"]), 75);
+    for expected in ["ran\n", ""] {
+        let retry = tick(&["echo", "ran"]);
+        assert_eq!((retry.status.code(), stdout(&retry), stderr(&retry)), (Some(0), expected, ""));
+    }
+}

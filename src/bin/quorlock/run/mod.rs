@@ -198,7 +198,15 @@ fn hold(
     let hidden = if options.clear_env { &SECRETS[..] } else { &[] };
     let child = Child::start(&options.command(), &guard, policy, hidden, &wait.waker)?;
     let (end, mut loss) = Supervisor::new(locker, &guard, child, policy, wait).supervise();
-    if let (Some(hold), true) = (options.at_least, end.was_executed()) {
+    let exit_with = |loss: Option<Loss>| match (loss, options.on_lost) {
+        (Some(_), OnLost::Kill) => Exit::Code(exit::LOST),
+        _ => end,
+    };
+    let is_done = match options.release_on_failure {
+        true => exit_with(loss) == Exit::Code(0),
+        false => end.was_executed(),
+    };
+    if let Some(hold) = options.at_least.filter(|_| is_done) {
         guard.at_least(hold).unwrap_or_else(log);
     }
     match release(locker, guard) {
@@ -210,10 +218,7 @@ fn hold(
         _ => {}
     }
     record.released(loss);
-    Ok(match (loss, options.on_lost) {
-        (Some(_), OnLost::Kill) => Exit::Code(exit::LOST),
-        _ => end,
-    })
+    Ok(exit_with(loss))
 }
 
 /// Releases the lock. If nodes time out, allows time to resend the release on new connections.

@@ -30,6 +30,11 @@ pub(crate) struct Options {
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_AT_LEAST", hide_env = true)]
     pub(crate) at_least: Option<Duration>,
 
+    /// Apply --at-least only if quorlock exits with 0, so that a retry of a failed job can run. A
+    /// host that is still waiting for the lock then runs the job too.
+    #[arg(long)]
+    pub(crate) release_on_failure: bool,
+
     /// Treat the lock as lost after holding it for this long (see --on-lost).
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::nonzero_duration, env = "QUORLOCK_MAX_HOLD", hide_env = true)]
     max_hold: Option<Duration>,
