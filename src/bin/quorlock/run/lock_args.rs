@@ -61,7 +61,8 @@ pub(crate) struct LockArgs {
     pub(crate) conflict_exit_code: u8,
 
     /// How long to wait for a reply before a node counts as failed. Default: a twentieth of the TTL,
-    /// from 5ms to 50ms, and more if the measured round trip needs it.
+    /// from 5ms to 50ms, and more if the measured round trip needs it. An attempt that lacks
+    /// a quorum extends the default to a twentieth of the TTL, at most 1s.
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     node_timeout: Option<Duration>,
 
