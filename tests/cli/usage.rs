@@ -158,3 +158,20 @@ fn nodes_come_from_arguments_or_the_environment() {
     assert_code(&output, 0);
     assert_eq!(stderr(&output).lines().count(), 2, "{output:?}");
 }
+
+#[test]
+fn short_help_fits_on_a_screen_and_has_an_example() {
+    let help = |args: &[&str]| stdout(&output(quorlock(args).env("COLUMNS", "80"))).to_owned();
+    let overview = help(&["-h"]);
+    let (_, list) = overview.split_once("Commands:\n").unwrap();
+    let lines = list.lines().take_while(|line| !line.starts_with("  help "));
+    let names = lines.filter_map(|line| line[2..].split(' ').next()).filter(|it| !it.is_empty());
+    for page in names.map(|name| help(&[name, "-h"])).chain([overview.clone()]) {
+        assert!(page.lines().count() <= 45, "{page}");
+        assert!(page.lines().all(|line| line.chars().count() <= 80), "{page}");
+        assert!(page.contains("\n  quorlock "), "{page}");
+    }
+    let short = help(&["run", "-h"]);
+    assert!(short.contains("Options:\n  -n, --no-wait"), "{short}");
+    assert!(help(&["run", "--help"]).contains("--restart-guard"));
+}

@@ -14,14 +14,14 @@ use crate::{
     config::{NodeArgs, normalize_variable},
     escape::printable,
     exit::Failure,
-    manual,
+    help, manual,
     output::{redact_urls, truncated},
     parse, run, status, steps,
 };
 
 /// Distributed locks on one or more independent Redis or Valkey servers.
 #[derive(Debug, Parser)]
-#[command(name = "quorlock", version)]
+#[command(name = "quorlock", version, after_help = help::OVERVIEW)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -88,7 +88,8 @@ impl Cli {
         if let Some(hint) = subcommand_hint(args) {
             return Err(Failure::usage(hint));
         }
-        let mut definition = Self::command().mut_subcommands(|it| it.mut_args(normalize_variable));
+        let mut definition =
+            Self::command().mut_subcommands(|it| help::shorten(it).mut_args(normalize_variable));
         let partial = parse_run_leniently(definition.clone(), args);
         if partial.as_ref().is_some_and(has_resource_option) {
             // Turn the positional resource into a hidden option to free its position.

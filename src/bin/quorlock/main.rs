@@ -11,6 +11,7 @@ mod config;
 mod demo;
 mod escape;
 mod exit;
+mod help;
 mod manual;
 mod output;
 mod parse;
