@@ -164,6 +164,7 @@ impl Driver {
     /// Returns `true` if this driver was inherited across `fork`. Such a copy shares its parent's
     /// sockets and would generate the same lock tokens.
     pub(crate) fn is_inherited(&self) -> bool {
+        // This costs a system call, but the cheaper ways to detect a fork need `unsafe`.
         std::process::id() != self.process
     }
 
@@ -318,6 +319,8 @@ impl Driver {
 
     /// Runs one iteration of the event loop, sleeping until `until` at the latest. The caller must
     /// handle the engine's events before the next iteration.
+    ///
+    /// The sockets are not read before the first sleep, because that does not lower the latency.
     pub(crate) fn run_once(&mut self, until: Option<Time>) {
         self.flush();
         self.wait(until);

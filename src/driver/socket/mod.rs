@@ -89,6 +89,7 @@ impl Socket {
         }
         if let Stream::Tcp(stream) = &self.stream {
             // Commands are written whole, so Nagle's algorithm would only delay them.
+            // `TCP_QUICKACK` stays unset, because it makes a lock slower.
             stream.set_nodelay(true)?;
             keep_alive(stream)?;
         }

@@ -5,6 +5,8 @@
 //! notification starts the next round, or else a timer does.
 //!
 //! A holder that watches for deletion uses the same read, as an inquiry without callers or rounds.
+//! It stores no queue and polls no node, because a needless reply or notification could reset a
+//! socket that still has to deliver the release of a finished job.
 
 use std::{
     collections::{BTreeMap, VecDeque},
