@@ -38,7 +38,24 @@ pub(super) struct Waiter {
     pub(super) has_forfeited: bool,
 }
 
-/// What a waiter is doing. ARCHITECTURE.md shows the transitions.
+/// What a waiter is doing.
+///
+/// ```text
+///    ┌─delay─▶ Away ◀────────────── too little validity ──┐
+///    │          ▼                                         │
+///   new ────▶ Behind ─active─▶ Resting ◀── local holder ──┤
+///    │                            ▼                       │
+///    └───────── active ──────▶ Attempting ────────────────┴──▶ granted, or failed
+///                               │      ▲
+///                       refused │      │ turn, grant, free key or deadline
+///                               ▼      │
+///                     ┌───────────────────────────┐
+///                     │  Queued ◀──────▶ Polling  │   each check chooses anew
+///                     └───────────────────────────┘
+/// ```
+///
+/// A refused request that is not the first in its local queue returns to `Behind`. A request starts
+/// as `Queued` if the previous one for its key met contention within the last second.
 #[derive(Debug, Default)]
 pub(super) enum State {
     /// The request is delayed, and stays out of the local queue so that it blocks no other.
