@@ -111,6 +111,7 @@ mod shutdown {
     }
 }
 
+/// The page describes this recipe in prose.
 mod passing {
     use std::{thread::sleep, time::{Duration, Instant}};
     use quorlock::Locker;
