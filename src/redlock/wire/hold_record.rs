@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::BufMut;
 use smallvec::SmallVec;
 
-use super::resp::encode::command;
+use super::command::encode_set_absent;
 use crate::redlock::util::hash_slot::tagged_key;
 
 /// Returns the key of the record for the holder of the lock `key` with `token`. Returns `None` if
@@ -18,10 +18,11 @@ pub(crate) fn key(key: &[u8], token: &[u8], is_cluster_mode: bool) -> Option<Sma
     if is_cluster_mode { tagged_key(key, &suffix) } else { Some([key, &suffix].concat().into()) }
 }
 
-/// Appends the command that writes `record` for the rest of a minimum hold.
-pub(crate) fn encode(out: &mut impl BufMut, record: &[u8], rest: Duration) {
+/// Appends the command that writes `record` for the rest of a minimum hold, unless the key exists.
+/// See [`encode_set_absent`] for `checks_key`.
+pub(crate) fn encode(out: &mut impl BufMut, record: &[u8], rest: Duration, checks_key: bool) {
     let millis = rest.as_millis().max(1).to_string();
-    command(out, &[b"SET", record, b"1", b"PX", millis.as_bytes()]);
+    encode_set_absent(out, record, b"1", millis.as_bytes(), checks_key);
 }
 
 /// The number of a token's digits in the key. They tell the holders of one lock apart. With more,

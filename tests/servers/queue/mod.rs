@@ -28,6 +28,7 @@ macro_rules! on_nodes {
     };
 }
 
+mod ages;
 mod cache;
 mod client;
 #[cfg(feature = "cli")]
