@@ -633,6 +633,9 @@ impl Builder {
     /// [`status`](Self::status) and a `GET` on the server show the label. It is only informational:
     /// clients exclude each other regardless of their labels.
     ///
+    /// A lock with a label also records its [age](crate::NodeStatus::holder_age), and whether only a
+    /// [minimum hold](crate::NodeStatus::is_minimum_hold) keeps it.
+    ///
     /// The label must be at most 64 bytes of printable ASCII without spaces. The default is no
     /// label.
     pub fn label(mut self, label: impl Into<String>) -> Self {

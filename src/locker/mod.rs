@@ -59,7 +59,8 @@ use crate::{
 /// limit, when the main thread ends after using it, or when the last thread that has used it ends. A
 /// thread uses a locker by creating it or by releasing one of its guards. The main thread ends when
 /// it returns from `main` or calls [`exit`](std::process::exit), on a platform that runs
-/// thread-local destructors at exit, such as Linux with glibc.
+/// thread-local destructors at exit, such as Linux with glibc. **On Windows there is no such
+/// flush**, so call it yourself before `main` returns.
 ///
 /// Two kinds of exit run no code of this crate, so call `flush` before them. Otherwise cached and
 /// recently dropped locks can stay locked until their TTL expires:
