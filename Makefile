@@ -32,9 +32,10 @@ compat:
 setup-tests: setup
 	scripts/setup.sh tools nextest valkey redis5
 
-# Whether locks exclude those of redlock-py, pottery and node-redlock, which it installs.
+# Whether locks exclude those of rslock, redlock-py, pottery and node-redlock, which it installs.
 interop: setup
 	scripts/peers.sh
+	cargo build --manifest-path benches/peers/Cargo.toml --target-dir target/packages --bin rslock-peer
 	cargo test --all-features --test servers interop:: -- --show-output
 
 # The examples with a web server and databases. PostgreSQL is tested where there is one.

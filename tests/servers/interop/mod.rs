@@ -5,7 +5,7 @@
 
 use std::{
     io::{BufRead, BufReader, Write},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Child, ChildStdin, ChildStdout, Command, Stdio},
     time::Duration,
 };
@@ -14,41 +14,46 @@ use quorlock::{
     Builder, ExtendError, LocalGuard, LocalLocker, ReleaseError,
     testing::{Answer, Servers},
 };
+use test_support::files::ROOT;
 
 const TTL: Duration = Duration::from_secs(30);
 
 #[test]
+fn rslock() {
+    exclude_each_other("rslock", Program::Rust, "");
+}
+
+#[test]
 fn redlock_py() {
-    exclude_each_other("redlock-py", "python/bin/python", "peer.py", "");
+    exclude_each_other("redlock-py", Program::Python, "");
 }
 
 /// Pottery prefixes all of its keys with `redlock:`.
 #[test]
 fn pottery() {
-    exclude_each_other("pottery", "python/bin/python", "peer.py", "redlock:");
+    exclude_each_other("pottery", Program::Python, "redlock:");
 }
 
 #[test]
 fn node_redlock() {
-    exclude_each_other("node-redlock", "node/node_modules", "peer.cjs", "");
+    exclude_each_other("node-redlock", Program::Node, "");
 }
 
-fn exclude_each_other(name: &str, installed: &str, script: &str, key_prefix: &str) {
-    let installed = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/peers").join(installed);
-    if !installed.exists() {
+fn exclude_each_other(name: &str, program: Program, key_prefix: &str) {
+    if !program.installation().exists() {
         println!("skipped: {name} is not installed, which `make interop` does");
         return;
     }
     for label in ["", "ann@web-2:4711"] {
         let servers = Servers::start(3).unwrap();
         let hello = servers[0].command(&["HELLO", "2"]).unwrap();
-        if script.ends_with(".py") && matches!(hello, Answer::Error(_)) {
+        if program == Program::Python && matches!(hello, Answer::Error(_)) {
             println!("skipped: {name} wants servers that know HELLO");
             return;
         }
         let builder = Builder::new().nodes(servers.tcp_urls()).key_prefix(key_prefix).label(label);
         let locker = builder.node_timeout(TTL).connect_local().unwrap();
-        let mut peer = Peer::start(&installed, script, name, &servers);
+        let mut peer = Peer::start(program.command(name), &servers);
         let forget =
             || servers.iter().for_each(|server| drop(server.command(&["FLUSHALL"]).unwrap()));
 
@@ -119,6 +124,43 @@ fn take_on_every_node(locker: &LocalLocker, servers: &Servers, key_prefix: &str)
     panic!("a node never granted the lock");
 }
 
+/// The program that drives another library.
+#[derive(Clone, Copy, PartialEq)]
+enum Program {
+    Node,
+    Python,
+    Rust,
+}
+
+impl Program {
+    /// Returns the path that `make interop` creates for this program.
+    fn installation(self) -> PathBuf {
+        Path::new(ROOT).join(match self {
+            Self::Node => "target/peers/node/node_modules",
+            Self::Python => "target/peers/python/bin/python",
+            Self::Rust => "target/packages/debug/rslock-peer",
+        })
+    }
+
+    fn command(self, library: &str) -> Command {
+        let scripts = Path::new(ROOT).join("tests/servers/interop");
+        match self {
+            Self::Node => {
+                let mut command = Command::new("node");
+                command.env("NODE_PATH", self.installation());
+                command.arg(scripts.join("peer.cjs")).arg(library);
+                command
+            }
+            Self::Python => {
+                let mut command = Command::new(self.installation());
+                command.arg(scripts.join("peer.py")).arg(library);
+                command
+            }
+            Self::Rust => Command::new(self.installation()),
+        }
+    }
+}
+
 /// Another library in its own process.
 struct Peer {
     process: Child,
@@ -127,12 +169,8 @@ struct Peer {
 }
 
 impl Peer {
-    fn start(installed: &PathBuf, script: &str, name: &str, servers: &Servers) -> Self {
-        let script =
-            PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/servers/interop").join(script);
-        let is_python = installed.ends_with("python");
-        let mut command = if is_python { Command::new(installed) } else { Command::new("node") };
-        command.env("NODE_PATH", installed).arg(script).arg(name).arg(servers.tcp_urls().join(","));
+    fn start(mut command: Command, servers: &Servers) -> Self {
+        command.arg(servers.tcp_urls().join(","));
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let asked = process.stdin.take().unwrap();
         let answers = BufReader::new(process.stdout.take().unwrap());
