@@ -43,7 +43,7 @@ impl Cell {
     pub const HALF: Self = Self {
         name: "half",
         title: "half load",
-        contenders: &[Ideal, Postgres, Etcd, Rslock, Plain, Fenced, Confirmed, Stopped],
+        contenders: &[Ideal, Postgres, Etcd, Rslock, Plain, Single, Fenced, Confirmed, Stopped],
         topology: Topology::Uniform,
         clients: 16,
         workers: 1,

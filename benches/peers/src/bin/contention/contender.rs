@@ -26,6 +26,8 @@ pub enum Contender {
     Rslock,
     /// quorlock with default settings. The following variants each change one thing.
     Plain,
+    /// One node, for comparison with the single servers.
+    Single,
     Fenced,
     Confirmed,
     /// Two of the five nodes are stopped.
@@ -44,12 +46,13 @@ pub struct Deployment {
 
 impl Contender {
     /// All contenders, with their names on the command line.
-    pub const ALL: [(&str, Self); 9] = [
+    pub const ALL: [(&str, Self); 10] = [
         ("ideal", Self::Ideal),
         ("postgres", Self::Postgres),
         ("etcd", Self::Etcd),
         ("rslock", Self::Rslock),
         ("quorlock", Self::Plain),
+        ("single", Self::Single),
         ("fenced", Self::Fenced),
         ("confirmed", Self::Confirmed),
         ("stopped", Self::Stopped),
@@ -63,6 +66,7 @@ impl Contender {
             Self::Etcd => "etcd",
             Self::Rslock => "rslock",
             Self::Plain => "quorlock",
+            Self::Single => "quorlock, 1 node",
             Self::Fenced => "quorlock, fenced",
             Self::Confirmed => "quorlock, `Confirmed`",
             Self::Stopped => "quorlock, 2 stopped",
@@ -83,7 +87,7 @@ impl Contender {
     pub fn deploy(self, cell: &Cell) -> Result<Deployment> {
         let servers = Servers::start(match self {
             Self::Postgres | Self::Etcd => 0,
-            Self::Ideal => 1,
+            Self::Ideal | Self::Single => 1,
             _ => NODES,
         })?;
         let network = match self {
@@ -125,7 +129,12 @@ impl Contender {
             }
             Self::Etcd => repeat(workers, || Etcd::connect(address)),
             Self::Rslock => repeat(workers, || Rslock::connect(urls.clone())),
-            Self::Plain | Self::Fenced | Self::Confirmed | Self::Stopped | Self::Cached => {
+            Self::Plain
+            | Self::Single
+            | Self::Fenced
+            | Self::Confirmed
+            | Self::Stopped
+            | Self::Cached => {
                 let idle = if self == Self::Cached { IDLE } else { Duration::ZERO };
                 let locker = Locker::builder().nodes(urls).lease_cache(idle).connect()?;
                 let fencing = match self {

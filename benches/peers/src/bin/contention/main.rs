@@ -6,7 +6,7 @@
 //! | Argument | Values | Default |
 //! | --- | --- | --- |
 //! | `cells=` | `half`, `32`, `keys`, `zones`, `random`, `sticky`, `burst` | all |
-//! | `contenders=` | `ideal`, `postgres`, `etcd`, `rslock`, `quorlock`, `fenced`, `confirmed`, `stopped`, `cached` | all |
+//! | `contenders=` | `ideal`, `postgres`, `etcd`, `rslock`, `quorlock`, `single`, `fenced`, `confirmed`, `stopped`, `cached` | all |
 //! | `seconds=` | the measured time per cell and contender; `burst` then runs once | set by each cell |
 //!
 //! Lists are separated by commas. Each cell measures those of its own contenders that are listed.
