@@ -42,6 +42,7 @@ introduction() {
 # Benchmarks
 
 \`make bench\` generates this page. Each section starts with the command that repeats it.
+\`scripts/bench.sh engine resp\` runs the microbenchmarks.
 
 ## Test setup
 

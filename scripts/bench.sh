@@ -23,6 +23,8 @@ load|--test|
 engine|$criterion 0.05 --measurement-time 0.1|$criterion 0.5 --measurement-time 1
 resp|$criterion 0.05 --measurement-time 0.1|$criterion 0.2 --measurement-time 0.5"
 mapfile -t all < <(cut -d'|' -f1 <<<"$benchmarks")
+# The microbenchmarks are not on the page, and run only by name.
+mapfile -t published < <(printf '%s\n' "${all[@]}" | grep -vxE 'engine|resp')
 
 mode=full
 names=()
@@ -36,7 +38,7 @@ for argument in "$@"; do
         exit 64
     fi
 done
-[ ${#names[@]} != 0 ] || names=("${all[@]}")
+[ ${#names[@]} != 0 ] || names=("${published[@]}")
 results=target/bench/$mode
 
 declare -A programs=([contention]=scripts/bench-contention.sh [load]=scripts/load.sh)
@@ -102,5 +104,5 @@ done
 printf '\n%s' "$times" >&2
 
 [ ${#failed[@]} = 0 ] || echo "to repeat what failed: scripts/bench.sh $mode ${failed[*]}" >&2
-scripts/bench-page.sh "$mode" "$commit" "${all[@]}"
+scripts/bench-page.sh "$mode" "$commit" "${published[@]}"
 [ ${#failed[@]} = 0 ]
