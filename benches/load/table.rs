@@ -22,15 +22,21 @@ pub enum Column {
 const HEADINGS: [&str; 8] =
     ["load", "peak/s", "overload", "backlog", "errors", "CPU (µs)", "bytes left", "result"];
 
+/// The columns that BENCHMARKS.md omits, because they only help to diagnose a failed check.
+const UNPUBLISHED: [usize; 2] = [Column::Backlog as usize, Column::Bytes as usize];
+
 const METHOD: &str = "\
-Lockers have default settings. A cell's name gives its lock kind (`multi` is `lock_all` of four \
-resources, and `batch` of 200), its nodes, \
-its lockers and tasks per locker, whether requests use one name or new ones, \
-and its event: none (`calm`), an exclusive hold of 1 s, a stall of all servers for 0.8 s, or a \
-failover. An `endpoint` is a primary and a replica behind a relay. Its failover lasts until the \
-quarantine ends, and requests arrive only in the first 0.8 s of it. Mean \
-holds are 5 ms for exclusive locks, 50 ms for readers and 16 slots, 100 ms for 32 permits, and 20 ms \
-for new names. The readers' writer pauses for 0.3 s. Each cell must keep three laws:
+Lockers have default settings, and `benches/load/cells.rs` sets the hold times. A load's name has \
+five parts:
+
+- **Lock kind.** `multi` locks four resources at once, and `batch` locks 200.
+- **Nodes.** An `endpoint` is a primary and a replica behind a relay.
+- **Callers.** `10x50` is 10 lockers with 50 tasks each.
+- **Names.** Requests share `one` name, or each uses a `new` one.
+- **Event.** `hold` blocks the lock for 1 s, and `stall` pauses all servers for 0.8 s. A \
+`failover` includes its quarantine, but requests arrive only in its first 0.8 s.
+
+Each load must pass three checks:
 
 1. **No collapse.** Overload is the rate with all tasks busy, over the peak rate of three numbers of \
 callers. It must be at least 0.8.
@@ -40,7 +46,7 @@ Errors are the failed acquires in this phase, which the callers repeat.
 3. **No regression.** The CPU time of all servers per grant, and the bytes of the remaining keys, must \
 be at most 1.25 times those of the baseline, release 0.1.10, unless the result names an intended \
 factor. The versions take turns at half the peak rate, at \
-most 2,000/s. Parentheses give the median CPU ratio of 5 to 21 rounds, and the baseline's bytes.";
+most 2,000/s. Parentheses give the median CPU ratio of 5 to 21 rounds.";
 
 /// The steal time from which a row counts as disturbed. It comes in bursts, so a low mean can hide
 /// the loss of most of one window.
@@ -129,16 +135,21 @@ impl Row {
 /// Prints the tables. A complete run also prints the method, and saves it with the cells for
 /// BENCHMARKS.md. The targets are internal, so they are not saved.
 pub fn print(targets: &[Row], cells: &[Row], is_complete: bool) -> Result<()> {
-    let texts = |rows: &[Row]| rows.iter().map(Row::texts).collect::<Vec<_>>();
+    let rows: Vec<_> = targets.iter().chain(cells).map(Row::texts).collect();
+    Section::default().table(&HEADINGS, &rows);
     if !is_complete {
-        Section::default().table(&HEADINGS, &[texts(targets), texts(cells)].concat());
         return Ok(());
     }
-    Section::default().table(&HEADINGS, &texts(targets));
     let mut section = Section::new("load", "Load check");
     section.paragraph(METHOD);
-    section.table(&HEADINGS, &texts(cells));
+    let rows: Vec<_> = cells.iter().map(|row| published(row.texts())).collect();
+    section.table(&published(HEADINGS), &rows);
     section.finish()
+}
+
+fn published<T>(columns: impl IntoIterator<Item = T>) -> Vec<T> {
+    let columns = columns.into_iter().enumerate();
+    columns.filter(|(index, _)| !UNPUBLISHED.contains(index)).map(|(_, text)| text).collect()
 }
 
 fn rounded(value: f64) -> f64 {
