@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Assembles BENCHMARKS.md and the README's figures from the sections that scripts/bench.sh has saved.
+# Assembles BENCHMARKS.md and the README's figures and chart from the sections that scripts/bench.sh has saved.
 #
 #   scripts/bench-page.sh quick|full COMMIT NAME...
 #
@@ -62,37 +62,13 @@ Real networks and several client machines are not measured.
 TEXT
 }
 
-# Prints some rows and columns of the table whose header starts with the title.
-excerpt() { # title, pattern for the rows' names, column numbers
-    awk -F'|' -v title="$1" -v rows="^($2|:?-+)\$" -v columns="$3" '
-        { name = $2; gsub(/^ +| +$/, "", name) }
-        name == title { is_inside = is_found = 1 }
-        !/^\|/ { is_inside = 0 }
-        is_inside && (name == title || name ~ rows) {
-            count = split(columns, column, " ")
-            for (i = 1; i <= count; i++) printf "|%s", $(column[i] + 1)
-            print "|"
-        }
-        END { print ""; exit !is_found }
-    ' "$pages/BENCHMARKS.md"
-}
-
-headlines() {
-    printf '\nClients and servers share %s cores. The median time to acquire a free lock on five nodes:\n\n' "$(nproc)"
-    excerpt 'acquire (ms)' 'quorlock|rslock|node-redlock|Pottery' '1 2 3 4'
-    printf '%s\n\n' "The same by lock type, on a \`LocalLocker\`. Fenced locks use the recommended \`Fencing::OneRoundTrip\`:"
-    excerpt 'lock type' 'exclusive|fenced|read|semaphore.*' '1 5'
-    printf 'Sixteen clients share one lock at half load, with every server 2 ms from every client:\n\n'
-    excerpt 'half load' 'PostgreSQL|rslock|quorlock|quorlock, fenced' '1 3 4'
-    printf 'A thousand clients ask at once on loopback. The ideal queue is a list on one Redis server:\n\n'
-    excerpt burst '.*' '1 3 4 5'
-}
-
 { introduction && cat "${sections[@]}"; } | sed '${/^$/d}' >"$pages/BENCHMARKS.md"
-headlines >"$results/headlines"
+mkdir -p "$pages/docs"
+scripts/bench-chart.sh "$pages/BENCHMARKS.md" >"$pages/docs/latency.svg"
+scripts/bench-summary.sh "$pages/BENCHMARKS.md" >"$results/headlines"
 readme=$(sed -e '/^<!-- figures: /,/^<!-- end of figures/ { /^<!--/!d }' -e "/^<!-- figures: /r $results/headlines" README.md)
 printf '%s\n' "$readme" >"$pages/README.md"
-echo "wrote $pages/BENCHMARKS.md and $pages/README.md" >&2
+echo "wrote $pages/BENCHMARKS.md, $pages/README.md and $pages/docs/latency.svg" >&2
 
 status=0
 at_most() { # what, count, limit
