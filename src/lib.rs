@@ -82,8 +82,10 @@
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub))]
 #![cfg_attr(docsrs, feature(doc_cfg))] // show required features on docs.rs
 
-#[cfg(not(unix))]
-compile_error!("quorlock supports only Unix systems");
+#[cfg(not(any(unix, windows)))]
+compile_error!("quorlock supports only Unix and Windows");
+#[cfg(all(windows, feature = "cli"))]
+compile_error!("the quorlock command needs Unix; on Windows, disable the `cli` feature or use WSL");
 
 // Rustdoc lists methods in the order of their modules, and `Builder::connect` should come first.
 mod locker;

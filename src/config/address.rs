@@ -6,8 +6,7 @@
 use std::{
     fmt,
     net::IpAddr,
-    os::unix::ffi::OsStrExt,
-    path::{Component, Path, PathBuf},
+    path::{Component, Path, PathBuf, is_separator},
 };
 
 /// The address of a node, in the form used for connecting.
@@ -81,7 +80,8 @@ impl fmt::Display for Address {
             Self::Tcp { host, port } => write!(f, "{host}:{port}"),
             Self::Unix(path) => {
                 f.write_str("unix:")?;
-                path.as_os_str().as_bytes().iter().try_for_each(|&byte| match byte {
+                path.as_os_str().as_encoded_bytes().iter().try_for_each(|&byte| match byte {
+                    _ if is_separator(byte.into()) => f.write_str("/"),
                     b'%' | b'?' | b'#' => write!(f, "%{byte:02X}"),
                     b'!'..=b'~' => write!(f, "{}", char::from(byte)),
                     _ => write!(f, "%{byte:02X}"),
@@ -140,6 +140,15 @@ fn without_parents(path: &Path) -> PathBuf {
         }
     }
     resolved
+}
+
+/// Converts the bytes of a path in a URL. On Windows they must be UTF-8.
+pub(super) fn path_from_bytes(bytes: Vec<u8>) -> Result<PathBuf, &'static str> {
+    #[cfg(unix)]
+    let path: std::ffi::OsString = std::os::unix::ffi::OsStringExt::from_vec(bytes);
+    #[cfg(windows)]
+    let path = String::from_utf8(bytes).map_err(|_| "a path must be valid UTF-8")?;
+    Ok(path.into())
 }
 
 #[cfg(test)]

@@ -6,10 +6,9 @@
 
 use std::{io, time::Duration};
 
-use self::timer::Timer;
 use super::{
     clock,
-    poller::{Poller, SocketWatch},
+    system::{Poller, SocketWatch, Timer},
 };
 use crate::types::Time;
 
@@ -32,7 +31,7 @@ pub(crate) enum WakeOn {
 
 impl Alarm {
     pub(crate) fn new(poller: &Poller) -> io::Result<Self> {
-        let timer = Timer::new(poller.registry());
+        let timer = Timer::new(poller);
         Ok(Self { sockets: poller.socket_watch()?, timer, rings_at: Time::NEVER })
     }
 
@@ -98,69 +97,14 @@ fn delay(now: Time, until: Time) -> Option<Duration> {
 /// twice: to the request's timeout, and back.
 const POSTPONE_WITHIN: Duration = Duration::from_millis(10);
 
-#[cfg(target_os = "linux")]
-mod timer {
-    use std::{
-        io,
-        os::fd::{AsRawFd, OwnedFd},
-        time::Duration,
-    };
-
-    use mio::{Interest, Registry, unix::SourceFd};
-    use rustix::time::{
-        Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
-        timerfd_settime,
-    };
-
-    use crate::driver::poller::TIMER;
-
-    /// A timer descriptor. It is never read, because setting it clears its readiness.
-    #[derive(Debug)]
-    pub(super) struct Timer(OwnedFd);
-
-    impl Timer {
-        /// Creates and registers a timer. Returns `None` if the system refuses, as a sandbox may.
-        pub(super) fn new(registry: &Registry) -> Option<Self> {
-            let fd = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC).ok()?;
-            registry.register(&mut SourceFd(&fd.as_raw_fd()), TIMER, Interest::READABLE).ok()?;
-            Some(Self(fd))
-        }
-
-        /// Makes the timer ring once after a positive `delay`, or never.
-        pub(super) fn set(&self, delay: Option<Duration>) -> io::Result<()> {
-            let it_value = delay.unwrap_or_default().try_into().map_err(io::Error::other)?;
-            let times = Itimerspec { it_interval: Timespec::default(), it_value };
-            timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &times)?;
-            Ok(())
-        }
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-mod timer {
-    use std::{io, time::Duration};
-
-    #[derive(Debug)]
-    pub(super) enum Timer {}
-
-    impl Timer {
-        pub(super) fn new(_: &mio::Registry) -> Option<Self> {
-            None
-        }
-
-        pub(super) fn set(&self, _: Option<Duration>) -> io::Result<()> {
-            match *self {}
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Instant;
 
-    use mio::{Poll, Token, Waker};
+    use mio::Token;
 
     use super::*;
+    use crate::driver::system::Selector;
 
     const NOW: Time = Time::from_nanos(0);
     const SHORT: Duration = Duration::from_millis(5);
@@ -174,9 +118,8 @@ mod tests {
 
     #[test]
     fn socket_event_ends_the_sleep_only_while_it_is_watched() {
-        let poll = Poll::new().unwrap();
-        let event = Waker::new(poll.registry(), Token(0)).unwrap();
-        let mut poller = Poller::new(&poll).unwrap();
+        let (selector, event) = Selector::new(1, Token(0)).unwrap();
+        let mut poller = Poller::new(&selector).unwrap();
         let mut alarm = Alarm::new(&poller).unwrap();
         assert_eq!(alarm.prepare(NOW, WakeOn::Time(Time::NEVER)), None);
         event.wake().unwrap();
@@ -188,8 +131,8 @@ mod tests {
     /// A sleep lasts at most a second, so a later time takes several.
     #[test]
     fn alarm_rings_again_for_the_same_time() {
-        let poll = Poll::new().unwrap();
-        let mut poller = Poller::new(&poll).unwrap();
+        let (selector, _) = Selector::new(1, Token(0)).unwrap();
+        let mut poller = Poller::new(&selector).unwrap();
         let mut alarm = Alarm::new(&poller).unwrap();
         let until = NOW.after(Duration::from_secs(1) + SHORT);
         for now in [NOW, NOW.after(Duration::from_secs(1)), until] {
@@ -200,8 +143,8 @@ mod tests {
 
     #[test]
     fn sleeper_without_a_timer_is_woken_only_for_an_earlier_time() {
-        let poll = Poll::new().unwrap();
-        let mut alarm = Alarm::new(&Poller::new(&poll).unwrap()).unwrap();
+        let (selector, _) = Selector::new(1, Token(0)).unwrap();
+        let mut alarm = Alarm::new(&Poller::new(&selector).unwrap()).unwrap();
         alarm.timer = None;
         assert_eq!(alarm.prepare(NOW, WakeOn::Time(NOW.after(SHORT))), Some(SHORT));
         assert!(!alarm.change(NOW, WakeOn::Time(NOW.after(2 * SHORT))));

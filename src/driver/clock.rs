@@ -4,17 +4,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
-
+use super::system;
 use crate::types::Time;
 
-/// Returns the current time. The clock is monotonic and, on Linux and macOS, keeps counting while
-/// the machine is suspended, as the servers' clocks do.
+/// Returns the current time. The clock is monotonic and, on Linux, macOS and Windows, keeps
+/// counting while the machine is suspended, as the servers' clocks do.
 pub fn now() -> Time {
-    let now = clock_gettime(CLOCK);
-    // The clock starts near zero, so this cannot overflow for centuries.
-    let nanos = u64::try_from(now.tv_nsec).unwrap_or(0);
-    let now = Time::from_nanos(now.tv_sec.unsigned_abs() * 1_000_000_000 + nanos);
+    let now = system::now();
     #[cfg(test)]
     let now = now.after(Duration::from_secs(SUSPENDED_SECS.load(Ordering::SeqCst)));
     now
@@ -32,14 +28,6 @@ pub(crate) fn nap(time: Duration) -> Duration {
 pub(crate) fn nap_until(due: Time) -> Duration {
     nap(due.since(now()))
 }
-
-#[cfg(any(target_os = "linux", target_os = "android"))]
-const CLOCK: ClockId = ClockId::Boottime;
-
-/// The clock for systems other than Linux and Android. On macOS it keeps counting while the machine
-/// is suspended. The other systems offer no better clock.
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-const CLOCK: ClockId = ClockId::Monotonic;
 
 /// Simulated suspend time, which unit tests add to the clock of the whole process.
 #[cfg(test)]

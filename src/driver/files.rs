@@ -5,8 +5,7 @@
 //! indefinitely and cannot be cancelled.
 
 use std::{
-    fs, io,
-    os::unix::fs::FileTypeExt,
+    io,
     path::PathBuf,
     sync::{
         Arc,
@@ -17,7 +16,7 @@ use std::{
 
 use mio::Waker;
 
-use super::tls::Client;
+use super::{system::is_pipe, tls::Client};
 use crate::{
     config::{Builder, Config, Credentials, FileKind, NodeConfig, Secret, Tls},
     error::{ConfigError, ConnectError, NodeError},
@@ -136,7 +135,7 @@ impl Builder {
         let sentinels: Vec<_> = config.nodes.iter().flat_map(NodeConfig::sentinels).collect();
         for file in config.nodes.iter().chain(&sentinels).filter_map(PasswordFile::of) {
             let late = format!("timed out reading {}{SLOW_FILE}", file.file.display());
-            let check = move || match file.is_pipe() {
+            let check = move || match is_pipe(&file.file) {
                 true => Ok(()),
                 false => file.read().map(drop).map_err(|error| error.to_string()),
             };
@@ -181,15 +180,11 @@ impl PasswordFile {
 
     fn read(&self) -> io::Result<Vec<u8>> {
         FileKind::Password.read(&self.file).map_err(|error| {
-            let is_drained = error.kind() == io::ErrorKind::InvalidData && self.is_pipe();
+            let is_drained = error.kind() == io::ErrorKind::InvalidData && is_pipe(&self.file);
             let (path, hint) = (self.file.display(), if is_drained { DRAINED_PIPE } else { "" });
             let message = format!("cannot read the password file {path}: {error}{hint}");
             io::Error::new(error.kind(), message)
         })
-    }
-
-    fn is_pipe(&self) -> bool {
-        fs::metadata(&self.file).is_ok_and(|file| file.file_type().is_fifo())
     }
 }
 

@@ -18,12 +18,12 @@ mod files;
 pub(crate) mod inspect;
 mod link;
 mod network;
-mod poller;
 mod race;
 mod resolve;
 mod rotation;
 pub(crate) mod sentinels;
 mod socket;
+mod system;
 mod tls;
 mod transport;
 
@@ -31,15 +31,15 @@ use std::{io, mem, time::Duration};
 
 #[cfg(feature = "internals")]
 pub use self::network::IoCounts;
-#[cfg(feature = "tokio")]
-pub(crate) use self::poller::RuntimePoller;
 #[cfg(feature = "testing")]
 pub(crate) use self::socket::in_process;
+#[cfg(feature = "tokio")]
+pub(crate) use self::system::RuntimePoller;
 #[cfg(all(feature = "internals", feature = "tls"))]
 pub use self::tls::CertificateReading;
 pub(crate) use self::{
     alarm::{Alarm, WakeOn},
-    poller::{Poller, PollerWaker},
+    system::{CAN_WAIT_AT_THREAD_EXIT, Poller, PollerWaker},
 };
 use self::{
     clusters::Clusters,
@@ -177,7 +177,7 @@ impl Driver {
 
     /// Creates a poller on which a thread can wait for socket events without holding the driver.
     pub(crate) fn poller(&self) -> io::Result<Poller> {
-        Poller::new(self.network.poll_instance())
+        Poller::new(self.network.selector())
     }
 
     /// Creates a poller through which a task in `runtime` can wait for socket events.
@@ -186,7 +186,7 @@ impl Driver {
         &self,
         runtime: &tokio::runtime::Handle,
     ) -> io::Result<RuntimePoller> {
-        RuntimePoller::new(self.network.poll_instance(), runtime)
+        RuntimePoller::new(self.network.selector(), runtime)
     }
 
     pub(crate) fn engine(&mut self) -> &mut Engine {
@@ -471,6 +471,7 @@ impl Driver {
         }
         // More replies may have arrived while the previous ones were being handled.
         self.poll_now();
+        self.network.catch_up();
         self.network.unthrottle_handshakes();
         self.handle_io_events(Until::Drained);
         if self.is_timer_due() {

@@ -5,7 +5,7 @@
 
 use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
-use mio::{Events, Poll, Token, Waker, event::Event};
+use mio::{Token, Waker, event::Event};
 
 use super::{
     clock,
@@ -15,6 +15,7 @@ use super::{
     rotation::{self, Rotations},
     sentinels::MasterStatus,
     socket::Target,
+    system::Selector,
     tls::explained,
 };
 use crate::{
@@ -32,8 +33,7 @@ use crate::{
 /// `NodeId`, even if it leads to a cluster server or a sentinel instead of a Redlock node.
 #[derive(Debug)]
 pub(super) struct Network {
-    poll: Poll,
-    events: Events,
+    selector: Selector,
     /// `true` if the last poll returned all the events that were ready.
     is_drained: bool,
     reader: FileReader,
@@ -103,13 +103,11 @@ impl Network {
         nodes: impl Iterator<Item = (NodeId, LinkConfig)>,
         connect_timeout: Duration,
     ) -> io::Result<Self> {
-        let poll = Poll::new()?;
-        let waker = Arc::new(Waker::new(poll.registry(), WAKE)?);
+        let (selector, waker) = Selector::new(EVENTS_PER_POLL, WAKE)?;
         let link = |(node, link_config)| Link::new(node, link_config, &waker);
         Ok(Self {
             links: nodes.map(link).collect(),
-            poll,
-            events: Events::with_capacity(EVENTS_PER_POLL),
+            selector,
             is_drained: true,
             reader: FileReader::new(waker.clone()),
             rotations: None,
@@ -133,9 +131,8 @@ impl Network {
         Ok(())
     }
 
-    /// Returns the poll instance with which the sockets are registered.
-    pub(super) fn poll_instance(&self) -> &Poll {
-        &self.poll
+    pub(super) fn selector(&self) -> &Selector {
+        &self.selector
     }
 
     /// Returns a waker that interrupts the current or next [`wait`](Self::wait).
@@ -179,15 +176,19 @@ impl Network {
         self.handshake_budget = 1;
         self.counts.polls += 1;
         self.counts.sleeps += u64::from(timeout != Some(Duration::ZERO));
-        // Treat an interrupted poll as one without events. A valid poll instance has no other
-        // errors, and the deadlines would still apply if it did.
-        self.is_drained = self.poll.poll(&mut self.events, timeout).is_ok();
-        if self.is_drained {
-            let before = self.ready.len();
-            for event in &self.events {
-                self.ready.push_back(Readiness::from_event(event));
+        let queue = |event: &Event| self.ready.push_back(Readiness::from_event(event));
+        self.is_drained = self.selector.poll(timeout, queue);
+    }
+
+    /// Makes [`next`](Self::next) return every reply that has arrived, even if its event has not.
+    pub(super) fn catch_up(&mut self) {
+        if !Selector::MAY_LAG {
+            return;
+        }
+        for link in &self.links {
+            if let State::Open(transport) = &link.state {
+                self.ready.push_back(Readiness::readable(transport.socket.token()));
             }
-            self.is_drained = self.ready.len() - before < EVENTS_PER_POLL;
         }
     }
 
@@ -236,7 +237,7 @@ impl Network {
     pub(super) fn close(&mut self, node: NodeId, closing: Closing) -> Option<NodeError> {
         self.queue.retain(|(id, event)| *id != node || matches!(event, IoEvent::MasterChanged(_)));
         self.set_closing(node, closing);
-        self.links[node.index()].close(self.poll.registry())
+        self.links[node.index()].close(self.selector.registry())
     }
 
     /// Closes the connection to `node` after [`IoEvent::Disconnected`], and keeps its later events.
@@ -244,7 +245,7 @@ impl Network {
         let link = &mut self.links[node.index()];
         if let State::Failed(_) = link.state {
             link.set_closing(closing);
-            link.close(self.poll.registry());
+            link.close(self.selector.registry());
         }
     }
 
@@ -361,7 +362,7 @@ impl Network {
             return 0;
         }
         self.counts.writes += 1;
-        let (written, is_broken) = transport.write(bytes, self.poll.registry());
+        let (written, is_broken) = transport.write(bytes, self.selector.registry());
         if is_broken {
             // Read what the peer has already sent before reporting the failure.
             self.ready.push_back(Readiness::closed(transport.socket.token()));
@@ -465,7 +466,7 @@ impl Network {
                 match addresses.clone() {
                     Ok(addresses) => {
                         self.queue.push_back((node, IoEvent::Resolved));
-                        link.close(self.poll.registry());
+                        link.close(self.selector.registry());
                         link.resolved(addresses, clock::now(), self.connect_timeout);
                         self.connect(node);
                     }
@@ -518,7 +519,7 @@ impl Network {
             self.handle_connecting(node, readiness);
             return None;
         };
-        if readiness.writable && transport.on_writable(self.poll.registry()) {
+        if readiness.writable && transport.on_writable(self.selector.registry()) {
             self.ready.push_back(Readiness::closed(readiness.token));
         }
         Some((node, readiness.readable.then(|| self.read(node, readiness))??))
@@ -530,7 +531,7 @@ impl Network {
         let link = &mut self.links[node.index()];
         if link.is_in_tls_handshake(readiness.token) {
             self.handshakes.push_back(readiness);
-        } else if !link.finish_connect(readiness.token, self.poll.registry()) {
+        } else if !link.finish_connect(readiness.token, self.selector.registry()) {
             self.connect(node);
         } else if link.is_in_tls_handshake(readiness.token) {
             self.handshakes.push_back(readiness);
@@ -550,7 +551,7 @@ impl Network {
         if !link.is_in_tls_handshake(readiness.token) {
             return Some(());
         }
-        match link.advance_tls(self.poll.registry()) {
+        match link.advance_tls(self.selector.registry()) {
             Ok(false) => {}
             Ok(true) => {
                 self.queue.push_back((node, IoEvent::Connected));
@@ -586,7 +587,11 @@ impl Network {
             Ok((0, _)) => self.disconnected(node, NodeError::Closed),
             Ok((len, may_be_more)) => {
                 transport.has_received = true;
-                if may_be_more || readiness.closed {
+                // If rearming fails, the next read reports that.
+                if may_be_more
+                    || readiness.closed
+                    || transport.socket.rearm(self.selector.registry()).is_err()
+                {
                     self.ready.push_front(again);
                 }
                 return Some(len);
@@ -608,7 +613,7 @@ impl Network {
     /// is in progress.
     fn connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
-        if let Err(error) = link.connect(clock::now(), self.urgency, self.poll.registry()) {
+        if let Err(error) = link.connect(clock::now(), self.urgency, self.selector.registry()) {
             self.disconnected(node, error);
         }
     }
@@ -616,7 +621,7 @@ impl Network {
     /// Stops using the connection to `node` and queues a `Disconnected` event with `error`.
     #[cold]
     pub(super) fn disconnected(&mut self, node: NodeId, error: NodeError) {
-        self.links[node.index()].fail(self.poll.registry());
+        self.links[node.index()].fail(self.selector.registry());
         self.queue.push_back((node, IoEvent::Disconnected(error)));
     }
 }
@@ -650,7 +655,6 @@ impl Readiness {
     }
 
     /// Returns a synthetic event for a socket that has data to read.
-    #[cfg(feature = "testing")]
     fn readable(token: Token) -> Self {
         Self { closed: false, ..Self::closed(token) }
     }

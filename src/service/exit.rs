@@ -20,6 +20,7 @@ use super::{
     handle::{BACKGROUND_THREAD, PendingFlush},
     message::WaitFor,
 };
+use crate::driver::CAN_WAIT_AT_THREAD_EXIT;
 
 /// The part of a locker that an ending thread needs. It does not keep the locker open.
 pub(super) struct ExitHook {
@@ -39,6 +40,9 @@ impl ExitHook {
 
     /// Records that the calling thread uses the locker.
     pub(super) fn register(self: &Arc<Self>) {
+        if !CAN_WAIT_AT_THREAD_EXIT {
+            return;
+        }
         // This fails only if the thread is already ending.
         let _ = USED.try_with(|used| {
             let used = &mut *used.borrow_mut();

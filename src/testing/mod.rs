@@ -24,7 +24,8 @@
 //! # Real servers
 //!
 //! [`Servers`] starts `redis-server` or `valkey-server` processes and stops them when it is
-//! dropped. These methods simulate failures:
+//! dropped. **It exists only on Unix**, like [`Server`]. On Windows, use a [`Cluster`], or a
+//! [`Network`] in front of your own servers. These methods simulate failures:
 //!
 //! | Failure | Method |
 //! | --- | --- |
@@ -53,11 +54,15 @@
 //! loopback port. A supervisor shell kills the server and removes the directory when the test
 //! process exits, even if it crashes or is killed.
 
+#[cfg(unix)]
 mod answer;
 mod cluster;
 mod network;
+#[cfg(unix)]
 mod process;
+#[cfg(unix)]
 mod server;
+#[cfg(unix)]
 mod servers;
 
 // These modules are public only for this crate's own tests, benchmarks and fuzz targets.
@@ -77,13 +82,16 @@ pub mod random;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+#[cfg(unix)]
 pub use self::{
     answer::Answer,
+    server::{Data, Server, ServerBuilder},
+    servers::Servers,
+};
+pub use self::{
     cluster::{Cluster, Node, Outcome},
     network::Network,
     proxy::{Fault, Proxy},
-    server::{Data, Server, ServerBuilder},
-    servers::Servers,
 };
 
 /// Locks `mutex`, even if a thread has panicked while holding it.

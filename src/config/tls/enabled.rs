@@ -2,8 +2,6 @@
 //! stores file paths. The driver reads the files when it connects.
 
 use std::{
-    ffi::OsString,
-    os::unix::ffi::{OsStrExt, OsStringExt},
     panic::{RefUnwindSafe, UnwindSafe},
     path::PathBuf,
     sync::Arc,
@@ -12,7 +10,10 @@ use std::{
 use rustls::ClientConfig;
 
 use super::fingerprint;
-use crate::{config::credentials::Secret, error::ConfigError};
+use crate::{
+    config::{address::path_from_bytes, credentials::Secret},
+    error::ConfigError,
+};
 
 /// The TLS configuration for nodes with a `rediss://` URL.
 ///
@@ -166,7 +167,7 @@ impl Tls {
 impl Pem {
     fn file(&self) -> Option<&[u8]> {
         match self {
-            Self::File(path) => Some(path.as_os_str().as_bytes()),
+            Self::File(path) => Some(path.as_os_str().as_encoded_bytes()),
             Self::Text(_) => None,
         }
     }
@@ -248,7 +249,7 @@ impl Tls {
                 return Ok(());
             }
         };
-        *slot = Some(Pem::File(OsString::from_vec(value).into()));
+        *slot = Some(Pem::File(path_from_bytes(value)?));
         Ok(())
     }
 

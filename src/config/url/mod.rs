@@ -11,11 +11,9 @@ mod redacted;
 mod scheme;
 
 use std::{
-    ffi::OsString,
     fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    os::unix::ffi::{OsStrExt, OsStringExt},
-    path::{Path, PathBuf},
+    path::PathBuf,
     str::FromStr,
     time::Duration,
 };
@@ -27,7 +25,7 @@ use self::{
     scheme::{Kind, Scheme},
 };
 use super::{
-    address::{Address, Host, Service},
+    address::{Address, Host, Service, path_from_bytes},
     node::NodeConfig,
     tls::Tls,
 };
@@ -60,8 +58,9 @@ impl fmt::Display for NodeConfig {
         };
         write!(f, "{scheme}{}", self.address())?;
         let time = |time: &Option<Duration>| time.map(|time| format!("{time:?}"));
-        let path =
-            |path: &Option<PathBuf>| path.as_ref().map(|path| escaped(path.as_os_str().as_bytes()));
+        let path = |path: &Option<PathBuf>| {
+            path.as_ref().map(|path| escaped(path.as_os_str().as_encoded_bytes()))
+        };
         let parameters = [
             ("db", Some(self.db).filter(|db| *db > 0).map(|db| db.to_string())),
             ("client_name", self.client_name.as_ref().map(|name| escaped(name.as_bytes()))),
@@ -277,7 +276,7 @@ fn parse_path(text: &str) -> Result<PathBuf, &'static str> {
     }
     // Remove `//`, `/.` and a trailing `/`. Keep `..`, because its target depends on symbolic
     // links.
-    let path: PathBuf = Path::new(&OsString::from_vec(bytes)).components().collect();
+    let path: PathBuf = path_from_bytes(bytes)?.components().collect();
     if path.file_name().is_none() {
         return Err(BAD_PATH_DIRECTORY);
     }

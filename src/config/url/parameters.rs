@@ -1,10 +1,10 @@
 //! The query parameters of node URLs, and their effect on a node.
 
-use std::{borrow::Cow, ffi::OsString, os::unix::ffi::OsStringExt, path::PathBuf, time::Duration};
+use std::{borrow::Cow, path::PathBuf, time::Duration};
 
 use super::{
     escape::{is_digits, parse_digits, percent_decoded},
-    names,
+    names, path_from_bytes,
 };
 use crate::config::{address::Address, duration, node::NodeConfig, tls::Tls};
 
@@ -186,7 +186,7 @@ fn text(value: &str) -> Result<String, &'static str> {
 }
 
 fn path(value: &str) -> Result<PathBuf, &'static str> {
-    Ok(OsString::from_vec(percent_decoded(value)?).into())
+    path_from_bytes(percent_decoded(value)?)
 }
 
 pub(super) const ALWAYS_VERIFIED: &str = "certificate verification cannot be disabled; remove this option, and use ca=FILE for a private authority or pin=SHA256 for a self-signed certificate";

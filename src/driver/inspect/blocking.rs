@@ -5,14 +5,17 @@ use std::{
     io::{self, Read, Write},
     mem,
     net::{SocketAddr, TcpStream},
-    os::{fd::AsFd, unix::net::UnixStream},
     rc::Rc,
     time::{Duration, Instant},
 };
 
 use bytes::BytesMut;
 use mio::{Events, Poll, Token};
-use rustix::net::sockopt::{Timeout, set_socket_timeout};
+use rustix::{
+    fd::AsFd,
+    io::Errno,
+    net::sockopt::{Timeout, set_socket_timeout},
+};
 
 use crate::{
     config::{Address, Config, Host, NodeConfig},
@@ -22,6 +25,7 @@ use crate::{
         race::Race,
         resolve::resolve_within,
         socket::{Socket, Target},
+        system::{BlockingUnixStream, connect_unix},
         tls::{Client, encryption, explained},
     },
     error::{NodeError, ProtocolError},
@@ -300,7 +304,12 @@ impl<S: AsFd> Timed<S> {
         if left.is_zero() {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        Ok(set_socket_timeout(&self.socket, direction, Some(left))?)
+        match set_socket_timeout(self.socket.as_fd(), direction, Some(left)) {
+            // macOS rejects options on a connection that has ended. Such a socket does not block, and
+            // may still have the server's reason.
+            Ok(()) | Err(Errno::INVAL) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 }
 
@@ -328,7 +337,7 @@ fn socket(node: &NodeConfig, deadline: Deadline) -> Result<Box<dyn Stream>, Node
     let socket = match node.address() {
         Address::Unix(path) => {
             // A blocking connect would wait for as long as the server's backlog is full.
-            let socket = UnixStream::from(mio::net::UnixStream::connect(path)?);
+            let socket = BlockingUnixStream::from(connect_unix(path)?);
             socket.set_nonblocking(false)?;
             return Ok(Box::new(Timed { socket, deadline }));
         }

@@ -8,12 +8,13 @@ use std::{
     collections::BTreeMap,
     fmt,
     io::{self, Read, Write},
-    os::unix::net::SocketAddr,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use mio::{Interest, Registry, Token, event::Source, net};
+use mio::{Interest, Registry, Token, event::Source};
+
+use crate::driver::system;
 
 /// A callback that accepts a connection to an in-process node. It receives the buffer for replies
 /// and returns the handler for the client's bytes.
@@ -38,7 +39,7 @@ static NODES: Mutex<BTreeMap<PathBuf, Connect>> = Mutex::new(BTreeMap::new());
 #[derive(Debug)]
 pub(crate) struct ReplyBuffer {
     bytes: Mutex<Vec<u8>>,
-    wakeup: net::UnixStream,
+    wakeup: system::UnixStream,
 }
 
 impl ReplyBuffer {
@@ -67,22 +68,22 @@ impl ReplyBuffer {
 /// A Unix stream that connects to the in-process test node registered under its path. If no node is
 /// registered there, it connects to the real socket at that path.
 pub(super) struct UnixStream {
-    stream: net::UnixStream,
+    stream: system::UnixStream,
     in_process: Option<(Arc<ReplyBuffer>, InputHandler)>,
 }
 
-impl UnixStream {
-    pub(super) fn connect(path: &Path) -> io::Result<Self> {
-        let mut nodes = lock(&NODES);
-        let Some(connect) = nodes.get_mut(path) else {
-            return Ok(Self { stream: net::UnixStream::connect(path)?, in_process: None });
-        };
-        let (stream, wakeup) = net::UnixStream::pair()?;
-        let replies = Arc::new(ReplyBuffer { bytes: Mutex::default(), wakeup });
-        let handler = connect(replies.clone());
-        Ok(Self { stream, in_process: Some((replies, handler)) })
-    }
+pub(super) fn connect_unix(path: &Path) -> io::Result<UnixStream> {
+    let mut nodes = lock(&NODES);
+    let Some(connect) = nodes.get_mut(path) else {
+        return Ok(UnixStream { stream: system::connect_unix(path)?, in_process: None });
+    };
+    let (stream, wakeup) = system::socket_pair()?;
+    let replies = Arc::new(ReplyBuffer { bytes: Mutex::default(), wakeup });
+    let handler = connect(replies.clone());
+    Ok(UnixStream { stream, in_process: Some((replies, handler)) })
+}
 
+impl UnixStream {
     /// Returns `true` if an in-process node has sent bytes that have not been read.
     pub(super) fn has_replies(&self) -> bool {
         self.in_process.as_ref().is_some_and(|(replies, _)| !lock(&replies.bytes).is_empty())
@@ -92,7 +93,7 @@ impl UnixStream {
         self.stream.take_error()
     }
 
-    pub(super) fn peer_addr(&self) -> io::Result<SocketAddr> {
+    pub(super) fn peer_addr(&self) -> io::Result<impl Sized> {
         self.stream.peer_addr()
     }
 }

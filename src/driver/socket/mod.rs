@@ -10,13 +10,14 @@ use std::{
     time::Duration,
 };
 
-#[cfg(not(feature = "testing"))]
-use mio::net::UnixStream;
 use mio::{Interest, Registry, Token, event::Source, net::TcpStream};
-use rustix::net::{RecvFlags, SendFlags, recv, send, sockopt};
+use rustix::net::{RecvFlags, recv, send, sockopt};
 
 #[cfg(feature = "testing")]
-use self::in_process::UnixStream;
+use self::in_process::{UnixStream, connect_unix};
+use super::system::{SEND_FLAGS, Selector, enable_keepalive, limit_retransmissions};
+#[cfg(not(feature = "testing"))]
+use super::system::{UnixStream, connect_unix};
 use crate::redlock::connection::Closing;
 
 /// The address of a TCP or Unix socket.
@@ -65,7 +66,7 @@ impl Socket {
             Target::Tcp(address) => Stream::Tcp(TcpStream::connect(*address)?),
             // This fails immediately if the listen backlog is full, because no event would signal
             // when there is room.
-            Target::Unix(path) => Stream::Unix(UnixStream::connect(path)?),
+            Target::Unix(path) => Stream::Unix(connect_unix(path)?),
         };
         registry.register(stream.source(), token, Interest::WRITABLE)?;
         Ok(Self { stream, token, state: State::Connecting, closing: Closing::Graceful })
@@ -88,10 +89,11 @@ impl Socket {
             Err(error) => return Err(error),
         }
         if let Stream::Tcp(stream) = &self.stream {
-            // Commands are written whole, so Nagle's algorithm would only delay them.
+            // Commands are written whole, so Nagle's algorithm would only delay them. Errors are
+            // ignored: macOS rejects options after a reset, and a read then reports the real cause.
             // `TCP_QUICKACK` stays unset, because it makes a lock slower.
-            stream.set_nodelay(true)?;
-            keep_alive(stream)?;
+            let _ = stream.set_nodelay(true);
+            let _ = enable_keepalive(stream);
         }
         self.set_state(State::Open, registry)?;
         Ok(true)
@@ -137,8 +139,15 @@ impl Socket {
             Err(error) => return (0, Err(error)),
         };
         let state = if written < bytes.len() { State::Full } else { State::Open };
-        let result = if state == self.state { Ok(()) } else { self.set_state(state, registry) };
+        let is_armed = state == self.state && !(Selector::NEEDS_REARM && state == State::Full);
+        let result = if is_armed { Ok(()) } else { self.set_state(state, registry) };
         (written, result)
+    }
+
+    /// Asks for an event when more input arrives, after a read that did not fill its buffer.
+    #[inline]
+    pub(crate) fn rearm(&mut self, registry: &Registry) -> io::Result<()> {
+        if Selector::NEEDS_REARM { self.set_state(self.state, registry) } else { Ok(()) }
     }
 
     /// Returns `true` if the peer is an in-process test node that has replies to read. Such replies
@@ -207,44 +216,6 @@ impl Stream {
         }
     }
 }
-
-/// Enables TCP keepalive. It detects a vanished peer on an idle connection after about 45 seconds,
-/// and helps to stop firewalls and NATs from dropping idle connections, which would make the next
-/// acquire fail on every node.
-fn keep_alive(stream: &TcpStream) -> io::Result<()> {
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, KEEP_ALIVE_AFTER)?;
-    sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE_EVERY)?;
-    Ok(sockopt::set_tcp_keepcnt(stream, KEEP_ALIVE_MISSES)?)
-}
-
-/// Makes the kernel drop the connection instead of repeating a retransmission, unless `closing` is
-/// graceful.
-#[cfg(any(target_os = "android", target_os = "linux"))]
-fn limit_retransmissions(stream: &TcpStream, closing: Closing) -> io::Result<()> {
-    // Zero selects the default. The kernel checks the limit only once it has had to
-    // retransmit, so the shortest value suits a peer at any distance.
-    let millis = if closing == Closing::Graceful { 0 } else { 1 };
-    Ok(sockopt::set_tcp_user_timeout(stream, millis)?)
-}
-
-#[cfg(not(any(target_os = "android", target_os = "linux")))]
-fn limit_retransmissions(_: &TcpStream, _: Closing) -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-/// The flags that keep a write to a closed connection from raising `SIGPIPE`. On Apple's systems,
-/// mio sets a socket option instead.
-#[cfg(not(target_vendor = "apple"))]
-const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
-#[cfg(target_vendor = "apple")]
-const SEND_FLAGS: SendFlags = SendFlags::empty();
-
-/// Idle time before the first keepalive probe. Firewalls and NATs typically drop idle connections
-/// after minutes.
-const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(30);
-const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(5);
-const KEEP_ALIVE_MISSES: u32 = 3;
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    os::unix::fs::MetadataExt,
     sync::{Arc, OnceLock},
 };
 
@@ -17,15 +16,14 @@ use rustls::{
 };
 
 use super::certificate::Certificate;
-use crate::config::{FileKind, Pem};
+use crate::{
+    config::{FileKind, Pem},
+    driver::system::FileStamp,
+};
 
-/// File metadata that changes when a file is modified or replaced.
+/// Identifies the contents of a PEM file without reading it.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct FileVersion {
-    inode: (u64, u64),
-    size: u64,
-    changed: (i64, i64),
-}
+pub(super) struct FileVersion(FileStamp);
 
 impl FileVersion {
     /// Returns the current version of a PEM file, or `None` for inline PEM or if the file's
@@ -34,12 +32,7 @@ impl FileVersion {
         let Pem::File(path) = pem else {
             return None;
         };
-        let file = fs::metadata(path).ok()?;
-        Some(Self {
-            inode: (file.dev(), file.ino()),
-            size: file.size(),
-            changed: (file.ctime(), file.ctime_nsec()),
-        })
+        Some(Self(FileStamp::new(&fs::metadata(path).ok()?)))
     }
 }
 

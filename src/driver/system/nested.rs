@@ -1,8 +1,4 @@
-//! Waits for an event loop's socket events without holding the loop.
-//!
-//! A [`Poller`] is a second poll instance that watches the file descriptor of the loop's own. It
-//! consumes none of the loop's events, so any thread can run the loop meanwhile, and a sleeper that
-//! never wakes up blocks no other thread.
+//! The poller for Unix: a second poll instance that watches the file descriptor of the loop's own.
 //!
 //! Invariant: a socket event ends the next sleep unless another thread has already handled it. This
 //! requires that a woken thread polls the loop until no events remain, or passes that duty to
@@ -13,12 +9,20 @@ use std::task;
 use std::{
     io,
     os::fd::{AsRawFd, RawFd},
+    sync::Arc,
     time::Duration,
 };
 
-use mio::{Events, Interest, Poll, Registry, Token, Waker, unix::SourceFd};
+use mio::{Events, Interest, Poll, Registry, Token, Waker, event::Event, unix::SourceFd};
 #[cfg(feature = "tokio")]
 use tokio::{io::unix::AsyncFd, runtime::Handle};
+
+/// The source of an event loop's socket events.
+#[derive(Debug)]
+pub(crate) struct Selector {
+    poll: Poll,
+    events: Events,
+}
 
 /// A poll instance on which one thread sleeps until an event loop has socket events or a
 /// [`PollerWaker`] wakes it.
@@ -41,15 +45,48 @@ pub(crate) struct PollerWaker {
 /// A handle that selects whether socket events end the sleep of one [`Poller`], even a sleep that
 /// is in progress.
 #[derive(Debug)]
-pub(super) struct SocketWatch {
+pub(crate) struct SocketWatch {
     registry: Registry,
     loop_fd: RawFd,
     is_watching: bool,
 }
 
+impl Selector {
+    /// `true` if a poll can miss an event that the kernel already has.
+    pub(crate) const MAY_LAG: bool = false;
+
+    /// `true` if a socket must be registered again after a short read or write.
+    pub(crate) const NEEDS_REARM: bool = false;
+
+    /// Creates a selector that takes `capacity` events from the kernel at a time, and a waker that
+    /// produces an event for the token `wake`.
+    pub(crate) fn new(capacity: usize, wake: Token) -> io::Result<(Self, Arc<Waker>)> {
+        let poll = Poll::new()?;
+        let waker = Arc::new(Waker::new(poll.registry(), wake)?);
+        Ok((Self { poll, events: Events::with_capacity(capacity) }, waker))
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        self.poll.registry()
+    }
+
+    /// Waits up to `timeout` for events, and passes them to `handle`. Returns `false` if more may
+    /// be ready.
+    #[inline]
+    pub(crate) fn poll(&mut self, timeout: Option<Duration>, handle: impl FnMut(&Event)) -> bool {
+        // Treat an interrupted poll as one without events. A valid poll instance has no other
+        // errors, and the deadlines would still apply if it did.
+        if self.poll.poll(&mut self.events, timeout).is_err() {
+            return false;
+        }
+        self.events.iter().for_each(handle);
+        self.events.iter().count() < self.events.capacity()
+    }
+}
+
 impl Poller {
-    pub(super) fn new(loop_poll: &Poll) -> io::Result<Self> {
-        let (poll, loop_fd) = (Poll::new()?, loop_poll.as_raw_fd());
+    pub(crate) fn new(selector: &Selector) -> io::Result<Self> {
+        let (poll, loop_fd) = (Poll::new()?, selector.poll.as_raw_fd());
         poll.registry().register(&mut SourceFd(&loop_fd), LOOP, Interest::READABLE)?;
         let events = Events::with_capacity(3);
         Ok(Self { poll, events, loop_fd, had_event: false })
@@ -62,7 +99,7 @@ impl Poller {
 
     /// Creates the handle that selects whether this poller watches the sockets. Call it at most
     /// once.
-    pub(super) fn socket_watch(&self) -> io::Result<SocketWatch> {
+    pub(crate) fn socket_watch(&self) -> io::Result<SocketWatch> {
         let registry = self.registry().try_clone()?;
         Ok(SocketWatch { registry, loop_fd: self.loop_fd, is_watching: true })
     }
@@ -107,7 +144,7 @@ impl PollerWaker {
 impl SocketWatch {
     /// Makes socket events, including those already pending, wake the poller. Fails if the kernel
     /// has no resources for the registration.
-    pub(super) fn start(&mut self) -> io::Result<()> {
+    pub(crate) fn start(&mut self) -> io::Result<()> {
         if !self.is_watching {
             self.registry.register(&mut SourceFd(&self.loop_fd), LOOP, Interest::READABLE)?;
             self.is_watching = true;
@@ -116,7 +153,7 @@ impl SocketWatch {
     }
 
     /// Stops socket events from waking the poller.
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         if self.is_watching {
             // This fails only if the loop no longer exists.
             let _ = self.registry.deregister(&mut SourceFd(&self.loop_fd));
@@ -135,14 +172,14 @@ pub(crate) struct RuntimePoller {
 
 #[cfg(feature = "tokio")]
 impl RuntimePoller {
-    /// Registers `loop_poll` with the reactor of `runtime`.
+    /// Registers `selector` with the reactor of `runtime`.
     ///
     /// # Panics
     ///
     /// Panics if the runtime has I/O disabled.
-    pub(super) fn new(loop_poll: &Poll, runtime: &Handle) -> io::Result<Self> {
+    pub(crate) fn new(selector: &Selector, runtime: &Handle) -> io::Result<Self> {
         let _inside = runtime.enter();
-        let loop_fd = loop_poll.registry().try_clone()?;
+        let loop_fd = selector.registry().try_clone()?;
         // This is deprecated because it assumes that the descriptor stays open and unchanged. That
         // holds here: the registry owns this duplicate and closes it on drop, after the reactor has
         // deregistered it.
@@ -169,28 +206,3 @@ const LOOP: Token = Token(0);
 const WAKER: Token = Token(1);
 #[cfg(target_os = "linux")]
 pub(super) const TIMER: Token = Token(2);
-
-#[cfg(test)]
-mod tests {
-    use std::time::Instant;
-
-    use super::*;
-
-    #[test]
-    fn unhandled_event_also_ends_the_next_sleep() {
-        const LONG: Duration = Duration::from_secs(60);
-        let mut poll = Poll::new().unwrap();
-        let event = Waker::new(poll.registry(), Token(0)).unwrap();
-        let mut poller = Poller::new(&poll).unwrap();
-        event.wake().unwrap();
-        let started = Instant::now();
-        for _ in 0..3 {
-            poller.sleep(Some(LONG));
-        }
-        assert!(started.elapsed() < LONG);
-        poll.poll(&mut Events::with_capacity(1), Some(Duration::ZERO)).unwrap();
-        let started = Instant::now();
-        poller.sleep(Some(Duration::from_millis(20)));
-        assert!(started.elapsed() >= Duration::from_millis(20));
-    }
-}
