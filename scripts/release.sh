@@ -4,7 +4,7 @@
 #
 #   scripts/release.sh [STEP …]
 #
-# Steps: msrv minimal features docs package install macos freebsd aarch64 deny repeat released_tests.
+# Steps: msrv minimal features docs package install macos freebsd aarch64 windows relay deny repeat released_tests.
 # What they build is in target/release-check.
 set -uo pipefail
 cd "$(dirname "$0")/.."
@@ -99,6 +99,29 @@ aarch64() {
     fi
 }
 
+# Type-checks the library for MSVC with the oldest compiler, and runs the tests of a MinGW build under Wine.
+windows() {
+    local version target=x86_64-pc-windows-msvc path=$PATH
+    version=$(field rust-version)
+    local home=$PWD/.tools/conda/rust-$version-$target
+    if forged "$home" "rust=$version" "rust-std-$target=$version"; then
+        path=$home/bin:$PATH
+    else
+        standard_library "$target" || return
+    fi
+    # ring's C code would need Microsoft's compiler, so `tls` replaces `tls-ring`.
+    PATH=$path cargo check --quiet --target "$target" --features metrics-024,serde,testing,tls,tokio,tracing || return
+    why='no Wine, or no std for x86_64-pc-windows-gnu'
+    scripts/windows.sh
+}
+
+# Runs the server tests on this system, with the poller for Windows.
+relay() {
+    make setup-tests && scripts/setup.sh cargo-nextest || return
+    PATH=$PATH:$PWD/.tools/bin QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server)} RUSTFLAGS='--cfg quorlock_relay' \
+        cargo nextest run --target-dir "$CARGO_TARGET_DIR/relay" --all-features --lib --test servers --test portable
+}
+
 standard_library() { # target
     timeout 120 rustup target add "$1" >/dev/null 2>&1 || { why="no std for $1" && return 75; }
 }
@@ -130,7 +153,7 @@ forged() { # directory, packages
         micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}"; } >&2
 }
 
-[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd aarch64 deny repeat released_tests
+[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd aarch64 windows relay deny repeat released_tests
 for step in "$@"; do
     printf '\n== %s\n' "$step"
     begun=$SECONDS

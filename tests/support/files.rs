@@ -1,6 +1,9 @@
 //! Lists the files of the repository, for tests that inspect the source tree.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{MAIN_SEPARATOR, Path},
+};
 
 /// The root of the repository.
 pub const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -14,7 +17,9 @@ pub fn paths(root: &Path) -> Vec<String> {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
             if !path.is_dir() {
-                paths.push(path.strip_prefix(root).unwrap().to_str().unwrap().into());
+                paths.push(
+                    path.strip_prefix(root).unwrap().to_str().unwrap().replace(MAIN_SEPARATOR, "/"),
+                );
             } else if !FOREIGN.iter().any(|name| path.ends_with(name)) {
                 folders.push(path);
             }
