@@ -233,3 +233,23 @@ fn json_matches_the_help_example() {
     let line = &lines(&output)[0];
     assert!(is_like(line, &example) && line["outcome"] == "unknown", "{line:#}");
 }
+
+/// macOS rejects socket options once the server has reset the connection.
+#[test]
+fn rejected_socket_options_do_not_hide_the_reply() {
+    let strace = || {
+        let mut strace = Command::new("strace");
+        strace.args(["-f", "-o", "/dev/null", "-e", "inject=setsockopt:error=EINVAL"]);
+        strace
+    };
+    if !strace().arg("true").output().is_ok_and(|output| output.status.success()) {
+        return println!("skipped: `strace` is missing or cannot trace");
+    }
+    let servers = servers(1);
+    servers[0].command(&["CONFIG", "SET", "requirepass", "secret"]).expect("an answer");
+    for args in [&["status", "r"][..], &["check"]] {
+        let mut command = with_nodes(&servers, strace());
+        let output = output(command.arg(env!("CARGO_BIN_EXE_quorlock")).args(args));
+        assert!(stdout(&output).contains("password"), "{output:?}");
+    }
+}
