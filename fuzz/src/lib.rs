@@ -21,6 +21,7 @@ pub mod queue;
 pub mod round_trip;
 pub mod sentinel;
 pub mod session;
+#[cfg(unix)] // It serves a Unix socket.
 pub mod status;
 pub mod url;
 pub mod wire;

@@ -84,6 +84,7 @@ fn queue() {
 }
 
 #[test]
+#[cfg(unix)]
 fn status() {
     replay("status", checks::status::check);
 }

@@ -20,7 +20,7 @@ use test_support::{eventually, ms, secs};
 use self::nodes::Nodes;
 
 fn builder(urls: &[String]) -> Builder {
-    let builder = Builder::new().nodes(urls).ttl(secs(60)).wait(secs(60));
+    let builder = Builder::new().nodes(urls).ttl(secs(60)).timeout(secs(60));
     builder.node_timeout(secs(10)).connect_timeout(secs(10))
 }
 
