@@ -610,16 +610,6 @@ mod tests {
         driver.await_quorum(clock::now(), TTL).unwrap();
     }
 
-    /// Kills the server and waits until the kernel has closed its sockets, which can happen a
-    /// little after the process has ended.
-    fn kill(server: &mut Server) {
-        server.kill().unwrap();
-        let path = server.socket_path().display().to_string();
-        while fs::read_to_string("/proc/net/unix").unwrap().contains(&path) {
-            std::thread::yield_now();
-        }
-    }
-
     fn next_event(driver: &mut Driver) -> Event {
         loop {
             match driver.engine().poll_event() {
@@ -651,7 +641,7 @@ mod tests {
         symlink(servers[0].socket_path(), &link).unwrap();
         driver.await_quorum(clock::now(), TTL).unwrap();
         fs::remove_file(link).unwrap();
-        kill(&mut servers[0]);
+        servers[0].kill().unwrap();
         acquire(&mut driver);
         let before = driver.counts().sleeps;
         let event = next_event(&mut driver);
@@ -675,7 +665,7 @@ mod tests {
         while driver.engine().sessions().is_awaiting() {
             driver.run_once(None);
         }
-        servers[..2].iter_mut().for_each(kill);
+        servers[..2].iter_mut().for_each(|server| server.kill().unwrap());
         for ttl in [ttl(TTL), ttl(TTL / 2)] {
             driver.engine().extend(clock::now(), grant.lease, ttl, TTL).unwrap();
         }

@@ -2,18 +2,23 @@
 //! test process dies.
 
 use std::{
-    fs,
+    fs::{self, File},
     io::{self, BufRead, BufReader, Read},
-    os::unix::process::CommandExt,
+    os::{fd::OwnedFd, unix::process::CommandExt},
     path::Path,
     process::{Child, Command, Stdio},
 };
 
-use rustix::process::{Pid, test_kill_process};
+use rustix::{
+    io::ioctl_fionbio,
+    process::{Pid, test_kill_process},
+};
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) struct Process {
     pub(super) pid: Pid,
+    /// A non-blocking pipe whose other end only the server and its children hold.
+    pipe: File,
 }
 
 /// Returns the command that runs `server` under a supervisor shell, which kills the server and
@@ -31,28 +36,34 @@ pub(super) fn supervised(server: &Path, dir: &Path) -> Command {
 impl Process {
     /// Reads the server's process ID from the output of the shell that started the server.
     pub(super) fn read(shell: &mut Child) -> io::Result<Self> {
+        let not_started = || io::Error::other("the shell did not start the server");
+        let pipe = File::from(OwnedFd::from(shell.stdout.take().ok_or_else(not_started)?));
         let mut line = String::new();
-        if let Some(stdout) = &mut shell.stdout {
-            BufReader::new(stdout.take(32)).read_line(&mut line)?;
-        }
-        let pid = line.trim().parse().ok().and_then(Pid::from_raw);
-        let pid = pid.ok_or_else(|| io::Error::other("the shell did not start the server"))?;
-        Ok(Self { pid })
+        BufReader::new((&pipe).take(32)).read_line(&mut line)?;
+        let pid = line.trim().parse().ok().and_then(Pid::from_raw).ok_or_else(not_started)?;
+        ioctl_fionbio(&pipe, true)?;
+        Ok(Self { pid, pipe })
+    }
+
+    /// Returns `true` until the process has been reaped.
+    pub(super) fn exists(&self) -> bool {
+        test_kill_process(self.pid).is_ok()
     }
 
     /// Returns `true` if the process exists and is not a zombie.
     ///
     /// The shell that started the server may not reap it until asked to, so a server that has
     /// exited can remain as a zombie, which still accepts signals.
-    pub(super) fn is_alive(self) -> bool {
-        if test_kill_process(self.pid).is_err() {
+    pub(super) fn is_alive(&self) -> bool {
+        if !self.exists() {
             return false;
         }
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid.as_raw_nonzero()));
         match stat {
             Ok(stat) => !stat.rsplit(')').next().is_some_and(|rest| rest.starts_with(" Z")),
-            // The process is gone, unless this system has no `/proc`.
-            Err(_) => !Path::new("/proc/self/stat").exists(),
+            Err(_) if Path::new("/proc/self/stat").exists() => false,
+            // The pipe is the second choice, because a background save can outlive the server.
+            Err(_) => !matches!((&self.pipe).read(&mut [0]), Ok(0)),
         }
     }
 }
@@ -61,7 +72,8 @@ impl Process {
 ///
 /// The script takes these steps:
 ///
-/// 1. It starts the server and prints the server's process ID.
+/// 1. It starts the server and prints the server's process ID. From then on, only the server keeps
+///    the script's stdout open, as descriptor 9.
 /// 2. It waits for a line or end of file on stdin.
 /// 3. It kills and reaps the server.
 /// 4. If the line was `reap`, it waits for a second line.
@@ -73,7 +85,7 @@ const SUPERVISOR: &str = "
     trap '' INT TERM HUP
     dir=$1
     shift
-    \"$@\" </dev/null >/dev/null 2>&1 &
+    \"$@\" 9>&1 </dev/null >/dev/null 2>&1 &
     echo $!
     exec >/dev/null
     read -r word

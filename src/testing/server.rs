@@ -164,7 +164,7 @@ impl Server {
     /// [`terminate`](Self::terminate) or a failed restart. A server that exited by itself still
     /// reports its ID.
     pub fn pid(&self) -> Option<u32> {
-        let process = self.process?;
+        let process = self.process.as_ref()?;
         u32::try_from(process.pid.as_raw_nonzero().get()).ok()
     }
 
@@ -239,7 +239,7 @@ impl Server {
 
     /// Returns `true` if the server's process is alive, even if it is paused.
     pub fn is_running(&self) -> bool {
-        self.process.is_some_and(Process::is_alive)
+        self.process.as_ref().is_some_and(Process::is_alive)
     }
 
     /// Sends a command to the server over a new connection and returns the reply.
@@ -360,7 +360,7 @@ impl Server {
 
     /// Sends `signal` to the server and waits for it to exit.
     fn stop(&mut self, signal: Signal) -> io::Result<()> {
-        let Some(process) = self.process else {
+        let Some(process) = &self.process else {
             return Ok(());
         };
         if process.is_alive() {
@@ -369,14 +369,11 @@ impl Server {
             let _ = kill_process(process.pid, Signal::CONT);
         }
         let deadline = Instant::now() + STOP_TIMEOUT;
-        while process.is_alive() {
-            if Instant::now() > deadline {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "the server did not exit"));
-            }
-            thread::sleep(Duration::from_millis(1));
-        }
-        self.process = None;
-        self.send_to_supervisor("reap")
+        wait_for_exit(deadline, || process.is_alive())?;
+        let process = self.process.take();
+        self.send_to_supervisor("reap")?;
+        // The server's sockets can stay open until all of its threads have ended.
+        wait_for_exit(deadline, || process.as_ref().is_some_and(Process::exists))
     }
 
     /// Stops the supervisor, the shell process that launches the server and cleans up after it.
@@ -392,7 +389,7 @@ impl Server {
     }
 
     fn signal(&self, signal: Signal) -> io::Result<()> {
-        let process = self.process.filter(|process| process.is_alive());
+        let process = self.process.as_ref().filter(|process| process.is_alive());
         let process = process.ok_or_else(|| io::Error::other("the server is not running"))?;
         Ok(kill_process(process.pid, signal)?)
     }
@@ -404,6 +401,16 @@ impl Drop for Server {
         let _ = self.stop_supervisor();
         let _ = fs::remove_dir_all(&self.dir);
     }
+}
+
+fn wait_for_exit(deadline: Instant, is_pending: impl Fn() -> bool) -> io::Result<()> {
+    while is_pending() {
+        if Instant::now() > deadline {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the server did not exit"));
+        }
+        thread::sleep(Duration::from_millis(1));
+    }
+    Ok(())
 }
 
 fn find_binary() -> io::Result<PathBuf> {

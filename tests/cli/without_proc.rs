@@ -54,6 +54,14 @@ fn start_job(servers: &Servers, scratch: &Scratch, args: &str) -> Running {
 }
 
 #[test]
+fn demo_stops_its_servers() {
+    let Some(scratch) = prepare() else { return };
+    let mut hidden = Command::new(scratch.path("hidden"));
+    hidden.args([env!("CARGO_BIN_EXE_quorlock"), "demo", "--nodes", "3"]);
+    assert_code(&hidden.output().unwrap(), 0);
+}
+
+#[test]
 fn lost_lock_ends_descendants_and_orphans() {
     let Some(scratch) = prepare() else { return };
     let servers = servers(1);
