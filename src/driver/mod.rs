@@ -27,7 +27,7 @@ mod system;
 mod tls;
 mod transport;
 
-use std::{io, mem, time::Duration};
+use std::{io, time::Duration};
 
 #[cfg(feature = "internals")]
 pub use self::network::IoCounts;
@@ -166,13 +166,6 @@ impl Driver {
     pub(crate) fn is_inherited(&self) -> bool {
         // This costs a system call, but the cheaper ways to detect a fork need `unsafe`.
         std::process::id() != self.process
-    }
-
-    /// Discards the per-node telemetry in a forked child without running its destructors. The
-    /// telemetry belongs to the parent, and a tracing subscriber's mutex may have been locked at
-    /// the time of the fork.
-    pub(crate) fn forget_telemetry(&mut self) {
-        mem::forget(mem::take(&mut self.nodes));
     }
 
     /// Creates a poller on which a thread can wait for socket events without holding the driver.

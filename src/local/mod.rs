@@ -4,7 +4,7 @@ mod guard;
 mod inquiry;
 mod request;
 
-use std::{cell::RefCell, fmt, rc::Rc, time::Duration};
+use std::{cell::RefCell, fmt, mem, rc::Rc, time::Duration};
 
 pub use self::guard::LocalGuard;
 use crate::{
@@ -299,7 +299,7 @@ impl Builder {
         let mut step = OperationSpan::connect();
         let connected = connect::quorum(&config);
         step.end(&connected);
-        let driver = RefCell::new(connected?);
+        let driver = Rc::new(RefCell::new(connected?));
         let buffers = RefCell::default();
         Ok(LocalLocker { shared: Rc::new(Shared { config, driver, buffers }) })
     }
@@ -316,16 +316,20 @@ impl fmt::Debug for LocalLocker {
 /// to [`Builder::linger`] for the nodes to acknowledge pending releases.
 struct Shared {
     config: Config,
-    driver: RefCell<Driver>,
+    /// Has no other owner. The `Rc` lets a forked child leak the driver.
+    driver: Rc<RefCell<Driver>>,
     /// Pool of buffers for the guards' resource names, so that acquiring a lock does not allocate.
     buffers: RefCell<Vec<Vec<u8>>>,
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        let driver = self.driver.get_mut();
+        let mut driver = self.driver.borrow_mut();
         if driver.is_inherited() {
-            return driver.forget_telemetry();
+            // A child inherits no kqueue, so the poll descriptors' numbers may belong to other
+            // files by now. The telemetry belongs to the parent, and a tracing subscriber's mutex
+            // may have been locked at the time of the fork.
+            return mem::forget(self.driver.clone());
         }
         let deadline = clock::now().after(self.config.linger);
         driver.expedite_releases(clock::now(), deadline);

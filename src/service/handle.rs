@@ -1,7 +1,7 @@
 //! The entry point to a locker's event loop.
 
 use std::{
-    fmt, io,
+    fmt, io, mem,
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
@@ -199,6 +199,10 @@ impl Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
+        if self.is_inherited() {
+            // A child inherits no kqueue and no thread, so their identifiers may have been reused.
+            return mem::forget((self.event_loop.clone(), mem::take(&mut self.join)));
+        }
         let closing = self.begin_flush(true, WaitFor::Connected, self.config.linger);
         // The background thread performs the close, so it must not wait for it.
         if thread::current().id() != self.thread {
