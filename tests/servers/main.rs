@@ -13,6 +13,7 @@ mod managed;
 mod nodes;
 mod queue;
 mod scripts;
+mod setup;
 mod snippets;
 #[cfg(feature = "tls-ring")]
 mod tls;
