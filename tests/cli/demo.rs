@@ -1,5 +1,7 @@
 //! `quorlock demo`, which verifies its own steps and fails if one goes wrong.
 
+use std::collections::HashMap;
+
 use crate::*;
 
 #[test]
@@ -14,6 +16,9 @@ fn demo_succeeds() {
 
 #[test]
 fn an_interrupted_demo_leaves_no_server_behind() {
+    if Command::new("ps").output().is_err() {
+        return println!("skipped: there is no `ps`");
+    }
     let running = start(&mut quorlock(&["demo"]));
     let demo = Pid::from_child(running.child.as_ref().unwrap());
     eventually("servers to be started", || servers_of(demo) > 0);
@@ -24,15 +29,20 @@ fn an_interrupted_demo_leaves_no_server_behind() {
 
 /// Returns the number of descendants of `ancestor`.
 fn servers_of(ancestor: Pid) -> usize {
-    let parent = |pid: i32| -> Option<i32> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
+    let table = Command::new("ps").args(["-A", "-o", "pid=", "-o", "ppid="]).output().expect("ps");
+    assert_code(&table, 0);
+    let row = |line: &str| {
+        let (pid, parent) = line.trim().split_once(' ')?;
+        Some((pid.parse().ok()?, parent.trim().parse().ok()?))
     };
-    let processes = fs::read_dir("/proc").expect("Linux").flatten();
-    let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter(|&pid| {
-        let mut line = std::iter::successors(parent(pid), |&pid| parent(pid));
-        line.any(|pid| pid == Pid::as_raw(Some(ancestor)))
-    })
-    .count()
+    let parents: HashMap<i32, i32> = stdout(&table).lines().filter_map(row).collect();
+    // On macOS and the BSDs, process 0 is its own parent.
+    let parent = |pid: i32| parents.get(&pid).copied().filter(|&parent| parent != pid);
+    parents
+        .keys()
+        .filter(|&&pid| {
+            let mut line = std::iter::successors(parent(pid), |&pid| parent(pid));
+            line.any(|pid| pid == Pid::as_raw(Some(ancestor)))
+        })
+        .count()
 }

@@ -292,6 +292,7 @@ fn state(pid: Pid) -> Option<char> {
 }
 
 /// Returns `true` if the process handles `SIGTERM`, which quorlock sets up first.
+#[cfg(target_os = "linux")]
 fn listens(pid: Pid) -> bool {
     let path = format!("/proc/{}/status", Pid::as_raw(Some(pid)));
     let status = fs::read_to_string(path).unwrap_or_default();

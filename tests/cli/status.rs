@@ -175,7 +175,9 @@ fn all_warns_if_the_list_is_incomplete() {
     let output = status(&servers, &["--all"]);
     assert_code(&output, 0);
     assert!(stdout(&output).ends_with(": no answer\n"), "{output:?}");
-    assert!(stderr(&output).ends_with(": Connection refused (os error 111)\n"), "{output:?}");
+    let code = rustix::io::Errno::CONNREFUSED.raw_os_error();
+    let refused = format!(": Connection refused (os error {code})\n");
+    assert!(stderr(&output).ends_with(&refused), "{output:?}");
     // Exceed the limit on listed locks.
     let fill = "for i = 1, 1000 do redis.call('SET', ARGV[2] .. i, ARGV[1], 'PX', 600000) end";
     for batch in 0..20 {

@@ -116,7 +116,7 @@ fn errors_quote_arguments_once_and_without_control_characters() {
 #[test]
 fn nested_lock_is_detected_if_its_name_contains_a_line_feed() {
     let servers = servers(1);
-    let inner = ["timeout", "20", env!("CARGO_BIN_EXE_quorlock"), "run", "a\nb", "true"];
+    let inner = [env!("CARGO_BIN_EXE_quorlock"), "run", "a\nb", "true"];
     let nested = output(quorlock_on(&servers, &["run", "-r", "a\nb", "-r", "c"]).args(inner));
     assert_code(&nested, 1);
     assert!(stderr(&nested).contains("could deadlock"), "{nested:?}");

@@ -18,3 +18,12 @@ mod snippets;
 #[cfg(feature = "tls-ring")]
 mod tls;
 mod workloads;
+
+/// Prints a `skipped:` line and returns `true` if the system does not have Linux's `/proc`.
+fn lacks_proc() -> bool {
+    let is_missing = !std::path::Path::new("/proc/self/task").exists();
+    if is_missing {
+        println!("skipped: the test reads Linux's /proc");
+    }
+    is_missing
+}

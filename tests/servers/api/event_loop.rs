@@ -120,6 +120,9 @@ pub(crate) fn sleeps() -> u64 {
 
 #[test]
 fn background_thread_sleeps_while_idle() {
+    if crate::lacks_proc() {
+        return;
+    }
     apart(|| {
         let servers = Servers::start(3).unwrap();
         let locker = patient_shared(servers.tcp_urls());

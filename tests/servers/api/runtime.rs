@@ -147,6 +147,9 @@ fn dropped_guard_and_blocking_call_need_no_runtime() {
 /// The thread may wake before and after the pairs, when the loop is abandoned.
 #[test]
 fn background_thread_is_not_woken_for_tasks() {
+    if crate::lacks_proc() {
+        return;
+    }
     apart(|| {
         for runtime in runtimes() {
             let servers = Servers::start(3).unwrap();

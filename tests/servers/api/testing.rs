@@ -13,12 +13,12 @@ use quorlock::{
     KeepAlive, Locker, LostReason,
     testing::{Answer, Data, Fault, Network, Server, Servers},
 };
+use rustix::process::{Pid, test_kill_process};
 use test_support::{child::again, eventually};
 
-/// Returns `true` if the process exists and is not a zombie.
+/// Returns `true` if the process exists, even as a zombie.
 fn is_alive(pid: u32) -> bool {
-    fs::read_to_string(format!("/proc/{pid}/stat"))
-        .is_ok_and(|stat| !stat.rsplit(')').next().unwrap().starts_with(" Z"))
+    test_kill_process(Pid::from_raw(pid.try_into().unwrap()).unwrap()).is_ok()
 }
 
 #[test]

@@ -301,6 +301,9 @@ fn r10_set_is_never_resent_and_does_not_block_the_next_attempt() {
 /// Later commands use new connections and are sent once.
 #[test]
 fn r10_lock_survives_connections_killed_by_the_servers() {
+    if crate::lacks_proc() {
+        return;
+    }
     let (servers, proxies, locker) = behind_proxies(3, unhurried());
     let guard = locker.lock("r").try_acquire().unwrap();
     all_have(&servers, "r");

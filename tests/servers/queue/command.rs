@@ -37,13 +37,18 @@ fn quorlock(nodes: &Nodes, subcommand: &str) -> Command {
 /// Returns a command that prints the time while it holds the lock.
 fn run(nodes: &Nodes, label: &str, options: &[&str]) -> Command {
     let mut command = quorlock(nodes, "run");
-    command.args(["--label", label]).args(options).args([
-        "--resource",
-        RESOURCE,
-        "--",
-        "date",
-        "+%s%N",
-    ]);
+    command.args(["--label", label]).args(options).args(["--resource", RESOURCE, "--"]);
+    if cfg!(target_os = "linux") {
+        command.args(["date", "+%s%N"]);
+    } else {
+        // `%N` is a GNU extension.
+        command.args([
+            "perl",
+            "-MTime::HiRes=gettimeofday",
+            "-e",
+            "printf '%d%06d000', gettimeofday",
+        ]);
+    }
     command
 }
 

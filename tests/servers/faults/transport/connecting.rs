@@ -69,6 +69,9 @@ fn t1_reconnects_back_off_if_a_node_resets_every_connection() {
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_t2_unanswered_connect_is_not_duplicated_and_blocks_no_acquire() {
+    if crate::lacks_proc() {
+        return;
+    }
     let (full, servers) = (Full::start(), Servers::start(2).unwrap());
     let urls = [full.url(), servers[0].tcp_url(), servers[1].tcp_url()];
     let builder = unhurried().nodes(&urls).node_timeout(secs(30)).connect_timeout(secs(60));
@@ -100,6 +103,9 @@ fn long_t2_unanswered_connect_is_not_duplicated_and_blocks_no_acquire() {
 
 #[test]
 fn t2_connect_error_names_a_majority_that_timed_out() {
+    if !cfg!(target_os = "linux") {
+        return println!("skipped: the test relies on how Linux treats a full listen queue");
+    }
     let (full, servers) = ([Full::start(), Full::start()], Servers::start(1).unwrap());
     let builder = Builder::new().nodes([full[0].url(), servers[0].tcp_url(), full[1].url()]);
     let error = builder.connect_timeout(secs(2)).connect_local().unwrap_err();
