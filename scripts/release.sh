@@ -74,14 +74,16 @@ repeat() { scripts/repeat.sh; }
 released_tests() { scripts/released-tests.sh; }
 
 # conda-forge's standard library for a target works only with conda-forge's compiler of the same version.
-macos() {
-    local version target=aarch64-apple-darwin
-    version=$(field rust-version)
+# The library and the command are checked with the oldest compiler. The tests' dependencies need a newer one.
+macos() { macos_with "$(field rust-version)" && macos_with 1.94 --workspace --tests --examples; }
+
+macos_with() { # compiler version, cargo options
+    local version=$1 target=aarch64-apple-darwin
     local home=$PWD/.tools/conda/rust-$version-$target
     if forged "$home" "rust=$version" "rust-std-$target=$version"; then
-        PATH=$home/bin:$PATH check_for "$target"
+        PATH=$home/bin:$PATH check_for "$target" "${@:2}"
     else
-        standard_library "$target" && check_for "$target"
+        standard_library "$target" && check_for "$target" "${@:2}"
     fi
 }
 
@@ -128,8 +130,8 @@ standard_library() { # target
 
 # Checks the library and the command for another system. Nothing is linked, so `true` can replace the C compiler and the SDK, which
 # ring and signal-hook would need. Their C code is therefore not checked.
-check_for() { # target
-    env "CC_${1//-/_}=true" "AR_${1//-/_}=true" SDKROOT=/ cargo check --quiet --all-features --lib --bins --target "$1"
+check_for() { # target, cargo options
+    env "CC_${1//-/_}=true" "AR_${1//-/_}=true" SDKROOT=/ cargo check --quiet --all-features --lib --bins --target "$@"
 }
 
 # Licences, sources, doubles and known weaknesses (deny.toml), the last as far as the database can be fetched.
