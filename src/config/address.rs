@@ -6,7 +6,7 @@
 use std::{
     fmt,
     net::IpAddr,
-    path::{Component, Path, PathBuf, is_separator},
+    path::{Component, Path, PathBuf},
 };
 
 /// The address of a node, in the form used for connecting.
@@ -81,7 +81,6 @@ impl fmt::Display for Address {
             Self::Unix(path) => {
                 f.write_str("unix:")?;
                 path.as_os_str().as_encoded_bytes().iter().try_for_each(|&byte| match byte {
-                    _ if is_separator(byte.into()) => f.write_str("/"),
                     b'%' | b'?' | b'#' => write!(f, "%{byte:02X}"),
                     b'!'..=b'~' => write!(f, "{}", char::from(byte)),
                     _ => write!(f, "%{byte:02X}"),

@@ -275,8 +275,9 @@ fn parse_path(text: &str) -> Result<PathBuf, &'static str> {
         return Err(BAD_PATH_NUL);
     }
     // Remove `//`, `/.` and a trailing `/`. Keep `..`, because its target depends on symbolic
-    // links.
-    let path: PathBuf = path_from_bytes(bytes)?.components().collect();
+    // links. `Path::components` would apply the rules of Windows there.
+    let parts = bytes.split(|byte| *byte == b'/').filter(|part| !matches!(*part, b"" | b"."));
+    let path = path_from_bytes(parts.flat_map(|part| [b"/", part].concat()).collect())?;
     if path.file_name().is_none() {
         return Err(BAD_PATH_DIRECTORY);
     }
