@@ -16,7 +16,7 @@ pub struct NodeStatus {
     pub(super) state: KeyState,
     pub(super) is_reserved: bool,
     pub(super) queue: Queue,
-    holds: Holds,
+    pub(super) holds: Holds,
     pub(super) unfit: Option<NodeError>,
     pub(super) tells: Option<bool>,
 }

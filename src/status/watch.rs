@@ -128,6 +128,7 @@ impl Watch {
         let node = &mut self.nodes[node];
         let is_change = has_state_changed(&node.state, &status.state, was_notified)
             || node.is_reserved != status.is_reserved
+            || !node.holds.released().eq(status.holds.released())
             || !tickets(&node.queue).eq(tickets(&status.queue));
         *node = NodeStatus::new(mem::take(&mut node.name), status, sends_notifications);
         is_change

@@ -69,7 +69,19 @@ fn finished_job_is_shown_as_a_minimum_hold() {
         for text in [all, conflict(&servers)] {
             assert!(text.contains(" ago and finished (minimum hold)"), "{text}");
         }
+        let forced = output(&mut quorlock_on(&servers, &["release", "--force", "--yes", "r"]));
+        assert_code(&forced, 0);
+        assert!(!stderr(&forced).contains("may keep working"), "{forced:?}");
     }
+}
+
+#[test]
+fn lock_without_a_label_records_nothing() {
+    let servers = servers(1);
+    assert_code(&output(&mut run(&servers, &["--no-label", "--at-least", "1h", "r", "true"])), 0);
+    let holder = holder(&servers);
+    assert_eq!((&holder["age_secs"], &holder["minimum_hold"]), (&Value::Null, &Value::Null));
+    assert_eq!(test_support::size(&servers[0]), 1);
 }
 
 #[test]

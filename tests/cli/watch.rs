@@ -143,3 +143,16 @@ fn watch_exits_when_its_reader_closes() {
     let output = output(shell.env("QUORLOCK_NODES", servers.tcp_urls().join(",")));
     assert!(stdout(&output).ends_with("Z  free on 1 of 1 nodes\n"), "{output:?}");
 }
+
+/// The hold is shorter than the TTL, so the release does not look like an extension.
+#[test]
+fn watch_shows_that_a_reader_has_finished() {
+    let (servers, scratch) = (servers(1), Scratch::new("finishing"));
+    let args = ["-s", "-t", "1h", "--at-least", "10m", "r", "-c", &scratch.until_end()];
+    let job = start(&mut run(&servers, &args));
+    let watch = Watch::start("finished", &servers, &[]);
+    watch.wait_for("shared by 1");
+    scratch.end();
+    assert_code(&job.output(), 0);
+    watch.wait_for("finished (minimum hold)");
+}

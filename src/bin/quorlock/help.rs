@@ -36,7 +36,7 @@ fn summarize(arg: Arg) -> Arg {
         let (is_option, place) = (!arg.is_positional(), COMMON.len() + arg.get_display_order());
         return arg.hide_short_help(is_option).display_order(place);
     };
-    let details = arg.get_long_help().or(arg.get_help()).cloned().unwrap_or_default();
+    let details = arg.get_long_help().or_else(|| arg.get_help()).cloned().unwrap_or_default();
     arg.long_help(details).help(COMMON[place].1).display_order(place)
 }
 

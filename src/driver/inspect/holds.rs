@@ -39,6 +39,11 @@ impl Holds {
         self.0.get(token).copied().unwrap_or_default()
     }
 
+    /// Returns the tokens that only a minimum hold keeps.
+    pub(crate) fn released(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, hold)| hold.is_released).map(|(token, _)| &**token)
+    }
+
     fn entry(&mut self, holder: &Holder) -> &mut HoldStatus {
         self.0.entry(holder.token.clone()).or_default()
     }

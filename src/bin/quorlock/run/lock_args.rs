@@ -89,7 +89,8 @@ pub(crate) struct LockArgs {
     #[arg(long, value_name = "TEXT")]
     label: Option<String>,
 
-    /// Do not store a label with the lock.
+    /// Do not store a label with the lock. `status` then shows neither an exclusive lock's age nor
+    /// that a job has finished.
     #[arg(long, conflicts_with = "label")]
     no_label: bool,
 

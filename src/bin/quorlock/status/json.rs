@@ -43,7 +43,7 @@ struct Holder {
     label: Option<Box<str>>,
     remaining_secs: Option<f64>,
     age_secs: Option<f64>,
-    minimum_hold: bool,
+    minimum_hold: Option<bool>,
 }
 
 #[derive(Serialize)]
@@ -153,7 +153,10 @@ fn convert_holder(holder: &quorlock::Holder, nodes: &[NodeStatus], full_token: b
         label: holder.label.clone(),
         remaining_secs: holder.remaining.map(secs),
         age_secs: NodeStatus::holder_age(nodes, &holder.token).map(secs),
-        minimum_hold: NodeStatus::is_minimum_hold(nodes, &holder.token),
+        minimum_hold: holder
+            .label
+            .is_some()
+            .then(|| NodeStatus::is_minimum_hold(nodes, &holder.token)),
     }
 }
 
@@ -217,9 +220,11 @@ seconds, `time` is a Unix time, and absent or unknown values are null:
   holders   every holder that any node lists; it needs a quorum of votes to hold
             the lock
   token     the first eight characters, unless --full-token is given
-  age_secs  the time since the holder took the lock
+  age_secs  the time since the holder took the lock; up to 1s too high, or 11s
+            after a wait
   minimum_hold
-            whether the holder has finished, and only --at-least keeps the lock
+            whether the holder has finished, and only --at-least keeps the lock;
+            clients before 0.1.12 do not record this
   permits   the number that a permit holder passed to --permits
   waiting   the waiters whose reservations block new holders
   queue     all waiters, in the order in which they are served

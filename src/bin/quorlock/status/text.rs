@@ -204,7 +204,7 @@ impl Renderer {
     /// Describes the age of the holder with `token` and whether it has finished, if either is known.
     fn hold(self, nodes: &[NodeStatus], token: &str) -> Option<String> {
         let age = NodeStatus::holder_age(nodes, token);
-        let age = age.map(|age| duration(age.saturating_add(self.age)));
+        let age = age.map(|age| in_units(age.saturating_add(self.age).as_secs()));
         match (age, NodeStatus::is_minimum_hold(nodes, token)) {
             (Some(age), true) => Some(format!("taken {age} ago and {FINISHED}")),
             (Some(age), false) => Some(format!("taken {age} ago")),
@@ -214,12 +214,16 @@ impl Renderer {
     }
 }
 
-/// Formats a time of a minute or more in its two largest units, such as `3d4h` or `30d`.
+/// Formats a time, with a fraction if it is less than a minute.
 fn duration(time: Duration) -> String {
+    if time.as_secs() < 60 { format!("{time:.1?}") } else { in_units(time.as_secs()) }
+}
+
+/// Formats a number of seconds in its two largest units, such as `3d4h` or `30d`.
+fn in_units(secs: u64) -> String {
     const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)];
-    let secs = time.as_secs();
     let Some(index) = UNITS[..3].iter().position(|(_, unit)| secs >= *unit) else {
-        return format!("{time:.1?}");
+        return format!("{secs}s");
     };
     let ((large_name, large), (small_name, small)) = (UNITS[index], UNITS[index + 1]);
     let rounded = secs.saturating_add(small / 2);

@@ -125,7 +125,10 @@ fn force(config: &Config, resource: &OsStr, is_confirmed: bool) -> Result<Exit, 
         // The holder may use another key prefix.
         log(format_args!("nothing to release at the key {}", quoted(&config.key(bytes))));
     } else {
-        log(FORCE_WARNING);
+        let mut holders = nodes.iter().flat_map(|node| node.state().holders());
+        if holders.any(|holder| !NodeStatus::is_minimum_hold(&nodes, &holder.token)) {
+            log(FORCE_WARNING);
+        }
         if !is_confirmed && !confirm()? {
             return Err(not_released("cancelled"));
         }
