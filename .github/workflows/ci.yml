@@ -39,7 +39,6 @@ jobs:
     runs-on: windows-latest
     timeout-minutes: 60
     steps:
-      - run: git config --global core.autocrlf false # Tests compare files byte for byte.
       - uses: actions/checkout@v5
       - run: cargo test --test offline --test portable --features tokio,tls-ring,serde
         shell: bash
