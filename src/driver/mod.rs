@@ -168,6 +168,11 @@ impl Driver {
         std::process::id() != self.process
     }
 
+    /// Closes a forked child's copies of the sockets, so that the parent can end its connections.
+    pub(crate) fn close_inherited_sockets(&mut self) {
+        self.network.drop_sockets();
+    }
+
     /// Creates a poller on which a thread can wait for socket events without holding the driver.
     pub(crate) fn poller(&self) -> io::Result<Poller> {
         Poller::new(self.network.selector())

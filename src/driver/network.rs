@@ -249,6 +249,14 @@ impl Network {
         }
     }
 
+    /// Closes all sockets without changing their options or registrations, which a forked child
+    /// shares with its parent.
+    pub(super) fn drop_sockets(&mut self) {
+        for link in &mut self.links {
+            link.state = State::Closed;
+        }
+    }
+
     /// Sets how the connection to `node` is closed if that happens before its next input.
     pub(super) fn set_closing(&mut self, node: NodeId, closing: Closing) {
         self.links[node.index()].set_closing(closing);

@@ -326,6 +326,7 @@ impl Drop for Shared {
     fn drop(&mut self) {
         let mut driver = self.driver.borrow_mut();
         if driver.is_inherited() {
+            driver.close_inherited_sockets();
             // A child inherits no kqueue, so the poll descriptors' numbers may belong to other
             // files by now. The telemetry belongs to the parent, and a tracing subscriber's mutex
             // may have been locked at the time of the fork.

@@ -3,6 +3,7 @@
 use std::{
     error::Error,
     fs::{self, File},
+    os::unix::fs::FileTypeExt,
     panic::{AssertUnwindSafe, catch_unwind},
     time::Duration,
 };
@@ -24,7 +25,26 @@ fn dropping_an_inherited_locker_closes_only_its_own_descriptors() -> Result<(), 
         ("LocalLocker", spares_the_childs_files(LocalLocker::connect(&urls)?)),
     ];
     assert!(results.iter().all(|(_, is_spared)| *is_spared), "{results:?}");
+
+    let before = sockets();
+    let mut local = Some(LocalLocker::connect(&urls)?);
+    assert!(sockets() > before);
+    let closes_its_sockets = || {
+        local = None;
+        sockets() == before
+    };
+    assert!(holds_in_child(closes_its_sockets), "the child keeps the parent's connection open");
+    local.expect("the parent's locker").lock("r").try_acquire()?.release()?;
     Ok(())
+}
+
+/// Returns the number of open sockets.
+fn sockets() -> usize {
+    let is_socket = |descriptor: &i32| {
+        let file = fs::metadata(format!("/dev/fd/{descriptor}"));
+        file.is_ok_and(|file| file.file_type().is_socket())
+    };
+    (0..DESCRIPTORS_MAX).filter(is_socket).count()
 }
 
 fn spares_the_childs_files<T>(locker: T) -> bool {
