@@ -123,7 +123,8 @@ fn hold_limits_apply_to_the_wait_for_descendants() {
     running.signal(Signal::TERM);
     assert_code(&running.output(), 75);
     assert!(!is_running(scratch.pid("pid")));
-    assert_eq!(keys(&servers), 1);
+    assert!(test_support::pttl(&servers[0], "r") > 3_000_000);
+    assert_eq!(keys(&servers), 2, "the lock and its hold record");
 }
 
 #[test]

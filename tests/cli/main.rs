@@ -224,6 +224,7 @@ impl Scratch {
     ///
     /// `cp` makes the copy. A file written by this process could still be open in another test's
     /// forked child, and could not be executed until that closes it.
+    #[cfg(target_os = "linux")]
     fn copy(&self, program: &str, name: &str) -> String {
         let copy = self.text(name);
         let copied = Command::new("cp").args([program, &copy]).status();

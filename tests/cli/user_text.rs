@@ -55,7 +55,9 @@ fn values_of_other_clients_are_exact_in_json_and_harmless_in_text() {
         let shown = output(&mut quorlock_on(&servers, &["status", "r"]));
         assert!(stdout(&shown).contains(&format!("held by {text}")), "{shown:?}");
         let mut status = lines(&output(&mut quorlock_on(&servers, &["status", "--json", "r"])));
-        status[0]["holder"].as_object_mut().unwrap().remove("remaining_secs");
+        for time in ["remaining_secs", "age_secs", "minimum_hold"] {
+            status[0]["holder"].as_object_mut().unwrap().remove(time);
+        }
         assert_eq!(status[0]["holder"], holder);
     }
 }

@@ -18,13 +18,9 @@ use std::{
 use quorlock::{
     Builder, ConnectError, ExtendError, KeepAlive, LocalLocker, LockGuard, LostReason,
     ReleaseError,
-    internal::clock,
     testing::{Server, Servers},
 };
-use rustix::{
-    process::{Pid, Signal, kill_process},
-    time::{ClockId, clock_gettime},
-};
+use rustix::process::{Pid, Signal, kill_process};
 use test_support::{
     child, eventually, ms, patient, patient_shared, preload::Preload, pttl, secs, values,
 };
@@ -153,6 +149,9 @@ fn p1_process_stopped_beyond_the_ttl_sees_the_expiry_immediately() {
 #[test]
 #[cfg(target_os = "linux")]
 fn p3_validity_clock_counts_suspended_time() {
+    use quorlock::internal::clock;
+    use rustix::time::{ClockId, clock_gettime};
+
     const APART: u64 = 86_400;
     if role().is_some() {
         let at = |id| Duration::try_from(clock_gettime(id)).unwrap();
