@@ -355,7 +355,8 @@ impl Engine {
             self.leases.change_all(|lease| lease.record_restart(node));
         }
         self.sessions.changes.insert(node);
-        self.sessions[node].remove_leftovers(now);
+        let overdue = self.cleanup_deadline(now);
+        self.sessions[node].remove_leftovers(now, overdue);
         self.send_parked(now, node);
         self.leases.change_all(|lease| lease.node_connected(node));
         self.waiting().node_connected(now, node);

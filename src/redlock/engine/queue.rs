@@ -144,6 +144,11 @@ impl Engine {
         }
     }
 
+    /// Returns when the reply is overdue for a command that removes an ended request's entry.
+    pub(super) fn cleanup_deadline(&self, now: Time) -> Time {
+        now.after(self.settings.connect_timeout.max(self.offers.node_timeout))
+    }
+
     /// Removes the entry of the held lock `id` from the queues that have not granted its token,
     /// whether or not they store the offer.
     pub(super) fn leave_queue(&mut self, now: Time, id: LeaseId) {
@@ -239,8 +244,7 @@ impl Engine {
                     && place.is_turn()
                     && !self.sessions[node].is_leaving(ticket)
                 {
-                    let overdue =
-                        now.after(self.settings.connect_timeout.max(self.offers.node_timeout));
+                    let overdue = self.cleanup_deadline(now);
                     self.sessions[node].leave_queues(now, [key], ticket, Caller::None, overdue);
                 }
             }

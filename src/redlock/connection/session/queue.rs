@@ -231,8 +231,7 @@ impl Session {
 
     /// Removes the entries that the previous connection has left in the node's queues. Call it
     /// before any waiter joins again, because a waiter keeps its ticket.
-    pub(crate) fn remove_leftovers(&mut self, now: Time) {
-        let deadline = now.after(self.connect_timeout);
+    pub(crate) fn remove_leftovers(&mut self, now: Time, deadline: Time) {
         for (key, ticket) in self.leftovers.take() {
             self.leave_queues(now, [&*key], ticket, Caller::None, deadline);
         }
