@@ -146,6 +146,7 @@ fn dropped_guard_and_blocking_call_need_no_runtime() {
 
 /// The thread may wake before and after the pairs, when the loop is abandoned.
 #[test]
+#[cfg_attr(quorlock_relay, ignore = "needs the timer of Linux's poller")]
 fn background_thread_is_not_woken_for_tasks() {
     if crate::lacks_proc() {
         return;
