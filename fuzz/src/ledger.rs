@@ -79,6 +79,9 @@ struct NodeHistory {
     /// Whether a connection closed with unwritten bytes after the token was offered to any node. The
     /// client treats an offer as sent once it is queued, so it may expect the token on this node.
     may_have_lost_offer: bool,
+    /// Whether commands were unwritten when the acquire got `NOSCRIPT`. The client queued them while
+    /// it still expected a grant.
+    has_earlier_commands: bool,
     /// Whether `held` comes from a grant of the offer.
     is_held_by_offer: bool,
     /// The time at which the node's grant was received. `counts` has the fencing counter in that
@@ -170,7 +173,10 @@ impl Ledger {
                 if let ExtendStep::Commit(_) = step {
                     on.unanswered.push(*ttl_ms);
                 }
-                let asked = on.set_at.is_some() || on.repair_sent || on.may_have_lost_offer;
+                let asked = on.set_at.is_some()
+                    || on.repair_sent
+                    || on.may_have_lost_offer
+                    || on.has_earlier_commands;
                 assert!(asked, "a node is asked to extend what it never had");
             }
             Command::Repair { claim, fence, .. } => {
@@ -272,7 +278,13 @@ impl Ledger {
     }
 
     /// Records the reply of `node` to the command `sent`.
-    pub fn answered(&mut self, now: Time, node: usize, sent: &Sent, meaning: Meaning) {
+    pub fn answered(
+        &mut self,
+        now: Time,
+        (node, has_unwritten): (usize, bool),
+        sent: &Sent,
+        meaning: Meaning,
+    ) {
         let is_declined = matches!(
             meaning,
             Meaning::Queued(Answer::Notice { notice: Notice::Place(place), .. }) if !place.has_offer
@@ -297,7 +309,7 @@ impl Ledger {
                 Meaning::Refused => {
                     (on.denied, on.may_retry, self.refused_at) = (true, true, Some(now));
                 }
-                Meaning::NoScript => on.set_at = None,
+                Meaning::NoScript => (on.set_at, on.has_earlier_commands) = (None, has_unwritten),
                 _ => on.never_set = true,
             },
             Command::Confirm { count, .. } => match meaning {

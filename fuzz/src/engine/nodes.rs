@@ -144,7 +144,7 @@ impl World {
                     if sent.is_member {
                         coverage.count_member(meaning);
                     }
-                    ledger.answered(*now, node, sent, meaning);
+                    ledger.answered(*now, (node, has_unwritten), sent, meaning);
                     let Meaning::Queued(Answer::Notice { notice, .. }) = meaning else {
                         return;
                     };
