@@ -6,9 +6,9 @@ use crate::*;
 fn bash_completes_subcommands_and_their_options() {
     let complete = |words: &str| {
         let script = format!(
-            "source <(\"$Q\" completions bash)
+            "eval \"$(\"$Q\" completions bash)\"
             COMP_WORDS=({words}) COMP_CWORD=$((${{#COMP_WORDS[@]}} - 1))
-            _quorlock quorlock \"${{COMP_WORDS[-1]}}\" \"${{COMP_WORDS[-2]}}\"
+            _quorlock quorlock \"${{COMP_WORDS[COMP_CWORD]}}\" \"${{COMP_WORDS[COMP_CWORD - 1]}}\"
             echo \"${{COMPREPLY[@]}}\""
         );
         let mut bash = Command::new("bash");
