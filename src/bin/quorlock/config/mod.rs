@@ -147,7 +147,10 @@ impl Config {
         &self,
         errors: impl IntoIterator<Item = impl fmt::Display>,
     ) {
-        if !errors.into_iter().any(|error| error.to_string().contains("(WRONGPASS)")) {
+        // Redis 5 has no `WRONGPASS`.
+        let is_rejection =
+            |text: &str| text.contains("(WRONGPASS)") || text.contains("refused AUTH");
+        if !errors.into_iter().any(|error| is_rejection(&error.to_string())) {
             return;
         }
         // Reading a pipe again could block.
