@@ -203,11 +203,25 @@ fn waiter_with_tracking_does_not_poll() {
 /// Each extension by the holder also triggers a notification.
 #[test]
 fn waiter_checks_the_ttl_once_per_extension() {
-    let servers = Servers::start(3).unwrap();
+    assert_one_check_per_quorum_of_notifications(1);
+}
+
+/// A notification that arrives after a check counts towards the next one.
+#[test]
+fn waiter_checks_three_times_for_two_extensions_at_unequal_distances() {
+    assert_one_check_per_quorum_of_notifications(3);
+}
+
+fn assert_one_check_per_quorum_of_notifications(nodes: u64) {
+    let servers = Servers::start(nodes as usize).unwrap();
     if lacks(&servers[0], TRACKING) {
         return;
     }
-    let ours = patient_shared(servers.tcp_urls());
+    let network = test_support::proxies(&servers);
+    for (index, proxy) in (0..).zip(network.iter()) {
+        proxy.cause(quorlock::testing::Fault::Delay(ms(index * 80))).unwrap();
+    }
+    let ours = patient_shared(network.urls());
     let theirs = connect_and_reset(unhurried().nodes(servers.tcp_urls()).recheck(LONG), &servers);
     let request = ours.lock("r").ttl(HOUR).keep_alive(KeepAlive::default().every(ms(200)));
     let guard = request.try_acquire().unwrap();
@@ -224,7 +238,9 @@ fn waiter_checks_the_ttl_once_per_extension() {
         let extended = last.1 - first.1;
         // Each extension is one script call too.
         let looked = (last.0 - first.0).saturating_sub(extended);
-        assert!(looked <= extended + 3, "{looked} times for {extended} extensions");
+        println!("{looked} checks for {extended} extensions");
+        let quorums = extended * nodes / (nodes / 2 + 1);
+        assert!(looked <= quorums + 3, "{looked} times for {extended} extensions");
         guard.release().unwrap();
         await_guard(waiter).release().unwrap();
     });
