@@ -146,8 +146,10 @@ fn dropped_guard_and_blocking_call_need_no_runtime() {
 
 /// The thread may wake before and after the pairs, when the loop is abandoned.
 #[test]
-#[cfg_attr(quorlock_relay, ignore = "needs the timer of Linux's poller")]
 fn background_thread_is_not_woken_for_tasks() {
+    if cfg!(quorlock_relay) {
+        return println!("skipped: only Linux's poller has a timer that can be postponed");
+    }
     if crate::lacks_proc() {
         return;
     }

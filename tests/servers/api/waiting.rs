@@ -217,7 +217,7 @@ fn assert_one_check_per_quorum_of_notifications(nodes: u64) {
     if lacks(&servers[0], TRACKING) {
         return;
     }
-    let network = test_support::proxies(&servers);
+    let network = proxies(&servers);
     for (index, proxy) in (0..).zip(network.iter()) {
         proxy.cause(quorlock::testing::Fault::Delay(ms(index * 80))).unwrap();
     }
