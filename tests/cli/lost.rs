@@ -362,9 +362,20 @@ fn lock_survives_a_short_outage() {
 
 #[test]
 fn a_lock_is_extended_for_as_long_as_the_command_runs() {
+    assert_lock_outlasts_its_ttl("kill");
+}
+
+/// With `kill`, the last attempts before `TERM` would keep the lock even without keep-alive.
+#[test]
+fn keep_alive_extends_a_lock_whose_loss_is_ignored() {
+    assert_lock_outlasts_its_ttl("ignore");
+}
+
+fn assert_lock_outlasts_its_ttl(on_lost: &str) {
     let servers = servers(3);
-    let scratch = Scratch::new("extended");
-    let running = start(&mut run(&servers, &["-t", "3", "r", "-c", &scratch.until_end()]));
+    let scratch = Scratch::new(&format!("extended-{on_lost}"));
+    let args = ["-t", "3", "--on-lost", on_lost, "r", "-c", &scratch.until_end()];
+    let running = start(&mut run(&servers, &args));
     wait_until_held(&servers);
     let held = servers[0].get("r").unwrap();
     // Extensions are a third of the TTL apart, so the lock would have expired without them.
