@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::{
-    Fencing,
+    ExtendError, Fencing,
     internal::{
         engine::{Event, Reporting},
         request::Spec,
@@ -63,6 +63,20 @@ fn wait_is_limited_by_the_ttl_the_deadline_and_the_validity() {
         let mut world = with_defaults(1);
         world.acquire(spec);
         assert_eq!(wait(&mut world), expected);
+    }
+}
+
+#[test]
+fn stalled_extension_ends_with_the_validity() {
+    for nodes in [1, 3] {
+        let mut world = with_defaults(nodes);
+        let grant = world.acquired("r");
+        // The validity ends after the node timeout, and between two postponements.
+        let validity = NODE_TIMEOUT * 2 + ms(7);
+        world.pass(grant.valid_until.since(world.now) - validity);
+        world.extend(grant.lease, TTL).unwrap();
+        assert_eq!(wait(&mut world), validity);
+        assert!(matches!(world.extended(), Err(ExtendError::Expired)));
     }
 }
 
