@@ -68,19 +68,6 @@ start_server() {
     fail "$server did not start: $(cat "$log")"
 }
 
-# Runs the README's first Rust block, with the address of one of this script's servers.
-run_example() {
-    local example=$work/example output
-    cargo new --quiet --vcs none "$example"
-    cargo add --quiet --manifest-path "$example/Cargo.toml" --path "$root"
-    awk '/^```/ && is_inside { exit } is_inside; /^```rust/ { is_inside = 1 }' README.md |
-        sed "s|127.0.0.1:6379|127.0.0.1:$port|" >"$example/src/main.rs"
-    grep -qF "127.0.0.1:$port" "$example/src/main.rs" || fail "the address in README.md has changed"
-    output=$(cargo run --quiet --manifest-path "$example/Cargo.toml")
-    [ "$output" = locked ] || fail "the README's example printed: $output"
-    echo "windows: the README's example took a lock"
-}
-
 provide_std
 prepare_wine
 openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -keyout "$work/key.pem" -out "$work/cert.pem" \
@@ -92,7 +79,7 @@ for _ in 1 2 3; do
     PORTABLE_TLS_NODES+=" rediss://127.0.0.1:$((port + 1))?ca=Z:$work/cert.pem"
 done
 
-run_example
+scripts/readme-example.sh "redis://127.0.0.1:$port"
 options=(--quiet --features 'metrics-024,serde,tls-ring,tokio,tracing' --test portable --test offline)
 cargo clippy "${options[@]}" -- -D warnings
 cargo test "${options[@]}" --no-fail-fast
