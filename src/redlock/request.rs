@@ -106,12 +106,15 @@ pub struct Request {
     /// The duration of the latest failed attempt.
     elapsed: Duration,
     interrupted: Option<Interruption>,
+    /// How often an adoption has asked again for a late entry, in all of its attempts.
+    late_entry_repeats: usize,
 }
 
 /// The first attempt during which a working connection has closed, as it was then.
 #[derive(Clone, Copy, Debug)]
 struct Interruption {
     number: u32,
+    started: Time,
     deadline: Time,
     /// The attempt's retries, if it was leading a tie.
     retries: Option<Retries>,
@@ -176,7 +179,7 @@ impl Request {
         (self.requested_at, self.final_deadline) = (now, spec.final_deadline(now));
         (self.attempts, self.elapsed, self.interrupted) = (0, Duration::ZERO, None);
         (self.lease, self.offer, self.is_deferred) = (None, None, false);
-        (self.obstacle, self.terms) = (Obstacle::Unknown, None);
+        (self.obstacle, self.terms, self.late_entry_repeats) = (Obstacle::Unknown, None, 0);
     }
 
     /// Lets the request share an entry with other local readers, if its settings allow that.
@@ -332,8 +335,9 @@ impl Request {
     }
 
     /// Records that a connection has closed during the current attempt, and is being reopened.
-    pub fn record_interruption(&mut self, deadline: Time, retries: Option<Retries>) {
-        self.interrupted.get_or_insert(Interruption { number: self.attempts, deadline, retries });
+    pub fn record_interruption(&mut self, started: Time, deadline: Time, retries: Option<Retries>) {
+        let number = self.attempts;
+        self.interrupted.get_or_insert(Interruption { number, started, deadline, retries });
     }
 
     /// Returns `true` if the latest attempt may be repeated because a connection has closed. That
@@ -352,7 +356,24 @@ impl Request {
     /// Returns the retries of the interrupted tie that the current attempt repeats. It has only the
     /// remaining ones, so that the try ends in time.
     pub fn interrupted_tie(&self) -> Option<Retries> {
-        self.interrupted.filter(|it| self.attempts == it.number + 1)?.retries
+        self.repeated()?.retries
+    }
+
+    /// Returns the start of the interrupted attempt, if the current one repeats it.
+    pub fn interrupted_start(&self) -> Option<Time> {
+        Some(self.repeated()?.started)
+    }
+
+    fn repeated(&self) -> Option<Interruption> {
+        self.interrupted.filter(|it| self.attempts == it.number + 1)
+    }
+
+    pub fn late_entry_repeats(&self) -> usize {
+        self.late_entry_repeats
+    }
+
+    pub fn count_late_entry_repeat(&mut self) {
+        self.late_entry_repeats += 1;
     }
 
     /// Prepares to repeat the interrupted `attempt`.

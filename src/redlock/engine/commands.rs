@@ -346,7 +346,7 @@ impl Engine {
     ) -> LeaseId {
         self.step(now, |engine| {
             let id = engine.recover(now, owner);
-            engine.leases[id].allow_late_entry();
+            engine.leases[id].allow_late_entry(0);
             engine.release_recovered(now, id, reporting);
             id
         })

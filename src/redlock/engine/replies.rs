@@ -176,8 +176,8 @@ impl Engine {
             return record_delivery(lease, node, command, self.sessions[node].park(command));
         }
         if let Phase::Acquiring { request } | Phase::Confirming { request } = lease.phase() {
-            self.requests[request]
-                .record_interruption(lease.acquire_deadline(), lease.tie_retries());
+            let (started, deadline) = lease.acquire_period();
+            self.requests[request].record_interruption(started, deadline, lease.tie_retries());
         }
         self.command_lost(now, node, command, vote);
     }

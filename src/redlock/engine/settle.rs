@@ -114,6 +114,7 @@ impl Engine {
         if at <= now {
             let (verb, mut targets) = lease.begin_repeat(now);
             if let Phase::Acquiring { request } = lease.phase() {
+                self.requests[request].count_late_entry_repeat();
                 targets = self.exclude_quarantined(now, id, request, targets);
             }
             self.broadcast(now, id, verb, targets);

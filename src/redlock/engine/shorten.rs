@@ -3,7 +3,9 @@
 use super::Engine;
 use crate::{
     error::{NodeError, Vote},
-    redlock::{connection::session::Command, util::NodeId, wire::command::Invocation},
+    redlock::{
+        connection::session::Command, lease::Phase, util::NodeId, wire::command::Invocation,
+    },
     types::Time,
 };
 
@@ -48,7 +50,12 @@ impl Engine {
 
     pub(super) fn handle_stamp(&mut self, now: Time, stamped: Stamped) {
         let Stamped { node, command, by, stamp } = stamped;
-        self.leases[command.lease].record_stamp(now, command);
+        let lease = &mut self.leases[command.lease];
+        let first_start = match lease.phase() {
+            Phase::Acquiring { request } => self.requests[request].interrupted_start(),
+            _ => None,
+        };
+        lease.record_stamp(now, command, first_start);
         match &mut self.output.stamped {
             Some(postponed) => postponed.push(stamped),
             None => self.send_again(now, node, command, by, Some(stamp)),

@@ -25,10 +25,11 @@ pub(super) struct LateEntry {
 }
 
 impl Lease {
-    /// Enables the repeats if the token, which a caller has supplied, was a member's.
-    pub fn allow_late_entry(&mut self) {
+    /// Enables the repeats if the token, which a caller has supplied, was a member's. An earlier
+    /// attempt has already made `used` of them.
+    pub fn allow_late_entry(&mut self, used: usize) {
         if self.kind().sharing() == Sharing::Readers && self.token().is_of_member() {
-            self.delays.force().late_entry.pauses = &PAUSES;
+            self.delays.force().late_entry.pauses = &PAUSES[used..];
         }
     }
 

@@ -253,7 +253,7 @@ impl Lease {
         self.hold.begin(now);
         self.begin_hold(now, spec);
         if self.is_adopted() {
-            self.allow_late_entry();
+            self.allow_late_entry(request.late_entry_repeats());
         }
     }
 
@@ -306,9 +306,9 @@ impl Lease {
         self.node_timeout
     }
 
-    /// Returns the deadline for the votes on the acquire or adoption.
-    pub fn acquire_deadline(&self) -> Time {
-        self.acquire.deadline()
+    /// Returns the start of the acquire or adoption, and the deadline for its votes.
+    pub fn acquire_period(&self) -> (Time, Time) {
+        (self.acquire.started(), self.acquire.deadline())
     }
 
     pub fn valid_until(&self) -> Time {

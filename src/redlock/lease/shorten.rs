@@ -60,13 +60,16 @@ impl Lease {
 
     /// Records that a node has answered `command` with a stamp, and allows a second node timeout
     /// for the commit.
-    pub fn record_stamp(&mut self, now: Time, command: Command) {
+    ///
+    /// If the lease repeats an interrupted adoption, both timeouts count from `first_start`.
+    pub fn record_stamp(&mut self, now: Time, command: Command, first_start: Option<Time>) {
         if !self.may_shorten() || command.round != self.round {
             return;
         }
         self.extensions.force().shortening.stamped_in = Some(self.round);
         let round = if command.verb == Verb::Adopt { &mut self.acquire } else { &mut self.change };
-        let replied_at = now.min(round.started().after(self.node_timeout));
+        let started = first_start.unwrap_or(round.started());
+        let replied_at = now.min(started.after(self.node_timeout));
         let deadline = replied_at.after(self.node_timeout).min(self.valid_until);
         round.reschedule(round.started(), deadline.max(round.deadline()));
     }

@@ -10,7 +10,7 @@ use quorlock::{
         token::Token,
     },
 };
-use test_support::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, votes, watched};
+use test_support::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, ttl, votes, watched};
 
 /// Returns three nodes that hold a detached lock "r", and the lock's token.
 fn left() -> (World, Token) {
@@ -257,4 +257,49 @@ fn interrupted_adoption_is_repeated() {
     world.live(ms(1));
     assert_eq!(world.granted().token, token);
     assert_eq!(world.holders("r"), vec![Some(token.to_string()); 3]);
+}
+
+#[test]
+fn repeated_adoption_shares_the_time_for_its_commit() {
+    let (mut world, token) = left();
+    let start = world.now;
+    adopt(&mut world, token, Spec { ttl: ttl(secs(2)), ..watched("r") });
+    // Each attempt gets its stamps at the last moment, and no reply to its commits.
+    world.pass(NODE_TIMEOUT - ms(1));
+    (0..3).for_each(|node| world.answer(node));
+    world.pass(NODE_TIMEOUT - ms(2));
+    for node in 0..3 {
+        world.nodes[node].inbox.clear();
+        world.nodes[node].stamps.clear();
+        world.cut(node);
+    }
+    world.pass(ms(0));
+    while world.nodes[0].stamps.is_empty() {
+        assert!(!world.nodes[0].inbox.is_empty(), "the adoption should be sent again");
+        (0..3).for_each(|node| world.answer(node));
+    }
+    while world.events.is_empty() {
+        world.pass(ms(1));
+    }
+    assert_eq!(world.no_quorum().number(), 2);
+    assert_eq!(world.now.since(start), NODE_TIMEOUT * 2);
+}
+
+#[test]
+fn repeated_adoption_shares_the_wait_for_a_late_entry() {
+    let member = format!("{:0>40}", "5a7e").parse().unwrap();
+    for closes_after in [ms(300), ms(30), ms(0)] {
+        let mut world = World::new(3);
+        world.engine.nodes().for_each(|node| world.engine.sessions_mut().adapt_timeout_to(node));
+        let start = world.now;
+        adopt(&mut world, member, Spec { kind: LockKind::Shared, ..watched("r") });
+        // Only the first node refuses before the other connections close.
+        world.live_on(&[0], closes_after);
+        (1..3).for_each(|node| world.cut(node));
+        while world.events.is_empty() {
+            world.live(ms(1));
+        }
+        let AcquireError::NotHeld(attempt) = world.not_acquired() else { panic!() };
+        assert_eq!((attempt.number(), world.now.since(start)), (2, ms(341)));
+    }
 }
