@@ -328,8 +328,9 @@ impl LockGuard {
     /// expires with its TTL unless it is adopted.
     ///
     /// The token can be adopted at once, because no command in flight can shorten the new holder's
-    /// lock. A slow node can still grant the lock. [`Locker::flush`](crate::Locker::flush) waits
-    /// for that, and so does dropping the last reference to the locker.
+    /// lock. A slow node can still grant the lock, and keeps it for its TTL if the new holder has
+    /// already released it. [`Locker::flush`](crate::Locker::flush) waits for such a grant, and so
+    /// does dropping the last reference to the locker.
     ///
     /// If you have just shortened the lock, call `flush` first. A slow minority of the nodes
     /// otherwise keeps the longer TTL.
