@@ -34,6 +34,8 @@ pub struct Wire {
     pub is_ready: bool,
     /// Whether to check that the token ID in a reply matches the command's token.
     checks_token_ids: bool,
+    /// The tokens of lost locks. The client has no record of them, so it cannot check their IDs.
+    lost_tokens: Vec<Vec<u8>>,
 }
 
 #[derive(Clone, Debug)]
@@ -52,6 +54,14 @@ impl Sent {
     /// Returns the command as it applies to an exclusive lock.
     pub fn as_exclusive(&self) -> &Command {
         self.exclusive.as_ref().unwrap_or(&self.asked)
+    }
+
+    /// Returns the lock token, if the command has one.
+    fn token(&self) -> Option<&[u8]> {
+        match &self.asked {
+            Command::ScriptCall(call) => Some(call.token.as_bytes()),
+            other => Some(&other.claim()?.token),
+        }
     }
 
     /// Returns the members if this is a batch, and otherwise the command itself.
@@ -106,6 +116,7 @@ impl Default for Wire {
             stale: false,
             is_ready: false,
             checks_token_ids: false,
+            lost_tokens: Vec::new(),
         }
     }
 }
@@ -113,6 +124,11 @@ impl Default for Wire {
 impl Wire {
     pub fn checking_token_ids() -> Self {
         Self { checks_token_ids: true, ..Self::default() }
+    }
+
+    /// Records that the client has reported the loss of the lock with `token`.
+    pub fn record_loss(&mut self, token: &[u8]) {
+        self.lost_tokens.push(token.to_vec());
     }
 
     pub fn is_mid_reply(&self) -> bool {
@@ -188,7 +204,9 @@ impl Wire {
             if is_strict && matches!(reply.kind(), ReplyKind::Simple(text) if text != b"OK") {
                 return false;
             }
-            let Some(meaning) = meaning(&front.asked, reply, self.checks_token_ids) else {
+            let is_lost = self.lost_tokens.iter().any(|lost| front.token() == Some(lost));
+            let Some(meaning) = meaning(&front.asked, reply, self.checks_token_ids && !is_lost)
+            else {
                 return false;
             };
             let is_lock = is_lock_command(&front.asked);

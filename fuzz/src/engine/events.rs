@@ -197,6 +197,9 @@ impl Client {
         lock.lost = true;
         let key = lock.key.clone();
         assert!(self.engine.valid_until(lease) <= now);
+        for node in &mut self.nodes {
+            node.wire.record_loss(&key.token);
+        }
         if reason == LostReason::Refused {
             self.ledger.assert_denied(&key);
         }
