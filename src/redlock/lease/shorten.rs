@@ -68,7 +68,7 @@ impl Lease {
         }
         self.extensions.force().shortening.stamped_in = Some(self.round);
         let round = if command.verb == Verb::Adopt { &mut self.acquire } else { &mut self.change };
-        let started = first_start.unwrap_or(round.started());
+        let started = first_start.unwrap_or_else(|| round.started());
         let replied_at = now.min(started.after(self.node_timeout));
         let deadline = replied_at.after(self.node_timeout).min(self.valid_until);
         round.reschedule(round.started(), deadline.max(round.deadline()));
