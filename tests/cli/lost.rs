@@ -377,10 +377,10 @@ fn assert_lock_outlasts_its_ttl(on_lost: &str) {
     let args = ["-t", "3", "--on-lost", on_lost, "r", "-c", &scratch.until_end()];
     let running = start(&mut run(&servers, &args));
     wait_until_held(&servers);
-    let held = servers[0].get("r").unwrap();
+    let held = servers[0].get("r").expect("an answer");
     // Extensions are a third of the TTL apart, so the lock would have expired without them.
     wait_until_extended(&servers, 4);
-    assert!(servers.iter().all(|server| server.get("r").unwrap() == held), "{held:?}");
+    assert!(servers.iter().all(|server| server.get("r").expect("an answer") == held), "{held:?}");
     scratch.end();
     let output = running.output();
     assert_code(&output, 0);
