@@ -50,8 +50,9 @@ pub struct Server {
     pub is_full: bool,
     /// The latest key that a script has written, even without changing it, for a model of key tracking.
     pub touched: Option<Vec<u8>>,
-    /// The absent wait queue that was last created and deleted again, to end its tracking.
-    pub touched_queue: Option<Vec<u8>>,
+    /// The absent lock and wait queue that the latest leave has created and deleted again, to end
+    /// their tracking. The same call can go on to write other slots.
+    pub untracked: Vec<Vec<u8>>,
 }
 
 impl Server {
@@ -73,7 +74,7 @@ impl Server {
             has_compare_commands: false,
             is_full: false,
             touched: None,
-            touched_queue: None,
+            untracked: Vec::new(),
         }
     }
 

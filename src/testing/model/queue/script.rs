@@ -28,8 +28,9 @@ impl QueueCall {
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
         let reply = |notice: &str| bulk(&format!("{} {notice}", now.as_nanos() / 1000));
         let is_leaving = self.waiter().is_none() && self.ticket != Ticket::NONE;
-        if is_leaving && server.live(now, &self.key).is_none() {
-            server.touched = Some(self.key.clone());
+        if is_leaving {
+            let is_absent = server.live(now, &self.key).is_none();
+            server.untracked = if is_absent { vec![self.key.clone()] } else { Vec::new() };
         }
         if server.live(now, &self.queue).is_some() {
             return b"-QUEUE the key of the wait queue holds another value\r\n".into();
@@ -39,7 +40,9 @@ impl QueueCall {
         }
         let stored = self.take_queue(now, server);
         if stored.is_none() && self.waiter().is_none() {
-            server.touched_queue = is_leaving.then(|| self.queue.clone());
+            if is_leaving {
+                server.untracked.push(self.queue.clone());
+            }
             let is_wanted = self.has_marker && server.contention_markers.contains(&self.key);
             return reply(if is_wanted { "wanted" } else { "left" });
         }

@@ -88,11 +88,13 @@ impl World {
         let (now, queues) = (node.time(self.now), node.server.queues.clone());
         self.nodes[n].server.clock = self.wall_clock(n);
         self.nodes[n].server.touched = None;
+        self.nodes[n].server.untracked.clear();
         let reply = call.run(now, &mut self.nodes[n].server);
         let reply = self.with_exact_time(n, reply);
         // A server also reports a write that leaves the value as it was.
         let server = &self.nodes[n].server;
-        let is_changed = server.touched.is_some() || server.keys.get(&call.key) != value.as_ref();
+        let is_touched = server.touched.is_some() || server.untracked.contains(&call.key);
+        let is_changed = is_touched || server.keys.get(&call.key) != value.as_ref();
 
         let pushes = self.nodes[n].server.pubsub.take_pushes();
         let notices = pushes.iter().map(|(_, push)| push).chain([&reply]);

@@ -149,9 +149,10 @@ impl World {
         }
         // A script can also change the queues of other slots.
         let server = &mut self.nodes[n].server;
-        let touched = [server.touched.take(), server.touched_queue.take()];
+        let mut touched = std::mem::take(&mut server.untracked);
+        touched.extend(server.touched.take());
         self.invalidate(n, |node, tracked| {
-            touched.iter().flatten().any(|name| *name == tracked.name)
+            touched.contains(&tracked.name)
                 || !keys.is_empty() && node.state(now, &tracked.name, tracked.role) != tracked.state
         });
         // The queue script reads the lock's TTL last.
