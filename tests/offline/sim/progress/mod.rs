@@ -112,7 +112,9 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 37] = [
+const HAZARDS: [(u64, Scene); 38] = [
+    // A writer is not yet queued, because the reader ahead of it was called without a notice.
+    (11_022_174_527_266_483_348, Scene::Crowd),
     // A thawed waiter claims a slot after its entries were dropped.
     (1_798_741_229_643_330_357, Scene::Crowd),
     // Two leaders of a tie for permits each fill a node with their permit and their queue entry.

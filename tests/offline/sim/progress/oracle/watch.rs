@@ -73,7 +73,15 @@ impl World {
             // It joins only after the requests ahead of it on its own locker.
             let peers = self.rivals(other).map(|it| &self.callers[it]);
             let peers = peers.filter(|it| it.habit.process == habit.process);
-            let since = peers.fold(wait.requested_at, |since, peer| since.max(peer.rested_at));
+            let mut since = wait.requested_at;
+            for peer in peers {
+                // An earlier request that could share `lock` is itself no reason for the signal.
+                let is_ahead = peer.wait.is_some_and(|it| it.requested_at < wait.requested_at);
+                if is_ahead && peer.habit.lock.shares_with(lock) {
+                    return None;
+                }
+                since = since.max(peer.rested_at);
+            }
             // While it was frozen, a client that may not publish can have removed it without notice.
             let running_since = self.running_since(other).filter(|_| is_queued)?;
             let absence =
