@@ -38,6 +38,7 @@ impl Token {
         &self.digits
     }
 
+    #[inline]
     pub(crate) fn from_random(random: [u8; Self::BYTES]) -> Self {
         let mut digits = [0; Self::LEN];
         for (pair, byte) in digits.chunks_exact_mut(2).zip(random) {

@@ -299,6 +299,7 @@ impl Lease {
 
     /// Returns the nodes' votes on an acquire or adoption that ended with `verdict`, as a report
     /// for the caller. `number` says which attempt of the request this was.
+    #[inline]
     pub fn end_attempt(
         &mut self,
         now: Time,

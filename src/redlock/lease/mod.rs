@@ -417,6 +417,7 @@ impl Lease {
 
     /// Returns the time at which the lease's timer must fire, for example to time out a command,
     /// extend the lock or detect its expiry. Returns `None` if no timer is needed.
+    #[inline]
     pub fn due(&self, quorum: Quorum) -> Option<Time> {
         let earliest =
             |time: Time, other: Option<Time>| other.map_or(time, |other| other.min(time));

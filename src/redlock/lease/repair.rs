@@ -138,6 +138,7 @@ impl Lease {
     ///
     /// A node that got the lock late, for example from a repair, can vote only after an extension.
     /// The answer is also `true` if a reply that is still in flight may add such a node.
+    #[inline]
     pub fn update_spreading(&mut self) -> (bool, bool) {
         let schedule = self.schedule().filter(|schedule| schedule.next().is_some());
         let is_spreading = schedule.filter(|_| self.phase.is_held()).is_some_and(|schedule| {

@@ -29,6 +29,7 @@ pub(super) struct Round {
 impl Round {
     /// Resets the round for a vote among `nodes`. `started` must be a time before the round's
     /// command is written to any node.
+    #[inline]
     pub(super) fn begin(&mut self, nodes: NodeSet, started: Time, deadline: Time) {
         self.started = started;
         self.deadline = deadline;

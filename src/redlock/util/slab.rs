@@ -47,6 +47,7 @@ impl<T: Default, Tag> Slab<T, Tag> {
 
     /// Allocates a slot and returns its ID and value. A reused slot still contains its previous
     /// value, which the caller must reset.
+    #[inline]
     pub fn allocate(&mut self) -> (Id<Tag>, &mut T) {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::default());

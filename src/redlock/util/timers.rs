@@ -47,6 +47,7 @@ impl Timers {
     }
 
     /// Cancels the deadline of `slot`, if it has one.
+    #[inline]
     pub fn clear(&mut self, slot: u32) {
         let Some(position) = self.slots.at(slot).position.take().map(index) else {
             return;
@@ -59,6 +60,7 @@ impl Timers {
 
     /// Cancels the deadline of `slot` and forgets when it last fired, so that the slot can be
     /// reused.
+    #[inline]
     pub fn reset(&mut self, slot: u32) {
         self.clear(slot);
         *self.slots.at(slot) = Slot::default();

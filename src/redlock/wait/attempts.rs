@@ -18,6 +18,7 @@ use crate::{
 impl Waiting<'_> {
     /// Records that a request starts an attempt. Returns the index of the key to try, if the
     /// request needs any one of several and knows which is best.
+    #[inline]
     pub(crate) fn attempt_started(&mut self, now: Time, id: RequestId) -> Option<usize> {
         let request = &self.requests[id];
         // A request without a deadline has no waiter.

@@ -31,6 +31,7 @@ enum Exit {
 // Requests.
 impl Waiting<'_> {
     /// Adds a new request to the local queue for its key, and returns its first step.
+    #[inline]
     pub(crate) fn request_started(&mut self, now: Time, id: RequestId) -> Step {
         let request = &self.requests[id];
         if request.spec().deadline.is_none() {
