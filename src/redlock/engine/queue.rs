@@ -71,15 +71,30 @@ impl Engine {
         if offer.is_none() {
             self.withdraw_offer(now, id, if plan.joins { plan.nodes } else { NodeSet::default() });
         }
-        let fresh_for = fresh_for(self.requests[id].spec(), &self.settings);
         for node in plan.nodes {
-            // A busy or backlogged node is sent no join, so the token does not reach it.
-            let offer = offer.filter(|_| self.sessions[node].can_queue());
-            let offer = offer.map(|it| self.leases[it].send_offer(node, fresh_for, &self.settings));
-            self.waiting().send_check(now, id, node, offer);
+            self.send_check(now, id, node, offer);
         }
         self.waiting().plan(now, id);
         self.report_joining(id, was_queued);
+    }
+
+    /// Sends the current check of request `id` to `node`, with the current round of its `offer`.
+    fn send_check(&mut self, now: Time, id: RequestId, node: NodeId, offer: Option<LeaseId>) {
+        let fresh_for = fresh_for(self.requests[id].spec(), &self.settings);
+        // A busy or backlogged node is sent no join, so the token does not reach it.
+        let offer = offer.filter(|_| self.sessions[node].can_queue());
+        let offer = offer.map(|it| self.leases[it].send_offer(node, fresh_for, &self.settings));
+        self.waiting().send_check(now, id, node, offer);
+    }
+
+    /// Sends the current round of `offer` again to `node`, which lacked the script.
+    ///
+    /// The node may grant the previous round meanwhile. A new round or a new token would discard
+    /// that grant, and the next waiter could take the turn.
+    fn repeat_round(&mut self, now: Time, id: RequestId, node: NodeId, offer: LeaseId) {
+        self.leases[offer].offer_not_run(node);
+        self.send_check(now, id, node, Some(offer));
+        self.waiting().plan(now, id);
     }
 
     /// Emits [`Event::Queued`] if request `id` has joined the queues, unless it `was_queued` before.
@@ -187,8 +202,7 @@ impl Engine {
                     self.stats.contended += 1;
                 }
             }
-            // The node has not seen this round, which may have been the first.
-            (Answer::NoScript, Some(_)) => return self.replace_offer(now, query.request),
+            (Answer::NoScript, Some(id)) => return self.repeat_round(now, query.request, node, id),
             // A router refuses offers during a migration or a quarantine. A plain join keeps the place.
             (Answer::Failed, Some(_)) if self.sessions[node].is_cluster() => {
                 self.waiting().offer_failed(query.request);

@@ -95,6 +95,11 @@ impl Lease {
         }
     }
 
+    /// Records that `node` has not run the current round of the offer.
+    pub fn offer_not_run(&mut self, node: NodeId) {
+        offered(&mut self.offered).offering.not_run(node);
+    }
+
     /// Records that `node` has granted the offer of `round`, with its fencing counter at `count`.
     /// Returns `false` if the grant does not count.
     pub fn record_offer_grant(

@@ -68,6 +68,13 @@ impl Offering {
         }
     }
 
+    /// Records that `node` has not run the current round. It may still store an earlier one.
+    pub fn not_run(&mut self, node: NodeId) {
+        if self.round == 0 {
+            self.not_stored(node);
+        }
+    }
+
     /// Records that `node` has granted the offer of `round`. Returns `false` if the grant must not
     /// count.
     pub fn grant(&mut self, node: NodeId, round: u32) -> bool {
@@ -136,5 +143,16 @@ mod tests {
         assert!(!offer.grant(nodes[1], 0));
         let is_new: Vec<_> = nodes.iter().map(|node| offer.send(*node)).collect();
         assert_eq!(is_new, [false, true, false]);
+    }
+
+    #[test]
+    fn only_the_first_round_is_repeated_as_new() {
+        let (mut offer, nodes) = offered_to_three();
+        offer.not_run(nodes[0]);
+        assert!(offer.send(nodes[0]));
+        offer.refresh(at(2));
+        assert!(!offer.send(nodes[0]));
+        offer.not_run(nodes[0]);
+        assert!(!offer.send(nodes[0]));
     }
 }

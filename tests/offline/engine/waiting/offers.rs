@@ -14,7 +14,7 @@ use quorlock::{
         token::Token,
     },
 };
-use test_support::world::{TTL, World, kept, ms, queue_call, secs, spec, ttl, watched};
+use test_support::world::{Rival, TTL, World, kept, ms, queue_call, secs, spec, ttl, watched};
 
 use super::patient;
 use crate::engine::fencing::set_to;
@@ -82,6 +82,39 @@ fn validity_counts_from_the_earliest_granted_round() {
     world.answer(1);
     grant_on(&mut world, &[1, 0]);
     assert_eq!(world.granted().valid_until, valid_until(sent_at));
+}
+
+/// The nodes grant the first round while the second, which they could not run, is being repeated.
+#[test]
+fn missing_script_does_not_withdraw_the_offer() {
+    for nodes in [&[0][..], &[0, 1, 2]] {
+        let mut world = World::new(nodes.len());
+        let (_, token) = offer(&mut world, watched("r"));
+        let sent_at = world.now;
+        nodes.iter().for_each(|node| world.join_as(Rival::younger(), *node));
+        world.live(ms(400));
+        world.nodes.iter_mut().for_each(|node| node.scripts.clear());
+        refresh(&mut world, nodes);
+        nodes.iter().for_each(|node| world.answer(*node));
+        world.pass(ms(1));
+        grant_on(&mut world, nodes);
+        world.live(ms(1));
+        let grant = world.granted();
+        assert_eq!((grant.token, grant.valid_until), (token, valid_until(sent_at)));
+        assert_eq!(world.held_by(token), nodes);
+    }
+}
+
+#[test]
+fn first_round_is_stored_by_a_node_that_lacked_the_script() {
+    let mut world = World::new(3);
+    world.nodes[0].scripts.clear();
+    let (_, token) = offer(&mut world, watched("r"));
+    world.live(ms(100));
+    world.take_logs();
+    grant_on(&mut world, &[0, 1]);
+    assert_eq!(world.granted().token, token);
+    assert!(world.take_logs().iter().all(Vec::is_empty), "the grant needs no command");
 }
 
 #[test]
