@@ -24,6 +24,11 @@ fn local_crowd_has_one_waiter_at_the_nodes(nodes: &Nodes) {
                 assert!(len <= 1, "{kind:?}");
                 len == 1
             });
+            // A handoff skips a waiter whose attempt is in flight, as it may get another slot.
+            wait_until("the next waiter's attempts have ended", || {
+                let stats = locker.stats().unwrap();
+                stats.attempts == stats.nodes[0].granted + stats.nodes[0].refused
+            });
             let slot = held.pop_front().unwrap().slot();
             held.push_back(block_on(next).unwrap());
             assert_eq!(held[3].slot(), slot);
