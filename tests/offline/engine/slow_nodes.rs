@@ -163,19 +163,12 @@ fn delay_within_the_node_timeout_causes_no_pause() {
     }
 }
 
-/// Makes `node` answer every join with `notice`.
-fn answer_joins(world: &mut World, node: usize, notice: &str) {
-    let reply = test_support::model::bulk(&format!("1000000 {notice}"));
-    world.nodes[node].instead =
-        Some(Box::new(move |it| it.iter().any(|word| word == b"join").then(|| reply.clone())));
-}
-
 #[test]
 fn waiter_does_not_pause_if_a_slow_quorum_reports_its_turn() {
     let mut world = World::new(3);
     world.acquired("other");
     for (node, notice) in ["reserved 0 300 3", "turn 0 300 3", "turn 0 300 3"].iter().enumerate() {
-        answer_joins(&mut world, node, notice);
+        world.answer_joins(node, notice);
     }
     world.taken_until(world.now.after(ms(100)));
     let deadline = Some(world.now.after(secs(300)));
@@ -193,7 +186,7 @@ fn waiter_does_not_pause_if_a_slow_quorum_reports_its_turn() {
 fn subscribed_waiter_backs_off_if_a_slow_node_keeps_reporting_lapsed_calls() {
     let mut world = World::new(1);
     world.acquired("other");
-    answer_joins(&mut world, 0, "reserved 0 300 3");
+    world.answer_joins(0, "reserved 0 300 3");
     start_waiter(&mut world);
     world.answer(0);
     let count = round_trips_during(&mut world, secs(10), ms(500));

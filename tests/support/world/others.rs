@@ -74,6 +74,13 @@ impl World {
         self.nodes[node].call_as_other(self.now, call);
     }
 
+    /// Makes `node` answer every join with `notice`.
+    pub fn answer_joins(&mut self, node: usize, notice: &str) {
+        let reply = crate::model::bulk(&format!("1000000 {notice}"));
+        self.nodes[node].instead =
+            Some(Box::new(move |it| it.iter().any(|word| word == b"join").then(|| reply.clone())));
+    }
+
     /// Returns the ticket and the offered token of each waiter in the queue on `node`.
     pub fn entries(&self, node: usize) -> Vec<(Ticket, Option<Token>)> {
         let entries = self.nodes[node].queues.values().flat_map(|(queue, _)| &queue.entries);

@@ -105,6 +105,22 @@ fn waiter_is_notified_while_its_client_uses_other_locks() {
     });
 }
 
+/// The key has expired between the join and the `PTTL` that tracks it, so no notification follows.
+#[test]
+fn waiter_notices_a_reservation_that_ends_before_tracking_begins() {
+    for nodes in [1, 3] {
+        let mut world = World::new(nodes);
+        // The waiter is far back, behind a called waiter, and the nodes cannot publish to it.
+        (0..nodes).for_each(|node| world.answer_joins(node, "reserved 3000 1 1"));
+        wait_for(&mut world, ms(1));
+        world.live(secs(1));
+        assert!(world.nodes.iter().all(|node| node.watched.contains(KEY)));
+        world.nodes.iter_mut().for_each(|node| node.instead = None);
+        world.live(ms(300));
+        world.granted();
+    }
+}
+
 /// These nodes pass the handshake's test for tracking, but reject a command that a waiter needs.
 #[test]
 fn waiter_polls_nodes_that_reject_opt_in_tracking() {
