@@ -27,7 +27,7 @@ fn local_crowd_has_one_waiter_at_the_nodes(nodes: &Nodes) {
             // A handoff skips a waiter whose attempt is in flight, as it may get another slot.
             wait_until("the next waiter's attempts have ended", || {
                 let stats = locker.stats().unwrap();
-                stats.attempts == stats.nodes[0].granted + stats.nodes[0].refused
+                stats.attempts == stats.contended + stats.acquired - stats.handed_over
             });
             let slot = held.pop_front().unwrap().slot();
             held.push_back(block_on(next).unwrap());
