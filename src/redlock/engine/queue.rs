@@ -93,8 +93,11 @@ impl Engine {
     /// that grant, and the next waiter could take the turn.
     fn repeat_round(&mut self, now: Time, id: RequestId, node: NodeId, offer: LeaseId) {
         self.leases[offer].offer_not_run(node);
-        self.send_check(now, id, node, Some(offer));
-        self.waiting().plan(now, id);
+        // A waiter that a local release has woken is about to begin another check.
+        if self.waiting().has_check(id) {
+            self.send_check(now, id, node, Some(offer));
+            self.waiting().plan(now, id);
+        }
     }
 
     /// Emits [`Event::Queued`] if request `id` has joined the queues, unless it `was_queued` before.

@@ -7,6 +7,7 @@ use quorlock::{
     internal::{
         engine::{Event, Grant, Reporting, SendWindow, Settings},
         ids::RequestId,
+        kind::LockKind,
         lease::Ownership,
         request::Spec,
         script::Script,
@@ -103,6 +104,23 @@ fn missing_script_does_not_withdraw_the_offer() {
         assert_eq!((grant.token, grant.valid_until), (token, valid_until(sent_at)));
         assert_eq!(world.held_by(token), nodes);
     }
+}
+
+/// A local release wakes the waiter, which then has no check that it could repeat.
+#[test]
+fn woken_waiter_gets_the_lock_although_its_last_round_lacked_the_script() {
+    let mut world = World::new(1);
+    let reader = world.acquired_by(Spec { kind: LockKind::Shared, ..spec("r") });
+    offer(&mut world, watched("r"));
+    world.nodes[0].scripts.clear();
+    refresh(&mut world, &[0]);
+    world.engine.release(world.now, reader.lease, Reporting::Unawaited);
+    world.answer(0);
+    world.live(ms(1));
+    grant_on(&mut world, &[0]);
+    world.live(ms(1));
+    let token = world.granted().token;
+    assert_eq!(world.held_by(token), [0]);
 }
 
 #[test]
