@@ -248,6 +248,11 @@ impl Cluster {
         }
     }
 
+    /// Makes `server` name `owner` for `slot`, until the real owner corrects it.
+    pub fn misinform(&self, server: usize, slot: u16, owner: usize) {
+        self.set_slots(server, &[slot], &["NODE", &self.ids[owner]]);
+    }
+
     /// Migrates several slots of one master. The commands are pipelined, so that each server saves
     /// its configuration once per batch.
     pub fn move_slots(&self, slots: &[u16], to: usize) {

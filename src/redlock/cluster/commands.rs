@@ -40,6 +40,8 @@ pub(super) struct Command {
     /// could not be followed. An `ASK` is followed only if it comes from the slot's owner, and only
     /// once per try.
     pub(super) resends: u8,
+    /// The latest server that has answered the command with `MOVED`.
+    pub(super) moved_from: Option<ServerId>,
     /// Whether the command was retried after `TRYAGAIN`.
     pub(super) was_retried: bool,
     /// Whether the command is a read that must follow `CLIENT CACHING` wherever it is sent.
@@ -161,6 +163,7 @@ impl Commands {
             is_detoured: false,
             followed_ask: false,
             resends: 0,
+            moved_from: None,
             was_retried: false,
             is_tracked: false,
             is_postponed: false,

@@ -321,8 +321,11 @@ impl Cluster {
         if let Redirection::Ask(to) | Redirection::Moved(to) = &redirection {
             let to = self.server_at(now, to);
             self.record_witness(to, Witness { by, requested_at: sent_at });
-            if is_owner && matches!(redirection, Redirection::Moved(_)) {
-                self.moved(now, slot, to);
+            if let Redirection::Moved(_) = redirection {
+                self.commands.get(number).moved_from = Some(by);
+                if is_owner {
+                    self.moved(now, slot, to);
+                }
             }
         }
         // A later command on the key, such as its release, was already sent and would run first.
@@ -411,7 +414,16 @@ impl Cluster {
                 Status::Parked { server, redirected_by: Some(owner), .. } => {
                     self.send(number, Route { slot, owner, importer: Some(server), sent_at: now });
                 }
-                Status::Parked { .. } => self.send_again(now, number, slot),
+                Status::Parked { server, .. } => {
+                    // A slot map that names the sender of `MOVED` lags behind that reply, unless
+                    // the sender has since replaced a server that failed.
+                    let is_map_outdated =
+                        command.moved_from.is_some_and(|from| self.owner(slot) == Some(from));
+                    if is_map_outdated && !self.servers[server.index()].is_disconnected() {
+                        self.moved(now, slot, server);
+                    }
+                    self.send_again(now, number, slot);
+                }
                 Status::Paused(until) if until <= now => self.send_again(now, number, slot),
                 _ => {}
             }
