@@ -306,11 +306,8 @@ impl NodeReport {
                 is_near(expiry, Some(now.after(ttl)), round_trip)
             }
             (queue::State::Held | queue::State::Listed, RemainingTtl::Gone) => false,
-            // A called waiter's reservation has ended, and only tracking would have reported that.
             // Without a called waiter, the key was absent already, to leave a turn to older clients.
-            (queue::State::Reserved, RemainingTtl::Gone) => {
-                place.is_subscribed || !place.is_managed
-            }
+            (queue::State::Reserved, RemainingTtl::Gone) => !place.is_managed,
             _ => true,
         };
         if !is_same {

@@ -121,6 +121,33 @@ fn waiter_notices_a_reservation_that_ends_before_tracking_begins() {
     }
 }
 
+/// Returns how often a waiter joins within `period`, if the key is absent and the node answers each
+/// join with `notice`.
+fn joins_within(period: Duration, notice: &str) -> usize {
+    let mut world = World::new(1);
+    world.answer_joins(0, notice);
+    world.taken_until(world.now.after(ms(1)));
+    world.acquire(patient(&world));
+    world.answer(0);
+    world.nodes[0].keys.clear();
+    world.live(period);
+    world.nodes[0].take_log().iter().filter(|it| it.iter().any(|word| word == b"join")).count()
+}
+
+/// The waiter starts to track the key after 150 ms for the holder and for each waiter ahead.
+#[test]
+fn subscribed_waiter_checks_as_soon_as_it_finds_a_reservation_gone() {
+    assert_eq!(joins_within(ms(1640), "reserved 10 300 3"), 1);
+    assert_eq!(joins_within(ms(1660), "reserved 10 300 3"), 2);
+}
+
+/// The second join only starts the tracking.
+#[test]
+fn waiter_is_silent_during_the_turn_of_older_clients() {
+    assert_eq!(joins_within(ms(49), "reserved 0 50 0"), 2);
+    assert_eq!(joins_within(ms(53), "reserved 0 50 0"), 3);
+}
+
 /// These nodes pass the handshake's test for tracking, but reject a command that a waiter needs.
 #[test]
 fn waiter_polls_nodes_that_reject_opt_in_tracking() {
