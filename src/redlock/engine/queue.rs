@@ -13,7 +13,7 @@ use crate::{
         lease::{Lease, Ownership, Phase, Reporting, Via},
         util::{LeaseId, NodeId, NodeSet, RequestId},
         wait::{Step, fresh_for},
-        wire::queue::{Answer, Granted, Message, Notice, Ticket},
+        wire::queue::{Answer, Granted, Message, Notice, Offer, Ticket},
     },
     types::{Time, Token},
 };
@@ -67,35 +67,42 @@ impl Engine {
         let granted = offering.map(|offering| offering.granted());
         let was_queued = self.waiters.has_joined(id);
         let plan = self.waiting().begin_check(now, id, step, granted.unwrap_or_default());
-        let offer = plan.offers_as.map(|ticket| self.renew_offer(now, id, ticket));
-        if offer.is_none() {
+        if let Some(ticket) = plan.offers_as {
+            self.renew_offer(now, id, ticket);
+        } else {
             self.withdraw_offer(now, id, if plan.joins { plan.nodes } else { NodeSet::default() });
         }
         for node in plan.nodes {
-            self.send_check(now, id, node, offer);
+            let offer = self.offer_to(id, node);
+            self.waiting().send_check(now, id, node, offer);
         }
         self.waiting().plan(now, id);
         self.report_joining(id, was_queued);
     }
 
-    /// Sends the current check of request `id` to `node`, with the current round of its `offer`.
-    fn send_check(&mut self, now: Time, id: RequestId, node: NodeId, offer: Option<LeaseId>) {
-        let fresh_for = fresh_for(self.requests[id].spec(), &self.settings);
-        // A busy or backlogged node is sent no join, so the token does not reach it.
-        let offer = offer.filter(|_| self.sessions[node].can_queue());
-        let offer = offer.map(|it| self.leases[it].send_offer(node, fresh_for, &self.settings));
-        self.waiting().send_check(now, id, node, offer);
+    /// Returns the current round of the offer of request `id`, and records it as sent to `node`.
+    ///
+    /// Returns `None` if there is no offer, or if the node is too busy to be sent a join.
+    fn offer_to(&mut self, id: RequestId, node: NodeId) -> Option<Offer> {
+        let request = &self.requests[id];
+        let lease = request.offer().filter(|_| self.sessions[node].can_queue())?;
+        let fresh_for = fresh_for(request.spec(), &self.settings);
+        Some(self.leases[lease].send_offer(node, fresh_for, &self.settings))
     }
 
-    /// Sends the current round of `offer` again to `node`, which lacked the script.
+    /// Sends `query` again to `node`, which lacked the script.
     ///
-    /// The node may grant the previous round meanwhile. A new round or a new token would discard
-    /// that grant, and the next waiter could take the turn.
-    fn repeat_round(&mut self, now: Time, id: RequestId, node: NodeId, offer: LeaseId) {
-        self.leases[offer].offer_not_run(node);
-        // A waiter that a local release has woken is about to begin another check.
-        if self.waiting().has_check(id) {
-            self.send_check(now, id, node, Some(offer));
+    /// An offer keeps its round, because the node may grant the previous one meanwhile. A new round
+    /// or a new token would discard that grant, and the next waiter could take the turn.
+    fn repeat_join(&mut self, now: Time, node: NodeId, query: WaitQuery) {
+        let id = query.request;
+        if let Some(lease) = self.requests[id].offer() {
+            self.leases[lease].offer_not_run(node);
+        }
+        // A waiter that has moved on to an attempt or a rest joins with its next check.
+        if self.waiters.is_queued(id) {
+            let offer = self.offer_to(id, node);
+            self.waiting().send_join(now, node, query, offer);
             self.waiting().plan(now, id);
         }
     }
@@ -107,11 +114,10 @@ impl Engine {
         }
     }
 
-    /// Starts the next round of the request's offer, or creates the offer. Returns its lease.
-    fn renew_offer(&mut self, now: Time, id: RequestId, ticket: Ticket) -> LeaseId {
+    /// Starts the next round of the request's offer, or creates the offer.
+    fn renew_offer(&mut self, now: Time, id: RequestId, ticket: Ticket) {
         if let Some(lease) = self.requests[id].offer() {
-            self.leases[lease].refresh_offer(now);
-            return lease;
+            return self.leases[lease].refresh_offer(now);
         }
         let token = self.new_token(now, id);
         let request = &mut self.requests[id];
@@ -121,7 +127,6 @@ impl Engine {
         lease.begin_offer(now, id, ticket);
         request.replace_offer(Some(lease_id));
         self.offers.leases.insert(lease.token().as_str().into(), lease_id.slot());
-        lease_id
     }
 
     /// Releases the token that request `id` has offered, if any.
@@ -194,10 +199,10 @@ impl Engine {
         let is_current = self.waiting().is_current(query);
         let offer = if is_current { self.requests[query.request].offer() } else { None };
         match (answer, offer) {
-            (Answer::Notice { notice: Notice::Place(place), .. }, Some(id)) => {
+            (Answer::Notice { notice: Notice::Place(place), .. }, Some(lease)) => {
                 match place.has_offer {
-                    true => self.leases[id].offer_stored(node),
-                    false => self.leases[id].offer_not_stored(node),
+                    true => self.leases[lease].offer_stored(node),
+                    false => self.leases[lease].offer_not_stored(node),
                 }
                 // A request that starts with an offer has made its first attempt.
                 if !place.is_turn() && self.requests[query.request].count_first_refusal() {
@@ -205,7 +210,7 @@ impl Engine {
                     self.stats.contended += 1;
                 }
             }
-            (Answer::NoScript, Some(id)) => return self.repeat_round(now, query.request, node, id),
+            (Answer::NoScript, _) if is_current => return self.repeat_join(now, node, query),
             // A router refuses offers during a migration or a quarantine. A plain join keeps the place.
             (Answer::Failed, Some(_)) if self.sessions[node].is_cluster() => {
                 self.waiting().offer_failed(query.request);

@@ -185,11 +185,6 @@ impl Waiting<'_> {
         }
     }
 
-    /// Returns `true` if request `id` still listens for the replies to its latest check.
-    pub(crate) fn has_check(&mut self, id: RequestId) -> bool {
-        self.waiter(id).results().is_some()
-    }
-
     /// Sends the current check of request `id` to `node`, with `offer` if the plan asks for one.
     pub(crate) fn send_check(
         &mut self,

@@ -4,7 +4,7 @@
 //! never starts an attempt or changes a lease. Nothing here affects safety: a wrong decision only
 //! delays a waiter or wastes an attempt.
 //!
-//! A waiter is in one [`State`](waiter::State), and acts when a [`Timer`] fires. Between attempts
+//! A waiter is in one [`State`], and acts when a [`Timer`] fires. Between attempts
 //! it *checks*: it sends one query per key to each node. A queued waiter's check joins the wait
 //! queue (`lua/queue.lua`), with a ticket that ranks it the same on all nodes. When its turn comes,
 //! it gets the lock in one of two ways:
@@ -42,7 +42,10 @@ pub(super) use self::{
     presence::{entry as queue_entry, overdue},
     queued::fresh_for,
 };
-use self::{timer::Timer, waiter::Waiter};
+use self::{
+    timer::Timer,
+    waiter::{State, Waiter},
+};
 use super::{
     connection::session::Session,
     keys::{Keys, LocalQueue},
@@ -128,6 +131,11 @@ impl Waiters {
     /// Returns `true` if request `id` has ever joined a wait queue on the nodes.
     pub(super) fn has_joined(&mut self, id: RequestId) -> bool {
         self.by_request.at(id.slot()).presence.joined_at.is_some()
+    }
+
+    /// Returns `true` if request `id` is in the state [`State::Queued`].
+    pub(super) fn is_queued(&mut self, id: RequestId) -> bool {
+        matches!(self.by_request.at(id.slot()).state, State::Queued(_))
     }
 
     /// Returns how long a quorum of nodes took to answer the latest check of request `id`.

@@ -3,7 +3,6 @@
 use super::{
     Waiting,
     availability::{NodeReport, Status, Tracking},
-    waiter::State,
 };
 use crate::{
     redlock::{
@@ -133,8 +132,7 @@ impl Waiting<'_> {
 
     /// Makes request `id` start polling if it has lost the use of the queues with a node.
     pub(super) fn review_access(&mut self, now: Time, id: RequestId) {
-        let uses_queue = matches!(self.waiter(id).state, State::Queued(_));
-        if uses_queue && self.usable_nodes(now, id).is_none() {
+        if self.waiters.is_queued(id) && self.usable_nodes(now, id).is_none() {
             self.refresh_by(id, now);
         }
     }

@@ -81,7 +81,7 @@ impl Queued {
 
 impl Waiting<'_> {
     /// Sends `query` to `node` as a join, or only serves the queue if the waiter has no ticket.
-    pub(super) fn send_join(
+    pub(crate) fn send_join(
         &mut self,
         now: Time,
         node: NodeId,
@@ -173,10 +173,7 @@ impl Waiting<'_> {
             }
             Answer::Notice { notice: Notice::Grant(_), .. } => Status::Open,
             Answer::Notice { .. } => Status::Unknown,
-            Answer::NoScript => {
-                self.refresh_by(id, now);
-                Status::Unknown
-            }
+            Answer::NoScript => unreachable!("the engine repeats the call"),
             Answer::Failed => {
                 waiter.presence.reject(now, node);
                 self.review_access(now, id);

@@ -191,3 +191,15 @@ fn reservation_of_a_large_request_ends_and_is_renewed() {
     assert_eq!(world.holders("100")[0], None);
     assert_eq!(miss_turn(&mut world, 102), 40);
 }
+
+#[test]
+fn only_the_node_that_lacked_the_script_is_asked_again() {
+    let mut world = waiting_for("r");
+    world.nodes[0].scripts.clear();
+    world.take_logs();
+    world.live(secs(6));
+    let is_join = |command: &&Vec<Vec<u8>>| command.iter().any(|word| word == b"join");
+    let logs = world.take_logs();
+    let joins: Vec<_> = logs.iter().map(|log| log.iter().filter(is_join).count()).collect();
+    assert_eq!(joins, [2, 1, 1]);
+}
