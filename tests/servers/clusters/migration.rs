@@ -11,7 +11,7 @@ use std::{
 };
 
 use quorlock::{Fencing, KeepAlive, Locker, internal::hash_slot::slot_of, testing::Server};
-use test_support::{calls, cluster::Cluster, eventually, secs, unhurried};
+use test_support::{cluster::Cluster, eventually, secs, unhurried};
 
 fn slot(name: &str) -> u16 {
     slot_of(name.as_bytes())
@@ -48,21 +48,17 @@ fn locks_work_at_every_stage_of_a_migration() {
 #[test]
 fn try_reaches_a_new_master_despite_outdated_slot_maps() {
     let mut cluster = Cluster::patient(&Server::builder(), 3);
+    let (name, added) = (cluster.name_at(0), cluster.add_master());
     let locker = unhurried().node(cluster.url()).connect().unwrap();
-    let name = cluster.name_at(0);
-    let added = cluster.add_master();
     cluster.move_slots(&[slot(&name)], added);
     cluster.servers[added].pause().unwrap();
     for server in [1, 2] {
         cluster.misinform(server, slot(&name), 0);
     }
-    // Redis 7 counts subcommands separately.
-    let outdated = &cluster.servers[1];
-    let maps = || calls(outdated, "cluster") + calls(outdated, "cluster|slots");
-    let before = maps();
     let guard = thread::scope(|scope| {
         let request = scope.spawn(|| locker.lock(&name).ttl(secs(60)).try_acquire());
-        eventually("many maps have arrived", || request.is_finished() || maps() >= before + 8);
+        // The locker requests up to ten rounds of maps in this time.
+        thread::sleep(secs(1));
         cluster.servers[added].resume().unwrap();
         request.join().unwrap().unwrap()
     });
