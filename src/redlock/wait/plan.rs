@@ -128,8 +128,8 @@ impl Waiting<'_> {
 impl Waiter {
     /// Returns `true` if the waiter may claim a turn that no node has reported.
     ///
-    /// A claim for several keys would briefly reserve the free ones. A claim by a relayed waiter
-    /// would remove its copies from the queues of the other slots.
+    /// A claim for several keys would briefly reserve the free ones. A relayed waiter has a report
+    /// on only one of its slots.
     fn may_guess(&self, request: &Request) -> bool {
         !request.needs_several_keys() && self.presence.relay != Relay::Active
     }

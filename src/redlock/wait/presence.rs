@@ -162,7 +162,7 @@ impl Waiting<'_> {
         let (overdue, (kind, keys)) = (overdue(now, request, self.settings), request.target());
         let waiter = self.waiters.by_request.at(id.slot());
         let mut entry = entry(now, request, self.settings);
-        if waiter.has_relayed_turn() {
+        if waiter.presence.relay == Relay::Active {
             entry.max_holders = request.slots().count().into();
         }
         let operation = Operation::Claim(entry, token);
@@ -180,15 +180,14 @@ impl Waiting<'_> {
         if waiter.has_relayed_turn() {
             return;
         }
-        // The slots that the attempt does not need go to the next waiter at once. A relayed entry
-        // must stay until the claim has replaced its copy.
-        let kept = match request.slots().current() {
+        let kept = match (request.slots().current(), &waiter.state) {
             // The slot may still be held, so the waiter keeps its place for the others.
-            Some(slot) if matches!(waiter.state, State::Attempting(Cause::Guess)) => {
+            (Some(slot), State::Attempting(Cause::Guess | Cause::Schedule)) => {
                 waiter.presence.keys.iter().chain([slot]).collect()
             }
-            Some(slot) => KeySet::one(slot),
-            None => claimed,
+            // The slots that the attempt does not need go to the next waiter at once.
+            (Some(slot), _) => KeySet::one(slot),
+            (None, _) => claimed,
         };
         self.occupy(now, id, kept);
     }
@@ -228,11 +227,9 @@ impl Waiting<'_> {
             presence.joined_at = Some(now);
             self.stats.queued += 1;
         }
-        presence.relay = match presence.relay {
-            _ if keys.is_empty() => Relay::Untried,
-            Relay::Active => Relay::Ended,
-            relay => relay,
-        };
+        if keys.is_empty() {
+            presence.relay = Relay::Untried;
+        }
         let before = std::mem::replace(&mut presence.keys, keys);
         let keys = &presence.keys;
         let Some(ticket) = presence.ticket.filter(|_| !before.is_empty()) else {

@@ -112,7 +112,9 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 38] = [
+const HAZARDS: [(u64, Scene); 39] = [
+    // Readers pass a slot waiter that leaves their queue to try another slot before its deadline.
+    (1_798_825_950_002_581_912, Scene::Crowd),
     // A writer is not yet queued, because the reader ahead of it was called without a notice.
     (11_022_174_527_266_483_348, Scene::Crowd),
     // A thawed waiter claims a slot after its entries were dropped.
