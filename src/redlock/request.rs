@@ -171,8 +171,8 @@ impl Obstacle {
 
 impl Request {
     /// Resets the request for `spec`, reusing the key buffer.
-    pub fn begin(&mut self, prefix: &[u8], spec: Spec<'_>, now: Time) {
-        self.spec = Spec { resource: b"", ..spec };
+    pub fn begin(&mut self, prefix: &[u8], spec: &Spec<'_>, now: Time) {
+        self.spec = Spec { resource: b"", ..*spec };
         self.base_node_timeout = spec.node_timeout;
         spec.kind.write_keys(&mut self.key, prefix, spec.resource, b"");
         self.slots = SlotCursor::new(spec.kind, spec.resource);

@@ -27,7 +27,7 @@ pub(super) enum Source {
 
 impl Engine {
     #[inline]
-    pub(super) fn begin_request(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
+    pub(super) fn begin_request(&mut self, now: Time, spec: &Spec<'_>) -> RequestId {
         self.offers.record_node_timeout(spec.node_timeout);
         let (id, request) = self.requests.allocate();
         request.begin(&self.settings.key_prefix, spec, now);
@@ -274,23 +274,25 @@ impl Engine {
         self.stats.acquired += 1;
         self.stats.queue_grants += u64::from(is_queue_grant);
         self.stats.waits.add(now.since(request.requested_at()));
-        let mut grant = Grant {
-            lease: id,
+        let (holder, token, valid_until) = if lease.is_host() {
+            let (member, share) = self.add_member(now, id, by);
+            (member, share.token, share.valid_until())
+        } else {
+            (id, *lease.token(), lease.valid_until())
+        };
+        let (lease, request) = (&self.leases[id], &self.requests[by]);
+        let grant = Grant {
+            lease: holder,
             kind: request.target().0,
             slot: request.slots().current(),
-            token: *lease.token(),
+            token,
             adopted: lease.is_adopted(),
             is_queue_grant,
             is_member: lease.is_host(),
-            valid_until: lease.valid_until(),
+            valid_until,
             fencing_token: lease.fencing_token(),
             attempt,
         };
-        if grant.is_member {
-            let (member, share) = self.add_member(now, id, by);
-            (grant.lease, grant.token) = (member, share.token);
-            grant.valid_until = share.valid_until();
-        }
         self.output.emit(Event::Acquired { request: by, grant });
         if is_queue_grant {
             self.waiting().offer_completed(by);

@@ -46,7 +46,7 @@ impl Engine {
     /// Starts a request to acquire a lock. The outcome is reported as [`Event::Acquired`] or
     /// [`Event::NotAcquired`].
     pub fn acquire(&mut self, now: Time, spec: Spec<'_>) -> RequestId {
-        self.step(now, |engine| engine.begin_request(now, spec))
+        self.step(now, |engine| engine.begin_request(now, &spec))
     }
 
     /// Cancels a request for a lock, and releases any keys that its current attempt has set. The

@@ -52,7 +52,7 @@ impl Lease {
         out: &mut Vec<u8>,
         now: Time,
         command: Command,
-        (by, step): (Invocation, ExtendStep),
+        (by, ref step): (Invocation, ExtendStep), // A plain command need not copy `step`.
         session: &Session,
         settings: &Settings,
     ) {
@@ -87,7 +87,7 @@ impl Lease {
                 lacks_hincrby: session.lacks_hincrby(),
                 checks_key: session.identity().replaces_other_types,
                 source: self.link().map(|link| link.source),
-                step,
+                step: *step,
                 ..self.kind.script_args(
                     now,
                     command.round,

@@ -33,19 +33,22 @@ use crate::{
 /// Identifies a lock command that awaits its reply, so that the reply is applied to the right lock
 /// or acquire attempt.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+// The reply path reads `kind` and `verb`, and copies the bytes around them. The default layout
+// leaves 14 bytes, which are copied as two overlapping words and so defeat store forwarding.
+#[repr(C)]
 pub struct Command {
     pub lease: LeaseId,
-    pub kind: LockKind,
-    pub verb: Verb,
     /// The number of the lease's round, so that a late reply is not counted in a newer round.
     pub round: u32,
+    pub kind: LockKind,
+    pub verb: Verb,
     /// A hash of the lock's key. Commands with equal hashes are never reordered.
     pub key_hash: u16,
 }
 
 /// The reason for which a command was sent, which determines how its reply is read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[repr(u8)] // An explicit tag is cheaper to test than a niche.
+#[repr(u32)] // An explicit tag is cheaper to test than a niche, and this one leaves no padding.
 pub enum Purpose {
     /// A command that acts on a lock.
     Command(Command),
