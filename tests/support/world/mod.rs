@@ -9,7 +9,7 @@ mod others;
 
 pub use caller::{NODE_TIMEOUT, TTL, kept, spec, ttl, votes, watched};
 pub use node::{Command, command};
-pub use others::{KEY, Rival, queue_call};
+pub use others::{KEY, Rival, is_join, queue_call};
 
 pub use crate::{ms, secs};
 

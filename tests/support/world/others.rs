@@ -42,6 +42,11 @@ pub fn queue_call(command: &Command) -> Option<QueueCall> {
     }
 }
 
+/// Returns `true` if `command` joins a wait queue.
+pub fn is_join(command: &Command) -> bool {
+    command.iter().any(|word| word == b"join")
+}
+
 impl World {
     /// Adds `rival` to the queue on `node`, with an offer of its token.
     pub fn join_as(&mut self, rival: Rival, node: usize) {
@@ -77,8 +82,7 @@ impl World {
     /// Makes `node` answer every join with `notice`.
     pub fn answer_joins(&mut self, node: usize, notice: &str) {
         let reply = crate::model::bulk(&format!("1000000 {notice}"));
-        self.nodes[node].instead =
-            Some(Box::new(move |it| it.iter().any(|word| word == b"join").then(|| reply.clone())));
+        self.nodes[node].instead = Some(Box::new(move |it| is_join(it).then(|| reply.clone())));
     }
 
     /// Returns the ticket and the offered token of each waiter in the queue on `node`.

@@ -9,7 +9,7 @@ use quorlock::internal::{
     queue::{Call, Entry, Operation, Ticket},
     request::Spec,
 };
-use test_support::world::{World, ms, secs, watched};
+use test_support::world::{World, is_join, ms, secs, watched};
 
 use super::patient;
 
@@ -198,8 +198,8 @@ fn only_the_node_that_lacked_the_script_is_asked_again() {
     world.nodes[0].scripts.clear();
     world.take_logs();
     world.live(secs(6));
-    let is_join = |command: &&Vec<Vec<u8>>| command.iter().any(|word| word == b"join");
     let logs = world.take_logs();
-    let joins: Vec<_> = logs.iter().map(|log| log.iter().filter(is_join).count()).collect();
+    let joins: Vec<_> =
+        logs.into_iter().map(|log| log.into_iter().filter(is_join).count()).collect();
     assert_eq!(joins, [2, 1, 1]);
 }

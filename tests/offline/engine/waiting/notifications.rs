@@ -7,7 +7,7 @@ use quorlock::internal::{
     engine::{Event, Reporting},
     queue::{Call, Operation},
 };
-use test_support::world::{KEY, RECHECK, Rival, World, kept, ms, secs, watched};
+use test_support::world::{KEY, RECHECK, Rival, World, is_join, kept, ms, secs, watched};
 
 use super::{in_both_modes, patient, world_with};
 
@@ -131,7 +131,7 @@ fn joins_within(period: Duration, notice: &str) -> usize {
     world.answer(0);
     world.nodes[0].keys.clear();
     world.live(period);
-    world.nodes[0].take_log().iter().filter(|it| it.iter().any(|word| word == b"join")).count()
+    world.nodes[0].take_log().iter().filter(|it| is_join(it)).count()
 }
 
 /// The waiter starts to track the key after 150 ms for the holder and for each waiter ahead.
