@@ -74,6 +74,8 @@ struct NodeHistory {
     set_at: Option<Time>,
     /// The latest round of the offer that was written to the node.
     offered: Option<u64>,
+    /// Whether that round got `NOSCRIPT`, and has not been written again since.
+    may_repeat_round: bool,
     /// Whether the node may have stored or granted the offer.
     may_have_offer: bool,
     /// Whether a connection closed with unwritten bytes after the token was offered to any node. The
@@ -220,7 +222,8 @@ impl Ledger {
         let is_new = call.waiter().is_some_and(|waiter| waiter.is_new);
         assert!(!is_new || !on.may_have_offer, "a node may grant a token twice");
         assert!(!on.releasing, "an offer was sent after its release");
-        assert!(on.offered < Some(round), "a round is sent twice to one node");
+        let is_repeat = std::mem::take(&mut on.may_repeat_round) && on.offered == Some(round);
+        assert!(on.offered < Some(round) || is_repeat, "a round is sent twice to one node");
         (on.offered, on.may_have_offer) = (Some(round), true);
         on.set_at.get_or_insert(at);
         match self.offers.iter_mut().find(|offer| offer.round == round && offer.claim == claim) {
@@ -269,6 +272,17 @@ impl Ledger {
         }
     }
 
+    /// Records that `node` lacked the script for `call`. It still has any earlier round of the offer.
+    fn offer_not_run(&mut self, node: usize, call: &QueueCall) {
+        if let Some((claim, offer)) = offer_of(call) {
+            let on = &mut self.by_key.get_mut(&claim).expect("an offer has a history").on[node];
+            on.may_repeat_round = on.offered == Some(offer.round);
+        }
+        if call.waiter().is_some_and(|waiter| waiter.is_new) {
+            self.offer_declined(node, call);
+        }
+    }
+
     /// Returns the node's history for a command that is only allowed between acquire and release.
     fn active_history(&mut self, node: usize, key: &KeyAndToken) -> &mut NodeHistory {
         let claim = self.by_key.get_mut(key).expect("a lock that was never set");
@@ -289,8 +303,10 @@ impl Ledger {
             meaning,
             Meaning::Queued(Answer::Notice { notice: Notice::Place(place), .. }) if !place.has_offer
         );
-        if let (Command::Queue(call), true) = (&sent.asked, is_declined) {
-            self.offer_declined(node, call);
+        match &sent.asked {
+            Command::Queue(call) if is_declined => self.offer_declined(node, call),
+            Command::Queue(call) if meaning == Meaning::NoScript => self.offer_not_run(node, call),
+            _ => {}
         }
         let Some(key) = sent.as_exclusive().claim() else {
             return;

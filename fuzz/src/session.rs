@@ -334,11 +334,15 @@ impl Model {
         match output {
             Output::Queue { caller, answer, .. } => {
                 assert_eq!(Some(*caller), self.callers.pop_front(), "another call's reply");
-                let meaning = match answer {
-                    Answer::Notice { .. } => Meaning::Queued(*answer),
-                    Answer::NoScript | Answer::Failed => Meaning::Other,
-                };
-                assert_eq!(Some(meaning), self.answers.pop_front());
+                let meaning = self.answers.pop_front();
+                match answer {
+                    Answer::Notice { .. } => assert_eq!(meaning, Some(Meaning::Queued(*answer))),
+                    // The session reports a `NOSCRIPT` that it cannot cure as a failure.
+                    Answer::NoScript | Answer::Failed => {
+                        let is_error = matches!(meaning, Some(Meaning::NoScript | Meaning::Other));
+                        assert!(is_error, "{answer:?} for {meaning:?}");
+                    }
+                }
             }
             Output::Message(message) => {
                 assert_eq!(Some(message), self.messages.pop_front().as_ref())

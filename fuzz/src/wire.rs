@@ -243,7 +243,11 @@ fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<
         return is_error.then_some(Meaning::Other);
     }
     if let ReplyKind::Error(text) | ReplyKind::BulkError(text) = kind {
-        return Some(if is_lock_command(asked) { failure(asked, text) } else { Meaning::Other });
+        return Some(match asked {
+            Command::Queue(_) if error_code(text) == b"NOSCRIPT" => Meaning::NoScript,
+            _ if is_lock_command(asked) => failure(asked, text),
+            _ => Meaning::Other,
+        });
     }
     match (asked, kind) {
         (Command::Time, _) => {
@@ -312,8 +316,12 @@ pub fn batch_meanings(members: &[Command], reply: ReplyKind<'_>) -> Option<Vec<M
     members.iter().zip(marks).map(meaning).collect()
 }
 
+/// Returns the first word of an error reply.
+fn error_code(text: &[u8]) -> &[u8] {
+    text.split(|byte| *byte == b' ').next().unwrap_or_default()
+}
+
 fn failure(asked: &Command, text: &[u8]) -> Meaning {
-    let word = text.split(|byte| *byte == b' ').next().unwrap_or_default();
     let by_source = match asked {
         Command::ScriptCall(call) => call.by_source,
         Command::Confirm { by_source, .. }
@@ -324,7 +332,7 @@ fn failure(asked: &Command, text: &[u8]) -> Meaning {
         // Not a script, so `NOSCRIPT` is an ordinary error.
         _ => true,
     };
-    match word {
+    match error_code(text) {
         b"BUSY" | b"LOADING" | b"MASTERDOWN" | b"MISCONF" | b"NOAUTH" | b"OOM" | b"READONLY"
             if releases(asked) =>
         {
