@@ -156,7 +156,10 @@ impl Waiting<'_> {
         for node in nodes {
             let is_ready = self.sessions[node.index()].is_ready();
             match self.quarantines.remaining(now, node, request.keys()) {
-                _ if granted.contains(node) => results.set_all(node, Status::Open),
+                _ if granted.contains(node) => {
+                    results.set_all(node, Status::Open);
+                    results.replies += 1;
+                }
                 // Reconnecting does not cure a permanent error, so the waiter must not rely on it.
                 _ if !is_ready && waiter.failing.contains(node) => {}
                 _ if !is_ready => results.set_all(node, Status::Disconnected),

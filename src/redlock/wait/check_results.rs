@@ -26,7 +26,8 @@ pub(super) struct CheckResults {
     /// The nodes on which the keys were tracked, unchanged and unexpired when the check began. If a
     /// key turns out to be gone there, the node has failed to send a notification.
     pub(super) unchanged: NodeSet,
-    /// The number of nodes that have replied.
+    /// The number of nodes that have replied, or that are not asked because they have granted the
+    /// offer. Without the latter, a check might never reach a quorum and measure the round trip.
     pub(super) replies: u8,
     /// `true` if the waiter's timers do not reflect the latest reports yet.
     pub(super) has_news: bool,

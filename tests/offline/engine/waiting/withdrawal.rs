@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::internal::request::Spec;
+use quorlock::internal::{kind::LockKind, request::Spec};
 use test_support::world::{KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, spec, watched};
 
 use super::{
@@ -48,6 +48,38 @@ fn minority_is_given_up_without_losing_the_turn() {
     world.live(secs(2));
     let commands = world.nodes[0].commands - before;
     assert!(commands <= 10, "{commands} in two seconds");
+}
+
+/// The pause inflates the round trip by which the waiter scales its patience. The next check must
+/// correct that, although it omits the granting node and only a bare quorum is up.
+#[test]
+fn paused_waiter_gives_up_its_minority_after_the_next_check() {
+    let kinds = [(LockKind::Exclusive, 1), (LockKind::Shared, 100), (LockKind::Permit, 2)];
+    for (kind, max_holders) in kinds {
+        for nodes in [2, 3, 5] {
+            let (mut world, up) = (World::new(nodes), Vec::from_iter(0..=nodes / 2));
+            let (_, token) = offer(&mut world, Spec { kind, max_holders, ..watched("r") });
+            let is_granted = |world: &World| {
+                world.holders("r")[0].as_ref().is_some_and(|it| it.contains(token.as_str()))
+            };
+            world.live(secs(1));
+            while world.nodes[0].inbox.is_empty() {
+                world.pass(ms(10));
+            }
+            up.iter().for_each(|node| world.serve(*node));
+            world.release_as_other(0);
+            world.now = world.now.after(secs(4));
+            up.iter().rev().for_each(|node| world.deliver(*node));
+            assert!(is_granted(&world), "{kind:?} on {nodes} nodes");
+
+            for node in &up[1..] {
+                world.join_as(Rival::older(), *node);
+                world.release_as_other(*node);
+            }
+            world.live_on(&up, secs(1));
+            assert!(!is_granted(&world), "{kind:?} on {nodes} nodes");
+        }
+    }
 }
 
 /// Node 2 fails the command that removes the entry, so it grants the token after its release.

@@ -112,7 +112,9 @@ fn soak() {
 
 /// One schedule for each hazard. A change to a scene changes its schedules, so check afterwards
 /// that `tests/mutants/patches/progress.toml` is still caught.
-const HAZARDS: [(u64, Scene); 39] = [
+const HAZARDS: [(u64, Scene); 40] = [
+    // A thawed reader keeps one of two nodes, because it takes its pause for the round trip.
+    (11_022_210_381_749_077_391, Scene::Crowd),
     // Readers pass a slot waiter that leaves their queue to try another slot before its deadline.
     (1_798_825_950_002_581_912, Scene::Crowd),
     // A writer is not yet queued, because the reader ahead of it was called without a notice.
