@@ -288,6 +288,8 @@ impl SentinelMonitor {
                     let master = master.map(address).transpose()?;
                     self.reports.record(node.index(), master, requested_at, tenure);
                     (peer.deadline, peer.error) = (None, None);
+                    // A sentinel gets no query while one is outstanding, so the next may be overdue.
+                    self.next_at = self.next_at.min(requested_at.after(QUERY_INTERVAL));
                 }
                 SentinelMessage::Switched => self.next_at = now,
             }

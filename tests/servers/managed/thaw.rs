@@ -20,6 +20,7 @@ use super::node::{Node, builder};
 const FREEZE: Duration = secs(6);
 /// Long enough for a lock to outlast the test on a busy machine.
 const TTL: Duration = secs(120);
+const OPERATIONS: [&str; 4] = ["try", "extend", "local-try", "local-extend"];
 
 cases!(first_operation_succeeds: plain = Node::plain, endpoint = Node::endpoint,
     sentinel = Node::sentinel, cluster = Node::cluster);
@@ -28,8 +29,7 @@ fn first_operation_succeeds(start: fn() -> Node) {
         return run_client();
     }
     let node = start();
-    let operations = ["try", "extend", "local-try", "local-extend"];
-    let freeze = || operations.map(|operation| (operation, Frozen::start(&node, operation)));
+    let freeze = || OPERATIONS.map(|operation| (operation, Frozen::start(&node, operation)));
     let closed = freeze();
     node.close_connections();
     let open = freeze();
@@ -42,6 +42,29 @@ fn first_operation_succeeds(start: fn() -> Node) {
                 .extend(client.thaw().err().map(|it| format!("{operation}, {connection}: {it}")));
         }
     }
+    assert!(failures.is_empty(), "{}", failures.concat());
+}
+
+/// The reply to that query is too old to be trusted when the client reads it.
+#[test]
+fn first_operation_succeeds_after_a_freeze_during_a_sentinel_query() {
+    if is_child() {
+        return run_client();
+    }
+    let node = Node::sentinel();
+    let Node::Sentinel { sentinel, .. } = &node else { unreachable!() };
+    // The outcome depends on which of a client's threads wakes first.
+    let clients = Vec::from_iter(OPERATIONS.repeat(4).iter().map(|it| Frozen::start(&node, it)));
+    sentinel.pause().unwrap();
+    clients.iter().for_each(Frozen::resume);
+    // A client queries the sentinel every two seconds.
+    thread::sleep(secs(2));
+    clients.iter().for_each(Frozen::stop);
+    sentinel.resume().unwrap();
+    thread::sleep(FREEZE);
+    node.close_connections();
+
+    let failures: Vec<_> = clients.into_iter().filter_map(|client| client.thaw().err()).collect();
     assert!(failures.is_empty(), "{}", failures.concat());
 }
 
@@ -80,16 +103,24 @@ impl Frozen {
         let lines = BufReader::new(client.0.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
         let errors: Vec<_> = lines.take_while(|line| line != "ready").collect();
         assert!(errors.is_empty(), "{errors:?}");
-        let pid = Pid::from_child(&client.0);
+        client.stop();
+        client
+    }
+
+    fn stop(&self) {
+        let pid = Pid::from_child(&self.0);
         kill_process(pid, Signal::STOP).unwrap();
         waitpid(Some(pid), WaitOptions::UNTRACED).unwrap();
-        client
+    }
+
+    fn resume(&self) {
+        kill_process(Pid::from_child(&self.0), Signal::CONT).unwrap();
     }
 
     /// Lets the client run its operation. The error is its output.
     fn thaw(mut self) -> Result<(), String> {
         drop(self.0.stdin.take());
-        kill_process(Pid::from_child(&self.0), Signal::CONT).unwrap();
+        self.resume();
         let mut output = String::new();
         self.0.stderr.take().unwrap().read_to_string(&mut output).unwrap();
         if self.0.wait().unwrap().success() { Ok(()) } else { Err(output) }
