@@ -78,6 +78,8 @@ struct NodeHistory {
     may_repeat_round: bool,
     /// Whether the node may have stored or granted the offer.
     may_have_offer: bool,
+    /// Whether the node has reported a grant of the offer that the client must not ignore.
+    has_granted_offer: bool,
     /// Whether a connection closed with unwritten bytes after the token was offered to any node. The
     /// client treats an offer as sent once it is queued, so it may expect the token on this node.
     may_have_lost_offer: bool,
@@ -236,12 +238,16 @@ impl Ledger {
     /// the node was not offered the token.
     ///
     /// If `has_unwritten` is set, the client may have queued an offer that is not yet recorded.
+    ///
+    /// `reply_to` is `None` for a published grant. Only a forged reply grants a call that has no
+    /// offer, so the client may count or ignore that grant.
     pub fn offer_granted(
         &mut self,
         now: Time,
         (node, has_unwritten): (usize, bool),
         token: Token,
         (round, count): (u32, u64),
+        reply_to: Option<&Sent>,
     ) {
         let is_named = |offer: &&OfferRound| {
             offer.round == u64::from(round) && offer.claim.token == token.as_str().as_bytes()
@@ -257,6 +263,10 @@ impl Ledger {
         if on.granted_at.is_none() && !on.repaired {
             on.joined_at = claim.token.map(|_| now);
         }
+        on.has_granted_offer |= match reply_to {
+            Some(sent) => matches!(&sent.asked, Command::Queue(call) if offer_of(call).is_some()),
+            None => true,
+        };
         on.granted_at.get_or_insert(now);
         on.counts.push(count);
         if on.held.is_none() || on.is_held_by_offer {
@@ -268,7 +278,7 @@ impl Ledger {
     fn offer_declined(&mut self, node: usize, call: &QueueCall) {
         if let Some((claim, offer)) = offer_of(call) {
             let on = &mut self.by_key.get_mut(&claim).expect("an offer has a history").on[node];
-            on.may_have_offer &= on.offered != Some(offer.round) || on.granted_at.is_some();
+            on.may_have_offer &= on.offered != Some(offer.round) || on.has_granted_offer;
         }
     }
 

@@ -134,8 +134,7 @@ impl World {
         }
         let has_unwritten = !engine.sessions().outgoing(*id).is_empty();
         let legal = wire.receive(&input, |input| {
-            let is_published = matches!(input, Input::Message(_));
-            let notice = match input {
+            let (notice, reply_to) = match input {
                 Input::Reply(sent, meaning) => {
                     let is_decisive =
                         !matches!(meaning, Meaning::Failed | Meaning::NoScript | Meaning::Deferred);
@@ -148,16 +147,16 @@ impl World {
                     let Meaning::Queued(Answer::Notice { notice, .. }) = meaning else {
                         return;
                     };
-                    notice
+                    (notice, Some(sent))
                 }
-                Input::Message(message) if message.is_trusted => message.notice,
+                Input::Message(message) if message.is_trusted => (message.notice, None),
                 Input::Message(_) => return,
             };
             if let Notice::Grant(Granted { token, round, count, .. }) = notice {
                 fencing_history.borrow_mut().saw_forged_reply |= *forged;
-                coverage.grants_published += usize::from(!*forged && is_published);
+                coverage.grants_published += usize::from(!*forged && reply_to.is_none());
                 coverage.grants_refreshed += usize::from(!*forged && round > 0);
-                ledger.offer_granted(*now, (node, has_unwritten), token, (round, count));
+                ledger.offer_granted(*now, (node, has_unwritten), token, (round, count), reply_to);
             }
         });
         *forged &= wire.is_mid_reply();
