@@ -126,9 +126,11 @@ impl Wire {
         Self { checks_token_ids: true, ..Self::default() }
     }
 
-    /// Records that the client has reported the loss of the lock with `token`.
+    /// Records that the client has lost the lock with `token`.
     pub fn record_loss(&mut self, token: &[u8]) {
-        self.lost_tokens.push(token.to_vec());
+        if !self.lost_tokens.iter().any(|lost| lost == token) {
+            self.lost_tokens.push(token.to_vec());
+        }
     }
 
     pub fn is_mid_reply(&self) -> bool {

@@ -18,6 +18,7 @@ use super::{
 
 impl World {
     pub(super) fn process_output(&mut self, c: usize, cause: Cause) {
+        self.clients[c].record_silent_losses();
         self.close(c, cause);
         while let Some(id) = self.clients[c].engine.sessions_mut().poll_connect() {
             let node = &mut self.clients[c].nodes[id.index()];
@@ -189,6 +190,15 @@ impl Client {
             Err(_) => {}
         }
         false
+    }
+
+    /// Records the unwatched locks that the engine has lost and forgotten, which it does not report.
+    fn record_silent_losses(&mut self) {
+        for lock in self.locks.iter().filter(|lock| !lock.watched && !lock.released) {
+            if self.engine.valid_until(lock.id) == Time::default() {
+                self.nodes.iter_mut().for_each(|node| node.wire.record_loss(&lock.key.token));
+            }
+        }
     }
 
     pub(super) fn lost(&mut self, now: Time, lease: LeaseId, reason: LostReason) {
