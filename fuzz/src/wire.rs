@@ -2,7 +2,10 @@
 //!
 //! It is written independently of the session that it checks. The two share only the RESP decoder.
 
-use std::{borrow::Cow, collections::VecDeque};
+use std::{
+    borrow::Cow,
+    collections::{BTreeSet, VecDeque},
+};
 
 use quorlock::internal::{
     queue::{Answer, Message},
@@ -35,7 +38,7 @@ pub struct Wire {
     /// Whether to check that the token ID in a reply matches the command's token.
     checks_token_ids: bool,
     /// The tokens of lost locks. The client has no record of them, so it cannot check their IDs.
-    lost_tokens: Vec<Vec<u8>>,
+    lost_tokens: BTreeSet<Vec<u8>>,
 }
 
 #[derive(Clone, Debug)]
@@ -116,7 +119,7 @@ impl Default for Wire {
             stale: false,
             is_ready: false,
             checks_token_ids: false,
-            lost_tokens: Vec::new(),
+            lost_tokens: BTreeSet::new(),
         }
     }
 }
@@ -128,9 +131,7 @@ impl Wire {
 
     /// Records that the client has lost the lock with `token`.
     pub fn record_loss(&mut self, token: &[u8]) {
-        if !self.lost_tokens.iter().any(|lost| lost == token) {
-            self.lost_tokens.push(token.to_vec());
-        }
+        self.lost_tokens.insert(token.to_vec());
     }
 
     pub fn is_mid_reply(&self) -> bool {
@@ -206,7 +207,7 @@ impl Wire {
             if is_strict && matches!(reply.kind(), ReplyKind::Simple(text) if text != b"OK") {
                 return false;
             }
-            let is_lost = self.lost_tokens.iter().any(|lost| front.token() == Some(lost));
+            let is_lost = front.token().is_some_and(|token| self.lost_tokens.contains(token));
             let Some(meaning) = meaning(&front.asked, reply, self.checks_token_ids && !is_lost)
             else {
                 return false;

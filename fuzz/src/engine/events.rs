@@ -18,7 +18,6 @@ use super::{
 
 impl World {
     pub(super) fn process_output(&mut self, c: usize, cause: Cause) {
-        self.clients[c].record_silent_losses();
         self.close(c, cause);
         while let Some(id) = self.clients[c].engine.sessions_mut().poll_connect() {
             let node = &mut self.clients[c].nodes[id.index()];
@@ -32,6 +31,7 @@ impl World {
         while let Some(event) = self.clients[c].engine.poll_event() {
             self.check_event(c, event);
         }
+        self.clients[c].record_losses();
         // Write only after handling the events, because the next command may shorten a lock that
         // was just extended.
         let now = self.now;
@@ -192,9 +192,9 @@ impl Client {
         false
     }
 
-    /// Records the unwatched locks that the engine has lost and forgotten, which it does not report.
-    fn record_silent_losses(&mut self) {
-        for lock in self.locks.iter().filter(|lock| !lock.watched && !lock.released) {
+    /// Records the locks that the engine has lost and forgotten. It reports only the watched ones.
+    fn record_losses(&mut self) {
+        for lock in self.locks.iter().filter(|lock| !lock.released) {
             if self.engine.valid_until(lock.id) == Time::default() {
                 self.nodes.iter_mut().for_each(|node| node.wire.record_loss(&lock.key.token));
             }
@@ -207,9 +207,6 @@ impl Client {
         lock.lost = true;
         let key = lock.key.clone();
         assert!(self.engine.valid_until(lease) <= now);
-        for node in &mut self.nodes {
-            node.wire.record_loss(&key.token);
-        }
         if reason == LostReason::Refused {
             self.ledger.assert_denied(&key);
         }
