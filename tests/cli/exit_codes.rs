@@ -96,7 +96,10 @@ fn held_lock_exits_with_the_conflict_code() {
         (&["-E", "2", "-n", "r", "--", "true"], 2),
         (&["-E", "200", "-w", "2", "r", "--", "true"], 200),
     ] {
-        let refused = output(run(&servers, args).env("QUORLOCK_VERBOSE", "1"));
+        // The paused node must stay pending. Its timeout would count as a vote, and would let the
+        // "waiting for" message appear just as the wait ends.
+        let variables = [("QUORLOCK_VERBOSE", "1"), ("QUORLOCK_CONNECT_TIMEOUT", "10s")];
+        let refused = output(run(&servers, args).envs(variables));
         assert_code(&refused, expected);
         let message = stderr(&refused);
         assert!(message.starts_with("quorlock: cannot lock \"r\""), "{message}");
