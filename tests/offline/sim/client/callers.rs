@@ -402,6 +402,8 @@ impl World {
 
     /// Checks a grant and records what its caller now believes.
     fn granted(&mut self, c: usize, request: RequestId, grant: &Grant) {
+        let token = self.oracle.find(token_of(grant.token.as_bytes()));
+        self.clients[c].slot_tokens.insert(grant.lease.slot(), token);
         let pending = &mut self.clients[c].pending;
         let Some(place) = pending.iter().position(|pending| pending.id == request) else {
             let now = self.clients[c].time(self.now);
@@ -411,7 +413,6 @@ impl World {
         let lock = Lock { kind: grant.kind, ..lock };
         self.tally.acquired += 1;
         self.tally.count(lock);
-        let token = self.oracle.find(token_of(grant.token.as_bytes()));
         self.oracle.tokens[token].keys = lock.keys;
         self.check_grant(c, token, grant);
         self.check_fencing(token, lock, fencing, grant.fencing_token);
@@ -470,6 +471,11 @@ impl World {
                         self.record_unseen_extension(hold.token);
                     }
                     self.believe(c, i);
+                } else if result.is_ok() {
+                    // A cached lock has no caller, but its extensions also let nodes join.
+                    let token = self.clients[c].slot_tokens[&lease.slot()];
+                    self.oracle.tokens[token].extension_succeeded();
+                    self.record_unseen_extension(token);
                 }
             }
             Event::Answered { .. } => unreachable!("no question was asked"),

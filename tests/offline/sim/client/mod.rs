@@ -15,7 +15,7 @@ mod survival;
 mod teardown;
 mod waiting;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use quorlock::{
     AcquireError, Fencing, RestartGuard,
@@ -61,6 +61,8 @@ pub struct Client {
     pub holds: Vec<Hold>,
     /// The ended holds whose tokens a caller has kept.
     old_holds: Vec<Hold>,
+    /// The token of the latest grant in each lease slot. A cached lock keeps its slot but not its ID.
+    slot_tokens: BTreeMap<u32, usize>,
     /// When the client last closed a link.
     pub closed_at: At,
     /// The releases whose results callers wait for: the lease, the token and the deadline.
@@ -188,6 +190,7 @@ impl Client {
             pending: Vec::new(),
             holds: Vec::new(),
             old_holds: Vec::new(),
+            slot_tokens: BTreeMap::new(),
             closed_at: 0,
             releasing: Vec::new(),
             passed_on: None,
