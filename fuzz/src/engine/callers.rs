@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::{
-    Fencing, RetryPolicy,
+    Drift, Fencing, RetryPolicy,
     internal::{
         engine::Reporting,
         keep_alive::{KeepAliveParams, Supervision},
@@ -39,7 +39,7 @@ impl World {
         let ttl = ms(if flags & 1 == 0 { 1_000 } else { 30 + short });
         let ttl = Ttl::parse(ttl, self.drift).expect("in range");
         let validity = ttl.validity(self.drift);
-        let interval = validity / 3;
+        let interval = keep_alive_interval(ttl, self.drift);
         let max_hold = Some(ms(if flags & 2 == 0 { 300 } else { short }));
         let steps = (flags & 4 != 0).then_some(KeepAliveParams { ttl, interval, max_hold });
         let watched = flags & 8 != 0;
@@ -83,6 +83,7 @@ impl World {
             tie_settled_by,
             min_validity,
             watched,
+            keep_alive_interval: (watched && steps.is_some()).then_some(interval),
             fencing,
             finished: false,
         });
@@ -110,13 +111,17 @@ impl World {
         let result = self.clients[c].engine.extend(self.now, id, ttl, EXTENSION_TIMEOUT);
         if result.is_ok() {
             // Extensions run one at a time, each with its own timeout, and a keep-alive extension
-            // may be ahead of them.
-            let before = self.clients[c].locks[index].extending.len();
-            let time = EXTENSION_TIMEOUT * u32::try_from(before + 1).expect("few");
-            let settled_by = self.deadline_in(time + NODE_TIMEOUT_MAX);
+            // may be ahead of them. That one may wait for half of its interval.
+            let lock = &self.clients[c].locks[index];
+            let ahead = NODE_TIMEOUT_MAX.max(lock.keep_alive_interval.unwrap_or_default() / 2);
+            let time = EXTENSION_TIMEOUT * u32::try_from(lock.extending.len() + 1).expect("few");
+            let settled_by = self.deadline_in(ahead + time);
             let lock = &mut self.clients[c].locks[index];
             assert!(!lock.released, "a lock that was released is extended");
             lock.extending.push_back(settled_by);
+            if let Some(interval) = &mut lock.keep_alive_interval {
+                *interval = keep_alive_interval(ttl, self.drift).max(*interval);
+            }
         }
         self.process_output(c, Cause::Caller);
     }
@@ -151,4 +156,8 @@ impl World {
             self.process_output(c, Cause::Caller);
         }
     }
+}
+
+fn keep_alive_interval(ttl: Ttl, drift: Drift) -> Duration {
+    ttl.validity(drift) / 3
 }

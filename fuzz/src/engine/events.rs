@@ -263,6 +263,7 @@ impl Client {
             token,
             key,
             watched: tracked.watched,
+            keep_alive_interval: tracked.keep_alive_interval,
             lost: false,
             released: false,
             report_by: None,

@@ -140,6 +140,7 @@ struct TrackedRequest {
     tie_settled_by: Deadline,
     min_validity: Duration,
     watched: bool,
+    keep_alive_interval: Option<Duration>,
     fencing: Fencing,
     finished: bool,
 }
@@ -150,6 +151,8 @@ struct TrackedLock {
     token: Token,
     key: KeyAndToken,
     watched: bool,
+    /// The longest interval that the lock's keep-alive may have, if it has one.
+    keep_alive_interval: Option<Duration>,
     lost: bool,
     /// Whether the lock was released. `report_by` is the deadline for the resulting event, if one
     /// was requested.
