@@ -221,18 +221,28 @@ impl SentinelMonitor {
     /// Fails the queries that are overdue. Returns `true` if there were any.
     fn expire_queries(&mut self, now: Time) -> bool {
         let mut has_timed_out = false;
-        for peer in &mut self.peers {
-            if let Some(deadline) = peer.deadline.filter(|deadline| *deadline <= now) {
-                let why = self.network.close(peer.node, Closing::Graceful);
-                // If this process was frozen, the sentinel is not at fault.
-                if peer.details.is_some() && deadline.grace_deadline(now, self.timeout).is_some() {
-                    self.next_at = now;
-                }
-                peer.failed(why.unwrap_or(NodeError::Timeout));
+        for index in 0..self.peers.len() {
+            let Peer { node, deadline, .. } = self.peers[index];
+            if deadline.is_some_and(|deadline| deadline <= now) {
+                let why = self.network.close(node, Closing::Graceful);
+                self.record_failure(now, node, why.unwrap_or(NodeError::Timeout));
                 has_timed_out = true;
             }
         }
         has_timed_out
+    }
+
+    /// Records that the connection to the sentinel `node` was closed because of `error`.
+    ///
+    /// A query that fails on a connection that has worked is repeated at once. The connection may
+    /// have been dropped while it was idle, or this process may have been frozen.
+    fn record_failure(&mut self, now: Time, node: NodeId, error: NodeError) {
+        let peer = &mut self.peers[node.index()];
+        if peer.details.is_some() && peer.deadline.is_some() {
+            self.next_at = now;
+        }
+        peer.details = None;
+        (peer.is_connected, peer.deadline, peer.error) = (false, None, Some(error));
     }
 
     fn handle_io_event(&mut self, node: NodeId, event: IoEvent) {
@@ -255,16 +265,12 @@ impl SentinelMonitor {
             IoEvent::Input(len) => {
                 if let Err(error) = self.handle_input(now, node, len) {
                     self.network.close(node, Closing::Graceful);
-                    self.peers[node.index()].failed(error);
+                    self.record_failure(now, node, error);
                 }
             }
             IoEvent::Disconnected(error) => {
                 self.network.close_failed(node, Closing::Graceful);
-                // A connection that has worked may have been closed while it was idle.
-                if peer.details.is_some() && peer.deadline.is_some() {
-                    self.next_at = now;
-                }
-                peer.failed(error);
+                self.record_failure(now, node, error);
             }
         }
     }
@@ -359,11 +365,6 @@ impl Peer {
 
     fn has_replied(&self) -> bool {
         self.deadline.is_none() && self.error.is_none()
-    }
-
-    fn failed(&mut self, error: NodeError) {
-        self.details = None;
-        (self.is_connected, self.deadline, self.error) = (false, None, Some(error));
     }
 }
 
