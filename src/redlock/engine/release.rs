@@ -149,7 +149,8 @@ impl Engine {
         };
         lease.give_up(reporting);
         self.releasing += 1;
-        if lease.is_offer() {
+        // This engine may have offered an adopted token before it was detached.
+        if lease.is_offer() || lease.is_adopted() {
             self.offers.release(*lease.token(), lease.kind(), lease.keep_until());
             if was_held {
                 self.leave_queue(now, id);

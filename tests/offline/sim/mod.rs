@@ -160,6 +160,16 @@ fn detached_lease_removes_its_stamp_after_the_token_has_returned() {
 }
 
 #[test]
+fn late_offer_is_released_after_the_token_has_returned() {
+    hold(OFFER_AFTER_RETURN);
+}
+
+#[test]
+fn node_that_is_repaired_while_the_lock_is_cached_votes_again() {
+    hold(REPAIRED_IN_CACHE);
+}
+
+#[test]
 fn interrupted_tie_does_not_start_again() {
     hold(TIE_INTERRUPTED);
 }
@@ -315,6 +325,12 @@ const GRANT_AND_EXTENSION_LOST: u64 = 1_798_623_102_270_118_783;
 
 /// A schedule in which a client reads a stamp after it has passed on, adopted and released a lock.
 const STAMP_AFTER_RETURN: u64 = 13_327_957_258_816_983_873;
+
+/// A schedule in which a queue grants a token that its client has passed on, adopted and released.
+const OFFER_AFTER_RETURN: u64 = 1_798_844_784_535_425_697;
+
+/// A schedule in which one of five nodes joins a cached lock, and two others then lose its key.
+const REPAIRED_IN_CACHE: u64 = 13_328_060_003_735_099_609;
 
 /// A schedule in which a connection closes during the third retry of a tie.
 const TIE_INTERRUPTED: u64 = 6_410_417_581_459_801_245;

@@ -342,6 +342,24 @@ fn late_grant_of_a_lost_lock_is_released() {
     assert_eq!(world.held_by(token), [0; 0]);
 }
 
+/// Restoring the queue stands for an offer that a closed connection delivers late.
+#[test]
+fn late_grant_of_a_detached_and_adopted_lock_is_released() {
+    let (mut world, token) = offered();
+    let queues = world.nodes[2].queues.clone();
+    grant_on(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    world.engine.detach(world.now, lease);
+    let adopted = world.acquired_by(Spec { token: Some(token), ..watched("r") });
+    world.release(adopted.lease);
+    world.settle();
+    world.nodes[2].queues = queues;
+    grant_on(&mut world, &[2]);
+    assert_eq!(world.held_by(token), [2]);
+    world.settle();
+    assert_eq!(world.held_by(token), [0; 0]);
+}
+
 /// The date in a labelled lock's token would otherwise be the start of its wait.
 #[test]
 fn only_a_waiter_with_a_label_replaces_its_token_as_it_ages() {
