@@ -290,8 +290,8 @@ impl SentinelMonitor {
                         peer.run_id.clone_from(&details.run_id);
                     }
                     let tenure = master.as_ref().map_or(Duration::ZERO, |it| details.tenure_of(it));
-                    peer.details = master.is_some().then(|| details.clone());
                     let master = master.map(address).transpose()?;
+                    peer.details = master.is_some().then(|| details.clone());
                     self.reports.record(node.index(), master, requested_at, tenure);
                     (peer.deadline, peer.error) = (None, None);
                     // A sentinel gets no query while one is outstanding, so the next may be overdue.

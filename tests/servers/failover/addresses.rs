@@ -1,13 +1,13 @@
 //! URLs whose addresses do not correspond one to one to the service's sentinels.
 
 use std::{
-    io,
+    io::{self, Read, Write},
     net::{Shutdown, TcpListener, TcpStream},
     thread,
 };
 
 use quorlock::{
-    FindingKind, Severity,
+    FindingKind, ProtocolError, Severity,
     testing::{Proxy, Server},
 };
 use test_support::{
@@ -116,4 +116,20 @@ fn confusing_a_sentinel_with_a_server_names_the_remedy() {
     sentinel.command(&["ACL", "SETUSER", "default", ">secret"]).unwrap();
     let error = unhurried().node(service_url(&[sentinel.port()])).connect().unwrap_err();
     assert!(error.to_string().ends_with("set sentinel_pass in the URL"), "{error}");
+}
+
+/// An endless repeat of the query would end in a timeout instead.
+#[test]
+fn invalid_master_address_is_reported() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = service_url(&[listener.local_addr().unwrap().port()]);
+    let serve = |mut client: TcpStream| {
+        client.read_exact(&mut [0])?;
+        // The errors answer `HELLO`, `INFO` and `SENTINEL MASTER`.
+        client.write_all(b"-ERR\r\n-ERR\r\n-ERR\r\n*2\r\n$9\r\n127.0.0.1\r\n$1\r\n0\r\n")?;
+        io::copy(&mut client, &mut io::sink())
+    };
+    thread::spawn(move || listener.incoming().flatten().for_each(|client| drop(serve(client))));
+    let error = unhurried().node(url).connect().unwrap_err().to_string();
+    assert!(error.ends_with(&ProtocolError::UnexpectedReply.to_string()), "{error}");
 }
