@@ -185,8 +185,8 @@ impl World {
     fn nudge(&mut self, c: usize) {
         if self.clients[c].engine.releasing() > 0 {
             let ttl = self.ttl();
-            self.ask(c, Lock::on(0), ttl, None, Duration::ZERO, Supervision::Holder);
             self.clients[c].last = None;
+            self.ask(c, Lock::on(0), ttl, None, Duration::ZERO, Supervision::Holder);
             self.until("verdict", |world| world.clients[c].last.is_some());
             self.let_go(c);
         }
