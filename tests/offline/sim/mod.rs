@@ -170,6 +170,16 @@ fn node_that_is_repaired_while_the_lock_is_cached_votes_again() {
 }
 
 #[test]
+fn notice_after_the_last_reply_of_a_stale_connection_is_lost() {
+    hold(GRANT_AFTER_LAST_REPLY);
+}
+
+#[test]
+fn teardown_sees_a_try_that_fails_at_once() {
+    hold(TRY_DURING_BACKOFF);
+}
+
+#[test]
 fn interrupted_tie_does_not_start_again() {
     hold(TIE_INTERRUPTED);
 }
@@ -331,6 +341,12 @@ const OFFER_AFTER_RETURN: u64 = 1_798_844_784_535_425_697;
 
 /// A schedule in which one of five nodes joins a cached lock, and two others then lose its key.
 const REPAIRED_IN_CACHE: u64 = 13_328_060_003_735_099_609;
+
+/// A schedule in which a node rejects a `leave` with `READONLY`, and then grants that entry's token.
+const GRANT_AFTER_LAST_REPLY: u64 = 13_328_066_737_634_854_213;
+
+/// A schedule in which the only node is disconnected when the teardown makes a try.
+const TRY_DURING_BACKOFF: u64 = 13_328_066_092_775_133_577;
 
 /// A schedule in which a connection closes during the third retry of a tie.
 const TIE_INTERRUPTED: u64 = 6_410_417_581_459_801_245;
