@@ -32,7 +32,7 @@ fn assert_both_get_turns(
     let is_over = |turns: &[usize]| changes(turns) >= CHANGES || turns.len() >= TURNS_MAX;
     let run = |version: usize, mut probe: Probe| {
         if version == 0 && release.format == 2 && deployment.urls[0].contains("+cluster") {
-            start_tracking(release, deployment, &mut probe);
+            start_tracking(release, deployment, kind, &mut probe);
         }
         ready.wait();
         while !is_over(&turns.lock().unwrap()) {
@@ -66,13 +66,13 @@ fn assert_both_get_turns(
     assert!(tokens.is_sorted_by(|a, b| a < b), "{release}: tokens do not rise: {tokens:?}");
 }
 
-/// Makes `probe` wait once, which turns on key tracking.
+/// Makes `probe` wait once, which turns on key tracking in the mode that locks of `kind` need.
 ///
 /// A format 2 client sends that command to every master of a cluster. It ignores an invalidation
 /// that arrives before the last master has replied, and then sleeps for five seconds. Later
 /// versions deliver replies and invalidations in order.
-fn start_tracking(release: &Build, deployment: &Deployment, probe: &mut Probe) {
-    let lock = format!("exclusive {}", unique());
+fn start_tracking(release: &Build, deployment: &Deployment, kind: &str, probe: &mut Probe) {
+    let lock = format!("{kind} {{{}}}", unique());
     let mut holder = Probe::start(release, &deployment.urls);
     holder.acquire(&lock);
     let reply = probe.request(&format!("brief {lock}"));
