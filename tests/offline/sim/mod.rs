@@ -180,6 +180,11 @@ fn teardown_sees_a_try_that_fails_at_once() {
 }
 
 #[test]
+fn detached_acquire_may_run_after_the_token_has_returned() {
+    hold(ACQUIRE_AFTER_RETURN);
+}
+
+#[test]
 fn interrupted_tie_does_not_start_again() {
     hold(TIE_INTERRUPTED);
 }
@@ -347,6 +352,9 @@ const GRANT_AFTER_LAST_REPLY: u64 = 13_328_066_737_634_854_213;
 
 /// A schedule in which the only node is disconnected when the teardown makes a try.
 const TRY_DURING_BACKOFF: u64 = 13_328_066_092_775_133_577;
+
+/// A schedule in which a slow node grants a lock that its client has passed on, adopted and released.
+const ACQUIRE_AFTER_RETURN: u64 = 13_328_070_885_211_341_025;
 
 /// A schedule in which a connection closes during the third retry of a tie.
 const TIE_INTERRUPTED: u64 = 6_410_417_581_459_801_245;
