@@ -109,6 +109,7 @@ fn fencing_tokens_of_all_releases_rise_across_expiry_and_restarts() {
                 tokens.push(probe.acquire(lock).expect("a fencing token"));
                 probe.release();
             }
+            probe.exit();
         }
         // A counter may start up to 50 ms ahead of the clock, and must not be lost before then.
         thread::sleep(Duration::from_millis(50));
@@ -313,6 +314,7 @@ fn concurrent_clients_never_overlap(release: &Build, deployment: &Deployment) {
                 "{kind} of {build} overlapped another holder"
             );
         }
+        probe.exit();
     };
     thread::scope(|scope| {
         for build in [release, Build::current()] {

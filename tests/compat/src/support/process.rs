@@ -178,4 +178,11 @@ impl Probe {
         self.expect("release", "ok");
         self.history.clear();
     }
+
+    /// Lets the probe exit normally, so that its releases reach every node. A release returns after
+    /// a quorum, so a probe that is killed on drop can leave its key on a slow node.
+    #[track_caller]
+    pub fn exit(self) {
+        self.process.finish().expect_code(0);
+    }
 }
