@@ -149,8 +149,7 @@ impl Engine {
         };
         lease.give_up(reporting);
         self.releasing += 1;
-        // This engine may have offered an adopted token before it was detached.
-        if lease.is_offer() || lease.is_adopted() {
+        if lease.may_have_unseen_grants() {
             self.offers.release(*lease.token(), lease.kind(), lease.keep_until());
             if was_held {
                 self.leave_queue(now, id);

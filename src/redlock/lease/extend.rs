@@ -131,7 +131,7 @@ impl Lease {
             if let Some(link) = &mut self.link {
                 link.copied.insert(node);
             }
-            let may_be_unknown = self.is_adopted() || self.is_offer();
+            let may_be_unknown = self.may_have_unseen_grants();
             vote = self.nodes.count_grant(node, quarantine, may_be_unknown);
         }
         match vote {

@@ -297,6 +297,12 @@ impl Lease {
         self.owner.origin == Origin::Adopted
     }
 
+    /// Returns `true` if a node can grant the token without replying to this lease: from its wait
+    /// queue, or to the token's previous owner.
+    pub fn may_have_unseen_grants(&self) -> bool {
+        self.is_offer() || self.is_adopted()
+    }
+
     /// Returns the TTL of the latest acquire or extension.
     pub fn ttl(&self) -> Ttl {
         self.ttl
