@@ -321,20 +321,16 @@ fn grant_replaces_a_deferred_attempt() {
     assert_eq!(grant.token, token);
 }
 
-/// The queue of node 2 is restored, as if the command that leaves it had been lost.
-#[test]
-fn late_grant_of_a_lost_lock_is_released() {
+/// Lets nodes 0 and 1 grant a lock, and node 2 after `release` has ended it.
+#[track_caller]
+fn assert_late_grant_is_released(release: impl FnOnce(&mut World, Grant)) {
     let (mut world, token) = offered();
     let queues = world.nodes[2].queues.clone();
     grant_on(&mut world, &[0, 1]);
-    let Grant { lease, kind, .. } = world.granted();
-    (0..2).for_each(|node| world.delete(node, "r"));
-    world.extended_by_all(lease).unwrap_err();
-    let (node_timeout, min_hold) = (ms(50), None);
-    let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold };
-    world.engine.release_owned(world.now, lease, owner, Reporting::Unawaited);
-    world.carry();
+    let grant = world.granted();
+    release(&mut world, grant);
     world.settle();
+    // Restoring the queue stands for an offer that a closed connection delivers late.
     world.nodes[2].queues = queues;
     grant_on(&mut world, &[2]);
     assert_eq!(world.held_by(token), [2]);
@@ -342,22 +338,25 @@ fn late_grant_of_a_lost_lock_is_released() {
     assert_eq!(world.held_by(token), [0; 0]);
 }
 
-/// Restoring the queue stands for an offer that a closed connection delivers late.
+#[test]
+fn late_grant_of_a_lost_lock_is_released() {
+    assert_late_grant_is_released(|world, Grant { lease, kind, token, .. }| {
+        (0..2).for_each(|node| world.delete(node, "r"));
+        world.extended_by_all(lease).unwrap_err();
+        let (node_timeout, min_hold) = (ms(50), None);
+        let owner = Ownership { kind, resource: b"r", token, node_timeout, min_hold };
+        world.engine.release_owned(world.now, lease, owner, Reporting::Unawaited);
+        world.carry();
+    });
+}
+
 #[test]
 fn late_grant_of_a_detached_and_adopted_lock_is_released() {
-    let (mut world, token) = offered();
-    let queues = world.nodes[2].queues.clone();
-    grant_on(&mut world, &[0, 1]);
-    let lease = world.granted().lease;
-    world.engine.detach(world.now, lease);
-    let adopted = world.acquired_by(Spec { token: Some(token), ..watched("r") });
-    world.release(adopted.lease);
-    world.settle();
-    world.nodes[2].queues = queues;
-    grant_on(&mut world, &[2]);
-    assert_eq!(world.held_by(token), [2]);
-    world.settle();
-    assert_eq!(world.held_by(token), [0; 0]);
+    assert_late_grant_is_released(|world, Grant { lease, token, .. }| {
+        world.engine.detach(world.now, lease);
+        let adopted = world.acquired_by(Spec { token: Some(token), ..watched("r") });
+        world.release(adopted.lease);
+    });
 }
 
 /// The date in a labelled lock's token would otherwise be the start of its wait.

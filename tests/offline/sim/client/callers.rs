@@ -451,31 +451,28 @@ impl World {
             }
             Event::Extended { lease, is_requested, result } => {
                 self.clients[c].extended(lease, result.is_ok());
-                match &result {
-                    Ok(_) => self.tally.extended += 1,
-                    Err(_) => self.tally.not_extended += 1,
+                // A cached lock has no hold, but its extensions also let nodes join.
+                let held = self.clients[c].holds.iter().position(|hold| hold.lease == lease);
+                if result.is_ok() {
+                    self.tally.extended += 1;
+                    let token = self.clients[c].slot_tokens[&lease.slot()];
+                    self.oracle.tokens[token].extension_succeeded();
+                    if held.is_none_or(|i| self.clients[c].holds[i].watched) {
+                        self.record_unseen_extension(token);
+                    }
+                } else {
+                    self.tally.not_extended += 1;
                 }
-                let of = |hold: &Hold| hold.lease == lease;
-                if let Some(i) = self.clients[c].holds.iter().position(of) {
+                if let Some(i) = held {
                     self.clients[c].holds[i].extending -= u32::from(is_requested);
                     let hold = self.clients[c].holds[i];
-                    if result.is_ok() {
-                        self.oracle.tokens[hold.token].extension_succeeded();
-                    }
                     if is_requested {
                         self.check_separation(hold.token, result.is_ok());
                     }
                     if !hold.watched {
                         self.check_extended(hold.token, result.is_ok());
-                    } else if result.is_ok() {
-                        self.record_unseen_extension(hold.token);
                     }
                     self.believe(c, i);
-                } else if result.is_ok() {
-                    // A cached lock has no caller, but its extensions also let nodes join.
-                    let token = self.clients[c].slot_tokens[&lease.slot()];
-                    self.oracle.tokens[token].extension_succeeded();
-                    self.record_unseen_extension(token);
                 }
             }
             Event::Answered { .. } => unreachable!("no question was asked"),
