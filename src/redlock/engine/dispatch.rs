@@ -6,7 +6,7 @@ use crate::{
     redlock::{
         connection::session::{Command, Delivery, Session},
         kind::{Verb, exclusive, script::Script, stamp::ExtendStep},
-        lease::Lease,
+        lease::{Lease, Phase},
         util::{LeaseId, NodeId, NodeSet},
         wire::{command::Invocation, resp::encode::replace_last_word},
     },
@@ -162,6 +162,10 @@ impl Engine {
     ) {
         let lease = &mut self.leases[command.lease];
         lease.command_settled(node, command);
+        // Another lease has released the token, and the command would undo that release.
+        if lease.phase() == Phase::Detached && self.offers.released(lease.token()).is_some() {
+            lease.expire(now);
+        }
         if !lease.wants(now, node, command) {
             self.stats.abandoned_replies += 1;
             return;

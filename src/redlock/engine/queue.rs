@@ -23,8 +23,9 @@ use crate::{
 pub(super) struct Offers {
     /// The slab slot of each offered token's lease, for as long as that lease exists.
     leases: BTreeMap<Box<str>, u32>,
-    /// The latest offered tokens that were released, each with its kind and the end of its minimum
-    /// hold time. A node can still grant one, if the command that removes it from the queue was lost.
+    /// The latest released tokens that were offered or came from a caller, each with its kind and
+    /// the end of its minimum hold time. A node can still grant one, if the command that removes it
+    /// from the queue was lost.
     released: VecDeque<(Token, (LockKind, Time))>,
     /// The longest node timeout of any request. It applies to commands that clean up after a
     /// request that has ended.
@@ -51,7 +52,7 @@ impl Offers {
     }
 
     /// Returns the kind of `token` and the end of its minimum hold time, if it was released recently.
-    fn released(&self, token: &Token) -> Option<(LockKind, Time)> {
+    pub(super) fn released(&self, token: &Token) -> Option<(LockKind, Time)> {
         self.released.iter().rev().find(|(other, _)| other == token).map(|(_, release)| *release)
     }
 }

@@ -1,7 +1,7 @@
 //! Detaching a lock without releasing it, and adopting it by its token.
 
 use quorlock::{
-    AcquireError, ExtendError, LostReason,
+    AcquireError, ExtendError, Fencing, LostReason,
     internal::{
         engine::{Grant, Reporting, Settings},
         kind::LockKind,
@@ -55,6 +55,32 @@ fn detached_lock_still_reaches_late_nodes() {
     world.settle();
     assert_eq!(world.engine.releasing(), 0);
     assert_eq!(world.holders("r"), vec![Some(grant.token.to_string()); 3]);
+}
+
+/// The resent acquire would follow the release on the same connection.
+#[test]
+fn detached_acquire_is_resent_unless_its_token_was_released() {
+    for is_released in [false, true] {
+        let mut world = World::new(3);
+        world.acquire(Spec { fencing: Fencing::OneRoundTrip, ..spec("r") });
+        world.live_on(&[0, 1], ms(1));
+        let Grant { lease, token, .. } = world.granted();
+        world.engine.detach(world.now, lease);
+        adopt(&mut world, token, watched("r"));
+        world.live_on(&[0, 1], ms(1));
+        let adopted = world.granted().lease;
+        if is_released {
+            world.release(adopted);
+        }
+        let mut has_missed = false;
+        world.nodes[2].instead = Some(Box::new(move |command| {
+            let misses = command[0] == b"EVALSHA" && !std::mem::replace(&mut has_missed, true);
+            misses.then(|| b"-NOSCRIPT No matching script\r\n".into())
+        }));
+        world.settle();
+        assert_eq!(world.held_by(token).len(), if is_released { 0 } else { 3 });
+        assert_eq!(world.engine.releasing(), 0);
+    }
 }
 
 #[test]

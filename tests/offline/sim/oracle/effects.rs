@@ -37,7 +37,7 @@ impl World {
                 facts.min_hold |= if facts.release_written != 0 { bit } else { 0 };
             }
         } else if has(&after) && !has(before) {
-            self.comes_to(l, t, sent.command);
+            self.comes_to(l, t);
             if let Parsed::Extend { .. } = call {
                 self.violated(Check::Extension, format!("n{n}: t{t} comes back to life"));
             }
@@ -59,17 +59,11 @@ impl World {
         }
     }
 
-    /// Records that `command` has added token `t` to the node of link `l`.
-    fn comes_to(&mut self, l: usize, t: usize, command: Command) {
+    /// Records that token `t` has been added to the node of link `l`.
+    fn comes_to(&mut self, l: usize, t: usize) {
         let n = self.links[l].node;
         let (bit, link) = (1 << n, &self.links[l]);
-        // An adopter sends no acquire, even if the token has returned to its first owner.
-        let is_detached_acquire = self.oracle.tokens[t].adopted
-            && matches!(
-                command,
-                Command::Set { .. } | Command::Run { script: Script::Acquire, .. }
-            );
-        let late = !link.client_open || self.has_passed_on(link.client, t) || is_detached_acquire;
+        let late = !link.client_open || self.has_passed_on(link.client, t);
         let facts = &mut self.oracle.tokens[t];
         facts.granted |= bit;
         facts.let_go &= !bit;
