@@ -236,6 +236,10 @@ impl Engine {
                 (error, error.is_some_and(ServerError::defers_release))
             }
             Vote::NotSent(error) => (None, !error.is_permanent()),
+            // The node may have rejected the offer's withdrawal, and can then still grant it.
+            Vote::Refused if self.sessions[node].is_stale() => {
+                (None, self.leases[command.lease].is_offer())
+            }
             _ => (None, false),
         };
         let is_release = command.verb == Verb::Release;

@@ -170,7 +170,7 @@ fn node_that_is_repaired_while_the_lock_is_cached_votes_again() {
 }
 
 #[test]
-fn notice_after_the_last_reply_of_a_stale_connection_is_lost() {
+fn rejected_withdrawal_leaves_no_key() {
     hold(GRANT_AFTER_LAST_REPLY);
 }
 
@@ -180,7 +180,7 @@ fn teardown_sees_a_try_that_fails_at_once() {
 }
 
 #[test]
-fn detached_acquire_may_run_after_the_token_has_returned() {
+fn detached_acquire_is_not_resent_after_the_release() {
     hold(ACQUIRE_AFTER_RETURN);
 }
 
@@ -353,7 +353,7 @@ const GRANT_AFTER_LAST_REPLY: u64 = 13_328_066_737_634_854_213;
 /// A schedule in which the only node is disconnected when the teardown makes a try.
 const TRY_DURING_BACKOFF: u64 = 13_328_066_092_775_133_577;
 
-/// A schedule in which a slow node grants a lock that its client has passed on, adopted and released.
+/// A schedule in which `NOSCRIPT` arrives for a lock that was passed on, adopted and released.
 const ACQUIRE_AFTER_RETURN: u64 = 13_328_070_885_211_341_025;
 
 /// A schedule in which a connection closes during the third retry of a tie.

@@ -1,4 +1,4 @@
-//! Wait queue entries that could not be removed because their node was disconnected.
+//! Wait queue entries that could not be removed because their node was disconnected or a replica.
 //!
 //! Such an entry would delay the next waiter until its turn times out, so the next connection
 //! removes it.

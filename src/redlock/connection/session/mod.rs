@@ -588,9 +588,7 @@ impl Session {
     #[inline]
     pub fn begin_input(&mut self, now: Time) -> bool {
         (self.input_at, self.current.replace_at) = (now, None);
-        !self.connection.has_input()
-            && self.current.stale.is_none()
-            && !self.identity().replication.is_replica
+        !self.connection.has_input() && !self.is_stale() && !self.identity().replication.is_replica
     }
 
     /// Consumes a reply from the start of `input` if it is the plain success reply to a lock
@@ -745,6 +743,12 @@ impl Session {
             }
             _ => {}
         }
+    }
+
+    /// Returns `true` if an error calls for a reconnect once all replies have arrived.
+    #[inline]
+    pub fn is_stale(&self) -> bool {
+        self.current.stale.is_some()
     }
 
     /// Fails if an earlier error calls for a reconnect and all replies have arrived since.

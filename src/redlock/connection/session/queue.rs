@@ -75,7 +75,7 @@ struct PendingCall {
 
 #[derive(Clone, Copy, Debug)]
 enum FollowUp {
-    /// Repeat this `leave` if the server lacks the script, because no waiter would.
+    /// Repeat this `leave` if the server lacks the script or is no master, because no waiter would.
     Leave(Ticket),
     /// Update the contention marker after this claim or repeated offer, because the script cannot.
     Marker,
@@ -220,7 +220,7 @@ impl Session {
         deadline: Time,
     ) {
         for key in keys {
-            if self.is_ready() && self.current.stale.is_none() {
+            if self.is_ready() && !self.is_stale() {
                 let call = Call { key, ticket, operation: Operation::Leave };
                 self.call_queue(now, call, caller, deadline);
             } else {
@@ -333,7 +333,11 @@ impl Session {
                     }
                 }
             }
-            Answer::Failed => {}
+            Answer::Failed => {
+                if let (Some((key, FollowUp::Leave(ticket))), true) = (follow_up, self.is_stale()) {
+                    self.leftovers.add(&key, ticket);
+                }
+            }
         }
         Some(Output::Queue { caller, answer })
     }

@@ -48,7 +48,7 @@ impl Session {
     ) -> Delivery {
         self.begin_command(now);
         // A stale connection closes once all replies have arrived, so it takes no new commands.
-        if !self.is_ready() || self.current.stale.is_some() || self.has_denied_permissions() {
+        if !self.is_ready() || self.is_stale() || self.has_denied_permissions() {
             if let Some(delivery) = self.withhold(now, command) {
                 return delivery;
             }
@@ -173,7 +173,7 @@ impl Session {
     /// Returns `true` if commands that no lock depends on may be sent: the connection is ready, is
     /// not about to close and has no large backlog.
     pub fn accepts_optional_commands(&self) -> bool {
-        self.is_ready() && self.current.stale.is_none() && !self.has_backlog()
+        self.is_ready() && !self.is_stale() && !self.has_backlog()
     }
 
     /// Writes the hold record for the holder of the lock `key` with `token`, if the node is available.
@@ -252,7 +252,7 @@ impl Session {
     /// Always returns `false` for a cluster, because one server's reply does not show that the
     /// others work.
     pub fn can_send_parked(&self) -> bool {
-        !self.parked.is_empty() && self.current.stale.is_none() && !self.is_cluster
+        !self.parked.is_empty() && !self.is_stale() && !self.is_cluster
     }
 
     /// Removes and returns all commands that are waiting until the node can accept them.

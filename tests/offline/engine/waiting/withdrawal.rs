@@ -210,3 +210,29 @@ fn entry_of_a_request_that_ends_in_an_outage_is_removed_afterwards() {
         assert_eq!((world.ready(), world.entries(2).len()), (3, 0), "{is_leave_sent}");
     }
 }
+
+/// A replica rejects the `leave`, but runs a release that finds nothing to delete.
+#[test]
+fn withdrawal_that_a_replica_rejects_is_repeated() {
+    for is_granted_meanwhile in [false, true] {
+        let mut world = World::new(3);
+        let (id, token) = offer(&mut world, watched("r"));
+        world.nodes[2].instead = Some(Box::new(|command| {
+            queue_call(command).map(|_| b"-READONLY You can't write against a replica\r\n".into())
+        }));
+        world.nodes[2].up = false;
+        world.engine.cancel(world.now, id);
+        world.carry();
+        world.answer(2);
+        assert_eq!((world.ready(), world.entries(2).len()), (2, 1));
+        if is_granted_meanwhile {
+            let until = world.now.after(secs(600));
+            world.nodes[2].keys.insert(KEY.into(), (token.as_bytes().into(), until));
+        }
+        (world.nodes[2].instead, world.nodes[2].up) = (None, true);
+        world.live(secs(1));
+        assert_eq!(world.entries(2).len(), 0);
+        assert_eq!(world.held_by(token), [0; 0]);
+        assert_eq!(world.engine.releasing(), 0);
+    }
+}

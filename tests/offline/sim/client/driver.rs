@@ -46,34 +46,18 @@ impl World {
             wrong = self.read_singly(c, l);
         } else if self.rng.permille(50) {
             let split = fed + self.rng.below((here - fed) as u64) as usize;
-            wrong = self.read_until_closed(c, l, split);
+            wrong = self.read(c, l, split);
+            if self.clients[c].engine.sessions_mut().poll_close().is_some() {
+                self.close(c, l);
+            }
         }
         if self.links[l].client_open && self.links[l].fed < here {
-            wrong |= self.read_until_closed(c, l, here);
+            wrong |= self.read(c, l, here);
         }
         self.carry(c);
         if wrong && self.links[l].client_open {
             self.violated(Check::Connection, format!("c{c} goes on after a wrong reply"));
         }
-    }
-
-    /// Reads up to `end`. Returns `true` if a reply must close the connection.
-    ///
-    /// A stale connection ends with its last reply, so the client reads no notice after that.
-    fn read_until_closed(&mut self, c: usize, l: usize, end: usize) -> bool {
-        let link = &self.links[l];
-        let replies = || link.replies.iter().filter(|it| it.end <= end && !it.is_push);
-        let may_be_stale = link.excused || replies().any(|it| matches!(it.said, Said::Stale));
-        let last_reply = if may_be_stale { replies().next_back().map(|it| it.end) } else { None };
-        let mut wrong = false;
-        for end in last_reply.filter(|at| *at < end).into_iter().chain([end]) {
-            wrong |= self.read(c, l, end);
-            if self.clients[c].engine.sessions_mut().poll_close().is_some() {
-                self.close(c, l);
-                break;
-            }
-        }
-        wrong
     }
 
     /// Reads one reply at a time, so that the oracle counts none that the client discards when it
