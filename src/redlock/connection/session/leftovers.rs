@@ -1,7 +1,7 @@
 //! Wait queue entries that could not be removed because their node was disconnected or a replica.
 //!
-//! Such an entry would delay the next waiter until its turn times out, so the next connection
-//! removes it.
+//! Such an entry would delay the next waiter until its turn times out, so the next connection to
+//! a master removes it.
 
 use crate::redlock::wire::queue::Ticket;
 
@@ -9,7 +9,7 @@ use crate::redlock::wire::queue::Ticket;
 pub(super) struct Leftovers {
     /// The lock's key and the ticket of each entry.
     entries: Vec<(Box<[u8]>, Ticket)>,
-    /// The highest ticket that has joined a queue on the latest connection. A request that arrives
+    /// The highest ticket that has joined a queue since the last removal. A request that arrives
     /// during an outage has a higher one, and no entry to remove.
     last_joined: Ticket,
 }

@@ -232,6 +232,10 @@ impl Session {
     /// Removes the entries that the previous connection has left in the node's queues. Call it
     /// before any waiter joins again, because a waiter keeps its ticket.
     pub(crate) fn remove_leftovers(&mut self, now: Time, deadline: Time) {
+        // A replica would reject the calls, and its promotion leads to a new connection.
+        if self.identity().replication.is_replica {
+            return;
+        }
         for (key, ticket) in self.leftovers.take() {
             self.leave_queues(now, [&*key], ticket, Caller::None, deadline);
         }

@@ -217,9 +217,8 @@ fn withdrawal_that_a_replica_rejects_is_repeated() {
     for is_granted_meanwhile in [false, true] {
         let mut world = World::new(3);
         let (id, token) = offer(&mut world, watched("r"));
-        world.nodes[2].instead = Some(Box::new(|command| {
-            queue_call(command).map(|_| b"-READONLY You can't write against a replica\r\n".into())
-        }));
+        world.nodes[2].instead =
+            Some(Box::new(|command| queue_call(command).map(|_| READ_ONLY.into())));
         world.nodes[2].up = false;
         world.engine.cancel(world.now, id);
         world.carry();
@@ -236,3 +235,29 @@ fn withdrawal_that_a_replica_rejects_is_repeated() {
         assert_eq!(world.engine.releasing(), 0);
     }
 }
+
+#[test]
+fn removal_of_an_entry_waits_for_a_connection_to_a_master() {
+    let mut world = World::new(3);
+    let (id, _) = offer(&mut world, watched("r"));
+    let report_role = |world: &mut World, role: &'static str| {
+        let info = format!("role:{role}\r\nslave_read_only:1\r\n");
+        world.nodes[2].instead = Some(Box::new(move |command| {
+            if command[0] == b"INFO" && command[1] == b"replication" {
+                return Some(format!("${}\r\n{info}\r\n", info.len()).into());
+            }
+            (role == "slave" && queue_call(command).is_some()).then(|| READ_ONLY.into())
+        }));
+    };
+    report_role(&mut world, "slave");
+    world.engine.cancel(world.now, id);
+    world.carry();
+    world.live(ms(200));
+    assert_eq!(world.entries(2).len(), 1);
+    report_role(&mut world, "master");
+    // An idle connection checks the role every three seconds.
+    world.live(secs(4));
+    assert_eq!((world.ready(), world.entries(2).len()), (3, 0));
+}
+
+const READ_ONLY: &[u8] = b"-READONLY You can't write against a replica\r\n";
