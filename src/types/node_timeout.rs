@@ -17,9 +17,11 @@ pub(crate) const NEARBY_TIMEOUT_MAX: Duration = Duration::from_millis(50);
 /// Returns how long an operation waits by default if too few nodes have replied for a quorum.
 ///
 /// The node timeout is short so that a dead minority costs little. If the quorum itself is late,
-/// giving up only turns a delay into an error.
+/// giving up only turns a delay into an error. A short lock therefore waits for half its TTL, up to
+/// the 500 ms that the default TTL gets.
 pub(crate) fn stall_timeout(ttl: Duration) -> Duration {
-    (ttl / 20).min(Duration::from_secs(1))
+    let shortest = (ttl / 2).min(Duration::from_millis(500));
+    (ttl / 20).clamp(shortest, Duration::from_secs(1))
 }
 
 /// Raises `timeout` to suit nodes that are `distance` away, but not above a fifth of `ttl`.

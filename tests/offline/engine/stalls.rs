@@ -26,6 +26,40 @@ fn wait(world: &mut World) -> Duration {
     world.now.since(start)
 }
 
+/// Returns a request with a TTL of 400 ms, and the default node timeout for that.
+fn short() -> Spec<'static> {
+    Spec { ttl: ttl(ms(400)), node_timeout: ms(20), ..spec("r") }
+}
+
+#[test]
+fn short_lock_outlasts_a_stall_or_a_slow_handshake() {
+    for nodes in [1, 3] {
+        for mut world in [World::new(nodes), World::unconnected(nodes)] {
+            world
+                .engine
+                .nodes()
+                .for_each(|node| world.engine.sessions_mut().adapt_timeout_to(node));
+            world.acquire(short());
+            world.pass(ms(190));
+            world.settle();
+            let grant = world.granted();
+            assert!(grant.valid_until.since(world.now) < ms(210));
+            world.engine.extend(world.now, grant.lease, short().ttl, short().node_timeout).unwrap();
+            world.carry();
+            world.pass(ms(190));
+            world.settle();
+            world.extended().unwrap();
+        }
+    }
+}
+
+#[test]
+fn explicit_node_timeout_ends_the_wait_for_a_short_lock() {
+    let mut world = World::new(1);
+    world.acquire(short());
+    assert_eq!(wait(&mut world), ms(20));
+}
+
 #[test]
 fn every_round_outlasts_a_stall() {
     for (nodes, fencing) in [(1, Fencing::Off), (3, Fencing::Off), (3, Fencing::Confirmed)] {
@@ -56,7 +90,10 @@ fn wait_is_limited_by_the_ttl_the_deadline_and_the_validity() {
     let deadline = Some(with_defaults(1).now.after(ms(120)));
     for (spec, expected) in [
         (spec("r"), ms(500)),
-        (Spec { ttl: ttl(secs(2)), ..spec("r") }, ms(100)),
+        (Spec { ttl: ttl(secs(16)), ..spec("r") }, ms(800)),
+        (Spec { ttl: ttl(secs(2)), ..spec("r") }, ms(500)),
+        (short(), ms(200)),
+        (Spec { deadline, ..short() }, ms(120)),
         (Spec { deadline, ..spec("r") }, ms(120)),
         (Spec { min_validity: ms(9698), ..spec("r") }, ms(200)),
     ] {
