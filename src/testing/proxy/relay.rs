@@ -207,7 +207,12 @@ impl Relay {
                 // Log before writing, so that a test that has received the bytes finds them in the
                 // log.
                 lock(&self.connection.log[self.direction]).extend_from_slice(piece);
-                to.write_all(piece)?;
+                let written = to.write_all(piece);
+                // Like a slow network, the proxy delivers what a client sent before it closed. The
+                // other direction then ends the connection.
+                if self.direction == 0 {
+                    written?;
+                }
             }
             *offset += piece.len();
             rest = tail;
