@@ -66,7 +66,7 @@ fn reply_from_all(world: &mut World, reply: &[u8]) {
     for node in engine.nodes() {
         let len = black_box(engine.sessions().outgoing(node)).len();
         assert!(len > 0, "nothing was sent");
-        engine.sessions_mut().wrote(node, len);
+        engine.sessions_mut().wrote(*now, node, len);
     }
     black_box(engine.poll_timeout());
     for node in engine.nodes() {

@@ -228,7 +228,7 @@ impl Scenario {
     fn drain(&mut self) {
         for server in self.cluster.servers() {
             let bytes = self.cluster.outgoing(server).to_vec();
-            self.cluster.wrote(server, bytes.len());
+            self.cluster.wrote(self.now, server, bytes.len());
             let mut rest = &bytes[..];
             while let Some(words) = RawCommand::next(&mut rest) {
                 let words = words.to_vecs();

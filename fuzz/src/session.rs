@@ -93,7 +93,7 @@ impl Setup {
     ) -> String {
         let Model { mut session, now, .. } = Model::new(self);
         session.form_batches(now);
-        session.wrote(session.outgoing().len().saturating_sub(self.unwritten));
+        session.wrote(now, session.outgoing().len().saturating_sub(self.unwritten));
         let mut transcript = String::new();
         for mut piece in pieces {
             if session.begin_input(now) && takes_grants {
@@ -184,7 +184,7 @@ impl Model {
     fn write(&mut self, len: usize) {
         let bytes = self.session.outgoing()[..len].to_vec();
         self.wire.wrote(self.now, &bytes);
-        self.session.wrote(len);
+        self.session.wrote(self.now, len);
     }
 
     /// Completes the handshake with correct replies. If `plain` is set, the server rejects `HELLO`.

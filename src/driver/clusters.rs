@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use super::{
+    clock,
     link::LinkConfig,
     network::{IoEvent, Network},
 };
@@ -169,7 +170,7 @@ impl ClusterNode {
             let outgoing = self.router.outgoing(server);
             if !outgoing.is_empty() {
                 let written = network.write(self.links[server.index()], outgoing);
-                self.router.wrote(server, written);
+                self.router.wrote(clock::now(), server, written);
             }
         }
     }

@@ -349,7 +349,7 @@ impl Driver {
         }
         if self.clusters.is_empty() {
             self.engine
-                .write_output(self.checked_at, |node, bytes, _| self.network.write(node, bytes));
+                .write_output(clock::now(), |node, bytes, _| self.network.write(node, bytes));
         } else {
             self.write_with_clusters();
         }
@@ -358,7 +358,7 @@ impl Driver {
     #[inline(never)] // Keeps `flush` small.
     fn write_with_clusters(&mut self) {
         let rule = self.engine.quarantine_rule();
-        self.engine.write_output(self.checked_at, |node, bytes, key_ttls| {
+        self.engine.write_output(clock::now(), |node, bytes, key_ttls| {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.write(clock::now(), bytes, rule, key_ttls),
                 None => self.network.write(node, bytes),
@@ -458,26 +458,33 @@ impl Driver {
     }
 
     /// Starts the connection attempts that are due and handles the engine's expired timers. Returns
-    /// `true` if an engine timer was due, in which case the engine may have new events.
+    /// `true` if the engine may have new events.
     ///
     /// Call this only after all pending input has been handled, so that a buffered reply is not
     /// counted as late.
     fn handle_timeouts(&mut self) -> bool {
         self.network.connect_due();
         if !self.is_timer_due() {
-            return false;
+            // The next flush runs the routers' timers, which must not miss a reply either.
+            let is_router_due = self.clusters.timeout().is_some_and(|due| due <= self.checked_at);
+            return is_router_due && self.handle_arrived_input();
         }
         // More replies may have arrived while the previous ones were being handled.
-        self.poll_now();
-        self.network.catch_up();
-        self.network.unthrottle_handshakes();
-        self.handle_io_events(Until::Drained);
+        self.handle_arrived_input();
         if self.is_timer_due() {
             self.report_lookups();
             self.engine.handle_timeout(self.checked_at);
             self.close_abandoned();
         }
         true
+    }
+
+    /// Handles all I/O events that the kernel has. Returns `false` if there was none.
+    fn handle_arrived_input(&mut self) -> bool {
+        self.poll_now();
+        self.network.catch_up();
+        self.network.unthrottle_handshakes();
+        self.handle_io_events(Until::Drained)
     }
 
     /// Informs the engine of the nodes that wait for a DNS lookup, so that no timeout blames them.

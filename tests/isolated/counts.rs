@@ -150,7 +150,7 @@ fn turn(world: &mut World, paused: Option<NodeId>, reply: &[u8]) {
         assert!(len > 0, "nothing was sent");
         // The first release on a connection follows the loading of its script.
         let is_loading = engine.sessions().outgoing(node).starts_with(b"*3\r\n$6\r\nSCRIPT\r\n");
-        engine.sessions_mut().wrote(node, len);
+        engine.sessions_mut().wrote(*now, node, len);
         if is_loading {
             engine.handle_input(*now, node, b"$2\r\nab\r\n");
         }
@@ -249,7 +249,7 @@ fn send_buffer_of_a_paused_node_is_freed() {
     assert!(waited > 500_000, "{waited}");
     let region = Region::new(ALLOCATOR);
     while let len @ 1.. = world.engine.sessions().outgoing(paused).len() {
-        world.engine.sessions_mut().wrote(paused, len.min(100_000));
+        world.engine.sessions_mut().wrote(world.now, paused, len.min(100_000));
     }
     let freed = region.change().bytes_deallocated;
     assert!(freed >= waited, "{freed} of {waited}");

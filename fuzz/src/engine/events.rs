@@ -158,7 +158,7 @@ impl Client {
             }
         }
         *awaits_reply = !outgoing.is_empty() || !wire.sent.is_empty();
-        engine.sessions_mut().wrote(*id, len);
+        engine.sessions_mut().wrote(now, *id, len);
     }
 
     fn lock(&mut self, lease: LeaseId) -> &mut TrackedLock {

@@ -192,8 +192,9 @@ impl World {
         let fencing_history = Rc::new(RefCell::new(FencingHistory::default()));
         let client = |seed: usize| {
             let seed = [flags.wrapping_add(u8::try_from(seed).expect("few clients")); 32];
-            let engine =
+            let mut engine =
                 Engine::new(settings(count, flags, drift), handshakes(count, flags), seed, now);
+            engine.nodes().for_each(|node| engine.sessions_mut()[node].allow_nudges());
             Client {
                 nodes: engine.nodes().map(|id| Node::new(id, now)).collect(),
                 engine,

@@ -232,7 +232,7 @@ impl BlockingConnection {
                     let notification = Notification::of(push, self.queue_key.as_deref());
                     self.notification = self.notification.max(Some(notification));
                 }
-                Some(Input::Handshake(_)) => {}
+                Some(Input::Handshake(_) | Input::Nudge) => {}
                 None => self.read()?,
             }
         }
@@ -248,7 +248,7 @@ impl BlockingConnection {
             match self.connection.next(NO_TIME)? {
                 Some(Input::Reply { reply, .. }) => return Ok(Some(parse(reply))),
                 Some(Input::Push(_)) => return Ok(None),
-                Some(Input::Handshake(_)) => {}
+                Some(Input::Handshake(_) | Input::Nudge) => {}
                 None => self.read()?,
             }
         }
@@ -281,7 +281,7 @@ impl BlockingConnection {
     fn flush(&mut self) -> Result<(), NodeError> {
         let (stream, bytes) = (&mut self.stream, self.connection.outgoing());
         let result = stream.write_all(bytes).and_then(|()| stream.flush());
-        self.connection.wrote(bytes.len());
+        self.connection.wrote(NO_TIME, bytes.len());
         result.map_err(node_error)
     }
 

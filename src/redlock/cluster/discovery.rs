@@ -261,10 +261,13 @@ impl Cluster {
     /// Handles all timeouts that are due at `now`.
     pub fn handle_timeout(&mut self, now: Time) {
         for _ in 0..TIMEOUT_PASSES_MAX {
-            if self.poll_timeout().is_none_or(|due| due > now) {
-                return;
+            if self.next_timer().is_none_or(|due| due > now) {
+                break;
             }
             self.run_timers(now);
+        }
+        for server in &mut self.servers {
+            server.connection.nudge(now);
         }
     }
 

@@ -363,12 +363,18 @@ impl Cluster {
     }
 
     /// Records that the driver has written the first `bytes` of [`outgoing`](Self::outgoing).
-    pub fn wrote(&mut self, server: ServerId, bytes: usize) {
-        self.servers[server.index()].connection.wrote(bytes);
+    pub fn wrote(&mut self, now: Time, server: ServerId, bytes: usize) {
+        self.servers[server.index()].connection.wrote(now, bytes);
     }
 
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) next.
     pub fn poll_timeout(&self) -> Option<Time> {
+        let nudges = self.servers.iter().map(|server| server.connection.nudge_at());
+        Time::earliest(self.next_timer(), nudges.filter(|at| *at != Time::NEVER).min())
+    }
+
+    /// Returns when the router's own next timer is due.
+    fn next_timer(&self) -> Option<Time> {
         self.due.into_iter().chain(self.next_stall()).chain(self.next_replacement()).min()
     }
 }
@@ -434,7 +440,7 @@ impl Cluster {
         };
         (server.replied_at, server.replace_during) = (now, None);
         match input {
-            Input::Handshake(Progress::Waiting | Progress::Again) => {}
+            Input::Handshake(Progress::Waiting | Progress::Again) | Input::Nudge => {}
             Input::Handshake(Progress::Done) => {
                 server.error = None;
                 if server.has_master_handshake {

@@ -200,7 +200,8 @@ impl Server {
     /// Restarts the measurement of how long the server has been silent, if the oldest unanswered
     /// command is not fully written yet. The server cannot reply before then.
     pub(super) fn restart_silence_if_unwritten(&mut self, now: Time) {
-        if !self.is_idle() && self.connection.answerable().is_none() {
+        let oldest = self.connection.pending().front();
+        if oldest.is_some_and(|command| command.end > self.connection.written()) {
             self.active_at = self.active_at.max(now);
         }
     }

@@ -76,6 +76,12 @@ impl RoundTripTimer {
         Duration::from_nanos(self.shortest)
     }
 
+    /// Returns the estimate in nanoseconds, or `None` before the first whole round trip.
+    #[inline]
+    pub(super) fn distance_nanos(&self) -> Option<u64> {
+        self.latest.is_some().then_some(self.shortest)
+    }
+
     /// Returns the latest round-trip time.
     pub(super) fn latest(&self) -> Option<Duration> {
         self.latest.map(Duration::from_nanos)

@@ -211,7 +211,7 @@ impl Engine {
             if !session.outgoing().is_empty() {
                 session.form_batches(now);
                 let written = write(node, session.outgoing(), self.quarantines.key_ttls());
-                session.wrote(written);
+                session.wrote(now, written);
             }
         }
     }

@@ -320,8 +320,8 @@ impl Sessions {
     }
 
     /// Records that the first `bytes` of [`outgoing`](Self::outgoing) were written.
-    pub fn wrote(&mut self, node: NodeId, bytes: usize) {
-        self[node].wrote(bytes);
+    pub fn wrote(&mut self, now: Time, node: NodeId, bytes: usize) {
+        self[node].wrote(now, bytes);
     }
 }
 

@@ -20,7 +20,7 @@ impl Engine {
         earliest = earliest.min(self.watches.next_due().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.inquiries.next_due().unwrap_or(Time::NEVER));
         for session in &self.sessions.all {
-            earliest = earliest.min(session.timeout());
+            earliest = earliest.min(session.timeout()).min(session.nudge_at());
         }
         (earliest != Time::NEVER).then_some(earliest)
     }
@@ -45,8 +45,12 @@ impl Engine {
             } else if let Some(id) = self.inquiries.pop_due(now) {
                 self.inquiring().advance(now, id);
             } else if !self.drain_backlog(now) {
-                return;
+                break;
             }
+        }
+        // Nudges come last, because a command that a timer has queued makes one unnecessary.
+        for session in &mut self.sessions.all {
+            session.nudge(now);
         }
     }
 

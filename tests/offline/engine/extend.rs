@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::ExtendError;
-use test_support::world::{NODE_TIMEOUT, TTL, World, ms};
+use test_support::world::{NODE_TIMEOUT, NUDGE_REPLY, TTL, World, ms};
 
 #[test]
 fn an_extension_by_a_quorum_moves_the_deadline() {
@@ -76,8 +76,10 @@ fn reply_to_an_earlier_extension_does_not_count_for_a_later_one() {
     for node in 0..3 {
         world.serve(node);
         let outbox = std::mem::take(&mut world.nodes[node].outbox);
-        assert_eq!(outbox, b":2\r\n:2\r\n");
+        let nudges = NUDGE_REPLY.repeat(world.nodes[node].nudges);
+        assert_eq!(outbox, [b":2\r\n", &nudges[..], b":2\r\n"].concat());
         world.feed(node, b":2\r\n");
+        world.feed(node, &nudges);
     }
     assert!(world.events.is_empty(), "{:?}", world.events);
     assert_eq!(world.engine.counts().abandoned_replies, 3);

@@ -21,6 +21,7 @@ mod late;
 mod load;
 mod min_hold;
 mod mixed_ttls;
+mod nudges;
 mod permits;
 mod release;
 mod repair;

@@ -147,7 +147,7 @@ fn reply_to_an_unwritten_handshake_is_a_protocol_error() {
         world.engine.handle_timeout(world.now);
         assert_eq!(world.engine.sessions_mut().poll_connect(), Some(id));
         world.engine.sessions_mut().handle_connected(world.now, id);
-        world.engine.sessions_mut().wrote(id, written);
+        world.engine.sessions_mut().wrote(world.now, id, written);
         world.engine.handle_input(world.now, id, &replies);
         assert_eq!(world.engine.sessions_mut().poll_close(), Some(id), "{written}");
         assert_eq!(world.engine.counts().protocol_errors, 1, "{written}");

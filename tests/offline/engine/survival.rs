@@ -285,8 +285,13 @@ fn grant_rejected_by_a_cluster_router_is_released_when_the_master_returns() {
     world.serve(0);
     world.nodes[0].outbox.clear();
     world.feed(0, b"-DONE away the master is down\r\n");
-    world.nodes[0].inbox.clear();
-    world.feed(0, b"-UNSENT away the master is down\r\n");
+    // The router answers every command, including the one that loads the release's script.
+    world.nodes[0].instead =
+        Some(Box::new(|_| Some(b"-UNSENT away the master is down\r\n".into())));
+    let before = world.nodes[0].commands;
+    world.answer(0);
+    assert_eq!(world.nodes[0].commands - before, 2);
+    world.nodes[0].instead = None;
     world.live(secs(2));
     assert_eq!(world.holders("r"), [None]);
 }

@@ -58,7 +58,9 @@ pub struct Link {
     /// Whether a lock command has been written, which means that the handshake is complete.
     pub ready: bool,
     /// For each unanswered command, the time on the client's clock at which it may close the link.
-    pub asked: VecDeque<u64>,
+    /// A nudge has no such time.
+    pub asked: VecDeque<Option<u64>>,
+    pub nudges: usize,
     /// The number of commands whose replies the client has read.
     pub answered: usize,
     /// The tokens that the client has adopted, each with the number of commands before that.

@@ -79,6 +79,7 @@ tally! {
     deletions,
     keys_lost,
     partial_writes,
+    nudges,
     /// Commands that ran after the client had closed their connection.
     run_after_close,
     /// Acquires that took the key after the client had closed their connection.

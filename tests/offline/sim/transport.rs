@@ -66,8 +66,9 @@ impl World {
         }
         self.links[l].frame.extend_from_slice(&bytes[..len]);
         self.links[l].written += len as u64;
-        self.clients[c].engine.sessions_mut().wrote(self.ids[n], len);
-        self.read_frames(l);
+        let has_nudge = self.clients[c].engine.sessions()[self.ids[n]].is_writing_nudge();
+        self.clients[c].engine.sessions_mut().wrote(local, self.ids[n], len);
+        self.read_frames(l, has_nudge);
         let to = self.links[l].written;
         self.send_up(l, to);
         if self.plan.cuts_writes && !self.calm && self.rng.permille(20) {
@@ -81,12 +82,17 @@ impl World {
     }
 
     /// Parses the completely written commands, and queues them after showing them to the oracle.
-    fn read_frames(&mut self, l: usize) {
+    fn read_frames(&mut self, l: usize, mut starts_with_nudge: bool) {
         let frame = std::mem::take(&mut self.links[l].frame);
         let Link { client: c, written, .. } = self.links[l];
         let mut rest = &frame[..];
         while let Some(words) = RawCommand::next(&mut rest) {
             self.queue_command(l, &words, written - rest.len() as u64);
+            if std::mem::take(&mut starts_with_nudge) {
+                self.check_nudge(l);
+                self.links[l].asked.push_back(None);
+                continue;
+            }
             let local = self.clients[c].clock.local(self.now);
             // `AUTH`, a role check and a permission test have the same timeout as a handshake.
             let (connecting, answering) = (self.plan.connect_timeout, self.plan.node_timeout);
@@ -98,7 +104,7 @@ impl World {
                 }
             };
             let patience = if is_setup { connecting } else { connecting.max(answering) };
-            self.links[l].asked.push_back(local + patience.as_nanos() as u64);
+            self.links[l].asked.push_back(Some(local + patience.as_nanos() as u64));
         }
         let (link, done) = (&mut self.links[l], frame.len() - rest.len());
         link.frame = frame;

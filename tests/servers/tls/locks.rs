@@ -1,11 +1,6 @@
 //! Basic lock operations over TLS.
 
-use std::{
-    fs,
-    net::TcpListener,
-    process::{Child, Command, Stdio},
-    sync::Arc,
-};
+use std::{fs, sync::Arc};
 
 use quorlock::{KeyState, Tls, testing::Servers};
 use rustls::{
@@ -13,10 +8,10 @@ use rustls::{
     pki_types::{CertificateDer, pem::PemObject},
 };
 use test_support::{
-    all_vote,
-    authority::{Authority, Issued},
-    block_on, eventually, secs, size, unhurried, values,
+    all_vote, authority::Authority, block_on, eventually, secs, size, unhurried, values,
 };
+
+use super::tunnel::Tunnel;
 
 #[test]
 fn a_lock_is_taken_extended_and_released() {
@@ -96,40 +91,11 @@ fn large_batches_span_many_records() {
     assert_eq!(locker.stats().unwrap().protocol_errors, 0);
 }
 
-/// The tunnel terminates TLS for plaintext servers.
 #[test]
 fn locks_work_through_stunnel() {
     let authority = Authority::new();
-    let Issued { cert, key } = authority.issue(&["127.0.0.1"]);
     let servers = Servers::start(3).unwrap();
-    let mut config =
-        format!("foreground = yes\npid =\ncert = {}\nkey = {}\n", cert.display(), key.display());
-    // Bind all ports at once, so that they are distinct.
-    let free: Vec<_> = servers.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let ports: Vec<_> = free.iter().map(|free| free.local_addr().unwrap().port()).collect();
-    drop(free);
-    for (server, port) in servers.iter().zip(&ports) {
-        let to = server.port();
-        config += &format!("[{port}]\naccept = 127.0.0.1:{port}\nconnect = 127.0.0.1:{to}\n");
-    }
-    let file = authority.ca().with_file_name("stunnel.conf");
-    fs::write(&file, config).unwrap();
-    let tunnel =
-        Command::new("stunnel").arg(&file).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    let Ok(tunnel) = tunnel else {
-        return println!("skipped: there is no `stunnel`");
-    };
-    let _tunnel = Ended(tunnel);
-    let urls = ports.iter().map(|port| authority.trusted(&format!("rediss://127.0.0.1:{port}")));
-    let locker = all_vote(unhurried().nodes(urls).connect_local().unwrap(), &servers);
+    let Some(tunnel) = Tunnel::start(&authority, &servers) else { return };
+    let locker = all_vote(unhurried().nodes(&tunnel.urls).connect_local().unwrap(), &servers);
     locker.lock("r").try_acquire().unwrap().release().unwrap();
-}
-
-struct Ended(Child);
-
-impl Drop for Ended {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }

@@ -5,6 +5,8 @@ mod failures;
 mod faults;
 mod locks;
 mod mock;
+mod nudges;
 mod openssl;
 mod pins;
 mod renewal;
+mod tunnel;

@@ -8,7 +8,7 @@ mod node;
 mod others;
 
 pub use caller::{NODE_TIMEOUT, TTL, kept, spec, ttl, votes, watched};
-pub use node::{Command, command};
+pub use node::{Command, NUDGE_REPLY, command};
 pub use others::{KEY, Rival, is_join, queue_call};
 
 pub use crate::{ms, secs};
@@ -76,7 +76,11 @@ impl World {
         change(&mut settings);
         let node = |i| Node::new(Server::new(format!("{i:040}")));
         let nodes = (0..greetings.len()).map(node).collect();
-        Self { engine: Engine::new(settings, greetings, [7; 32], now), now, nodes, events: vec![] }
+        let mut engine = Engine::new(settings, greetings, [7; 32], now);
+        for node in engine.nodes() {
+            engine.sessions_mut()[node].allow_nudges();
+        }
+        Self { engine, now, nodes, events: vec![] }
     }
 
     pub fn settings(nodes: usize) -> Settings {
@@ -137,9 +141,9 @@ impl World {
             }
             let bytes = self.engine.sessions().outgoing(id).to_vec();
             if self.nodes[id.index()].connected && !bytes.is_empty() {
-                self.nodes[id.index()].inbox.extend_from_slice(&bytes);
-                self.nodes[id.index()].writes += 1;
-                self.engine.sessions_mut().wrote(id, bytes.len());
+                let has_nudge = self.engine.sessions()[id].is_writing_nudge();
+                self.nodes[id.index()].receive(&bytes, has_nudge);
+                self.engine.sessions_mut().wrote(self.now, id, bytes.len());
             }
         }
         while let Some(event) = self.engine.poll_event() {
@@ -242,6 +246,7 @@ impl World {
         self.nodes[node].connected = false;
         self.nodes[node].pubsub.disconnect(node::ENGINE);
         self.nodes[node].outbox.clear();
+        self.nodes[node].drop_nudges();
         let id = self.id(node);
         self.engine.handle_disconnected(self.now, id, quorlock::NodeError::Closed);
         self.carry();

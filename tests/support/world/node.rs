@@ -32,6 +32,11 @@ const OTHERS: usize = 1;
 const CACHED: [Script; 5] =
     [Script::Acquire, Script::Confirm, Script::Extend, Script::Release, Script::Repair];
 
+/// A node's reply to a nudge.
+pub const NUDGE_REPLY: &[u8] = b"*2\r\n$1\r\n1\r\n$1\r\n0\r\n";
+/// Stands for a nudge in an inbox, where it would look like any other `TIME`.
+const NUDGE: &[u8] = b"*1\r\n$5\r\nNUDGE\r\n";
+
 /// A command as its name followed by its arguments.
 pub type Command = Vec<Vec<u8>>;
 pub type Instead = Box<dyn FnMut(&Command) -> Option<Vec<u8>>>;
@@ -51,6 +56,8 @@ pub struct Node {
     /// commands that the node has executed.
     pub writes: usize,
     pub commands: usize,
+    /// The number of nudges that the engine has written. The log and the other counts omit them.
+    pub nudges: usize,
     /// The digests of the scripts in the server's script cache.
     pub scripts: HashSet<Vec<u8>>,
     /// The scripts whose sources the server has received, in order.
@@ -72,6 +79,7 @@ impl Node {
             log: Vec::new(),
             writes: 0,
             commands: 0,
+            nudges: 0,
             scripts: CACHED.iter().map(|script| script.digest().to_vec()).collect(),
             sources: Vec::new(),
             tracking: Tracking::default(),
@@ -84,12 +92,32 @@ impl Node {
         std::mem::take(&mut self.log)
     }
 
+    /// Appends one write of the engine to the inbox.
+    pub(super) fn receive(&mut self, mut bytes: &[u8], starts_with_nudge: bool) {
+        if starts_with_nudge {
+            bytes = bytes.strip_prefix(b"*1\r\n$4\r\nTIME\r\n").unwrap();
+            self.inbox.extend_from_slice(NUDGE);
+            self.nudges += 1;
+        }
+        self.inbox.extend_from_slice(bytes);
+        self.writes += usize::from(!bytes.is_empty());
+    }
+
+    /// Removes the nudges of a closed connection. The next connection shares the inbox, and would
+    /// get their replies.
+    pub(super) fn drop_nudges(&mut self) {
+        while let Some(at) = self.inbox.windows(NUDGE.len()).position(|bytes| bytes == NUDGE) {
+            self.inbox.drain(at..at + NUDGE.len());
+        }
+    }
+
     /// Closes the client's end of the connection. Commands already received can still be executed.
     pub(super) fn hang_up(&mut self) {
         self.connected = false;
         self.tracking = Tracking::default();
         self.server.pubsub.disconnect(ENGINE);
         self.outbox.clear();
+        self.drop_nudges();
     }
 
     /// Subscribes another client to the channel of the locker with the ID `locker`, so that the
@@ -138,6 +166,10 @@ impl Node {
         let inbox = std::mem::take(&mut self.inbox);
         let mut rest = inbox.as_slice();
         while let Some(words) = RawCommand::next(&mut rest) {
+            if words[0] == b"NUDGE" {
+                self.outbox.extend_from_slice(NUDGE_REPLY);
+                continue;
+            }
             self.commands += 1;
             let command = words.to_vecs();
             let reply = self.instead.as_mut().and_then(|instead| instead(&command));

@@ -144,6 +144,10 @@ impl Pending for Expected {
     fn end(&self) -> u64 {
         self.end
     }
+
+    fn is_routine(&self) -> bool {
+        self.purpose == Purpose::Role
+    }
 }
 
 impl Expected {

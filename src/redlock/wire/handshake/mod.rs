@@ -90,6 +90,8 @@ pub struct Handshake {
     lookup_error: Option<NodeError>,
     run: String,
     clock: Option<u64>,
+    /// Whether the server has replied to `TIME` with a time, and has not denied it since.
+    answers_time: bool,
     /// Number of replies received since the handshake started.
     replies: usize,
     /// Why the handshake must fail or be repeated, such as a wrong password or no support for
@@ -207,6 +209,10 @@ impl Handshake {
         login(&self.config.credentials).inspect(|args| command(out, args)).is_some()
     }
 
+    pub fn uses_tls(&self) -> bool {
+        self.config.uses_tls
+    }
+
     /// Returns `true` if the peer seems to be a server and not a proxy.
     pub fn is_direct(&self) -> bool {
         self.is_direct
@@ -242,6 +248,16 @@ impl Handshake {
     /// Takes the server's time in Unix microseconds, if the latest reply has reported it.
     pub fn take_clock(&mut self) -> Option<u64> {
         self.clock.take()
+    }
+
+    /// Returns `true` if `TIME` is known to work on this connection.
+    #[inline]
+    pub fn answers_time(&self) -> bool {
+        self.answers_time
+    }
+
+    pub fn set_answers_time(&mut self, answers_time: bool) {
+        self.answers_time = answers_time;
     }
 
     /// Derives [`run`](Self::run) from the server's identity, as `lua/parts/run.lua` does.
@@ -306,6 +322,9 @@ impl Handshake {
             }
             return;
         }
+        if self.config.probe_key.is_some() {
+            self.answers_time = false;
+        }
         self.replies = 0;
         self.refusal = None;
         self.capabilities = NodeCapabilities::default();
@@ -326,6 +345,7 @@ impl Handshake {
         if let Step::Probe(permission) = step {
             self.set_denied(permission, acl::denies(permission, reply)? == Some(true));
             self.clock = parse_micros(reply).filter(|_| permission == Permission::Time);
+            self.answers_time |= self.clock.is_some();
         }
         match reply.kind() {
             ReplyKind::Error(text) | ReplyKind::BulkError(text) => {

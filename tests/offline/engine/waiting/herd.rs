@@ -175,7 +175,7 @@ impl Herd {
         for id in self.clients[client].nodes() {
             let bytes = self.clients[client].sessions().outgoing(id).to_vec();
             if !bytes.is_empty() {
-                self.clients[client].sessions_mut().wrote(id, bytes.len());
+                self.clients[client].sessions_mut().wrote(self.now, id, bytes.len());
                 self.send(self.now, true, client, id.index(), bytes);
             }
         }

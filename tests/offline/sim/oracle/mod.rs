@@ -58,6 +58,8 @@ pub enum Check {
     Token,
     /// A client closes a connection only for a reason, and always after an invalid reply.
     Connection,
+    /// Nudges stay within their budget.
+    Nudges,
     /// A fencing token was counted or confirmed by a quorum, as its `Fencing` mode requires.
     Count,
     /// The counts with which one node grants a key increase, also after data loss or expiry.

@@ -260,6 +260,17 @@ impl World {
         }
     }
 
+    /// Checks that replies have earned the nudge that a client has written on link `l`.
+    pub fn check_nudge(&mut self, l: usize) {
+        self.tally.nudges += 1;
+        let link = &mut self.links[l];
+        link.nudges += 1;
+        if link.nudges > 6 + link.answered / 8 {
+            let what = format!("link {l} has {} nudges for {} replies", link.nudges, link.answered);
+            self.violated(Check::Nudges, what);
+        }
+    }
+
     /// Checks that a client that closes link `l` has a reason, such as an overdue reply.
     pub fn check_close(&mut self, l: usize) {
         let link = &self.links[l];
@@ -267,7 +278,7 @@ impl World {
             return;
         }
         let now = self.clients[link.client].clock.local(self.now) + 2;
-        if link.asked.front().is_none_or(|until| *until > now) {
+        if link.asked.iter().flatten().next().is_none_or(|until| *until > now) {
             let what = format!("c{} closes link {l} without a cause", link.client);
             self.violated(Check::Connection, what);
         }

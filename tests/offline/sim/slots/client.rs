@@ -275,6 +275,7 @@ impl World {
     }
 
     fn fulfil(&mut self, place: usize) {
+        let now = self.time();
         while let Some(wish) = self.clients[place].cluster.poll_action() {
             let client = &mut self.clients[place];
             match wish {
@@ -295,7 +296,7 @@ impl World {
             let bytes = client.cluster.outgoing(server).to_vec();
             if let Some(open) = client.lines.get(&server.index()).filter(|_| !bytes.is_empty()) {
                 let line = Line { client: place, server, number: open.number };
-                client.cluster.wrote(server, bytes.len());
+                client.cluster.wrote(now, server, bytes.len());
                 let at = client.arrival(line, true, self.now, &mut self.random);
                 self.at(at, Event::ToServer(line, bytes));
             }

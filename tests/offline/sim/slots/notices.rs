@@ -62,7 +62,7 @@ impl Scene {
             let Some((&place, &id)) = busy else { break };
             let bytes = self.router.outgoing(id).to_vec();
             self.sent += &String::from_utf8_lossy(&bytes);
-            self.router.wrote(id, bytes.len());
+            self.router.wrote(self.now, id, bytes.len());
             let replies = self.servers[place].run(self.now, &bytes, false);
             self.router.handle_input(self.now, id, &replies);
         }

@@ -1,4 +1,4 @@
-//! Rows T1 to T20: connection and transport faults.
+//! Rows T1 to T21: connection and transport faults.
 
 mod connecting;
 mod delays;

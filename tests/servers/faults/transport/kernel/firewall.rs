@@ -30,6 +30,10 @@ pub(super) enum Fault {
     /// Drops the next SYN to each server, and its retransmissions. A test can thus use a connect
     /// timeout that suits a busy machine.
     LostSyn,
+    /// Drops the next packet with data from this client port to each server.
+    LostRequest(u16),
+    /// Drops the next packet with data from each server to this client port.
+    LostReply(u16),
 }
 
 /// A fault that lasts until [`end`](Self::end).
@@ -57,12 +61,15 @@ impl Firewall {
     ///
     /// Packets are dropped on arrival, because TCP would notice a drop in the output path.
     pub(super) fn inject(&self, fault: Fault, ports: &[u16]) -> ActiveFault {
-        let (directions, condition): (&[&str], _) = match fault {
-            Fault::Blackhole => (&["dport", "sport"], ""),
-            Fault::RequestsCut => (&["dport"], ""),
-            Fault::RepliesCut => (&["sport"], ""),
-            Fault::Loss => (&["dport", "sport"], "numgen random mod 10 == 0"),
-            Fault::LostSyn => (&["dport"], "tcp sport @lost"),
+        let next_data = "tcp flags & psh == psh numgen inc mod 1000000 == 0";
+        let (directions, condition): (&[&str], String) = match fault {
+            Fault::LostRequest(port) => (&["dport"], format!("tcp sport {port} {next_data}")),
+            Fault::LostReply(port) => (&["sport"], format!("tcp dport {port} {next_data}")),
+            Fault::Blackhole => (&["dport", "sport"], String::new()),
+            Fault::RequestsCut => (&["dport"], String::new()),
+            Fault::RepliesCut => (&["sport"], String::new()),
+            Fault::Loss => (&["dport", "sport"], "numgen random mod 10 == 0".into()),
+            Fault::LostSyn => (&["dport"], "tcp sport @lost".into()),
         };
         let table = format!("ip fault{}", self.tables.fetch_add(1, Ordering::Relaxed));
         let mut script = format!("add table {table}\n");
@@ -74,8 +81,9 @@ impl Firewall {
                 script += &format!("add rule {table} input {first} add @lost {{ tcp sport }}\n");
             }
             for direction in directions {
-                script +=
-                    &format!("add rule {table} input tcp {direction} {port} {condition} drop\n");
+                script += &format!(
+                    "add rule {table} input tcp {direction} {port} {condition} counter drop\n"
+                );
             }
         }
         nft(&script);
@@ -84,6 +92,13 @@ impl Firewall {
 }
 
 impl ActiveFault {
+    /// Returns the number of packets that the fault has dropped.
+    pub(super) fn dropped(&self) -> u64 {
+        let rules = nft(&format!("list table {}", self.table));
+        let counts = rules.split("packets ").skip(1);
+        counts.map(|rest| rest.split(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+    }
+
     pub(super) fn end(self) {
         nft(&format!("delete table {}", self.table));
     }
@@ -102,15 +117,30 @@ pub(super) fn await_retransmissions(ports: &[u16]) {
 
 /// Returns the number of TCP connects that have been started in the namespace.
 pub(super) fn connects_started() -> u64 {
-    let counters = fs::read_to_string("/proc/self/net/snmp").unwrap();
-    let mut lines = counters.lines().filter(|line| line.starts_with("Tcp:"));
-    let column = lines.next().unwrap().split(' ').position(|name| name == "ActiveOpens").unwrap();
+    counter("snmp", "Tcp:", "ActiveOpens")
+}
+
+/// Returns the number of segments in the namespace that were resent because a later one arrived.
+pub(super) fn fast_retransmissions() -> u64 {
+    counter("netstat", "TcpExt:", "TCPFastRetrans")
+}
+
+/// Returns the number of retransmission timeouts in the namespace.
+pub(super) fn retransmission_timeouts() -> u64 {
+    counter("netstat", "TcpExt:", "TCPTimeouts")
+}
+
+fn counter(file: &str, group: &str, name: &str) -> u64 {
+    let counters = fs::read_to_string(format!("/proc/self/net/{file}")).unwrap();
+    let mut lines = counters.lines().filter(|line| line.starts_with(group));
+    let column = lines.next().unwrap().split(' ').position(|it| it == name).unwrap();
     lines.next().unwrap().split(' ').nth(column).unwrap().parse().unwrap()
 }
 
-fn nft(script: &str) {
+fn nft(script: &str) -> String {
     let output = Command::new("nft").arg(script).output().unwrap();
     assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// The state of a closed socket whose peer has not acknowledged everything.

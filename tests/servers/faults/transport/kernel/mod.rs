@@ -5,6 +5,7 @@
 
 mod firewall;
 mod late_commands;
+mod lost_packets;
 mod node;
 mod reconnects;
 

@@ -1,0 +1,69 @@
+//! A paused server finds an acquire, its nudges and its release on a connection that has closed.
+
+use std::slice;
+
+use quorlock::{Builder, LocalLocker, testing::Server};
+use test_support::{authority::Authority, calls, eventually, info, ms, reset_calls, secs};
+
+use super::tunnel::Tunnel;
+
+/// Returns a locker that has acquired and released `pairs` locks.
+fn used(url: &str, pairs: usize) -> LocalLocker {
+    let builder = Builder::new().node(url).ttl(secs(600)).node_timeout(secs(1));
+    let locker = builder.connect_timeout(secs(3)).connect_local().unwrap();
+    for _ in 0..pairs {
+        locker.lock("warm-up").acquire().unwrap().release().unwrap();
+    }
+    locker
+}
+
+fn pause_and_try(server: &Server, locker: &LocalLocker) {
+    reset_calls(slice::from_ref(server));
+    server.pause().unwrap();
+    locker.lock("r").try_acquire().unwrap_err();
+}
+
+/// Drops `locker` after a failed try, and checks that the key is free once the server has resumed.
+/// Returns the number of nudges that the server has run.
+fn leave_while_paused(server: &Server, locker: LocalLocker) -> u64 {
+    pause_and_try(server, &locker);
+    drop(locker);
+    server.resume().unwrap();
+    eventually("the connection ends", || info(server, "clients").contains("connected_clients:1\r"));
+    assert_eq!(calls(server, "set"), 1);
+    assert_eq!(server.get("r").unwrap(), None);
+    calls(server, "time")
+}
+
+#[test]
+fn release_follows_nudges_directly_and_through_a_proxy() {
+    let authority = Authority::new();
+    let server = Server::start().unwrap();
+    let Some(tunnel) = Tunnel::start(&authority, slice::from_ref(&server)) else { return };
+    for url in [&server.tcp_url(), &tunnel.urls[0]] {
+        // On a busy machine, the warm-up can spend the budget.
+        eventually("the acquire is nudged", || leave_while_paused(&server, used(url, 30)) > 0);
+    }
+}
+
+#[test]
+fn short_lived_client_of_a_tls_server_sends_no_nudge() {
+    let authority = Authority::new();
+    let servers = authority.servers(1);
+    let locker = used(&authority.trusted(&servers[0].tcp_url()), 1);
+    assert_eq!(leave_while_paused(&servers[0], locker), 0);
+}
+
+#[test]
+fn running_client_of_a_tls_server_releases_on_its_next_connection() {
+    let authority = Authority::new();
+    let servers = authority.servers(1);
+    let locker = used(&authority.trusted(&servers[0].tcp_url()), 30);
+    pause_and_try(&servers[0], &locker);
+    // This outlasts the connection.
+    assert_eq!(locker.flush(secs(3)), 1);
+    servers[0].resume().unwrap();
+    eventually("the release is confirmed", || locker.flush(ms(100)) == 0);
+    assert_eq!(calls(&servers[0], "set"), 1);
+    assert_eq!(servers[0].get("r").unwrap(), None);
+}
