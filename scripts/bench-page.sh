@@ -54,7 +54,7 @@ Clients and servers share this machine, so compare figures within a table, not b
 Real networks and several client machines are not measured.
 
 - Benchmarks use five nodes over loopback TCP unless they state otherwise. A distance is a round-trip time.
-- Times are medians unless labelled. A dash marks a figure that does not apply or has too few samples: 30 are required, and 1,000 for a p99.
+- Times are medians unless labelled. A dash marks a figure that does not apply or has too few samples: 30 are required, 1,000 for a p99, and 10,000 for a p99.9.
 - The **baseline** is a minimal loop that writes pre-encoded commands to every node and reads until a quorum has replied.
 - A **pair** is one acquire and its release. **Fenced** means \`Fencing::OneRoundTrip\` unless a row names \`Confirmed\`.
 - A **stopped** node is paused with \`SIGSTOP\`. A node that is **down** refuses connections.

@@ -64,6 +64,10 @@ impl Sorted {
         self.format(P99_SAMPLES_MIN, || unit(self.p99()))
     }
 
+    pub fn format_p999(&self, unit: Unit) -> String {
+        self.format(10 * P99_SAMPLES_MIN, || unit(self.at(99.9)))
+    }
+
     fn format(&self, samples_min: usize, figure: impl Fn() -> f64) -> String {
         if self.len() < samples_min { NO_FIGURE.into() } else { format_figure(figure()) }
     }

@@ -8,6 +8,7 @@ use std::{
     io::stdin,
     os::fd::AsFd,
     sync::{Arc, Once},
+    time::Duration,
 };
 
 use tokio::{
@@ -25,6 +26,7 @@ use crate::{
 
 pub const REQUEST: u8 = b'r';
 pub const END_OF_TURN: u8 = b'e';
+const HOLD: Duration = Duration::from_millis(2);
 
 pub fn run(contender: Contender, urls: &[String]) -> Result<()> {
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
@@ -46,7 +48,8 @@ async fn serve(contender: Contender, client: Arc<Client>) -> Result<()> {
             count += 1;
             let (client, sender) = (client.clone(), sender.clone());
             let name = format!("orders/{id}/{count}");
-            tokio::spawn(async move { sender.send(client.handle(&name).await) });
+            let work = async { tokio::time::sleep(HOLD).await };
+            tokio::spawn(async move { sender.send(client.handle(&name, work).await) });
             byte = socket.read_u8().await?;
         }
         drop(sender);

@@ -12,7 +12,6 @@ use crate::{
     support::baseline::{Baseline, DELETED, GRANTED},
 };
 
-const HOLD: Duration = Duration::from_millis(2);
 const TTL: Duration = Duration::from_secs(30);
 /// The TTL of the payment settings. It is short because new servers are quarantined for as long.
 pub const PAYMENT_TTL: Duration = Duration::from_secs(2);
@@ -72,12 +71,12 @@ pub enum Client {
 }
 
 impl Client {
-    /// Acquires, holds and releases the lock on `name`, and returns the time of the acquire.
-    pub async fn handle(&self, name: &str) -> Result<Duration> {
+    /// Runs `work` under the lock on `name`, and returns the time of the acquire.
+    pub async fn handle(&self, name: &str, work: impl Future<Output = ()>) -> Result<Duration> {
         let started = Instant::now();
         let hold = async || {
             let time = started.elapsed();
-            tokio::time::sleep(HOLD).await;
+            work.await;
             time
         };
         match self {

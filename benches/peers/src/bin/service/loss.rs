@@ -6,15 +6,11 @@ use crate::Result;
 
 const IN_NAMESPACE: &str = "QUORLOCK_BENCH_IN_NAMESPACE";
 const UNSHARE: [&str; 2] = ["--map-root-user", "--net"];
-/// Packets are dropped on arrival, because TCP would notice a drop in the output path.
-const RULES: &str = "add table ip loss; \
-    add chain ip loss input { type filter hook input priority 0; }; \
-    add rule ip loss input numgen random mod 100 == 0 drop";
 
 /// Restarts this program in a new network namespace, where the same call then returns.
 pub fn enter_namespace(arguments: &[String]) -> Result<()> {
     if env::var_os(IN_NAMESPACE).is_none() {
-        run("unshare", &[UNSHARE, ["nft", RULES]].concat())?;
+        run("unshare", &[UNSHARE, ["nft", &rules(1)]].concat())?;
         let mut unshare = Command::new("unshare");
         unshare.args(UNSHARE).arg(env::current_exe()?).args(arguments).env(IN_NAMESPACE, "1");
         return Err(unshare.exec().into());
@@ -25,13 +21,22 @@ pub fn enter_namespace(arguments: &[String]) -> Result<()> {
     run("ip", &["link", "set", "lo", "up"]).map(drop)
 }
 
-/// Starts to drop 1 % of all IP packets. [`enter_namespace`] must have succeeded.
-pub fn start() -> Result<()> {
-    run("nft", &[RULES]).map(drop)
+/// Starts to drop `permille` of every thousand IP packets. [`enter_namespace`] must have succeeded.
+pub fn start(permille: u32) -> Result<()> {
+    run("nft", &[&rules(permille)]).map(drop)
 }
 
 pub fn stop() -> Result<()> {
     run("nft", &["delete table ip loss"]).map(drop)
+}
+
+/// Returns rules that drop packets on arrival, because TCP would notice a drop in the output path.
+fn rules(permille: u32) -> String {
+    format!(
+        "add table ip loss; \
+         add chain ip loss input {{ type filter hook input priority 0; }}; \
+         add rule ip loss input numgen random mod 1000 < {permille} drop"
+    )
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<String> {
@@ -40,5 +45,6 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
         Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
         Err(error) => error.to_string(),
     };
-    Err(format!("`loss` is unavailable; omit it with cases=. {program} failed: {reason}").into())
+    Err(format!("packet loss is unavailable; omit it with cases=. {program} failed: {reason}")
+        .into())
 }

@@ -4,27 +4,34 @@
 //!
 //! | Argument | Values (default: all) |
 //! | --- | --- |
-//! | `cases=` | `one-200`, `one-3000`, `three-200`, `three-3000`, `stopped`, `loss` |
+//! | `cases=` | the names in `case.rs` and `tail.rs` |
 //! | `contenders=` | `none`, `floor`, `rslock`, `default`, `runtime`, `payment` |
 //! | `seconds=` | the measured time per case and contender; by default set by each case |
 //! | `--test` | only checks that everything runs |
 //!
 //! Lists are separated by commas. `none` takes no lock. It always runs, because its costs are
-//! subtracted. `loss` requires `unshare`, `ip`, `nft` and the right to create a network namespace.
+//! subtracted. `loss` and the `tail-` cases require `unshare`, `ip`, `nft` and the right to create
+//! a network namespace.
 //!
-//! Each contender runs in its own process. Its ID, for `perf` or `strace`, is printed to stderr,
-//! as are the ratios over rslock. Failed requests are counted, and fail the run if none succeeds.
+//! In the cases of `case.rs`, each contender runs in its own process. Its ID, for `perf` or
+//! `strace`, is printed to stderr, as are the ratios over rslock. Failed requests are counted,
+//! and fail the run if none succeeds.
 
 mod case;
 mod child;
 mod contender;
+mod distance;
 mod floor;
 mod loss;
 mod options;
 mod process;
+#[allow(dead_code)] // The contention benchmark uses the rest.
+#[path = "../contention/relay/mod.rs"]
+mod relay;
 mod report;
 #[path = "../../../../support/mod.rs"]
 mod support;
+mod tail;
 mod workload;
 
 use std::{thread::sleep, time::Duration};
@@ -33,7 +40,7 @@ use quorlock::{internal::script::Script, testing::Servers};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{
-    case::Fault,
+    case::Condition,
     contender::{Contender, PAYMENT_TTL},
     options::Options,
     report::Report,
@@ -52,7 +59,9 @@ fn main() -> Result<()> {
         return child::run(named(name, &Contender::by_name())?, urls);
     }
     let options = Options::parse(&arguments)?;
-    if options.cases.iter().any(|case| case.fault == Some(Fault::Loss)) {
+    if !options.tails.is_empty()
+        || options.cases.iter().any(|case| case.condition == Condition::Loss)
+    {
         loss::enter_namespace(&arguments)?;
     }
     // The floor opens sockets for each concurrent request.
@@ -72,5 +81,7 @@ fn main() -> Result<()> {
     for case in &options.cases {
         report.case(case, &workload::measure(case, &options.contenders, &servers)?)?;
     }
-    report.finish(&options.contenders)
+    let mut section = report.section(&options.contenders);
+    tail::report(&options.tails, &options.contenders, &servers, &mut section)?;
+    section.finish().map_err(|error| error.to_string().into())
 }

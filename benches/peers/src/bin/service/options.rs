@@ -7,22 +7,32 @@ use crate::{
     case::Case,
     contender::Contender,
     support::arguments::{list, time},
+    tail::Load,
 };
 
 pub struct Options {
     /// The selected cases, with their measured times.
     pub cases: Vec<Case>,
+    pub tails: Vec<Load>,
     /// [`Contender::NoLock`], followed by the selected contenders.
     pub contenders: Vec<Contender>,
 }
 
 impl Options {
     pub fn parse(arguments: &[String]) -> Result<Self> {
-        let (mut cases, mut contenders) = (Case::ALL.to_vec(), Contender::ALL.to_vec());
+        let mut cases = Case::ALL.to_vec();
+        let mut tails = Load::ALL.to_vec();
+        let mut contenders = Contender::ALL.to_vec();
         let mut seconds = None;
         for argument in arguments {
             match argument.split_once('=') {
-                Some(("cases", names)) => cases = list(names, &Case::ALL.map(|it| (it.name, it)))?,
+                Some(("cases", names)) => {
+                    let known =
+                        Case::ALL.iter().map(|it| it.name).chain(Load::ALL.map(|it| it.name));
+                    let names = list(names, &known.map(|name| (name, name)).collect::<Vec<_>>())?;
+                    cases.retain(|case| names.contains(&case.name));
+                    tails.retain(|load| names.contains(&load.name));
+                }
                 Some(("contenders", names)) => contenders = list(names, &Contender::by_name())?,
                 Some(("seconds", text)) => seconds = Some(time(text)?),
                 None if argument == "--test" => seconds = Some(Duration::from_millis(50)),
@@ -35,8 +45,11 @@ impl Options {
         for case in &mut cases {
             case.time = seconds.unwrap_or(case.time);
         }
+        for load in &mut tails {
+            load.time = seconds.unwrap_or(load.time);
+        }
         contenders.retain(|contender| *contender != Contender::NoLock);
         contenders.insert(0, Contender::NoLock);
-        Ok(Self { cases, contenders })
+        Ok(Self { cases, tails, contenders })
     }
 }

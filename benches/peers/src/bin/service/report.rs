@@ -2,18 +2,20 @@
 
 use crate::{
     Result,
-    case::Case,
+    case::{Case, Condition},
     contender::{Contender, PAYMENT_TTL},
     process::Totals,
     support::{
         report::Section,
-        samples::{Sorted, format_figure, micros, millis},
+        samples::{Sorted, format_figure, micros, millis, ratio},
     },
 };
 
 #[derive(Default)]
 pub struct Report {
     rows: Vec<Vec<String>>,
+    /// The medians of the distant node over rslock's, which the table shows too coarsely.
+    distant_ratios: Vec<String>,
 }
 
 impl Report {
@@ -32,12 +34,19 @@ impl Report {
         for figures in &all {
             figures.print(rslock);
             row.push(figures.cell());
+            if let Some(rslock) = rslock
+                && case.condition == Condition::Distant
+                && matches!(figures.contender, Contender::Default | Contender::Runtime)
+            {
+                let ratio = ratio(figures.acquires.median(), rslock.acquires.median());
+                self.distant_ratios.push(format!("{ratio:.2} for {}", figures.contender.name()));
+            }
         }
         self.rows.push(row);
         Ok(())
     }
 
-    pub fn finish(self, contenders: &[Contender]) -> Result<()> {
+    pub fn section(self, contenders: &[Contender]) -> Section {
         let mut section = Section::new("service", "A tokio service");
         section.paragraph(format!(
             "Requests reach two tokio workers at random times. Each locks a new name for 2 ms and \
@@ -51,7 +60,15 @@ impl Report {
         let mut columns = vec!["nodes, rate"];
         columns.extend(contenders.iter().skip(1).map(|contender| contender.name()));
         section.table(&columns, &self.rows);
-        section.finish().map_err(|error| error.to_string().into())
+        if !self.distant_ratios.is_empty() {
+            section.paragraph(format!(
+                "The node that is 0.3 ms away shares a separate core with its relay. There, the \
+                 median over rslock's is {}. On loopback, work that would overlap a round trip \
+                 counts as latency.",
+                self.distant_ratios.join(" and ")
+            ));
+        }
+        section
     }
 }
 

@@ -6,8 +6,9 @@ use quorlock::testing::{Server, random::Random};
 
 use crate::{
     Result,
-    case::{Case, Fault},
+    case::{Case, Condition},
     contender::Contender,
+    distance::DistantNode,
     loss,
     process::{Service, Totals},
 };
@@ -19,23 +20,37 @@ pub fn measure(
     contenders: &[Contender],
     servers: &[Server],
 ) -> Result<Vec<(Contender, Totals)>> {
-    let servers = &servers[..case.nodes];
-    let urls: Vec<_> = servers.iter().map(Server::tcp_url).collect();
-    let services = contenders.iter().map(|contender| Service::start(*contender, &urls));
+    if case.condition == Condition::Distant {
+        let node = DistantNode::start(&servers[0])?;
+        let totals = measure_at(&[node.url()], case, contenders, servers)?;
+        node.stop()?;
+        return Ok(totals);
+    }
+    let urls: Vec<_> = servers[..case.nodes].iter().map(Server::tcp_url).collect();
+    measure_at(&urls, case, contenders, servers)
+}
+
+fn measure_at(
+    urls: &[String],
+    case: &Case,
+    contenders: &[Contender],
+    servers: &[Server],
+) -> Result<Vec<(Contender, Totals)>> {
+    let services = contenders.iter().map(|contender| Service::start(*contender, urls));
     let mut services = services.collect::<Result<Vec<_>>>()?;
     let labels: Vec<_> = services.iter().map(Service::label).collect();
     eprintln!("{}: processes {}", case.name, labels.join(" "));
 
-    match case.fault {
-        Some(Fault::Stopped) => servers[0].pause()?,
-        Some(Fault::Loss) => loss::start()?,
-        None => {}
+    match case.condition {
+        Condition::Stopped => servers[0].pause()?,
+        Condition::Loss => loss::start(10)?,
+        Condition::Healthy | Condition::Distant => {}
     }
     let totals = alternate(case, &mut services);
-    match case.fault {
-        Some(Fault::Stopped) => servers[0].resume()?,
-        Some(Fault::Loss) => loss::stop()?,
-        None => {}
+    match case.condition {
+        Condition::Stopped => servers[0].resume()?,
+        Condition::Loss => loss::stop()?,
+        Condition::Healthy | Condition::Distant => {}
     }
     Ok(contenders.iter().copied().zip(totals?).collect())
 }
