@@ -359,11 +359,11 @@ impl Builder {
     /// The default is the longest TTL that this locker has requested so far, which is correct if
     /// all clients use the same TTL for each resource. This default can grow in two ways:
     ///
-    /// - An acquire uses a longer TTL than before. This can put a recently restarted node back into
-    ///   quarantine. A TTL above both one minute and [`ttl`](Self::ttl) counts only for the
-    ///   request's own resources.
-    /// - An extension exceeds the TTL of its request, or an adoption uses a long TTL. This
-    ///   lengthens the quarantine for all resources, but only on nodes that restart later.
+    /// - An acquire or adoption uses a longer TTL than before. This can put a recently restarted
+    ///   node back into quarantine. A TTL above both one minute and [`ttl`](Self::ttl) counts only
+    ///   for the request's own resources.
+    /// - An extension exceeds the TTL of its request. This lengthens the quarantine for all
+    ///   resources, but only on nodes that restart later.
     ///
     /// This setting does not limit a [minimum hold time](crate::LockGuard::at_least).
     pub fn ttl_max(mut self, ttl: Duration) -> Self {

@@ -65,7 +65,7 @@ impl QuarantineCause {
                 format!("ttl_max, {time}: wait for it, or lower ttl_max on all clients")
             }
             Self::Extension => {
-                format!("an extension or adoption for {time}: use a shorter TTL with keep-alive")
+                format!("an extension for {time}: use a shorter TTL with keep-alive")
             }
             Self::MinHold => format!("a minimum hold of {time} on this resource"),
         }

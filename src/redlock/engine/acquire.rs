@@ -267,10 +267,6 @@ impl Engine {
     ) {
         let (lease, request) = (&self.leases[id], &self.requests[by]);
         let is_queue_grant = source == Source::Queue;
-        // An adoption may extend a lock that its rivals request with a shorter TTL.
-        if lease.is_adopted() {
-            self.quarantines.record_extension(request.requested_at(), request.spec().ttl);
-        }
         self.stats.acquired += 1;
         self.stats.queue_grants += u64::from(is_queue_grant);
         self.stats.waits.add(now.since(request.requested_at()));

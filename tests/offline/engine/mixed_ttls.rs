@@ -61,17 +61,13 @@ fn extension_counts_for_all_resources_only_if_it_exceeds_its_request() {
 }
 
 #[test]
-fn adoption_counts_as_an_extension_only_if_it_succeeds() {
-    for (resource, counts) in [("r", true), ("wrong", false)] {
-        let mut world = World::new(1);
-        let grant = world.acquired("r");
-        world.engine.detach(world.now, grant.lease);
-        world.acquire(Spec { token: Some(grant.token), ..daily(resource) });
-        world.settle();
-        restart(&mut world);
-        world.events.clear();
-        assert_eq!(is_quarantined(&mut world, spec("other")), counts, "{resource}");
-    }
+fn adoption_with_a_long_ttl_counts_only_for_its_own_resource() {
+    let mut world = World::new(1);
+    let grant = world.acquired("r");
+    world.engine.detach(world.now, grant.lease);
+    world.acquired_by(Spec { token: Some(grant.token), ..daily("r") });
+    restart(&mut world);
+    assert_eq!(["r", "other"].map(|name| is_quarantined(&mut world, spec(name))), [true, false]);
 }
 
 #[test]
