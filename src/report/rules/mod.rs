@@ -157,9 +157,10 @@ fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'stati
         Reached::Channel if matches!(error, NodeError::Config(_)) => (Kind::Tls, TLS_REMEDY),
         Reached::Address => (Kind::Unreachable, UNREACHABLE_REMEDY),
         Reached::Channel if is_silent => (Kind::Unreachable, UNREACHABLE_REMEDY),
-        Reached::Channel if is_hung_up && node.tls.is_none() => {
-            (Kind::WantsTls, "If the port expects TLS, use rediss:// in the URL.")
-        }
+        Reached::Channel if is_hung_up && node.tls.is_none() => (
+            Kind::WantsTls,
+            "If the port expects TLS, use rediss:// in the URL. If it is a proxy, check that its server is running.",
+        ),
         _ if is_cluster_error || node.cluster == Some(true) && error.is_permanent() => (
             Kind::Cluster,
             "Configure the whole cluster as one node with redis+cluster://, or use a standalone server.",

@@ -275,6 +275,23 @@ fn disconnect_at_hello_suggests_tls_only_for_plaintext_connections() {
         let said = votes[0].to_string();
         assert!(said.starts_with("closed the connection at HELLO without a reply; "), "{said}");
         assert_eq!(said.contains("TLS"), !uses_tls, "{said}");
+        assert!(said.ends_with("cannot reach its server"), "{said}");
+    }
+}
+
+/// A TCP proxy accepts and closes each connection while its server is down.
+#[test]
+fn disconnects_at_an_address_that_has_worked_are_reported_without_a_guess() {
+    let mut world = World::new(1);
+    world.acquired("r");
+    for _ in 0..4 {
+        world.nodes[0].inbox.clear();
+        world.cut(0);
+        let (_, votes) = world.engine.sessions().connections();
+        assert!(!votes[0].to_string().contains("without a reply"), "{}", votes[0]);
+        while world.nodes[0].inbox.is_empty() {
+            world.pass(Duration::from_millis(1));
+        }
     }
 }
 

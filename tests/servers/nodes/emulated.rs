@@ -23,7 +23,7 @@ struct Described {
     expected: Result<[bool; 3], &'static str>,
 }
 
-const DESCRIBED: [Described; 11] = [
+const DESCRIBED: [Described; 13] = [
     Described {
         name: "Dragonfly",
         answers: &[
@@ -101,6 +101,22 @@ const DESCRIBED: [Described; 11] = [
             ("CLIENT GETREDIR", "-ERR unknown subcommand"),
         ],
         expected: Ok([false, false, false]),
+    },
+    Described {
+        name: "Envoy's Redis filter",
+        answers: &[
+            ("INFO server", "redis_mode:cluster\r\n"),
+            ("CLUSTER", "-ERR This instance has cluster support disabled"),
+        ],
+        expected: Err("proxy"),
+    },
+    Described {
+        name: "Envoy's Redis filter",
+        answers: &[
+            ("EVALSHA", "-wrong number of arguments for 'evalsha' command"),
+            ("EVAL", "-wrong number of arguments for 'eval' command"),
+        ],
+        expected: Err("proxy"),
     },
 ];
 

@@ -154,7 +154,7 @@ fn tls_and_plaintext_mismatches_are_explained() {
     let (_server, url) = start(authority.server(&authority.issue(&["127.0.0.1"])));
     eventually_said(
         &url.replace("rediss://", "redis://"),
-        "closed the connection at HELLO without a reply; the port may expect TLS (rediss://), or be a proxy that lacks this command",
+        "closed the connection at HELLO without a reply; the port may expect TLS (rediss://), or be a proxy that lacks this command or cannot reach its server",
     );
     let speaker = Speaker::start(b"HTTP/1.1 400 Bad Request\r\n\r\n", false).unwrap();
     eventually_said(

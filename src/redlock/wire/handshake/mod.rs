@@ -69,6 +69,9 @@ pub struct Handshake {
     /// disconnect. If so, the same commands have worked before. The next handshake that is cut
     /// short then yields no guess about the command at which it ended.
     has_completed: bool,
+    /// Whether any handshake with this server has completed. A disconnect before the first reply
+    /// then means an outage, and not a wrong protocol.
+    has_ever_completed: bool,
     /// Whether a RESP3 handshake with this server has ever completed. A timeout then means that the
     /// server is slow, and not that it lacks a command.
     has_used_resp3: bool,
@@ -159,6 +162,7 @@ impl Handshake {
     /// server.
     pub fn forget_server(&mut self) {
         (self.has_completed, self.has_identified, self.has_used_resp3) = (false, false, false);
+        self.has_ever_completed = false;
         self.fallbacks = Fallbacks::default();
     }
 
@@ -394,6 +398,7 @@ impl Handshake {
             }
             None => {
                 self.has_completed = true;
+                self.has_ever_completed = true;
                 self.has_used_resp3 |= !self.uses_resp2();
                 self.has_identified |= self.capabilities.identity.can_detect_restart();
                 self.fallbacks.complete();
@@ -544,8 +549,7 @@ impl Handshake {
         let denied = &self.capabilities.denied;
         let lacks = |permission| denied.contains(permission);
         if lacks(Permission::Eval) && (lacks(Permission::Evalsha) || !self.can_load_scripts()) {
-            let text =
-                "the server rejects scripts (EVAL, EVALSHA), which are needed to release a lock";
+            let text = "the server rejects scripts (EVAL, EVALSHA), which are needed to release a lock; it may be an unsupported proxy";
             return Some(NodeError::Config(text.into()));
         }
         let refused: Vec<_> = denied.of(&LOCKS).map(Permission::command).collect();
@@ -614,7 +618,7 @@ impl Handshake {
         }
         let was_closed = matches!(observed, NodeError::Closed | NodeError::Io(_));
         if self.replies == 0 {
-            return if was_closed {
+            return if was_closed && !self.has_ever_completed {
                 closed_without_reply(step, self.config.uses_tls)
             } else {
                 observed
@@ -688,11 +692,12 @@ fn lacks_command(symptom: &str, step: Step) -> NodeError {
 
 /// Returns the error for a peer that closed the connection without sending a reply.
 fn closed_without_reply(step: Step, uses_tls: bool) -> NodeError {
-    let reason = match uses_tls {
-        true => "it may be a proxy that lacks this command",
-        false => "the port may expect TLS (rediss://), or be a proxy that lacks this command",
-    };
-    aborted(format!("closed the connection at {} without a reply; {reason}", step.command()))
+    let command = step.command();
+    let guess = if uses_tls { "it may" } else { "the port may expect TLS (rediss://), or" };
+    aborted(format!(
+        "closed the connection at {command} without a reply; {guess} be a proxy that lacks this \
+         command or cannot reach its server"
+    ))
 }
 
 fn aborted(text: String) -> NodeError {

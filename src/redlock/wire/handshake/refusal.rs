@@ -53,9 +53,9 @@ pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
             "the server is in cluster mode, and the user may not list its masters (+cluster|slots)",
         ),
         (Step::Shards, error) if error.is_transient() => temporary("CLUSTER"),
-        (Step::Shards, _) => {
-            Some(config("the server is in cluster mode, but does not list its masters"))
-        }
+        (Step::Shards, _) => Some(config(
+            "the server is in cluster mode, but does not list its masters; it may be an unsupported proxy",
+        )),
         // The server's identity matters, so a temporary error is retried. A permanent denial of
         // `INFO` is tolerated.
         (Step::Info, error) if error.is_transient() => temporary("INFO"),
