@@ -7,7 +7,7 @@ use crate::{
         connection::session::{Command, Session},
         kind::{Verb, script::Script},
         lease::{Lease, Phase},
-        util::NodeId,
+        util::{NodeId, hash_slot::HASH_TAG_HINT},
         wire::{acl::Permission, ballot::Ballot, command::Invocation, server_error::ServerError},
     },
     text::quoted,
@@ -299,6 +299,9 @@ fn explain(
     let auth = |detail: &str| NodeError::Auth(format!("{error}: {detail}").into());
     let is_cluster = session.identity().is_cluster_mode;
     match (ServerError::from_node_error(&error), Script::of(command.kind, command.verb)) {
+        (Some(ServerError::CrossSlot), _) if lease.kind().has_many_keys() => {
+            config(&format!("{}; {HASH_TAG_HINT}", keys()))
+        }
         (Some(ServerError::CrossSlot), _) => config(&keys()),
         (Some(ServerError::NotALock), _) if error.is_permanent() => {
             config(&format!("{}; if a counter has the wrong type, delete it", keys()))

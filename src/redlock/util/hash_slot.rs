@@ -103,6 +103,10 @@ pub fn without(slots: &[RangeInclusive<u16>], slot: u16) -> Vec<RangeInclusive<u
     parts.map(|part| part.start..=part.end - 1).collect()
 }
 
+/// The remedy for a command whose keys are in different slots.
+pub(crate) const HASH_TAG_HINT: &str =
+    "give the names a common hash tag, as in {orders}/41 and {orders}/42";
+
 /// Number of hash tags to try when searching for a key that hashes to one of a master's slots.
 ///
 /// The tags are decimal numbers. Those in `0..TRIES_MAX` cover all 16384 slots. An alternate key
