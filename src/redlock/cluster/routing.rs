@@ -475,7 +475,8 @@ fn cross_slot_error(command: &[u8]) -> NodeError {
     let parsed = ParsedCommand::read(command);
     let keys = parsed.iter().flat_map(|parsed| parsed.keys());
     let keys: Vec<_> = keys.map(|key| quoted(key)).collect();
-    let text = format!("{} are in different slots of the cluster", keys.join(" and "));
+    let hint = crate::redlock::util::hash_slot::HASH_TAG_HINT;
+    let text = format!("{} are in different slots of the cluster; {hint}", keys.join(" and "));
     NodeError::Config(text.into())
 }
 

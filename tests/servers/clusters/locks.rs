@@ -47,3 +47,14 @@ fn counters_on_several_clusters_converge_and_stay_compact() {
     let encoding = server.command(&["OBJECT", "ENCODING", counter]).unwrap();
     assert_ne!(encoding, Answer::Text("hashtable".into()));
 }
+
+/// The router finds the mismatch for a cluster URL, and the server for a plain one.
+#[test]
+fn lock_across_slots_suggests_a_hash_tag() {
+    let cluster = Cluster::start(1, &[]);
+    for url in [cluster.url_by(&[0]), cluster.servers[0].tcp_url()] {
+        let locker = unhurried().node(url).connect_local().unwrap();
+        let error = locker.lock_all(["a", "b"]).try_acquire().unwrap_err();
+        assert!(error.to_string().contains("hash tag"), "{error}");
+    }
+}
