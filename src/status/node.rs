@@ -172,8 +172,10 @@ impl NodeStatus {
 
     /// Returns how long ago the holder with `token` took the lock, as the median over `nodes`.
     ///
-    /// Readers and permits have an age. An exclusive lock has one if its client has a
-    /// [label](crate::Builder::label), is version 0.1.12 or later, and has read a node's clock.
+    /// Permits have an age. So do readers, except most of those that
+    /// [share an entry](crate::manual::lock_types#many-readers). An exclusive lock has one if its
+    /// client has a [label](crate::Builder::label), is version 0.1.12 or later, and has read a
+    /// node's clock.
     ///
     /// The age can be a second too high, and can include the last ten seconds of a wait. For a
     /// permit without a label, it includes the whole wait. An adoption, a handoff within a locker

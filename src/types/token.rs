@@ -77,7 +77,8 @@ impl Token {
     /// The number of leading digits that all tokens of a group have in common.
     const GROUP_LEN: usize = 8;
 
-    /// The last digits of a member's token. They tell another client that its entry can be late.
+    /// The last digits of the token of a member, or of an entry to which members may move. They
+    /// show another client that the entry can be written later than its readers took the lock.
     const MEMBER_SUFFIX: &[u8] = b"5a7e";
 
     /// Returns this token with the leading digits of `other`.
@@ -96,7 +97,7 @@ impl Token {
         self.in_group_of(host)
     }
 
-    /// Returns `true` for a member's token, and by chance for one other token in 65,536.
+    /// Returns `true` if the token has a member's suffix, as one in 65,536 does by chance.
     pub(crate) fn is_of_member(&self) -> bool {
         self.digits.ends_with(Self::MEMBER_SUFFIX)
     }

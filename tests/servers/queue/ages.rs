@@ -35,3 +35,26 @@ fn every_kind_shows_its_age_and_minimum_hold(nodes: &Nodes) {
         assert!(is_minimum_hold(), "{resource}");
     }
 }
+
+on_nodes!(old_reader_does_not_look_new_beside_later_ones: single);
+
+fn old_reader_does_not_look_new_beside_later_ones(nodes: &Nodes) {
+    let locker = nodes.builder().connect().unwrap();
+    let read = || locker.lock("read").shared().acquire().unwrap();
+    let assert_not_new = || {
+        assert_eq!(locker.flush(secs(60)), 0);
+        let status = nodes.builder().status("read").unwrap();
+        let holders = NodeStatus::holders(&status);
+        let mut ages = holders.iter().map(|it| NodeStatus::holder_age(&status, &it.token));
+        assert!(ages.any(|age| age.is_none_or(|age| age >= secs(1))), "{status:?}");
+    };
+    let first = read();
+    let stuck = read();
+    drop(first);
+    std::thread::sleep(secs(2));
+    drop(read());
+    assert_not_new();
+    // The reader gets an entry of its own.
+    stuck.into_token();
+    assert_not_new();
+}

@@ -170,6 +170,8 @@ impl Groups {
 
     /// Returns the token for an attempt of `request`. That is `random`, with the leading digits of
     /// any entry that the attempt may replace.
+    ///
+    /// A host's successor is marked like a member, because its entry too is younger than its readers.
     #[inline]
     pub(super) fn token_for(&self, request: &Request, leases: &Leases, random: Token) -> Token {
         let Some(terms) = request.terms() else {
@@ -181,6 +183,7 @@ impl Groups {
             phase => phase.is_held() && lease.is_host(),
         };
         match [host, attempt].into_iter().flatten().map(|id| &leases[id]).find(may_host) {
+            Some(host) if host.is_host() => random.for_member_of(host.token()),
             Some(other) => random.in_group_of(other.token()),
             None => random,
         }

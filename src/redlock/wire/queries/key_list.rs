@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use crate::{
     redlock::kind::{semaphore::split_limit, stamp::strip_stamp},
     text::ascii,
-    types::{Holder, KeyState},
+    types::{Holder, KeyState, Token},
 };
 
 /// First line of the holder list of a shared lock.
@@ -60,14 +60,19 @@ impl HolderList {
         Some(Self { is_shared: value.starts_with(SHARED), entries })
     }
 
-    /// Returns the time from the arrival to the expiry of each entry, by token.
+    /// Returns the time from the arrival to the expiry of each entry, by token. Omits an entry of a
+    /// reader group if its readers may have arrived before it.
     pub(crate) fn lifetimes(&self) -> BTreeMap<Box<str>, Duration> {
         let millis = |entry: &ListEntry| match entry.expires_at {
             0 => entry.since,
             expires_at => expires_at.saturating_sub(entry.since),
         };
+        let is_late = |entry: &ListEntry| {
+            self.is_shared && entry.token.parse().is_ok_and(|token: Token| token.is_of_member())
+        };
         self.entries
             .iter()
+            .filter(|it| !is_late(it))
             .map(|it| (it.token.clone(), Duration::from_millis(millis(it))))
             .collect()
     }
