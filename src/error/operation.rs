@@ -255,7 +255,7 @@ pub enum LostReason {
     Expired,
     /// A quorum of nodes reported that it does not hold the lock.
     Refused,
-    /// The holder released the lock, or gave up its guard with
+    /// This locker released the lock, or the holder gave up its guard with
     /// [`into_token`](crate::LockGuard::into_token).
     Released,
 }

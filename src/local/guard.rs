@@ -66,6 +66,11 @@ impl LocalGuard {
     /// it from the local clock, without contacting the nodes.
     #[doc(alias = "remaining")]
     pub fn validity(&self) -> Duration {
+        // Another guard with the same token may have released the lock. The driver is borrowed only
+        // during a call on the locker.
+        if let Ok(mut driver) = self.shared.driver.try_borrow_mut() {
+            self.valid_until.set(driver.engine().valid_until(self.state.lease));
+        }
         self.valid_until.get().since(clock::now())
     }
 

@@ -200,6 +200,11 @@ impl LockRequest<'_, Locker> {
     /// resource, including a semaphore permit. A multi-resource request releases all of its
     /// resources.
     ///
+    /// If a guard of this locker holds that lock, it ends with
+    /// [`LostReason::Released`](crate::LostReason::Released) before the release is sent. A guard of
+    /// another locker notices only at its next extension, or if it
+    /// [watches for deletion](LockGuard::watch_deletion).
+    ///
     /// # Errors
     ///
     /// Returns the same errors as [`LockGuard::release`], and [`ReleaseError::InvalidRequest`] if

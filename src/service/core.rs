@@ -311,6 +311,9 @@ impl Core {
             Message::Credentials { node, credentials } => {
                 self.driver.set_credentials(node, &credentials);
             }
+            Message::Extend { lease, answer, .. } if self.holder(lease).is_none() => {
+                answer.complete(Err(ExtendError::Expired));
+            }
             Message::Extend { lease, ttl, node_timeout, downgrade, answer } => {
                 let engine = self.driver.engine();
                 let allowed = if downgrade { engine.downgrade(now, lease) } else { Ok(()) };

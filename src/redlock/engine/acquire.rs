@@ -289,6 +289,10 @@ impl Engine {
             fencing_token: lease.fencing_token(),
             attempt,
         };
+        self.add_guard(holder);
+        if grant.adopted {
+            self.guard_adopted(token);
+        }
         self.output.emit(Event::Acquired { request: by, grant });
         if is_queue_grant {
             self.waiting().offer_completed(by);

@@ -298,6 +298,7 @@ impl Engine {
         owner: Ownership<'_>,
         reporting: Reporting,
     ) -> LeaseId {
+        self.end_other_guards(now, id, owner);
         if let Some((since, valid_until)) = self.lock(id).tenure() {
             self.record_min_hold(now, since, owner);
             self.end_hold(now, id, (since, owner.keep_until(now, since, valid_until)), reporting);
@@ -336,14 +337,15 @@ impl Engine {
         });
     }
 
-    /// Releases the lock of a token that a caller has supplied. Returns the ID that the release
-    /// runs under.
+    /// Releases the lock of a token that a caller has supplied, and ends this engine's guards of
+    /// it. Returns the ID that the release runs under.
     pub fn release_token(
         &mut self,
         now: Time,
         owner: Ownership<'_>,
         reporting: Reporting,
     ) -> LeaseId {
+        self.end_guards(now, owner, None);
         self.step(now, |engine| {
             let id = engine.recover(now, owner);
             engine.leases[id].allow_late_entry(0);
@@ -355,6 +357,7 @@ impl Engine {
     /// Releases one resource of a multi-resource lock, the one named in `owner`. The other
     /// resources stay locked.
     pub fn release_one(&mut self, now: Time, id: LeaseId, owner: Ownership<'_>) {
+        self.end_other_guards(now, id, owner);
         self.step(now, |engine| {
             // A lease of its own keeps the release pending on nodes that do not reply.
             let part = engine.recover(now, owner);

@@ -37,6 +37,7 @@ mod event;
 mod extend;
 mod flush;
 mod groups;
+mod guards;
 mod inquiry;
 mod leases;
 mod queue;
@@ -57,6 +58,7 @@ use self::{
     cache::{Cache, IdleLeases},
     event::Output,
     groups::Groups,
+    guards::Guards,
     inquiry::Inquiries,
     leases::Leases,
     queue::Offers,
@@ -113,6 +115,7 @@ pub struct Engine {
     inquiries: Inquiries,
     cache: Cache,
     groups: Groups,
+    guards: Guards,
     backlog: Backlog,
     /// The source of lock tokens and of all random delays.
     random: TokenSource,
@@ -150,6 +153,7 @@ impl Engine {
             watches: Watches::default(),
             inquiries: Inquiries::default(),
             cache: Cache::default(),
+            guards: Guards::default(),
             backlog: Backlog::default(),
             random,
             output: Output::default(),

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     error::{Attempt, NodeError, ReleaseError, Vote},
     redlock::{
-        kind::{LockKind, Verb},
+        kind::{LockKind, Sharing, Verb},
         quorum::Verdict,
         request::Spec,
         rules::{HandoffStreak, Offering, Supervision},
@@ -181,6 +181,17 @@ impl Lease {
     pub fn is_freeing(&self, node: NodeId, key: &[u8]) -> bool {
         let unanswered = self.nodes.release_pending().within(self.nodes.changing());
         self.frees(Verb::Release, unanswered).contains(node) && self.keys().any(|own| own == key)
+    }
+
+    /// Returns `true` if a release for `owner` can take a key from this lock, given the right token.
+    pub fn is_released_by(&self, owner: Ownership<'_>, key_prefix: &[u8]) -> bool {
+        // The release of an exclusive lock does not look into a list of holders.
+        let is_listed = self.kind().sharing() != Sharing::None && !self.hold.is_downgrading;
+        if is_listed && owner.kind.sharing() == Sharing::None {
+            return false;
+        }
+        let has = |resource| self.keys().any(|key| key.strip_prefix(key_prefix) == Some(resource));
+        owner.kind.split(owner.resource).any(has)
     }
 
     /// Removes `key` and its fencing counter from a multi-resource lock.

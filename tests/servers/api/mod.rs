@@ -23,6 +23,7 @@ mod min_hold;
 mod mock_cluster;
 mod other_data;
 mod outages;
+mod own_tokens;
 mod queue_status;
 #[cfg(feature = "tokio")]
 mod runtime;

@@ -53,8 +53,15 @@ pub(super) struct Member {
     ttl: Ttl,
     /// `true` while the member's separation is in [`Group::postponed`].
     is_postponed: bool,
-    /// `true` if the guard has ended, and the lock is detached once it has its own entry.
-    pub(super) detaches: bool,
+    /// Set if the guard has ended before the member has got its own entry.
+    pub(super) ending: Option<GuardEnding>,
+}
+
+/// The way in which a member's guard has ended. It takes effect once the member has its own entry.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum GuardEnding {
+    Detached,
+    TokenReleased,
 }
 
 // Members.
@@ -102,7 +109,7 @@ impl Group {
     pub(super) fn add(&mut self, id: LeaseId, share: Share) {
         let (ttl, share) = (share.ttl, Some(share));
         self.by_ttl.insert((ttl, id));
-        self.members.insert(id, Member { share, ttl, is_postponed: false, detaches: false });
+        self.members.insert(id, Member { share, ttl, is_postponed: false, ending: None });
     }
 
     pub(super) fn remove(&mut self, id: LeaseId) {

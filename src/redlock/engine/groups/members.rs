@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::group::GuardEnding;
 use crate::{
     error::{Attempt, ExtendError, LostReason},
     redlock::{
@@ -123,15 +124,17 @@ impl Engine {
         if result.is_err() {
             return;
         }
-        let detaches = group.member(id).detaches;
+        let ending = group.member(id).ending;
         if group.is_watched_by(id) {
             self.watching().arm(id);
         }
         self.leave_group(now, id, now, Reporting::Unawaited);
         self.leases[id].unlink();
         self.groups.forget(id);
-        if detaches {
-            self.detach_lease(now, id);
+        match ending {
+            Some(GuardEnding::Detached) => self.detach_lease(now, id),
+            Some(GuardEnding::TokenReleased) => self.report_loss(now, id, LostReason::Released),
+            None => {}
         }
     }
 }
@@ -151,8 +154,19 @@ impl Engine {
 
     /// Stops the keep-alive of the member `id`, and detaches it once it has its own entry.
     pub(in crate::redlock::engine) fn detach_member(&mut self, now: Time, id: LeaseId) {
+        self.stop_member(now, id, GuardEnding::Detached);
+    }
+
+    /// Ends the guard of the member `id`, whose token is being released. Its separation continues,
+    /// so that the release finds an entry.
+    pub(in crate::redlock::engine) fn end_member_guard(&mut self, now: Time, id: LeaseId) {
+        self.output.emit(Event::Lost { lease: id, reason: LostReason::Released });
+        self.stop_member(now, id, GuardEnding::TokenReleased);
+    }
+
+    fn stop_member(&mut self, now: Time, id: LeaseId, ending: GuardEnding) {
         let member = self.groups.of(id).member(id);
-        member.detaches = true;
+        member.ending.get_or_insert(ending);
         match &mut member.share {
             Some(share) => share.stop_keep_alive(),
             None => self.leases[id].set_schedule(now, None),
@@ -161,7 +175,7 @@ impl Engine {
 
     /// Ends the holds of all members, because the locker is closing.
     pub(in crate::redlock::engine) fn close_groups(&mut self, now: Time) {
-        for id in self.groups.select(|member| member.detaches) {
+        for id in self.groups.select(|member| member.ending == Some(GuardEnding::Detached)) {
             // The member has no entry of its own yet, so the host's stands in for it.
             let valid_until = self.valid_until(id);
             match &self.groups.of(id).member(id).share {

@@ -76,7 +76,6 @@ impl Groups {
     }
 
     /// Returns the host of `id`, if that is a member without a lease.
-    #[cfg(feature = "internals")]
     pub(super) fn host_of(&self, id: LeaseId) -> Option<LeaseId> {
         self.share(id)?;
         Some(self.find(id)?.host)

@@ -332,6 +332,9 @@ impl World {
             node_timeout,
             min_hold,
         };
+        if !reported {
+            self.release_by_token_first(c, hold, own);
+        }
         let reporting = if reported { Reporting::Awaited } else { Reporting::Unawaited };
         let lease = self.clients[c].engine.release_owned(now, hold.lease, own, reporting);
         if reported {

@@ -1,9 +1,12 @@
-//! Simulated callers that copy a guard's token, and release or adopt it after the guard has ended.
+//! Simulated callers that copy a guard's token, and release or adopt it without the guard.
 
 use quorlock::internal::{engine::Reporting, lease::Ownership};
 
 use super::Hold;
-use crate::sim::world::{World, trace};
+use crate::sim::{
+    oracle::Check,
+    world::{World, trace},
+};
 
 impl World {
     /// Occasionally keeps the token of `hold`, which client `c` is about to release.
@@ -12,6 +15,20 @@ impl World {
             trace!(self, "c{c} keeps t{}", hold.token);
             self.clients[c].engine.forbid_reuse(hold.lease);
             self.clients[c].old_holds.push(hold);
+        }
+    }
+
+    /// Occasionally releases the token of an exclusive `hold` just before its guard is dropped.
+    pub(super) fn release_by_token_first(&mut self, c: usize, hold: Hold, owner: Ownership<'_>) {
+        if !self.plan.keeps_tokens || self.calm || !owner.kind.is_exclusive() || hold.token % 8 != 5
+        {
+            return;
+        }
+        trace!(self, "c{c} releases t{} by its token", hold.token);
+        let now = self.clients[c].time(self.now);
+        self.clients[c].engine.release_token(now, owner, Reporting::Unawaited);
+        if self.clients[c].engine.valid_until(hold.lease) > now {
+            self.violated(Check::Loss, format!("t{} is valid after its release", hold.token));
         }
     }
 
