@@ -14,6 +14,10 @@ use crate::{
 /// work will take. By default, the locker extends the lock every third of its TTL, with no time
 /// limit.
 ///
+/// If the only node is a Sentinel service or a cluster, a lock survives a failover only with five
+/// seconds of validity left. The default interval is then `(ttl - 5 s) / 3`, but at least a tenth
+/// of the TTL. Use a TTL of 10 s or more there.
+///
 /// The extensions continue even if the code that holds the lock hangs. Use
 /// [`at_most`](Self::at_most) to limit how long the lock is kept. A lock whose future is
 /// [not polled](crate::Acquire#late-polling) has no guard, and is given up after its first TTL.
@@ -23,7 +27,7 @@ use crate::{
 ///
 /// Automatic extensions use the TTL that the holder requested last. After a successful
 /// [`LockGuard::extend`](crate::LockGuard::extend), they use the new TTL, whether it is longer or
-/// shorter, and the interval scales in proportion.
+/// shorter, and the interval follows it.
 ///
 /// # Examples
 ///
@@ -43,12 +47,12 @@ use crate::{
 #[doc(alias("watchdog", "heartbeat", "auto_renew"))]
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct KeepAlive {
-    every: Option<Duration>,
+    pub(crate) every: Option<Duration>,
     pub(crate) at_most: Option<Duration>,
 }
 
 impl KeepAlive {
-    /// Sets the interval between extensions. The default is a third of the TTL.
+    /// Sets the interval between extensions. The default is [usually](Self) a third of the TTL.
     ///
     /// The interval must be greater than zero and shorter than the lock's validity. The default
     /// leaves time to retry a failed extension several times.

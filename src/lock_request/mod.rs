@@ -313,10 +313,7 @@ impl<'a, L> LockRequest<'a, L> {
         self.check_resources(config)?;
         let (kind, max_holders) = self.check_kind()?;
         let ttl = config.parse_ttl(self.ttl.unwrap_or(config.ttl))?;
-        let parse = |keep_alive: KeepAlive| {
-            let (ttl, interval) = keep_alive.parse(ttl, config.drift)?;
-            Ok(KeepAliveParams { ttl, interval, max_hold: keep_alive.at_most })
-        };
+        let parse = |keep_alive| keep_alive_params(keep_alive, ttl, config);
         let keep_alive = self.keep_alive_in(config).map(parse).transpose()?;
         let ttl = keep_alive.map_or(ttl, |params| params.ttl);
         if self.min_validity > ttl.validity(config.drift) {
@@ -426,6 +423,27 @@ impl<'a, L> LockRequest<'a, L> {
     }
 }
 
+/// Validates `keep_alive` for a lock with this `ttl`, and converts it into the engine's parameters.
+fn keep_alive_params(
+    keep_alive: KeepAlive,
+    ttl: Ttl,
+    config: &Config,
+) -> Result<KeepAliveParams, InvalidRequest> {
+    let (ttl, interval) = keep_alive.parse(ttl, config.drift)?;
+    let allows_for_failover = keep_alive.every.is_none() && config.has_failover_window();
+    Ok(KeepAliveParams { ttl, interval, allows_for_failover, max_hold: keep_alive.at_most })
+}
+
+/// Returns the longest outage or failover after which a lock with this `ttl` and the default
+/// keep-alive has a validity of `reserve` left.
+pub(crate) fn tolerated_outage(ttl: Duration, reserve: Duration, config: &Config) -> Duration {
+    match keep_alive_params(KeepAlive::default(), Ttl::round_up(ttl), config) {
+        Ok(params) => params.tolerated_outage(reserve, config.drift),
+        // The drift allowance leaves no time for an extension.
+        Err(_) => Duration::ZERO,
+    }
+}
+
 /// Maximum number of entries of a shared lock. Every command on the lock copies or parses all
 /// entries.
 const READERS_MAX: u32 = 100;
@@ -436,3 +454,29 @@ const PERMITS_MAX: u32 = 100;
 
 /// Maximum number of resources in one lock. A server runs no other command while it locks them.
 const RESOURCES_MAX: usize = 256;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Builder, RestartGuard};
+
+    #[test]
+    fn only_the_default_interval_on_one_node_allows_for_a_failover() {
+        let period = |builder: Builder, keep_alive| {
+            let ttl = Ttl::round_up(Duration::from_secs(12));
+            keep_alive_params(keep_alive, ttl, &builder.parse().unwrap())
+                .unwrap()
+                .period()
+                .as_millis()
+        };
+        let default = KeepAlive::default();
+        assert_eq!(period(Builder::new().node("redis://a"), default), 4000);
+        for url in ["redis+sentinel://a/locks", "redis+cluster://a"] {
+            let one = || Builder::new().node(url);
+            assert_eq!(period(one(), default), 2333);
+            assert_eq!(period(one(), default.every(Duration::from_secs(4))), 4000);
+            assert_eq!(period(one().node("redis://b"), default), 4000);
+            assert_eq!(period(one().restart_guard(RestartGuard::Off), default), 4000);
+        }
+    }
+}

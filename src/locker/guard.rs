@@ -225,7 +225,7 @@ impl LockGuard {
     ///
     /// let locker = Locker::connect(urls)?;
     /// let guard = locker.lock("report").keep_alive(KeepAlive::default()).try_acquire()?;
-    /// // A health check. Keep-alive extends the lock every third of its TTL.
+    /// // A health check. Keep-alive extends the lock at least three times per TTL.
     /// assert!(guard.extended_ago().is_none_or(|ago| ago < Duration::from_secs(5)));
     /// if let Some(attempt) = guard.failed_extension() {
     ///     eprintln!("valid for another {:?}: {attempt}", guard.validity());

@@ -122,4 +122,7 @@ pub enum FindingKind {
     /// The [lease cache](crate::Builder::lease_cache) is enabled, but a node cannot report waiters, or
     /// another setting turns the cache off.
     NoLeaseCache,
+    /// The only node is a Sentinel service or a cluster, and the TTL is too short for a kept-alive
+    /// lock to survive a planned failover.
+    ShortTtl,
 }

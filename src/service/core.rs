@@ -641,7 +641,8 @@ mod tests {
     fn acquire(deadline: Option<Time>) -> (Message, Arc<Acquisition>) {
         let config = Builder::new().node("redis://a").parse().unwrap();
         let ttl = config.parse_ttl(TTL).unwrap();
-        let params = KeepAliveParams { ttl, interval: TTL / 3, max_hold: None };
+        let params =
+            KeepAliveParams { ttl, interval: TTL / 3, allows_for_failover: false, max_hold: None };
         let spec = Spec {
             ttl,
             deadline,

@@ -41,7 +41,12 @@ impl World {
         let validity = ttl.validity(self.drift);
         let interval = keep_alive_interval(ttl, self.drift);
         let max_hold = Some(ms(if flags & 2 == 0 { 300 } else { short }));
-        let steps = (flags & 4 != 0).then_some(KeepAliveParams { ttl, interval, max_hold });
+        let steps = (flags & 4 != 0).then_some(KeepAliveParams {
+            ttl,
+            interval,
+            allows_for_failover: false,
+            max_hold,
+        });
         let watched = flags & 8 != 0;
         let spec = Spec {
             kind: LockKind::Exclusive,

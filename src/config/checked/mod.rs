@@ -13,6 +13,7 @@ use super::{
     builder::{Builder, DEFAULT_COUNTER_TTL, DEFAULT_TTL, Options},
     credentials::{Credentials, Secret},
     node::NodeConfig,
+    restart_guard::RestartGuard,
     tls::Tls,
 };
 use crate::{
@@ -79,6 +80,13 @@ impl Config {
     /// node's measured round trip.
     pub(crate) fn adapts_timeout(&self, node: &NodeConfig) -> bool {
         self.node_timeout.or(node.node_timeout).is_none()
+    }
+
+    /// Returns `true` if a held lock must outlast the stale-master window to survive a failover,
+    /// because no other node can extend it meanwhile.
+    pub(crate) fn has_failover_window(&self) -> bool {
+        self.restart_guard != RestartGuard::Off
+            && matches!(&self.nodes[..], [node] if node.fails_over())
     }
 
     /// Returns the connect timeout of `node`.

@@ -1,8 +1,13 @@
 //! Scheduling of the automatic extensions and repairs that keep a lock alive.
+//!
+//! If the only node fails over, its new master can extend a lock only while that lock outlasts the
+//! [`STALE_MASTER_WINDOW`] (see `rules/quarantine.rs`). That part of the TTL is of no use in an
+//! outage, so the default interval and all advice on TTLs leave it out.
 
 use std::time::Duration;
 
-use crate::types::{Drift, Time, Ttl};
+use super::STALE_MASTER_WINDOW;
+use crate::types::{Drift, Time, Ttl, max_lifetime};
 
 /// Selects who notices that a held lock has expired: the code that holds the lock, or this crate's
 /// `Engine`.
@@ -22,12 +27,45 @@ pub enum Supervision {
 pub struct KeepAliveParams {
     /// The TTL that each automatic extension sets, until the holder extends with a different one.
     pub ttl: Ttl,
-    /// Time from the start of one extension to the start of the next.
+    /// Time from the start of one extension to the start of the next, unless `allows_for_failover`
+    /// shortens it. The timeout of an extension follows this value in either case.
     pub interval: Duration,
+    /// Whether extensions run often enough for the lock to survive a failover of its only node.
+    pub allows_for_failover: bool,
     /// The total hold time beyond which the lock is not extended automatically. The holder can
     /// still extend it manually.
     pub max_hold: Option<Duration>,
 }
+
+impl KeepAliveParams {
+    /// Returns the time between two regular extensions.
+    pub fn period(&self) -> Duration {
+        if !self.allows_for_failover {
+            return self.interval;
+        }
+        let ttl = self.ttl.duration();
+        // The lower limit bounds the traffic of a lock that is too short to survive anyway.
+        (ttl.saturating_sub(STALE_MASTER_WINDOW) / 3).max(ttl / 10).min(self.interval)
+    }
+
+    /// Returns the longest pause of writes that the lock survives with a validity of `reserve`
+    /// left, if the pause begins just before an extension.
+    pub fn tolerated_outage(&self, reserve: Duration, drift: Drift) -> Duration {
+        let window = match self.allows_for_failover {
+            true => max_lifetime(Ttl::round_up(STALE_MASTER_WINDOW), drift),
+            false => Duration::ZERO,
+        };
+        self.ttl.validity(drift).saturating_sub(self.period()).saturating_sub(reserve.max(window))
+    }
+}
+
+/// The shortest TTL that is advised if the only node can fail over. Two thirds of the time beyond
+/// the window then cover a planned failover.
+pub const FAILOVER_TTL_MIN: Duration =
+    Duration::from_secs(STALE_MASTER_WINDOW.as_secs() + (PLANNED_FAILOVER_SECS * 3).div_ceil(2));
+
+/// The pause of writes in a planned Sentinel failover, or in the restart of a cluster's master.
+const PLANNED_FAILOVER_SECS: u64 = 3;
 
 /// The timing of the automatic extensions of one lock.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +92,7 @@ impl Schedule {
     /// of the handoff.
     pub fn new(params: KeepAliveParams, at: Time) -> Self {
         let end = params.max_hold.map(|hold| at.after(hold));
-        let next = Some(at.after(params.interval));
+        let next = Some(at.after(params.period()));
         Self { initial: params, current: params, end, next, is_early: false, is_paused: false }
     }
 
@@ -99,7 +137,7 @@ impl Schedule {
     /// Makes the next extension due now if it is nearly due, so that it can share a write with the
     /// extensions of other locks. Returns `true` in that case.
     pub fn join_others(&mut self, now: Time) -> bool {
-        let slack = (self.current.interval / 64).min(SLACK_MAX);
+        let slack = (self.current.period() / 64).min(SLACK_MAX);
         let is_near = self.next().is_some_and(|next| now < next && next <= now.after(slack));
         if is_near {
             self.next = Some(now);
@@ -139,13 +177,13 @@ impl Schedule {
     /// is scheduled if the lock now lasts until the end of the maximum hold time.
     pub fn extended(&mut self, at: Time) {
         let more = self.end.is_none_or(|end| at.after(self.current.ttl.duration()) < end);
-        self.next = more.then(|| at.after(self.current.interval));
+        self.next = more.then(|| at.after(self.current.period()));
     }
 
     /// Schedules a retry after a failed extension. The delay shrinks with the remaining validity,
     /// `left`, so that several retries normally fit into it.
     pub fn failed(&mut self, now: Time, left: Duration) {
-        let delay = (self.current.interval / RETRIES).min(left / 2).max(RETRY_DELAY_MIN);
+        let delay = (self.current.period() / RETRIES).min(left / 2).max(RETRY_DELAY_MIN);
         self.next = Some(now.after(delay));
     }
 }
@@ -213,7 +251,10 @@ mod tests {
 
     fn schedule(max_hold: Option<Duration>) -> Schedule {
         let ttl = Ttl::parse(secs(9), Drift::default()).unwrap();
-        Schedule::new(KeepAliveParams { ttl, interval: secs(3), max_hold }, at(0))
+        Schedule::new(
+            KeepAliveParams { ttl, interval: secs(3), allows_for_failover: false, max_hold },
+            at(0),
+        )
     }
 
     #[test]
@@ -239,6 +280,35 @@ mod tests {
             assert_eq!(schedule.next(), Some(at(3).after(ttl.duration() / 3)));
             assert_eq!(schedule.ttl(at(6)), Some(ttl));
         }
+    }
+
+    fn for_failover(ttl: Duration) -> KeepAliveParams {
+        let interval = ttl / 3;
+        KeepAliveParams {
+            ttl: Ttl::round_up(ttl),
+            interval,
+            allows_for_failover: true,
+            max_hold: None,
+        }
+    }
+
+    #[test]
+    fn interval_leaves_the_failover_window_out_of_the_latest_ttl() {
+        let mut schedule = Schedule::new(for_failover(secs(65)), at(0));
+        assert_eq!(schedule.next(), Some(at(20)));
+        for (ttl, interval) in [(10, secs(5) / 3), (5, secs(5) / 10), (35, secs(10))] {
+            schedule.set_ttl(Ttl::round_up(secs(ttl)), Drift::default());
+            schedule.extended(at(0));
+            assert_eq!(schedule.next(), Some(at(0).after(interval)));
+            assert!(schedule.node_timeout() > secs(ttl) / 7, "a slow node keeps its time to reply");
+        }
+    }
+
+    #[test]
+    fn advised_ttl_is_the_shortest_that_survives_a_planned_failover() {
+        let tolerated = |ttl| for_failover(ttl).tolerated_outage(Duration::ZERO, Drift::default());
+        assert!(tolerated(FAILOVER_TTL_MIN) >= secs(PLANNED_FAILOVER_SECS));
+        assert!(tolerated(FAILOVER_TTL_MIN - secs(1)) < secs(PLANNED_FAILOVER_SECS));
     }
 
     #[test]

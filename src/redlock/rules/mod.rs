@@ -20,7 +20,7 @@ pub(crate) use self::{
     cache_pauses::CachePauses,
     fence::{Fence, TokenBlock},
     handoff_streak::HandoffStreak,
-    keep_alive::{KeepAliveParams, RepairTimer, Schedule, Supervision},
+    keep_alive::{FAILOVER_TTL_MIN, KeepAliveParams, RepairTimer, Schedule, Supervision},
     key_ttls::{KeyTtl, KeyTtls},
     master::MasterReports,
     offer::Offering,

@@ -14,12 +14,16 @@ use crate::{
     config::{Config, RestartGuard},
     driver::sentinels::Census,
     error::{NodeError, ProtocolError},
-    redlock::wire::{
-        acl::{
-            FAST_HANDOFF, FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION,
-            Scope, WAIT_QUEUE, WATCHING,
+    lock_request::tolerated_outage,
+    redlock::{
+        rules::FAILOVER_TTL_MIN,
+        wire::{
+            acl::{
+                FAST_HANDOFF, FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION,
+                Scope, WAIT_QUEUE, WATCHING,
+            },
+            server_error::ServerError,
         },
-        server_error::ServerError,
     },
     types::{
         Clock, NodeReport, Reached,
@@ -41,6 +45,7 @@ pub(super) fn findings(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
         .into_iter()
         .chain(features::findings(nodes, config))
         .chain(clocks(nodes))
+        .chain(short_ttl(config))
         .chain(recent_restarts(nodes, config));
     for finding in per_node.chain(cross_node).chain(even_node_count(nodes.len())) {
         let is_same = |known: &&mut Finding| {
@@ -224,6 +229,27 @@ fn slow(node: &NodeReport, config: &Config) -> Option<Finding> {
         format!("a round trip takes {round_trip:.1?}, but the node timeout is {timeout:.1?}"),
         "The node's votes arrive too late and count as failed.",
         "Set `node_timeout` to several round trips, or use closer nodes.",
+    ))
+}
+
+fn short_ttl(config: &Config) -> Option<Finding> {
+    if !config.has_failover_window() || config.ttl >= FAILOVER_TTL_MIN {
+        return None;
+    }
+    let means = match tolerated_outage(config.ttl, Duration::ZERO, config) {
+        Duration::ZERO => "Any failover can end the held locks, even with keep-alive.".into(),
+        pause => {
+            format!("A failover that pauses writes for over {pause:.1?} can end the held locks.")
+        }
+    };
+    Some(finding(
+        Severity::Remark,
+        Kind::ShortTtl,
+        format!("a TTL of {:?} is too short for a failover of the only node", config.ttl),
+        &means,
+        format!(
+            "Raise `ttl` and any `ttl_max` to {FAILOVER_TTL_MIN:?} or more, or use three nodes."
+        ),
     ))
 }
 

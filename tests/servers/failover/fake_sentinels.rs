@@ -197,7 +197,10 @@ fn inspect_and_status_report_the_master() {
     };
     // The fake sentinels do not implement the optional commands.
     let unverified = FindingKind::SentinelAddresses;
-    assert_eq!(found(builder(&sentinels)), (1, Some(address.clone()), vec![unverified]));
+    assert_eq!(
+        found(builder(&sentinels)),
+        (1, Some(address.clone()), vec![unverified, FindingKind::ShortTtl])
+    );
     servers[0].command(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
     let unguarded = found(builder(&sentinels).restart_guard(RestartGuard::Off));
     let kinds = vec![FindingKind::Failover, FindingKind::LoneReplica, unverified];
@@ -206,7 +209,10 @@ fn inspect_and_status_report_the_master() {
     assert_eq!(status[0].master(), Some(&*address));
     assert!(matches!(status[0].state(), KeyState::Free));
     sentinels.say(&[Word::Silence, Word::KnowsNone, Word::KnowsNone]);
-    assert_eq!(found(builder(&sentinels)), (0, None, vec![FindingKind::Sentinels]));
+    assert_eq!(
+        found(builder(&sentinels)),
+        (0, None, vec![FindingKind::Sentinels, FindingKind::ShortTtl])
+    );
 }
 
 /// The first client that sees a new server run records it in the marker for later clients.

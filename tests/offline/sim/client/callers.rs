@@ -136,7 +136,12 @@ impl World {
 
     /// Draws how a lock is supervised.
     pub(super) fn care(&mut self, ttl: Ttl) -> Supervision {
-        let steps = || KeepAliveParams { ttl, interval: ttl.duration() / 3, max_hold: None };
+        let steps = || KeepAliveParams {
+            ttl,
+            interval: ttl.duration() / 3,
+            allows_for_failover: false,
+            max_hold: None,
+        };
         match self.rng.below(10) {
             0..4 => Supervision::Holder,
             4..6 => Supervision::Engine { keep_alive: None },

@@ -153,7 +153,12 @@ impl World {
             Patience::Trying { .. } => None,
         };
         let half_trip = Duration::from_nanos(*host.delays.iter().min().unwrap());
-        let keep_alive = KeepAliveParams { ttl, interval: ttl.duration() / 3, max_hold: None };
+        let keep_alive = KeepAliveParams {
+            ttl,
+            interval: ttl.duration() / 3,
+            allows_for_failover: false,
+            max_hold: None,
+        };
         let spec = Spec {
             kind: lock.kind,
             resource: &lock.resource(),
