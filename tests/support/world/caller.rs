@@ -49,7 +49,8 @@ pub fn watched(resource: &str) -> Spec<'_> {
 /// Returns a request for a lock that the engine extends every quarter of its TTL, for up to
 /// `at_most` if that is set.
 pub fn kept(resource: &str, max_hold: Option<Duration>) -> Spec<'_> {
-    let steps = KeepAliveParams { ttl: ttl(TTL), interval: TTL / 4, max_hold };
+    let steps =
+        KeepAliveParams { ttl: ttl(TTL), interval: TTL / 4, allows_for_failover: false, max_hold };
     Spec { supervision: Supervision::Engine { keep_alive: Some(steps) }, ..spec(resource) }
 }
 
