@@ -39,7 +39,8 @@ pub(crate) enum Ending {
     /// The request's deadline passed before the nodes had used up their time to reply.
     CutShort,
     /// A node is quarantined for this many milliseconds after its restart or failover.
-    Quarantined { cause: QuarantineCause, millis: u32 },
+    /// `ttl_min_secs` is the shortest TTL to advise, if a failover would end shorter locks.
+    Quarantined { cause: QuarantineCause, millis: u32, ttl_min_secs: Option<u8> },
 }
 
 /// The source of the time that a quarantine must outlast.
@@ -53,21 +54,24 @@ pub(crate) enum QuarantineCause {
 
 impl QuarantineCause {
     /// Names this cause of a quarantine of `millis` milliseconds, and its remedy.
-    fn describe(self, millis: u32) -> String {
+    fn describe(self, millis: u32, ttl_min_secs: Option<u8>) -> String {
         let units = [(3_600_000, "h"), (60_000, "m"), (1000, "s")];
         let (unit, name) = units.into_iter().find(|(it, _)| millis % it == 0).unwrap_or((1, "ms"));
         let time = format!("{}{name}", millis / unit);
-        match self {
-            Self::Ttl => {
-                format!("a TTL of {time}: wait for it, or use a shorter TTL with keep-alive")
-            }
-            Self::TtlMax => {
-                format!("ttl_max, {time}: wait for it, or lower ttl_max on all clients")
-            }
-            Self::Extension => {
-                format!("an extension for {time}: use a shorter TTL with keep-alive")
-            }
-            Self::MinHold => format!("a minimum hold of {time} on this resource"),
+        let shorter = "use a shorter TTL with keep-alive";
+        let (cause, remedy) = match self {
+            Self::Ttl => (format!("a TTL of {time}"), shorter),
+            Self::TtlMax => (format!("ttl_max, {time}"), "lower ttl_max on all clients"),
+            Self::Extension => (format!("an extension for {time}"), shorter),
+            Self::MinHold => return format!("a minimum hold of {time} on this resource"),
+        };
+        match ttl_min_secs {
+            None => format!("{cause}: wait for it, or {remedy}"),
+            Some(min) if millis <= u32::from(min) * 1000 => format!("{cause}: wait for it"),
+            Some(min) => format!(
+                "{cause}: wait for it, or {remedy}; held locks need a TTL of at least {min}s to \
+                 survive a failover"
+            ),
         }
     }
 }
@@ -221,8 +225,8 @@ impl fmt::Display for Attempt {
                 write!(f, "; {name}: {vote}")?;
             }
         }
-        if let Ending::Quarantined { cause, millis } = self.ending {
-            write!(f, "; the quarantine must outlast {}", cause.describe(millis))?;
+        if let Ending::Quarantined { cause, millis, ttl_min_secs } = self.ending {
+            write!(f, "; the quarantine must outlast {}", cause.describe(millis, ttl_min_secs))?;
         }
         Ok(())
     }

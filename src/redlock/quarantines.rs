@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use crate::{
     config::RestartGuard,
-    error::{NodeError, QuarantineCause},
+    error::{Ending, NodeError, QuarantineCause},
     redlock::{
         kind::Verb,
         request::Request,
-        rules::{ExtendedTtls, KeyTtl, KeyTtls, QuarantinePolicy, Restarts},
+        rules::{ExtendedTtls, FAILOVER_TTL_MIN, KeyTtl, KeyTtls, QuarantinePolicy, Restarts},
         settings::Settings,
         util::NodeId,
-        wire::handshake::Identity,
+        wire::handshake::{HandshakeConfig, Identity},
     },
     types::{Time, Ttl, max_lifetime},
 };
@@ -28,10 +28,12 @@ pub(super) struct Quarantines {
     ordinary_ttl_max: Ttl,
     ttl_max: Option<Ttl>,
     nodes: Vec<Restarts>,
+    /// Whether there is one node, and it is a Sentinel service or a cluster.
+    only_node_fails_over: bool,
 }
 
 impl Quarantines {
-    pub(super) fn new(settings: &Settings, now: Time) -> Self {
+    pub(super) fn new(settings: &Settings, handshakes: &[HandshakeConfig], now: Time) -> Self {
         let rule = QuarantinePolicy {
             longest_ttl: settings.longest_ttl.unwrap_or(Ttl::ZERO),
             extended_ttls: ExtendedTtls::default(),
@@ -44,7 +46,9 @@ impl Quarantines {
         let nodes = settings.names.iter().map(restarts).collect();
         let ttl_max = settings.longest_ttl;
         let ordinary_ttl_max = settings.ordinary_ttl_max.max(rule.longest_ttl);
-        Self { rule, key_ttls: KeyTtls::new(ttl_max), ordinary_ttl_max, ttl_max, nodes }
+        let only_node_fails_over = matches!(handshakes, [only] if only.marker.is_some());
+        let key_ttls = KeyTtls::new(ttl_max);
+        Self { rule, key_ttls, ordinary_ttl_max, ttl_max, nodes, only_node_fails_over }
     }
 
     /// Returns the rule for a lock on `keys`.
@@ -172,6 +176,13 @@ impl Quarantines {
             (_, ttl) if Some(ttl) == self.ttl_max => (QuarantineCause::TtlMax, ttl),
             cause => cause,
         }
+    }
+
+    /// Returns the ending of an attempt that has met a quarantine with this [`cause`](Self::cause).
+    pub(super) fn ending(&self, cause: QuarantineCause, millis: u32) -> Ending {
+        let secs = u8::try_from(FAILOVER_TTL_MIN.as_secs()).expect("the constant is small");
+        let ttl_min_secs = self.only_node_fails_over.then_some(secs);
+        Ending::Quarantined { cause, millis, ttl_min_secs }
     }
 
     /// Returns an error if `node` failed over so recently that it cannot be trusted to confirm that

@@ -133,13 +133,15 @@ impl Engine {
         seed: [u8; 32],
         now: Time,
     ) -> Self {
+        let handshakes: Vec<_> = handshakes.into_iter().collect();
+        let quarantines = Quarantines::new(&settings, &handshakes, now);
         let sessions = Sessions::new(&settings, handshakes, now);
         let mut random = TokenSource::new(seed);
         let waiters = Waiters::new(&mut random);
         Self {
             quorum: sessions.quorum,
             sessions,
-            quarantines: Quarantines::new(&settings, now),
+            quarantines,
             requests: Slab::new(),
             request_timers: Timers::default(),
             leases: Leases::default(),

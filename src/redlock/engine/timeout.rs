@@ -50,7 +50,7 @@ impl Engine {
             .map(|(node, _)| self.quarantines.cause(now, node, request.keys()));
         if let Some((cause, ttl)) = causes.max_by_key(|(_, ttl)| *ttl) {
             let millis = u32::try_from(ttl.millis()).unwrap_or(u32::MAX);
-            attempt.ending = Ending::Quarantined { cause, millis };
+            attempt.ending = self.quarantines.ending(cause, millis);
         }
     }
 

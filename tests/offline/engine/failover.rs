@@ -2,8 +2,11 @@
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
-use quorlock::{ExtendError, NodeError, Vote, internal::failover::marker::MARKER_SCRIPT};
-use test_support::world::{World, ms, secs, spec, votes};
+use quorlock::{
+    ExtendError, NodeError, Vote,
+    internal::{failover::marker::MARKER_SCRIPT, request::Spec},
+};
+use test_support::world::{World, ms, secs, spec, ttl, votes};
 
 use super::min_hold::{hold, is_quarantined};
 use crate::engine::model::bulk;
@@ -142,4 +145,18 @@ fn min_hold_lengthens_a_failover_quarantine_only_for_its_resource() {
     fail_over(&mut world, &marker);
     world.live(AWAY);
     assert_eq!(["r", "other"].map(|name| is_quarantined(&mut world, spec(name))), [true, false]);
+}
+
+#[test]
+fn error_advises_no_ttl_that_a_failover_would_end() {
+    for (seconds, advice) in [
+        (10, "a TTL of 10s: wait for it"),
+        (30, "keep-alive; held locks need a TTL of at least 10s to survive a failover"),
+    ] {
+        let (mut world, marker) = world(1);
+        fail_over(&mut world, &marker);
+        world.acquire(Spec { ttl: ttl(secs(seconds)), ..spec("r") });
+        let text = world.not_acquired().to_string();
+        assert!(text.ends_with(advice), "{text}");
+    }
 }
