@@ -436,6 +436,14 @@ impl Locker {
         self.handle.request(Message::Panic, &Completion::<()>::default(), CallerKind::Blocking);
     }
 
+    /// Returns the longest outage or failover after which a lock with this `ttl` and the default
+    /// keep-alive has a validity of `reserve` left. It is for the advice of `quorlock run`.
+    #[doc(hidden)]
+    #[cfg(feature = "cli")]
+    pub fn __tolerated_outage(&self, ttl: Duration, reserve: Duration) -> Duration {
+        crate::lock_request::tolerated_outage(ttl, reserve, self.handle.config())
+    }
+
     /// Returns the locker's configuration, including any credentials set since it connected.
     pub(crate) fn config(&self) -> Config {
         self.handle.current_config()

@@ -1,6 +1,6 @@
-//! `--no-wait` during a quarantine whose start is unknown.
+//! `--no-wait` during a quarantine whose start is unknown, and the advice on TTLs for failovers.
 
-use test_support::{endpoint::Endpoint, secs};
+use test_support::{cluster::Cluster, endpoint::Endpoint, secs};
 
 use crate::*;
 
@@ -63,4 +63,32 @@ fn quarantine_of_more_than_five_minutes_is_not_awaited() {
     let output = output(&mut job(&promoted(), &["--ttl-max", "6m"]));
     assert_code(&output, 69);
     assert!(stderr(&output).contains("ttl_max, 6m"), "{output:?}");
+}
+
+#[test]
+fn check_notes_a_ttl_that_is_too_short_for_a_failover() {
+    let cluster = Cluster::start(1, &[]);
+    let check = |url: &str, ttl| {
+        let mut command = quorlock(&["check", "-N", url]);
+        let output = output(command.env("QUORLOCK_TTL", ttl).env("QUORLOCK_NODE_TIMEOUT", "1s"));
+        (output.status.code(), stdout(&output).contains("remark [short-ttl]"))
+    };
+    let (code, is_noted) = check(&cluster.url_by(&[0]), "10s");
+    assert!(!is_noted);
+    assert_eq!(check(&cluster.url_by(&[0]), "9s"), (code, true));
+    assert!(!check(&servers(1)[0].tcp_url(), "5s").1);
+}
+
+#[test]
+fn tolerated_outage_allows_for_the_failover_window() {
+    for (ttl, advice) in [("5s", "to survive a failover"), ("7s", "longer than about 1.2s")] {
+        let mut cluster = Cluster::start(1, &[]);
+        let scratch = Scratch::new("tolerance");
+        let mut command = quorlock(&["run", "-N", &cluster.url_by(&[0]), "-t", ttl, "-v"]);
+        let job = start_telling(command.args(["job", "sleep", "600"]), &scratch);
+        scratch.wait_until_told("locked in");
+        cluster.servers[0].kill().expect("the server stops");
+        scratch.wait_until_told(advice);
+        assert_code(&job.output(), 75);
+    }
 }

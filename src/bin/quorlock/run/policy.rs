@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::ValueEnum;
+use quorlock::Locker;
 
 /// The settings that determine when and how the command is terminated.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +36,7 @@ impl HoldPolicy {
     /// Returns how long the child command has to exit after `TERM`, before it is sent `KILL`. This
     /// is `--kill-after`, capped at a quarter of the TTL.
     ///
-    /// The first extension is due after a third of the TTL. If it fails, the cap leaves time to
+    /// The first extension is due within a third of the TTL. If it fails, the cap leaves time to
     /// retry it before `TERM` must be sent. If the lock is already lost, the cap limits how long
     /// the command keeps running while another client may hold the lock.
     pub(crate) fn grace(self) -> Duration {
@@ -54,12 +55,12 @@ impl HoldPolicy {
         self.grace() + self.margin()
     }
 
-    /// Returns how long lock extensions can keep failing before the child command is sent `TERM`.
-    /// The period starts when the first failing extension is due.
-    ///
-    /// The result is slightly too high, because the allowance for clock drift is not subtracted.
-    pub(crate) fn tolerated_outage(self) -> Duration {
-        (self.ttl - self.ttl / 3).saturating_sub(self.term_threshold())
+    /// Describes the shortest outage that can cause the child command to be sent `TERM`.
+    pub(crate) fn fatal_outage(self, locker: &Locker) -> String {
+        match locker.__tolerated_outage(self.ttl, self.term_threshold()) {
+            Duration::ZERO => "a failover or a longer outage".into(),
+            time => format!("an outage or failover longer than about {time:.1?}"),
+        }
     }
 
     /// Returns the `--max-hold` deadline as a Unix timestamp in seconds. It is rounded down, so a

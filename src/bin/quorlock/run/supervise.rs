@@ -334,8 +334,8 @@ impl<'a> Supervisor<'a> {
         let phase = self.terminate(grace, true);
         log(format_args!(
             "terminating the command, because the lock cannot be extended and expires in {validity:.1?}; \
-             raise --ttl to survive an outage or failover longer than about {:.1?}",
-            self.policy.tolerated_outage()
+             raise --ttl to survive {}",
+            self.policy.fatal_outage(self.locker)
         ));
         phase
     }
