@@ -3,7 +3,7 @@
 use std::{
     sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel},
     thread::{self, Scope},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use test_support::ms;
@@ -23,9 +23,11 @@ pub(super) struct Cell {
     pub(super) quarantine: Duration,
     /// The node list, which the routine can change.
     pub(super) urls: Vec<String>,
+    /// How long the routine has taken, once it has ended.
+    pub(super) duration: Duration,
     ready: Sender<()>,
-    /// Receives the node list when the routine has ended.
-    done: Receiver<Vec<String>>,
+    /// Receives the node list and the duration when the routine has ended.
+    done: Receiver<(Vec<String>, Duration)>,
 }
 
 impl Cell {
@@ -37,9 +39,9 @@ impl Cell {
     /// Lets the routine begin, and calls `step` after each `interval` until its end.
     pub(super) fn repeat_during_routine(&mut self, interval: Duration, mut step: impl FnMut()) {
         self.ready.send(()).expect("the cell is running");
-        self.urls = loop {
+        (self.urls, self.duration) = loop {
             match self.done.recv_timeout(interval) {
-                Ok(urls) => break urls,
+                Ok(outcome) => break outcome,
                 Err(RecvTimeoutError::Timeout) => step(),
                 Err(RecvTimeoutError::Disconnected) => panic!("the routine has failed"),
             }
@@ -74,7 +76,16 @@ fn run<N: Nodes>(routine: Routine, cost: Cost) {
         let channels = users::ALL.map(|(name, user)| {
             let ((ready, readiness), (finish, done)) = (channel(), channel());
             let name = format!("{routine:?} on {}: {name}", N::NAME);
-            let cell = Cell { name, routine, cost, quarantine, urls: nodes.urls(), ready, done };
+            let cell = Cell {
+                name,
+                routine,
+                cost,
+                quarantine,
+                urls: nodes.urls(),
+                duration: Duration::ZERO,
+                ready,
+                done,
+            };
             spawn(scope, cell.name.clone(), move || user(cell));
             (readiness, finish)
         });
@@ -83,9 +94,11 @@ fn run<N: Nodes>(routine: Routine, cost: Cost) {
         for (readiness, _) in &channels {
             let _ = readiness.recv();
         }
+        let started = Instant::now();
         nodes.perform(routine);
+        let duration = started.elapsed();
         for (_, finish) in &channels {
-            let _ = finish.send(nodes.urls());
+            let _ = finish.send((nodes.urls(), duration));
         }
     });
 }

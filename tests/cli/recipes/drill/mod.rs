@@ -21,6 +21,9 @@ const TTL: Duration = Duration::from_secs(4);
 /// whole seconds.
 const ROUNDING: Duration = Duration::from_millis(2100);
 
+/// The pause of writes in a typical planned failover.
+const WRITE_PAUSE: Duration = Duration::from_millis(2500);
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Routine {
     RestartWithData,
@@ -28,6 +31,8 @@ enum Routine {
     RollingRestart,
     Backup,
     PlannedFailover,
+    /// A restart or failover that keeps all data, and accepts no write for [`WRITE_PAUSE`].
+    WritePause,
     /// A primary dies for good. If it has a replica, an unplanned failover follows.
     Crash,
     /// A primary with a replica has been promoted before, so the flush erases the time of that.
@@ -50,6 +55,7 @@ enum Cost {
 const ONE_SERVER: &[(Routine, Cost)] = &[
     (Routine::RestartWithData, Cost::Quarantine),
     (Routine::RestartWithoutData, Cost::Quarantine),
+    (Routine::WritePause, Cost::Quarantine),
     (Routine::Backup, Cost::Nothing),
     (Routine::Flush, Cost::HeldLocks),
     (Routine::ScaleOut, Cost::Nothing),
@@ -60,6 +66,7 @@ const THREE_SERVERS: &[(Routine, Cost)] = &[
     (Routine::RestartWithData, Cost::Quarantine),
     (Routine::RestartWithoutData, Cost::Quarantine),
     (Routine::RollingRestart, Cost::Nothing),
+    (Routine::WritePause, Cost::Quarantine),
     (Routine::Backup, Cost::Nothing),
     (Routine::Crash, Cost::Nothing),
     (Routine::Flush, Cost::HeldLocks),
@@ -70,6 +77,7 @@ const REPLICATED: &[(Routine, Cost)] = &[
     (Routine::RestartWithData, Cost::Quarantine),
     (Routine::RestartWithoutData, Cost::Quarantine),
     (Routine::RollingRestart, Cost::Quarantine),
+    (Routine::WritePause, Cost::Quarantine),
     (Routine::Backup, Cost::Nothing),
     (Routine::PlannedFailover, Cost::Quarantine),
     (Routine::Crash, Cost::Quarantine),

@@ -9,10 +9,13 @@ use quorlock::{
 use test_support::{cluster::Cluster, on_all, poll_slowly, secs};
 
 use super::{Nodes, Routine, steps};
-use crate::recipes::drill::users::KEYS;
+use crate::recipes::drill::{WRITE_PAUSE, users::KEYS};
 
 const MASTER: usize = 0;
 const REPLICA: usize = 3;
+
+/// The time that a master takes to start, plus the two seconds for which it then rejects writes.
+const WRITABLE_DELAY: Duration = Duration::from_millis(2300);
 
 pub(crate) struct ClusterNode(Cluster);
 
@@ -45,6 +48,9 @@ impl Nodes for ClusterNode {
                 steps::restart(&mut self.0.servers[REPLICA], Data::Keep);
                 fail_over(&self.0);
                 steps::restart(&mut self.0.servers[MASTER], Data::Keep);
+            }
+            Routine::WritePause => {
+                steps::restart_after(&mut self.0.servers[..=MASTER], WRITE_PAUSE - WRITABLE_DELAY)
             }
             Routine::Backup => self.0.servers.iter().for_each(steps::back_up),
             Routine::PlannedFailover => fail_over(&self.0),

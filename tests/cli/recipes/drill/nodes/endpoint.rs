@@ -1,9 +1,12 @@
 //! Routines on a primary and its replica behind one address.
 
+use std::slice;
+
 use quorlock::testing::{Data, Server};
 use test_support::endpoint::Endpoint;
 
 use super::{Nodes, Routine, steps};
+use crate::recipes::drill::WRITE_PAUSE;
 
 pub(crate) struct EndpointNode {
     endpoint: Endpoint,
@@ -34,6 +37,9 @@ impl Nodes for EndpointNode {
                 steps::restart_as_replica(&mut endpoint.replica, &endpoint.primary);
                 endpoint.fail_over();
                 steps::restart_as_replica(&mut endpoint.replica, &endpoint.primary);
+            }
+            Routine::WritePause => {
+                steps::restart_after(slice::from_mut(&mut endpoint.primary), WRITE_PAUSE)
             }
             Routine::Backup => steps::back_up(&endpoint.primary),
             Routine::PlannedFailover => endpoint.fail_over(),

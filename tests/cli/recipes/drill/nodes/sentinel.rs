@@ -1,14 +1,18 @@
 //! Routines on a primary and its replica under three sentinels.
 
-use std::time::Duration;
+use std::{thread, time::Duration};
 
 use quorlock::testing::{Data, Server};
-use test_support::{fleet::Pair, secs};
+use test_support::{fleet::Pair, ms, secs};
 
 use super::{Nodes, Routine, steps};
+use crate::recipes::drill::WRITE_PAUSE;
 
 /// A timeout that keeps the sentinels from starting or abandoning a failover on a busy machine.
 const PATIENCE: Duration = secs(60);
+
+/// The usual time until the sentinels name the new primary.
+const FAILOVER_TIME: Duration = ms(1200);
 
 pub(crate) struct SentinelNode {
     /// The first server is the primary.
@@ -42,6 +46,11 @@ impl Nodes for SentinelNode {
                 self.restart_replica();
                 self.fail_over();
                 self.restart_replica();
+            }
+            Routine::WritePause => {
+                steps::pause_writes(primary);
+                thread::sleep(WRITE_PAUSE - FAILOVER_TIME);
+                self.fail_over();
             }
             Routine::Backup => steps::back_up(primary),
             Routine::PlannedFailover => self.fail_over(),

@@ -1,12 +1,12 @@
 //! Routines on independent servers.
 
-use std::thread;
+use std::{slice, thread};
 
 use quorlock::testing::{Data, Server};
 use test_support::all_have;
 
 use super::{Nodes, steps};
-use crate::recipes::drill::{ROUNDING, Routine, TTL, users::LEADER_KEY};
+use crate::recipes::drill::{ROUNDING, Routine, TTL, WRITE_PAUSE, users::LEADER_KEY};
 
 pub(crate) struct OneServer {
     server: Server,
@@ -28,6 +28,9 @@ impl Nodes for OneServer {
         match routine {
             Routine::RestartWithData => steps::restart(&mut self.server, Data::Keep),
             Routine::RestartWithoutData => steps::restart(&mut self.server, Data::Wipe),
+            Routine::WritePause => {
+                steps::restart_after(slice::from_mut(&mut self.server), WRITE_PAUSE)
+            }
             Routine::Backup => steps::back_up(&self.server),
             Routine::Flush => steps::flush(&self.server),
             // The first replica changes the replication ID, as a promotion does.
@@ -58,6 +61,7 @@ impl Nodes for ThreeServers {
             Routine::RestartWithData => self.restart_together(Data::Keep),
             Routine::RestartWithoutData => self.restart_together(Data::Wipe),
             Routine::RollingRestart => self.restart_in_turn(),
+            Routine::WritePause => steps::restart_after(&mut self.0, WRITE_PAUSE),
             Routine::Backup => self.0.iter().for_each(steps::back_up),
             Routine::Crash => self.0[0].kill().expect("the server stops"),
             Routine::Flush => self.0.iter().for_each(steps::flush),

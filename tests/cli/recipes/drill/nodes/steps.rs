@@ -1,12 +1,32 @@
 //! The steps on one server that routines consist of.
 
-use std::{fs, slice};
+use std::{
+    fs, slice, thread,
+    time::{Duration, Instant},
+};
 
 use quorlock::testing::{Answer, Data, Server};
 use test_support::{on_all, poll_slowly};
 
 /// Restarts the server gracefully, from a new snapshot or empty. It keeps its cluster membership.
 pub(super) fn restart(server: &mut Server, data: Data) {
+    stop(server, data);
+    server.restart(Data::Keep).expect("the server starts");
+}
+
+/// Stops the `servers`, and starts them with their data after `downtime`.
+pub(super) fn restart_after(servers: &mut [Server], downtime: Duration) {
+    let stopped = Instant::now();
+    for server in &mut *servers {
+        stop(server, Data::Keep);
+    }
+    thread::sleep(downtime.saturating_sub(stopped.elapsed()));
+    for server in servers {
+        server.restart(Data::Keep).expect("the server starts");
+    }
+}
+
+fn stop(server: &mut Server, data: Data) {
     if data == Data::Keep {
         // With a save point, the server writes a snapshot when it shuts down.
         run(server, &["CONFIG", "SET", "save", "3600 1"]);
@@ -19,7 +39,11 @@ pub(super) fn restart(server: &mut Server, data: Data) {
         Data::Wipe if snapshot.exists() => fs::remove_file(snapshot).expect("a removable file"),
         Data::Wipe => {}
     }
-    server.restart(Data::Keep).expect("the server starts");
+}
+
+/// Pauses writes for longer than a failover takes, as a pod's stop hook does.
+pub(super) fn pause_writes(server: &Server) {
+    run(server, &["CLIENT", "PAUSE", "10000", "WRITE"]);
 }
 
 pub(super) fn restart_as_replica(server: &mut Server, primary: &Server) {

@@ -1,6 +1,7 @@
 //! The users of a cell. Each prepares, lets the routine run, and asserts what it has cost.
 
 mod cron;
+mod holder;
 mod leader;
 mod service;
 
@@ -14,7 +15,8 @@ use crate::recipes::configurations::TIMEOUT_MARGIN;
 
 type User = fn(Cell);
 
-pub(super) const ALL: [(&str, User); 5] = [
+pub(super) const ALL: [(&str, User); 6] = [
+    ("holder", holder::run),
     ("service", service::run),
     ("leader", leader::run),
     ("cron fleet", cron::run_fleet),
