@@ -12,6 +12,7 @@ mod demo;
 mod escape;
 mod exit;
 mod help;
+mod job;
 mod manual;
 mod output;
 mod parse;
@@ -28,8 +29,8 @@ use clap::CommandFactory;
 use self::{
     args::{Cli, Command, Parsed},
     exit::{Exit, Failure},
+    job::{exec, sweep},
     output::{log, log_always, print},
-    run::{exec, sweep},
 };
 
 fn main() -> ExitCode {

@@ -8,8 +8,8 @@ use std::{
 use quorlock::{AcquireError, Attempt, Builder, Locker, NodeStatus};
 
 use super::{
-    child::{OUTER_TOKENS, RESOURCE, TOKEN, enclosing_tokens},
     lock_args::LockArgs,
+    variables::{OUTER_TOKENS, RESOURCE, TOKEN, enclosing_tokens},
     wait::Wait,
 };
 use crate::{

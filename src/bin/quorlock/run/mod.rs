@@ -2,25 +2,18 @@
 //! ends.
 
 mod acquire;
-mod child;
 mod conflict;
 mod destination;
-pub(crate) mod exec;
 pub(crate) mod flock;
 pub(crate) mod lock_args;
-mod mark;
 mod notice;
 pub(crate) mod options;
 mod policy;
 mod quarantine;
-mod relay;
 pub(crate) mod report;
 mod supervise;
-pub(crate) mod sweep;
-mod tracker;
+mod variables;
 pub(crate) mod wait;
-mod watchdog;
-mod witness;
 
 use std::{
     future::Future,
@@ -36,7 +29,6 @@ use quorlock::{
 
 use self::{
     acquire::{acquire, connect},
-    child::Child,
     conflict::{Conflict, find_deadlock},
     destination::Destination,
     policy::{HoldPolicy, OnLost},
@@ -47,6 +39,7 @@ pub(crate) use self::{lock_args::LockArgs, options::Options, report::RunRecord, 
 use crate::{
     config::{Config, SECRETS, warn_if_password_readable},
     exit::{self, Exit, Failure},
+    job::{Invocation, Job},
     output::{log, set_quiet},
     system::signals,
 };
@@ -195,9 +188,12 @@ fn hold(
     // While this future is alive, losing the lock sends a wake-up event to the supervisor.
     let mut lost = pin!(guard.lost_signal().lost());
     let _ = lost.as_mut().poll(&mut Context::from_waker(&wait.waker));
-    let hidden = if options.clear_env { &SECRETS[..] } else { &[] };
-    let child = Child::start(&options.command(), &guard, policy, hidden, &wait.waker)?;
-    let (end, mut loss) = Supervisor::new(locker, &guard, child, policy, wait).supervise();
+    let mut variables = variables::describe_lock(&guard, policy);
+    if options.clear_env {
+        variables.extend(SECRETS.map(|name| (name, None)));
+    }
+    let job = Job::start(&Invocation { command: options.command(), variables }, &wait.waker)?;
+    let (end, mut loss) = Supervisor::new(locker, &guard, job, policy, wait).supervise();
     let exit_with = |loss: Option<Loss>| match (loss, options.on_lost) {
         (Some(_), OnLost::Kill) => Exit::Code(exit::LOST),
         _ => end,

@@ -15,17 +15,16 @@ use quorlock::{Extend, LockGuard, Locker, LostSignal, Stats};
 use rustix::process::Signal;
 
 use super::{
-    child::{Child, EXIT_REQUESTS},
     policy::{ForwardSignals, HoldPolicy, OnLost, after, time_until},
-    relay::Recipients,
     report::Loss,
     wait::Wait,
 };
 use crate::{
     exit::Exit,
+    job::{Job, Recipients},
     output::log,
     system::{
-        signals::{self, Event},
+        signals::{self, EXIT_REQUESTS, Event},
         terminal,
     },
 };
@@ -36,7 +35,7 @@ pub(crate) struct Supervisor<'a> {
     locker: &'a Locker,
     guard: &'a LockGuard,
     lost: LostSignal,
-    child: Child,
+    job: Job,
     policy: HoldPolicy,
     phase: Phase,
     aftermath: Option<Aftermath>,
@@ -104,7 +103,7 @@ impl<'a> Supervisor<'a> {
     pub(crate) fn new(
         locker: &'a Locker,
         guard: &'a LockGuard,
-        child: Child,
+        job: Job,
         policy: HoldPolicy,
         wait: &'a Wait,
     ) -> Self {
@@ -112,7 +111,7 @@ impl<'a> Supervisor<'a> {
             locker,
             guard,
             lost: guard.lost_signal(),
-            child,
+            job,
             policy,
             phase: Phase::Holding,
             aftermath: None,
@@ -132,7 +131,7 @@ impl<'a> Supervisor<'a> {
     /// as a loss, and so does terminating the command because extensions kept failing.
     pub(crate) fn supervise(mut self) -> (Exit, Option<Loss>) {
         let end = loop {
-            match self.child.try_wait() {
+            match self.job.try_wait() {
                 Some(end) if !self.must_wait_for_descendants(end) => break end,
                 Some(_) => self.note_descendants(),
                 None => {}
@@ -144,15 +143,15 @@ impl<'a> Supervisor<'a> {
                 Ok(event @ (Event::Signal(signal) | Event::Terminal(signal)))
                     if signals::is_relayed(signal) =>
                 {
-                    self.child.relay.push(event, signal)
+                    self.job.relay.push(event, signal)
                 }
                 Ok(event) => self.handle_event(event, Recipients::All),
                 Err(_) => {}
             }
-            if let Some((event, recipients)) = self.child.relay.pop() {
+            if let Some((event, recipients)) = self.job.relay.pop() {
                 self.handle_event(event, recipients);
             }
-            if self.stop_pending && !self.is_terminating() && self.child.is_stopped() {
+            if self.stop_pending && !self.is_terminating() && self.job.is_stopped() {
                 self.suspend();
             }
         };
@@ -174,9 +173,9 @@ impl<'a> Supervisor<'a> {
             Phase::Holding => {
                 let is_cause = |signal: &Signal| end == Exit::Signal(signal.as_raw());
                 let was_signalled = signals::was_signalled() || EXIT_REQUESTS.iter().any(is_cause);
-                was_signalled && self.child.has_processes()
+                was_signalled && self.job.has_processes()
             }
-            Phase::Terminating { .. } | Phase::Killing => !self.child.is_gone(),
+            Phase::Terminating { .. } | Phase::Killing => !self.job.is_gone(),
             Phase::Ignoring => false,
         }
     }
@@ -217,7 +216,7 @@ impl<'a> Supervisor<'a> {
             Phase::Terminating { kill_at, .. } => time_until(kill_at),
             Phase::Killing | Phase::Ignoring => Duration::MAX,
         };
-        due.min(self.child.poll_interval()).min(self.child.relay.timeout()).min(SLEEP_MAX)
+        due.min(self.job.poll_interval()).min(self.job.relay.timeout()).min(SLEEP_MAX)
     }
 
     /// Acts on expired timers and on a lost lock, and returns the next phase.
@@ -240,8 +239,8 @@ impl<'a> Supervisor<'a> {
             Phase::Terminating { kill_at, in_time }
                 if time_until(kill_at).is_zero() || in_time && lost.is_some() =>
             {
-                let is_running = self.child.try_wait().is_none();
-                if self.child.signal(Signal::KILL) && is_running {
+                let is_running = self.job.try_wait().is_none();
+                if self.job.signal(Signal::KILL) && is_running {
                     log("the command did not exit after TERM; sent KILL");
                 }
                 Phase::Killing
@@ -249,7 +248,7 @@ impl<'a> Supervisor<'a> {
             // Repeat the kill, because a process may have forked while the others were being
             // killed.
             Phase::Killing => {
-                self.child.signal(Signal::KILL);
+                self.job.signal(Signal::KILL);
                 Phase::Killing
             }
             phase => phase,
@@ -303,7 +302,7 @@ impl<'a> Supervisor<'a> {
     /// Logs once when extensions start failing and once when they recover. Also warns if the
     /// command cannot be signalled.
     fn check_health(&mut self) {
-        if self.policy.on_lost == OnLost::Kill && !self.child.can_signal() {
+        if self.policy.on_lost == OnLost::Kill && !self.job.can_signal() {
             self.warn_cannot_signal();
         }
         let Some(stats) = self.locker.stats() else {
@@ -360,11 +359,11 @@ impl<'a> Supervisor<'a> {
         // Finding the processes can take long. That must not keep them running past the lock's end.
         let kill_at = in_time.then(|| after(grace));
         let was_valid = in_time && !self.guard.validity().is_zero();
-        if !self.child.signal(Signal::TERM) {
+        if !self.job.signal(Signal::TERM) {
             self.warn_cannot_signal();
         }
         if !(was_valid && self.guard.validity().is_zero()) {
-            self.child.signal(Signal::CONT);
+            self.job.signal(Signal::CONT);
         }
         Phase::Terminating { kill_at: kill_at.unwrap_or_else(|| after(grace)), in_time }
     }
@@ -378,18 +377,18 @@ impl<'a> Supervisor<'a> {
                     self.stop_pending = true;
                     // `TTIN` and `TTOU` already reach the whole process group.
                     if signal == Signal::TSTP && !self.reached_command(event) {
-                        self.child.stop(signal, recipients);
+                        self.job.stop(signal, recipients);
                     }
                 }
             }
             // What remains ignores the terminal's signals, as a script's background processes do,
             // or is in another process group.
             Event::Terminal(_) if self.aftermath.is_some_and(|aftermath| aftermath.is_logged) => {
-                self.send(Signal::TERM, Recipients::All, Child::signal_job);
+                self.send(Signal::TERM, Recipients::All, Job::signal_members);
             }
             Event::Terminal(_) if self.reached_command(event) => {
-                if self.child.is_stopped() {
-                    self.child.signal(Signal::CONT);
+                if self.job.is_stopped() {
+                    self.job.signal(Signal::CONT);
                 }
             }
             Event::Terminal(signal) | Event::Signal(signal) => self.forward(signal, recipients),
@@ -399,20 +398,20 @@ impl<'a> Supervisor<'a> {
     /// Returns `true` if the child command is assumed to have received the signal in `event`
     /// directly from the terminal.
     fn reached_command(&self, event: Event) -> bool {
-        matches!(event, Event::Terminal(_)) && self.child.shares_group()
+        matches!(event, Event::Terminal(_)) && self.job.shares_group()
     }
 
     /// Forwards `signal` as `--forward-signals` specifies. `CONT` always reaches the descendants,
     /// because the stop signals do.
     fn forward(&mut self, signal: Signal, recipients: Recipients) {
         if signal == Signal::CONT {
-            self.child.relay.resume();
+            self.job.relay.resume();
             self.stop_pending = false;
         }
         let is_for_command = self.policy.forward_signals == ForwardSignals::Command
             && signals::can_terminate(signal)
             && self.aftermath.is_none();
-        let deliver = if is_for_command { Child::signal_command } else { Child::signal_job };
+        let deliver = if is_for_command { Job::signal_command } else { Job::signal_members };
         self.send(signal, recipients, deliver);
     }
 
@@ -421,14 +420,14 @@ impl<'a> Supervisor<'a> {
         &mut self,
         signal: Signal,
         recipients: Recipients,
-        deliver: fn(&mut Child, Signal, Recipients) -> bool,
+        deliver: fn(&mut Job, Signal, Recipients) -> bool,
     ) {
-        if !deliver(&mut self.child, signal, recipients) {
+        if !deliver(&mut self.job, signal, recipients) {
             self.warn_cannot_signal();
         }
         // A stopped process does not act on these signals until it is continued.
         if EXIT_REQUESTS.contains(&signal) {
-            deliver(&mut self.child, Signal::CONT, Recipients::All);
+            deliver(&mut self.job, Signal::CONT, Recipients::All);
         }
     }
 
@@ -444,12 +443,12 @@ impl<'a> Supervisor<'a> {
                 "suspended; the lock expires in {validity:.1?} unless the job is resumed"
             ));
         }
-        self.child.stop(Signal::STOP, Recipients::All);
+        self.job.stop(Signal::STOP, Recipients::All);
         terminal::stop_self();
-        self.child.relay.resume();
+        self.job.relay.resume();
         // Check that the lock is still held before the command resumes.
         self.phase = self.advance();
-        self.child.signal(Signal::CONT);
+        self.job.signal(Signal::CONT);
     }
 
     fn warn_cannot_signal(&mut self) {

@@ -10,10 +10,13 @@ use std::{
 
 use rustix::process::Signal;
 
-use super::{child, policy::time_until};
-use crate::system::{
-    signals::{self, Event},
-    terminal,
+use super::policy::time_until;
+use crate::{
+    job,
+    system::{
+        signals::{self, Event},
+        terminal,
+    },
 };
 
 /// The state of one wait for a lock: its deadline, the backoff between attempts to connect, and the
@@ -128,7 +131,7 @@ fn handle_event(event: Event) -> Option<Signal> {
         Event::Signal(Signal::CONT) => None,
         Event::Signal(signal) | Event::Terminal(signal) => Some(signal),
         Event::Woken => {
-            child::reap(|_, _| {});
+            job::reap(|_, _| {});
             None
         }
     }

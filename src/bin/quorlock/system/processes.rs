@@ -9,18 +9,21 @@ use std::{
 
 use rustix::process::{Pid, getpgrp, getpid};
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+/// An entry of the process table, from `/proc` or from `ps`.
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
     /// The parent's PID. Like `group` and `session`, it is zero if it lies outside this PID
     /// namespace.
     pub(crate) parent: i32,
     pub(crate) group: i32,
-    pub(crate) session: i32,
-    pub(crate) has_terminal: bool,
-    state: u8,
-    /// The time from boot to the start of the process.
-    started: Duration,
+    /// The Unix session. `ps` reveals it only for the session's leader.
+    pub(crate) session: Option<i32>,
+    /// The number or name of the controlling terminal, if the process has one.
+    pub(crate) terminal: Option<String>,
+    pub(super) state: u8,
+    /// The time from boot to the start of the process. `ps` does not reveal it.
+    pub(super) started: Option<Duration>,
 }
 
 /// Returns all processes, or an empty list if `/proc` is not usable.
@@ -87,7 +90,7 @@ pub(crate) fn descendants(
     // Bound the loop, because PID reuse during the scan can make the snapshot cyclic.
     for next in 0..=all.len() {
         let children = all.iter().filter(|process| process.parent == raw(parent));
-        found.extend(children.filter(|process| !is_excluded(process)));
+        found.extend(children.filter(|process| !is_excluded(process)).cloned());
         match found.get(next) {
             Some(process) => parent = process.pid,
             None => break,
@@ -105,11 +108,13 @@ pub(crate) fn uptime() -> Duration {
     time.unwrap_or(Duration::MAX)
 }
 
-/// Keeps only the process groups that have a member from before the [`uptime`] `time`.
-pub(crate) fn retain_groups_from_before(processes: &mut Vec<Process>, time: Duration) {
-    let old = processes.iter().filter(|process| process.started < time);
-    let groups: BTreeSet<_> = old.map(|process| process.group).collect();
-    processes.retain(|process| groups.contains(&process.group));
+/// Returns the process groups that have a member from before the [`uptime`] `time`.
+pub(crate) fn groups_from_before<'a>(
+    processes: impl Iterator<Item = &'a Process>,
+    time: Duration,
+) -> BTreeSet<i32> {
+    let old = processes.filter(|process| process.started.is_none_or(|started| started < time));
+    old.map(|process| process.group).collect()
 }
 
 /// Returns `true` if `group` is an orphaned process group, which no shell could resume. The kernel
@@ -134,6 +139,10 @@ pub(crate) fn raw(pid: Pid) -> i32 {
 }
 
 impl Process {
+    pub(crate) fn is_zombie(&self) -> bool {
+        self.state == b'Z'
+    }
+
     pub(crate) fn is_stopped(&self) -> bool {
         self.state == b'T'
     }
@@ -151,12 +160,15 @@ impl Process {
         let mut fields = std::str::from_utf8(&stat[name_end + 1..]).ok()?.split_ascii_whitespace();
         let state = *fields.next()?.as_bytes().first()?;
         let mut number = || fields.next()?.parse::<i32>().ok();
-        let (parent, group, session) = (number()?, number()?, number()?);
-        let has_terminal = number()? != 0;
+        let parent = number()?;
+        let group = number()?;
+        let session = Some(number()?);
+        let device = number()?;
+        let terminal = (device != 0).then(|| device.to_string());
         // The start time is field 22, in hundredths of a second.
-        let ticks = fields.nth(14).and_then(|ticks| ticks.parse().ok()).unwrap_or(0);
-        let started = Duration::from_millis(ticks) * 10;
-        Some(Self { pid, parent, group, session, has_terminal, state, started })
+        let ticks = fields.nth(14).and_then(|ticks| ticks.parse().ok());
+        let started = ticks.map(|ticks| Duration::from_millis(ticks) * 10);
+        Some(Self { pid, parent, group, session, terminal, state, started })
     }
 }
 
@@ -170,10 +182,10 @@ mod tests {
             pid,
             parent,
             group,
-            session,
-            has_terminal: true,
+            session: Some(session),
+            terminal: Some("34816".into()),
             state: b'S',
-            started: Duration::ZERO,
+            started: None,
         }
     }
 
@@ -181,12 +193,9 @@ mod tests {
     fn stat_is_parsed_for_any_process_name() {
         let read = |stat: &[u8]| Process::parse(Pid::from_raw(12).unwrap(), stat);
         let expected = Process { state: b'Z', ..process(12, 1, 42, 7) };
-        assert_eq!(read(b"12 (a) S 9 (b) Z 1 42 7 34816 -1"), Some(expected));
-        assert_eq!(read(b"12 (\xff\xfe) Z 1 42 7 34816 -1"), Some(expected));
-        assert_eq!(
-            read(b"12 (sh) Z 1 42 7 0 -1"),
-            Some(Process { has_terminal: false, ..expected })
-        );
+        assert_eq!(read(b"12 (a) S 9 (b) Z 1 42 7 34816 -1"), Some(expected.clone()));
+        assert_eq!(read(b"12 (\xff\xfe) Z 1 42 7 34816 -1"), Some(expected.clone()));
+        assert_eq!(read(b"12 (sh) Z 1 42 7 0 -1"), Some(Process { terminal: None, ..expected }));
         assert_eq!(read(b"12 (sh) Z 1 42"), None);
         assert_eq!(read(b"12 (sh"), None);
         assert_eq!(read(b""), None);
@@ -198,9 +207,8 @@ mod tests {
             let stat = format!("{pid} (sh) S 1 {group} 7 0 {}{ticks} 0", "0 ".repeat(14));
             Process::parse(Pid::from_raw(pid).unwrap(), stat.as_bytes()).unwrap()
         };
-        let mut all = [(10, 10, 99), (11, 10, 101), (12, 12, 100)].map(read).to_vec();
-        retain_groups_from_before(&mut all, Duration::from_secs(1));
-        assert_eq!(all.iter().map(|process| raw(process.pid)).collect::<Vec<_>>(), [10, 11]);
+        let all = [(10, 10, 99), (11, 10, 101), (12, 12, 100)].map(read);
+        assert_eq!(groups_from_before(all.iter(), Duration::from_secs(1)), [10].into());
     }
 
     #[test]
@@ -228,7 +236,7 @@ mod tests {
         let all = [process(1, 0, 1, 1), shell, process(3, 2, 3, 2), process(4, 3, 3, 2)];
         assert!(!is_orphaned(&all, 3));
         assert!(is_orphaned(&all, 2), "its parent is in another session");
-        let all = [all[0], process(3, 1, 3, 2), all[3]];
+        let all = [all[0].clone(), process(3, 1, 3, 2), all[3].clone()];
         assert!(is_orphaned(&all, 3), "the shell has gone");
     }
 }

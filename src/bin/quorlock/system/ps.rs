@@ -15,21 +15,7 @@ use rustix::{
     process::{Pid, getpid},
 };
 
-use super::processes::raw;
-
-/// A process that has not exited.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct ListedProcess {
-    pub(crate) pid: Pid,
-    pub(crate) parent: i32,
-    pub(crate) group: i32,
-    /// Whether the process leads a session that has no terminal.
-    pub(crate) is_daemon: bool,
-    /// Whether the process has the same terminal as this one, or both have none.
-    pub(crate) shares_terminal: bool,
-    /// Whether the process is in the same process group as this one.
-    pub(crate) shares_group: bool,
-}
+use super::processes::{Process, raw};
 
 /// The reason why the processes could not be listed.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +27,7 @@ pub(crate) enum Failure {
 }
 
 /// Returns all processes, if `ps` lists them within `timeout`.
-pub(crate) fn list(timeout: Duration) -> Result<Vec<ListedProcess>, Failure> {
+pub(crate) fn list(timeout: Duration) -> Result<Vec<Process>, Failure> {
     let mut ps = Command::new("ps");
     // In POSIX, a column's title extends to the end of its argument.
     ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "stat=", "-o", "tty="]);
@@ -54,11 +40,13 @@ pub(crate) fn list(timeout: Duration) -> Result<Vec<ListedProcess>, Failure> {
         let _ = ps.kill();
         return Err(Failure::Slow);
     };
-    let all = parse(&text, getpid()).filter(|_| ps.wait().is_ok_and(|status| status.success()));
+    let has_succeeded = ps.wait().is_ok_and(|status| status.success());
+    let all: Vec<_> = text.lines().filter_map(parse).collect();
     // With the `/proc` of another PID namespace, the numbers would mean other processes.
     let is_ps =
-        |entry: &ListedProcess| entry.pid == Pid::from_child(&ps) && entry.parent == raw(getpid());
-    all.filter(|all| all.iter().any(is_ps)).ok_or(Failure::Unusable)
+        |entry: &Process| entry.pid == Pid::from_child(&ps) && entry.parent == raw(getpid());
+    let is_complete = all.iter().any(is_ps) && all.iter().any(|entry| entry.pid == getpid());
+    if has_succeeded && is_complete { Ok(all) } else { Err(Failure::Unusable) }
 }
 
 /// Reads `output` to its end. Returns `None` if that takes longer than `timeout`.
@@ -76,25 +64,20 @@ fn read_in_time(mut output: ChildStdout, timeout: Duration) -> Option<String> {
     }
 }
 
-/// Parses lines of the form `PID PARENT GROUP STATE TERMINAL`, and omits zombies. Returns `None` if
-/// the process `this` is not listed.
-fn parse(text: &str, this: Pid) -> Option<Vec<ListedProcess>> {
-    let columns = |line| <[&str; 5]>::try_from(Vec::from_iter(str::split_whitespace(line))).ok();
-    let rows: Vec<_> = text.lines().filter_map(columns).collect();
-    let &[_, _, our_group, _, our_terminal] =
-        rows.iter().find(|[pid, ..]| pid.parse() == Ok(raw(this)))?;
-    let living = rows.into_iter().filter(|[.., state, _]| !state.starts_with('Z'));
-    let entries = living.filter_map(|[pid, parent, group, state, terminal]| {
-        Some(ListedProcess {
-            pid: Pid::from_raw(pid.parse().ok().filter(|pid| *pid > 0)?)?,
-            parent: parent.parse().ok()?,
-            group: group.parse().ok()?,
-            is_daemon: state.contains('s') && NO_TERMINAL.contains(&terminal),
-            shares_terminal: terminal == our_terminal,
-            shares_group: group == our_group,
-        })
-    });
-    Some(entries.collect())
+/// Parses a line of the form `PID PARENT GROUP STATE TERMINAL`.
+pub(crate) fn parse(line: &str) -> Option<Process> {
+    let columns: Vec<_> = line.split_whitespace().collect();
+    let [pid, parent, group, state, terminal] = columns[..] else { return None };
+    let pid = Pid::from_raw(pid.parse().ok().filter(|pid| *pid > 0)?)?;
+    Some(Process {
+        pid,
+        parent: parent.parse().ok()?,
+        group: group.parse().ok()?,
+        session: state.contains('s').then_some(raw(pid)),
+        terminal: (!NO_TERMINAL.contains(&terminal)).then(|| terminal.into()),
+        state: *state.as_bytes().first()?,
+        started: None,
+    })
 }
 
 /// The spellings of "no terminal" on Linux, macOS and FreeBSD.
@@ -105,20 +88,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn daemons_and_zombies_are_recognized() {
+    fn sessions_terminals_and_zombies_are_recognized() {
         let text = "    0     0     0 DLs  -\n    1     0     1 Ss   ??\n   20     1    20 S+   ttys000\n\
             21 20 20 Z+ ttys000\n22 20 22 Ss+ ttys001\n23 1 23 Is -\n24 23 23 S ?\n";
-        let all = parse(text, Pid::from_raw(20).unwrap()).unwrap();
-        let all: Vec<_> =
-            all.iter().map(|it| (raw(it.pid), it.is_daemon, it.shares_terminal)).collect();
+        let facts = |it: Process| (raw(it.pid), it.session, it.terminal.is_some(), it.is_zombie());
         let expected = [
-            (1, true, false),
-            (20, false, true),
-            (22, false, false),
-            (23, true, false),
-            (24, false, false),
+            (1, Some(1), false, false),
+            (20, None, true, false),
+            (21, None, true, true),
+            (22, Some(22), true, false),
+            (23, Some(23), false, false),
+            (24, None, false, false),
         ];
-        assert_eq!(all, expected);
-        assert_eq!(parse(text, Pid::from_raw(9).unwrap()), None);
+        assert_eq!(Vec::from_iter(text.lines().filter_map(parse).map(facts)), expected);
     }
 }

@@ -18,6 +18,10 @@ use signal_hook::iterator::{SignalsInfo, exfiltrator::origin::WithOrigin};
 
 use super::terminal;
 
+/// The signals with which users and service managers ask a process to exit.
+pub(crate) const EXIT_REQUESTS: [Signal; 4] =
+    [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM];
+
 /// An event that wakes the main thread while it waits for or holds a lock.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Event {

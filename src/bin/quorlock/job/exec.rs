@@ -27,10 +27,34 @@ pub(super) const SELF_EXE: &str = "/proc/self/exe";
 /// The name of the internal subcommand: `quorlock __exec PARENT_PID MARK COMMAND [ARG]…`.
 pub(crate) const SUBCOMMAND: &str = "__exec";
 
+/// The name of an environment variable, and its value or `None` to remove it.
+pub(crate) type Variable = (&'static str, Option<OsString>);
+
+/// A command with the changes to its environment.
+pub(crate) struct Invocation {
+    /// The program, followed by its arguments.
+    pub(crate) command: Vec<OsString>,
+    pub(crate) variables: Vec<Variable>,
+}
+
+impl Invocation {
+    /// Returns the `Command` to spawn, which is [bound to this process](bound_to_parent).
+    pub(super) fn prepare(&self, mark: Option<Mark>) -> Command {
+        let mut command = bound_to_parent(&self.command, mark);
+        for (name, value) in &self.variables {
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        command
+    }
+}
+
 /// Returns a `Command` that runs `command` so that it is killed if this process dies: by the
 /// watchdog that knows `mark`, or else by the kernel. The kernel would orphan the descendants
 /// before the watchdog could find them. Without `/proc/self/exe`, `command` is run directly.
-pub(super) fn bound_to_parent(command: &[OsString], mark: Option<Mark>) -> Command {
+fn bound_to_parent(command: &[OsString], mark: Option<Mark>) -> Command {
     if !Path::new(SELF_EXE).exists() {
         return plain(command);
     }

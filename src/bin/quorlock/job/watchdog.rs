@@ -1,7 +1,7 @@
 //! The helper process that kills the job if quorlock dies.
 //!
 //! It is a shell, so that `killall -KILL quorlock` misses it. It waits for the end of a pipe, and
-//! then runs the [`sweep`]. It has a process group of its own, so it survives a `KILL` for
+//! then runs the sweep. It has a process group of its own, so it survives a `KILL` for
 //! quorlock's whole group. The witness must be in that group, and therefore cannot do this work.
 
 use std::{
@@ -15,12 +15,11 @@ use std::{
 
 use rustix::process::Pid;
 
-use super::{
-    exec::SELF_EXE,
-    mark::Mark,
-    sweep::{self, Job},
-};
+use super::{description::Description, exec::SELF_EXE, mark::Mark};
 use crate::system::{processes, signals};
+
+/// The name of the internal subcommand: `quorlock __sweep JOB`, with a [`Description`] in JSON.
+pub(crate) const SWEEP: &str = "__sweep";
 
 /// A process that kills a job if this process dies or panics. Dropping it spares the job.
 #[derive(Debug)]
@@ -42,7 +41,7 @@ impl Watchdog {
         shell.args(["-c", &format!("{SCRIPT}\n{call}"), "sh"]);
         shell.args(signals::relayed().map(|signal| signal.as_raw().to_string()));
         shell.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
-        shell.env("SWEEP", sweep::SUBCOMMAND).process_group(0);
+        shell.env("SWEEP", SWEEP).process_group(0);
         pass_program(&mut shell);
         let mut shell = shell.stdin(Stdio::piped()).stderr(Stdio::null()).spawn()?;
         let input = shell.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
@@ -60,12 +59,9 @@ impl Watchdog {
     }
 
     /// Replaces the description of the job.
-    pub(super) fn aim(&mut self, job: &Job) {
+    pub(super) fn aim(&mut self, job: &Description) {
         let mut words = vec![serde_json::to_string(job).expect("a job has only numbers")];
-        match job {
-            Job::Marked(job) => words.extend(job.children.iter().map(ToString::to_string)),
-            Job::Tracked(job) => words.extend(job.targets().map(|target| target.to_string())),
-        }
+        words.extend(job.targets().iter().map(ToString::to_string));
         self.send(words.join(" "));
     }
 

@@ -16,7 +16,7 @@ use crate::system::signals::Event;
 
 /// The processes of the job that still need a signal.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Recipients {
+pub(crate) enum Recipients {
     All,
     /// The processes outside quorlock's process group, which received the signal after `since`.
     OtherGroups {
@@ -32,7 +32,7 @@ impl Recipients {
 }
 
 #[derive(Debug)]
-pub(super) struct Relay {
+pub(crate) struct Relay {
     witness: Option<Witness>,
     queue: VecDeque<Queued>,
     /// The signals of the witness that no signal of quorlock has matched yet, oldest first.
@@ -60,14 +60,14 @@ impl Relay {
     }
 
     /// Queues `event`, which carries `signal`.
-    pub(super) fn push(&mut self, event: Event, signal: Signal) {
+    pub(crate) fn push(&mut self, event: Event, signal: Signal) {
         self.update_reports();
         let arrived = Instant::now();
         self.queue.push_back(Queued { event, signal, arrived, ping: None, is_covered: false });
     }
 
     /// Handles `CONT`, which cancels a pending stop as it does in the kernel.
-    pub(super) fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.queue.retain(|queued| queued.signal != Signal::TSTP);
         self.reports.retain(|(signal, _)| *signal != Signal::TSTP);
         if let Some(witness) = &mut self.witness {
@@ -76,7 +76,7 @@ impl Relay {
     }
 
     /// Returns the oldest event, if its recipients are known.
-    pub(super) fn pop(&mut self) -> Option<(Event, Recipients)> {
+    pub(crate) fn pop(&mut self) -> Option<(Event, Recipients)> {
         self.update_reports();
         loop {
             let first = self.queue.front_mut()?;
@@ -104,7 +104,7 @@ impl Relay {
     }
 
     /// Returns the time until [`pop`](Self::pop) must be called again.
-    pub(super) fn timeout(&self) -> Duration {
+    pub(crate) fn timeout(&self) -> Duration {
         self.queue.front().map_or(Duration::MAX, |first| {
             let limit = if first.ping.is_some() { LAG_MAX } else { SENDER_WAIT };
             limit.saturating_sub(first.arrived.elapsed())

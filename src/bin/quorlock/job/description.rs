@@ -1,0 +1,44 @@
+//! The description of a job that quorlock sends to its watchdog.
+
+use serde::{Deserialize, Serialize};
+
+use super::mark::Mark;
+
+/// The facts from which another process can find a job.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) enum Description {
+    Marked(MarkedJob),
+    Tracked(TrackedJob),
+}
+
+/// A job on a system with `/proc`.
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub(super) struct MarkedJob {
+    pub(super) mark: Option<Mark>,
+    /// The PID that the command was given, which is also the ID of any session that it starts.
+    pub(super) command: Option<i32>,
+    /// The command and the orphans that quorlock has adopted. Those that a nested run has left in
+    /// the background have another mark.
+    pub(super) children: Vec<i32>,
+}
+
+/// A job on a system without `/proc`.
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub(super) struct TrackedJob {
+    pub(super) command: Option<i32>,
+    pub(super) groups: Vec<i32>,
+    /// The PID and the group of each descendant outside `groups`.
+    pub(super) others: Vec<(i32, i32)>,
+}
+
+impl Description {
+    /// Returns the arguments with which `kill` reaches the part of the job that needs no search.
+    pub(super) fn targets(&self) -> Vec<i32> {
+        match self {
+            Self::Marked(job) => job.children.clone(),
+            Self::Tracked(job) => {
+                job.groups.iter().map(|group| -group).chain(job.command).collect()
+            }
+        }
+    }
+}
