@@ -76,3 +76,29 @@ fn engine_and_leases_name_no_lock_kind() {
         }
     }
 }
+
+#[test]
+fn process_control_knows_no_locks_and_has_no_import_cycle() {
+    let mut uses = dependencies::dependencies(&files::sources(&Path::new(ROOT).join("src")));
+    uses.retain(|it| it.file.starts_with("bin/quorlock/job/"));
+    let mut imports = Vec::new();
+    for dependency in &uses {
+        let target = dependency.defined_in.as_ref().unwrap_or(&dependency.item);
+        let is_library = dependency.defined_in.is_some() && !target.starts_with("bin/");
+        let knows_locks = is_library
+            || target.starts_with("quorlock::")
+            || target.starts_with("bin/quorlock/run/");
+        assert!(!knows_locks, "{} uses {target}", dependency.file);
+        if *target != dependency.file {
+            imports.push((&dependency.file, target));
+        }
+    }
+    assert!(imports.iter().any(|(_, target)| target.starts_with("bin/quorlock/job/")));
+    // An import of a file that imports nothing is not part of a cycle.
+    while let Some(leaf) =
+        imports.iter().position(|(_, target)| imports.iter().all(|(file, _)| file != target))
+    {
+        imports.swap_remove(leaf);
+    }
+    assert!(imports.is_empty(), "{imports:#?}");
+}
