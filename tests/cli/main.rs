@@ -32,6 +32,7 @@ mod report;
 mod signals;
 mod status;
 mod steps;
+mod switched_user;
 mod terminal;
 mod tls;
 mod unused_settings;

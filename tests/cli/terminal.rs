@@ -358,3 +358,22 @@ fn waiter_on_a_terminal_names_the_holder() {
     terminal.press("\u{3}");
     terminal.see("interrupted");
 }
+
+#[test]
+fn job_control_suspends_and_resumes_the_session_of_su() {
+    let servers = servers(1);
+    let Some(mut terminal) = Terminal::start("su", &servers) else { return };
+    if !switched_user::prepare(&terminal.scratch) {
+        return;
+    }
+    let su = switched_user::SU;
+    terminal.enter(&format!(r#"$Q run r -c '{su} "echo \$\$ >pid; exec sleep 100"; exit 5'"#));
+    let worker = terminal.scratch.pid("pid");
+    terminal.press("\u{1a}");
+    terminal.see("Stopped");
+    eventually("the worker to stop", || state(worker) == Some('T'));
+    terminal.enter("fg");
+    eventually("the worker to continue", || state(worker) == Some('S'));
+    kill_process(worker, Signal::KILL).unwrap();
+    terminal.see_status(5);
+}

@@ -171,11 +171,12 @@ Signals:
 
 Losing the lock:
   With --on-lost kill, quorlock terminates the command and its descendants,
-  except those that started their own session (setsid). If extensions fail, they
-  are killed before the lock expires. If the lock is lost without warning (its
-  keys were deleted, or the machine was suspended), they get the --kill-after
-  time, during which another client may hold the lock. quorlock warns if it may
-  not signal the command, for example because the command uses sudo.";
+  including those under su -c. It spares and names those that started their own
+  session (setsid). If extensions fail, the job is killed before the lock
+  expires. If the lock is lost without warning (its keys were deleted, or the
+  machine was suspended), the job gets the --kill-after time, during which
+  another client may hold the lock. quorlock warns if it may not signal the
+  command, for example because the command uses sudo.";
 
 /// Returns the help text on the exit codes of `quorlock acquire`, `extend`, `release` and `hold`.
 pub(crate) fn steps_help() -> String {

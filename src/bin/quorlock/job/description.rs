@@ -20,6 +20,8 @@ pub(super) struct MarkedJob {
     /// The command and the orphans that quorlock has adopted. Those that a nested run has left in
     /// the background have another mark.
     pub(super) children: Vec<i32>,
+    /// The sessions of user-switching programs.
+    pub(super) sessions: Vec<i32>,
 }
 
 /// A job on a system without `/proc`.
@@ -29,6 +31,10 @@ pub(super) struct TrackedJob {
     pub(super) groups: Vec<i32>,
     /// The PID and the group of each descendant outside `groups`.
     pub(super) others: Vec<(i32, i32)>,
+    /// The sessions of user-switching programs. After an upgrade, the description can come from a
+    /// version that omits them.
+    #[serde(default)]
+    pub(super) sessions: Vec<i32>,
 }
 
 impl Description {

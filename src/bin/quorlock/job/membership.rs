@@ -1,5 +1,5 @@
-//! The rule that decides which processes belong to a job. Signals, waits and the watchdog all follow
-//! it, with both back ends.
+//! The rule that decides which processes belong to a job. Signals, waits and the watchdog all
+//! follow it, with both back ends.
 //!
 //! Every descendant of the command is a member, except daemons and the watchdog of a nested run,
 //! with their own descendants. A process that has left quorlock's Unix session (`setsid`) is a
@@ -7,13 +7,21 @@
 //!
 //! - The command itself started the session.
 //! - The session has a terminal. `sudo` and `script` create one to run part of the job.
+//! - A user-switching program has started the session and waits for it, as `su -c` does. Such
+//!   programs are recognized by name, because any other may be the parent of `setsid daemon &`.
 
-use std::{collections::BTreeMap, iter};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    iter,
+};
 
-use rustix::process::getpid;
+use rustix::process::{Signal, getpid};
 
 use super::mark::Mark;
-use crate::system::processes::{self, Process, raw};
+use crate::system::{
+    processes::{self, Process, raw},
+    signals,
+};
 
 /// The Unix sessions that belong to a job, besides quorlock's own. A session's ID is the PID of the
 /// process that started it, even after that has exited.
@@ -21,6 +29,21 @@ use crate::system::processes::{self, Process, raw};
 pub(super) struct Membership {
     /// The PID that the command was given.
     command: Option<i32>,
+    /// The sessions of user-switching programs. They must be remembered, because the program can
+    /// die before the session's processes, and PAM resets their [`Mark`].
+    sessions: Vec<i32>,
+    /// Whether a session stays in the job after its leader has exited. Until the job is signalled,
+    /// the remaining processes were left in the background on purpose.
+    keeps_sessions: bool,
+}
+
+/// The descendants that a scan has found.
+pub(super) struct Selection {
+    /// The job's processes. Parents come first, so that no script starts its next step after a
+    /// signal.
+    pub(super) members: Vec<Member>,
+    /// The daemons, without their own descendants.
+    pub(super) daemons: Vec<Process>,
 }
 
 /// A process of the job.
@@ -29,41 +52,130 @@ pub(super) struct Member {
     pub(super) process: Process,
     /// Whether the process is in quorlock's process group.
     pub(super) shares_group: bool,
-    /// Whether the process has quorlock's terminal, or both have none.
-    pub(super) shares_terminal: bool,
+    /// Whether the process has a terminal other than quorlock's.
+    pub(super) has_other_terminal: bool,
+    /// Whether the process is the command of a user-switching program, and has no children.
+    is_switched_leaf: bool,
+}
+
+impl Member {
+    /// Returns `false` if the process would take `signal` for a second request to exit, because
+    /// `su` passes on its own copy. A script cannot wait for that copy: it would start its next
+    /// step when its child dies.
+    pub(super) fn needs(&self, signal: Signal) -> bool {
+        !(self.is_switched_leaf && matches!(signal, Signal::INT | Signal::QUIT | Signal::TERM))
+    }
 }
 
 impl Membership {
     pub(super) fn new(command: Option<i32>) -> Self {
-        Self { command }
+        Self { command, sessions: Vec::new(), keeps_sessions: false }
     }
 
-    /// Returns the job's processes in `all`. Parents come first, so that no script starts its next
-    /// step after a signal. The search starts at the descendants that `is_known` recognizes.
+    /// Restores the membership of a job whose quorlock has died.
+    pub(super) fn restore(command: Option<i32>, sessions: &[i32]) -> Self {
+        Self { command, sessions: sessions.to_vec(), keeps_sessions: true }
+    }
+
+    /// Returns the sessions of user-switching programs, as of the last [`select`](Self::select).
+    pub(super) fn sessions(&self) -> &[i32] {
+        &self.sessions
+    }
+
+    /// Keeps each session until its last process has exited, because the job is ending.
+    pub(super) fn keep_sessions(&mut self) {
+        self.keeps_sessions = true;
+    }
+
+    /// Finds the job's processes in `all`, and updates its sessions. The search starts at the
+    /// descendants that `is_known` recognizes.
     pub(super) fn select(
-        &self,
+        &mut self,
         all: &[Process],
         is_known: impl Fn(&Process) -> bool,
-    ) -> Vec<Member> {
-        let this = all.iter().find(|process| process.pid == getpid());
-        let is_exempt = |process: &Process| self.is_daemon(process, this) || is_watchdog(process);
-        let mut found = Vec::new();
-        for root in roots(all, is_known).into_iter().filter(|root| !is_exempt(root)) {
-            found.push(root.clone());
-            found.extend(processes::descendants(all, root.pid, is_exempt));
+    ) -> Selection {
+        let ended = self.remove_ended_sessions(all);
+        let is_known = |it: &Process| is_known(it) && !ended.contains(&session_or_group(it));
+        loop {
+            let count = self.sessions.len();
+            let selection = self.search(all, is_known);
+            // The search may have passed over the orphans of a session before it found the leader.
+            if self.sessions.len() == count {
+                return selection;
+            }
         }
-        let member = |process: Process| Member {
-            shares_group: this.is_some_and(|this| this.group == process.group),
-            shares_terminal: this.is_some_and(|this| this.terminal == process.terminal),
-            process,
+    }
+
+    fn remove_ended_sessions(&mut self, all: &[Process]) -> Vec<i32> {
+        // A signal for the whole group can end a leader before quorlock has forwarded it.
+        let keeps_sessions = self.keeps_sessions || signals::was_signalled();
+        let lasts = |&session: &i32| {
+            let mut remaining = all.iter().filter(|process| session_or_group(process) == session);
+            remaining.any(|process| keeps_sessions || process.leads_session())
         };
-        found.into_iter().map(member).collect()
+        let (lasting, ended) = self.sessions.iter().copied().partition(lasts);
+        self.sessions = lasting;
+        ended
+    }
+
+    fn search(&mut self, all: &[Process], is_known: impl Fn(&Process) -> bool) -> Selection {
+        let pid = getpid();
+        let this = all.iter().find(|process| process.pid == pid);
+        let roots = roots(all, |process| is_known(process) || self.is_in_sessions(process));
+        let mut queue: VecDeque<_> = roots.into_iter().map(|root| (root, None)).collect();
+        let mut selection = Selection { members: Vec::new(), daemons: Vec::new() };
+        // No root is its own ancestor, so this visits each process at most once.
+        while let Some((process, parent)) = queue.pop_front() {
+            let is_switched = parent.is_some_and(|parent| awaits_session(parent, process));
+            if is_switched && !self.is_in_sessions(process) {
+                self.sessions.push(raw(process.pid));
+            }
+            if is_watchdog(process) {
+                continue;
+            }
+            if self.is_daemon(process, this) {
+                selection.daemons.push(process.clone());
+                continue;
+            }
+            let children: Vec<_> = all.iter().filter(|it| it.parent == raw(process.pid)).collect();
+            let has_terminal = process.terminal.is_some();
+            selection.members.push(Member {
+                process: process.clone(),
+                shares_group: this.is_some_and(|this| this.group == process.group),
+                has_other_terminal: has_terminal
+                    && this.is_some_and(|this| this.terminal != process.terminal),
+                is_switched_leaf: is_switched && !has_terminal && children.is_empty(),
+            });
+            queue.extend(children.into_iter().map(|child| (child, Some(process))));
+        }
+        selection
+    }
+
+    fn is_in_sessions(&self, process: &Process) -> bool {
+        self.sessions.contains(&session_or_group(process))
     }
 
     fn is_daemon(&self, process: &Process, this: Option<&Process>) -> bool {
         let ours = [this.and_then(|this| this.session), self.command];
-        process.terminal.is_none() && process.session.is_some() && !ours.contains(&process.session)
+        let has_left = process.session.is_some() && !ours.contains(&process.session);
+        has_left && process.terminal.is_none() && !self.is_in_sessions(process)
     }
+}
+
+/// Returns `true` if `parent` is a user-switching program, and `child` leads its session.
+fn awaits_session(parent: &Process, child: &Process) -> bool {
+    match &parent.name[..] {
+        b"su" | b"runuser" => child.leads_session(),
+        // Without a terminal, `sudo` starts no session itself.
+        b"sudo" => child.leads_session() && child.terminal.is_some(),
+        _ => false,
+    }
+}
+
+/// Returns the session of `process`. If that is unknown, returns its group, which has the same ID
+/// unless the process has left the group of the session's leader.
+fn session_or_group(process: &Process) -> i32 {
+    process.session.unwrap_or(process.group)
 }
 
 /// Returns the known processes that have no known ancestor.
@@ -83,4 +195,52 @@ fn is_watchdog(process: &Process) -> bool {
     process.group == raw(process.pid)
         && Mark::of(process.pid) == Some(Mark::WATCHDOG)
         && processes::is_proc_usable()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::system::ps;
+
+    /// Returns the members of a job whose command is process 10.
+    fn members(membership: &mut Membership, rows: &[&str]) -> Vec<i32> {
+        let all: Vec<_> = rows.iter().map(|row| ps::parse(row).unwrap()).collect();
+        let selection = membership.select(&all, |process| raw(process.pid) == 10);
+        selection.members.iter().map(|member| raw(member.process.pid)).collect()
+    }
+
+    #[test]
+    fn descendants_are_listed_parents_first_without_daemons() {
+        let all = [
+            "8 12 5 S ? a",
+            "10 5 5 S ? sh",
+            "12 10 5 S ? sh",
+            "13 10 13 Ss ? a",
+            "15 13 13 S ? a",
+            "20 5 5 S ? a",
+        ];
+        assert_eq!(members(&mut Membership::new(Some(10)), &all), [10, 12, 8]);
+    }
+
+    #[test]
+    fn session_outlasts_its_leader_only_if_the_job_is_ending() {
+        for (program, terminal, is_ending, is_kept) in [
+            ("/usr/bin/su", "?", true, true),
+            ("su", "?", false, false),
+            ("sudo", "pts/1", true, true),
+            ("sudo", "?", true, false),
+            ("sh", "?", true, false),
+        ] {
+            let mut membership = Membership::new(Some(10));
+            let command = format!("10 5 5 S ? {program}");
+            members(&mut membership, &[&command, &format!("11 10 11 Ss {terminal} sh")]);
+            if is_ending {
+                membership.keep_sessions();
+            }
+            assert_eq!(members(&mut membership, &["12 1 11 S ? a"]) == [12], is_kept, "{program}");
+            // The ID of an empty session can be reused.
+            members(&mut membership, &[]);
+            assert!(membership.sessions().is_empty());
+        }
+    }
 }

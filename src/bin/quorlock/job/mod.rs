@@ -4,8 +4,8 @@
 //! both receive its signals, and killing the group kills both. To signal the job without signalling
 //! itself, quorlock therefore signals each process individually.
 //!
-//! A [`Tracker`] finds the processes, with `/proc` or with `ps`, and [`membership`] decides which of
-//! them belong to the job. If quorlock dies, a [`Watchdog`] kills those.
+//! A [`Tracker`] finds the processes, with `/proc` or with `ps`, and [`membership`] decides which
+//! of them belong to the job. If quorlock dies, a [`Watchdog`] kills those.
 
 mod description;
 pub(crate) mod exec;
@@ -39,7 +39,7 @@ use self::{
 };
 use crate::{
     exit::{self, Exit, Failure},
-    system::processes::{self, raw},
+    system::processes::{self, Process, raw},
 };
 
 /// A command that has been started, and its descendants.
@@ -129,7 +129,9 @@ impl Job {
     /// Sends `signal` like [`signal`](Self::signal), but only to `recipients`. The caller must send
     /// `CONT` after one of the [exit requests](crate::system::signals::EXIT_REQUESTS).
     pub(crate) fn signal_members(&mut self, signal: Signal, recipients: Recipients) -> bool {
-        self.tracker.signal(signal, recipients)
+        let is_permitted = self.tracker.signal(signal, recipients);
+        self.aim_watchdog();
+        is_permitted
     }
 
     /// Sends `signal` to the command alone, if it is running and among `recipients`. Returns
@@ -141,8 +143,7 @@ impl Job {
             || kill_process(self.pid, signal) != Err(Errno::PERM)
     }
 
-    /// Sends a stop signal to the command and its descendants, except those that are in a different
-    /// Unix session than quorlock.
+    /// Sends a stop signal to the command and its descendants.
     ///
     /// Processes on a separate pseudo-terminal are skipped. Their parent (such as `sudo`) suspends
     /// them itself and misbehaves if they are also stopped from outside.
@@ -158,14 +159,20 @@ impl Job {
 
     /// Returns `true` if the command and its descendants have exited. Ignores daemonized processes
     /// and those that quorlock may not signal.
-    pub(crate) fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&mut self) -> bool {
         !self.tracker.probe().iter().any(Result::is_ok)
     }
 
     /// Returns `true` if the command or a descendant still runs, even as another user. Ignores
     /// daemonized processes.
-    pub(crate) fn has_processes(&self) -> bool {
+    pub(crate) fn has_processes(&mut self) -> bool {
         self.tracker.probe().iter().any(|result| *result != Err(Errno::SRCH))
+    }
+
+    /// Returns the descendants that still run once the job [is gone](Self::is_gone): daemons, and
+    /// processes that quorlock may not signal.
+    pub(crate) fn survivors(&mut self) -> Vec<Process> {
+        self.tracker.remaining().into_iter().filter(|process| !process.is_zombie()).collect()
     }
 
     /// Returns `true` if signals for quorlock's group reach the command directly. They do not if
@@ -177,13 +184,17 @@ impl Job {
 
     /// Returns `true` if the command has exited, is stopped, or is blocked in `vfork` on a stopped
     /// child. Without `/proc`, the command always counts as stopped.
-    pub(crate) fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&mut self) -> bool {
         self.end.is_some() || self.tracker.is_stopped()
     }
 
-    /// Updates the tracker, and sends the watchdog the current description of the job.
     fn update(&mut self) {
         self.tracker.update(self.end.is_none(), &self.unrelated);
+        self.aim_watchdog();
+    }
+
+    /// Sends the watchdog the current description of the job.
+    fn aim_watchdog(&mut self) {
         if let Some(watchdog) = &mut self.watchdog {
             watchdog.aim(&self.tracker.describe());
         }

@@ -8,6 +8,7 @@ use rustix::{
 };
 
 use super::{description::Description, exec::Invocation, relay::Recipients, watchdog::Watchdog};
+use crate::system::processes::Process;
 
 /// A back end that follows the processes of one job.
 pub(super) trait Tracker: Debug + 'static {
@@ -43,11 +44,14 @@ pub(super) trait Tracker: Debug + 'static {
     fn stop(&mut self, signal: Signal, recipients: Recipients);
 
     /// Returns the results of test signals for the job's processes.
-    fn probe(&self) -> Vec<Result<(), Errno>>;
+    fn probe(&mut self) -> Vec<Result<(), Errno>>;
+
+    /// Returns the daemons and the job's processes that still exist.
+    fn remaining(&mut self) -> Vec<Process>;
 
     /// Returns `true` if signals for quorlock's process group reach the command.
     fn shares_group(&self) -> bool;
 
     /// Returns `false` if the command is known not to have stopped.
-    fn is_stopped(&self) -> bool;
+    fn is_stopped(&mut self) -> bool;
 }

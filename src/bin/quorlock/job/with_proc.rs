@@ -3,7 +3,11 @@
 //! quorlock is a subreaper, so the process tree leads to every descendant, even to an orphan. After
 //! quorlock has died, the job's [`Mark`] takes the place of the tree.
 
-use std::{collections::BTreeSet, io, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io,
+    time::{Duration, Instant},
+};
 
 use rustix::{
     io::Errno,
@@ -14,7 +18,7 @@ use super::{
     description::{Description, MarkedJob},
     exec::Invocation,
     mark::Mark,
-    membership::{Member, Membership},
+    membership::{Member, Membership, Selection},
     relay::Recipients,
     tracker::Tracker,
     watchdog::Watchdog,
@@ -34,11 +38,14 @@ pub(super) struct ProcTracker {
     unrelated: Vec<Pid>,
     mark: Option<Mark>,
     membership: Membership,
+    started: Instant,
+    /// The time of the next search for sessions.
+    next_scan: Instant,
 }
 
 /// Kills `job`, whose quorlock has died, including the processes that it starts meanwhile.
 pub(super) fn kill(job: &MarkedJob) {
-    let membership = Membership::new(job.command);
+    let mut membership = Membership::restore(job.command, &job.sessions);
     let is_known = |process: &Process| {
         job.children.contains(&raw(process.pid))
             || job.mark.is_some() && Mark::of(process.pid) == job.mark
@@ -47,7 +54,7 @@ pub(super) fn kill(job: &MarkedJob) {
     let mut quiet_scans = 0;
     for _ in 0..SCANS_MAX {
         quiet_scans += 1;
-        for member in membership.select(&processes::all(), is_known) {
+        for member in membership.select(&processes::all(), is_known).members {
             let pid = member.process.pid;
             if seen.insert(raw(pid)) && kill_process(pid, Signal::KILL).is_ok() {
                 quiet_scans = 0;
@@ -72,16 +79,32 @@ impl Tracker for ProcTracker {
         }
         let command = Pid::from_child(&invocation.prepare(mark).spawn()?);
         let membership = Membership::new(Some(raw(command)));
-        Ok((command, Self { command, is_running: true, unrelated: Vec::new(), mark, membership }))
+        let started = Instant::now();
+        let tracker = Self {
+            command,
+            is_running: true,
+            unrelated: Vec::new(),
+            mark,
+            membership,
+            started,
+            next_scan: started + SCAN_INTERVAL_MIN,
+        };
+        Ok((command, tracker))
     }
 
     fn update(&mut self, is_running: bool, unrelated: &[Pid]) {
         self.is_running = is_running;
         self.unrelated = unrelated.to_vec();
+        if !is_running {
+            self.membership.keep_sessions();
+        }
+        if self.poll_interval().is_zero() {
+            self.update_sessions();
+        }
     }
 
     fn poll_interval(&self) -> Duration {
-        Duration::MAX
+        self.next_scan.saturating_duration_since(Instant::now())
     }
 
     fn describe(&self) -> Description {
@@ -92,37 +115,49 @@ impl Tracker for ProcTracker {
             mark: self.mark,
             command: Some(raw(self.command)),
             children: children.into_iter().map(raw).collect(),
+            sessions: self.membership.sessions().to_vec(),
         })
     }
 
-    fn prepare_for(&mut self, _signal: Signal) {}
+    fn prepare_for(&mut self, _signal: Signal) {
+        self.update_sessions();
+    }
 
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool {
+        if signal == Signal::CONT {
+            // Children come first, because `su` stops itself if it finds its child stopped.
+            let members = self.members_among(recipients);
+            self.signal_descendants(signal, members.iter().rev());
+            return self.signal_command(signal, recipients);
+        }
         // The list must precede the signal, or it could include the clean-up that a handler starts.
         // Meanwhile the command is stopped if it is to exit, so that it starts no unlisted process.
-        if EXIT_REQUESTS.contains(&signal) || signal == Signal::KILL {
+        let ends_job = EXIT_REQUESTS.contains(&signal) || signal == Signal::KILL;
+        if ends_job {
             self.signal_command(Signal::STOP, recipients);
         }
         let members = self.members_among(recipients);
-        let is_permitted = self.signal_command(signal, recipients);
-        for member in members.iter().filter(|member| member.process.pid != self.command) {
-            // The process may have exited in the meantime.
-            let _ = kill_process(member.process.pid, signal);
+        if ends_job {
+            self.membership.keep_sessions();
         }
+        let is_permitted = self.signal_command(signal, recipients);
+        self.signal_descendants(signal, members.iter());
         is_permitted
     }
 
     fn stop(&mut self, signal: Signal, recipients: Recipients) {
-        let ours = processes::find(getpid()).map(|process| process.session);
-        for member in self.members_among(recipients) {
-            if ours.is_none_or(|ours| member.process.session == ours) {
-                let _ = kill_process(member.process.pid, signal);
-            }
+        for member in self.members_among(recipients).iter().filter(|it| !it.has_other_terminal) {
+            let _ = kill_process(member.process.pid, signal);
         }
     }
 
-    fn probe(&self) -> Vec<Result<(), Errno>> {
+    fn probe(&mut self) -> Vec<Result<(), Errno>> {
         self.members().iter().map(|member| test_kill_process(member.process.pid)).collect()
+    }
+
+    fn remaining(&mut self) -> Vec<Process> {
+        let Selection { members, daemons } = self.select(&processes::all());
+        members.into_iter().map(|member| member.process).chain(daemons).collect()
     }
 
     fn shares_group(&self) -> bool {
@@ -130,7 +165,7 @@ impl Tracker for ProcTracker {
             || processes::find(self.command).is_none_or(|it| it.group == processes::own_group())
     }
 
-    fn is_stopped(&self) -> bool {
+    fn is_stopped(&mut self) -> bool {
         let Some(command) = processes::find(self.command) else { return false };
         let is_stopped_child =
             |it: &Member| it.process.parent == raw(command.pid) && it.process.is_stopped();
@@ -147,7 +182,29 @@ impl ProcTracker {
             || kill_process(self.command, signal) != Err(Errno::PERM)
     }
 
-    fn members_among(&self, recipients: Recipients) -> Vec<Member> {
+    fn signal_descendants<'a>(&self, signal: Signal, members: impl Iterator<Item = &'a Member>) {
+        for member in members.filter(|it| it.process.pid != self.command && it.needs(signal)) {
+            // The process may have exited in the meantime.
+            let _ = kill_process(member.process.pid, signal);
+        }
+    }
+
+    /// Records the job's sessions ahead of a signal for the whole group, which can kill `su`.
+    fn update_sessions(&mut self) {
+        let has_leaders = |tree: &[Process]| {
+            self.membership.sessions().iter().all(|&id| tree.iter().any(|it| raw(it.pid) == id))
+        };
+        // Only a full scan can show that a session has ended.
+        let scan = match processes::own_tree() {
+            Some(tree) if has_leaders(&tree) => tree,
+            _ => processes::all(),
+        };
+        self.select(&scan);
+        let interval = (self.started.elapsed() / 2).clamp(SCAN_INTERVAL_MIN, SCAN_INTERVAL_MAX);
+        self.next_scan = Instant::now() + interval;
+    }
+
+    fn members_among(&mut self, recipients: Recipients) -> Vec<Member> {
         let mut members = self.members();
         match recipients {
             // The command has the signal already, so a newer group is part of its clean-up.
@@ -162,12 +219,21 @@ impl ProcTracker {
         members
     }
 
-    fn members(&self) -> Vec<Member> {
+    fn members(&mut self) -> Vec<Member> {
+        self.select(&processes::all()).members
+    }
+
+    fn select(&mut self, scan: &[Process]) -> Selection {
         let this = raw(getpid());
         let is_known = |it: &Process| it.parent == this && !self.unrelated.contains(&it.pid);
-        self.membership.select(&processes::all(), is_known)
+        self.membership.select(scan, is_known)
     }
 }
+
+/// The bounds of the time between searches for sessions. It grows with the job's age, because most
+/// jobs switch users as they start, and a long one should cost little CPU time.
+const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The number of consecutive scans that must find nothing new. A single one misses the child of a
 /// process that forks and exits during it.

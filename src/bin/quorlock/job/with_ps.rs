@@ -26,7 +26,7 @@ use rustix::{
 use super::{
     description::{Description, TrackedJob},
     exec::Invocation,
-    membership::{Member, Membership},
+    membership::{Member, Membership, Selection},
     relay::Recipients,
     tracker::Tracker,
     watchdog::Watchdog,
@@ -51,6 +51,8 @@ pub(super) struct PsTracker {
     groups: Vec<Pid>,
     /// The descendants outside `groups`, as of the last scan.
     others: Vec<Member>,
+    /// The daemons that any scan has found, and that still existed at the last one.
+    daemons: Vec<Process>,
     membership: Membership,
     /// Whether the command was started in quorlock's own process group.
     shares_group: bool,
@@ -63,10 +65,9 @@ pub(super) struct PsTracker {
 
 /// Kills `job`, whose quorlock has died, with the descendants that it has started since.
 pub(super) fn kill(job: &TrackedJob) {
-    // `kill` takes group 1 to mean every process.
-    let pid = |&number: &i32| if number > 1 { Pid::from_raw(number) } else { None };
-    let groups = job.groups.iter().filter_map(pid).collect();
-    let mut tracker = PsTracker::new(job.command.as_ref().and_then(pid), groups);
+    let groups = job.groups.iter().filter_map(target).collect();
+    let mut tracker = PsTracker::new(job.command.as_ref().and_then(target), groups);
+    tracker.membership = Membership::restore(job.command, &job.sessions);
     let mut known = job.others.clone();
     // A process can fork until it is stopped, so the last scan must find no new one.
     for _ in 0..KILL_SCANS_MAX {
@@ -104,11 +105,15 @@ impl Tracker for PsTracker {
     }
 
     fn update(&mut self, is_running: bool, _unrelated: &[Pid]) {
-        self.command = self.command.filter(|_| is_running);
+        if !is_running {
+            self.command = None;
+            self.membership.keep_sessions();
+        }
         let exists = |group: Pid| test_kill_process_group(group) != Err(Errno::SRCH);
         self.groups.retain(|&group| Some(group) == self.command || exists(group));
         self.others.retain(|other| test_kill_process(other.process.pid) != Err(Errno::SRCH));
-        let needs_scans = self.shares_group || !self.others.is_empty();
+        let needs_scans =
+            self.shares_group || !self.others.is_empty() || !self.membership.sessions().is_empty();
         if needs_scans && self.scanned_at.elapsed() >= SCAN_INTERVAL {
             self.record_scan(ps::list(SCAN_TIMEOUT));
         }
@@ -124,6 +129,7 @@ impl Tracker for PsTracker {
             command: self.command.map(raw),
             groups: self.groups.iter().copied().map(raw).collect(),
             others: self.known(),
+            sessions: self.membership.sessions().to_vec(),
         })
     }
 
@@ -148,20 +154,28 @@ impl Tracker for PsTracker {
 
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool {
         self.prepare_for(signal);
-        self.send(signal, recipients, |_| true);
+        if EXIT_REQUESTS.contains(&signal) {
+            self.membership.keep_sessions();
+        }
+        self.send(signal, recipients, |member| member.needs(signal));
         self.command.is_none_or(|command| test_kill_process(command) != Err(Errno::PERM))
     }
 
     fn stop(&mut self, signal: Signal, recipients: Recipients) {
         self.prepare_for(signal);
-        self.send(signal, recipients, |member| member.shares_terminal);
+        self.send(signal, recipients, |member| !member.has_other_terminal);
     }
 
-    fn probe(&self) -> Vec<Result<(), Errno>> {
+    fn probe(&mut self) -> Vec<Result<(), Errno>> {
         let processes =
             self.command.into_iter().chain(self.others.iter().map(|other| other.process.pid));
-        let groups = self.groups.iter().copied().map(test_kill_process_group);
-        processes.map(test_kill_process).chain(groups).collect()
+        let groups = self.groups.iter().copied().chain(self.session_groups());
+        processes.map(test_kill_process).chain(groups.map(test_kill_process_group)).collect()
+    }
+
+    fn remaining(&mut self) -> Vec<Process> {
+        let seen = self.others.iter().map(|other| &other.process).chain(&self.daemons);
+        seen.filter(|process| test_kill_process(process.pid) != Err(Errno::SRCH)).cloned().collect()
     }
 
     fn shares_group(&self) -> bool {
@@ -169,7 +183,7 @@ impl Tracker for PsTracker {
         self.shares_group && !self.command.is_some_and(leads_group)
     }
 
-    fn is_stopped(&self) -> bool {
+    fn is_stopped(&mut self) -> bool {
         true
     }
 }
@@ -180,6 +194,7 @@ impl PsTracker {
             command,
             groups,
             others: Vec::new(),
+            daemons: Vec::new(),
             membership: Membership::new(command.map(raw)),
             shares_group: false,
             scanned_at: Instant::now(),
@@ -214,17 +229,34 @@ impl PsTracker {
     /// Sends `signal` once to the command, to its groups and to each other descendant that passes
     /// `filter`, if they are among `recipients`.
     fn send(&self, signal: Signal, recipients: Recipients, filter: impl Fn(&Member) -> bool) {
+        let others =
+            self.others.iter().filter(|it| recipients.include(it.shares_group) && filter(it));
+        let mut others: Vec<_> = others.map(|other| other.process.pid).collect();
+        if signal == Signal::CONT {
+            // Children come first, because `su` stops itself if it finds its child stopped.
+            while let Some(pid) = others.pop() {
+                let _ = kill_process(pid, signal);
+            }
+        }
         let reached =
             self.groups.iter().filter(|&&group| kill_process_group(group, signal).is_ok());
         // While the command runs, it is in one of these groups if any of them exists.
         let reached_command = reached.count() > 0 || !recipients.include(self.shares_group);
         let command = self.command.filter(|_| !reached_command || signal == Signal::KILL);
-        let others = self.others.iter().filter(|other| recipients.include(other.shares_group));
-        let others = others.filter(|other| filter(other)).map(|other| other.process.pid);
         for pid in command.into_iter().chain(others) {
             // The process may have exited in the meantime.
             let _ = kill_process(pid, signal);
         }
+        if signal == Signal::KILL {
+            for group in self.session_groups() {
+                let _ = kill_process_group(group, signal);
+            }
+        }
+    }
+
+    /// Returns the leader's group of each session, which can have processes that no scan has seen.
+    fn session_groups(&self) -> impl Iterator<Item = Pid> {
+        self.membership.sessions().iter().filter_map(target)
     }
 
     /// Returns the PID and the group of each of `others`. The group guards against a reused PID.
@@ -239,9 +271,20 @@ impl PsTracker {
                 || self.groups.iter().any(|&group| raw(group) == process.group)
         };
         let is_known = |it: &Process| is_covered(it) || known.contains(&(raw(it.pid), it.group));
-        self.others = self.membership.select(all, is_known);
+        let Selection { members, daemons } = self.membership.select(all, is_known);
+        let is_daemon = |process: &&Process| {
+            process.leads_session()
+                && self.daemons.iter().chain(&daemons).any(|it| it.pid == process.pid)
+        };
+        self.daemons = all.iter().filter(is_daemon).cloned().collect();
+        self.others = members;
         self.others.retain(|other| !is_covered(&other.process) && !other.process.is_zombie());
     }
+}
+
+/// Converts the ID of a process or group, except 1, which `kill` takes to mean every process.
+fn target(&id: &i32) -> Option<Pid> {
+    if id > 1 { Pid::from_raw(id) } else { None }
 }
 
 /// Creates a process group and returns its ID. Its leader exits when the pipe is dropped.

@@ -20,10 +20,12 @@ use super::{
     wait::Wait,
 };
 use crate::{
+    escape::quoted,
     exit::Exit,
     job::{Job, Recipients},
     output::log,
     system::{
+        processes::raw,
         signals::{self, EXIT_REQUESTS, Event},
         terminal,
     },
@@ -159,7 +161,27 @@ impl<'a> Supervisor<'a> {
             log(format_args!("the lock was lost before the command exited: {reason}"));
             self.loss = Some(reason.into());
         }
+        if self.is_terminating() {
+            self.warn_about_survivors();
+        }
         (end, self.loss)
+    }
+
+    /// Names the descendants of a terminated command that can overlap with the next holder.
+    fn warn_about_survivors(&mut self) {
+        let survivors = self.job.survivors();
+        let named = survivors.iter().take(SURVIVORS_NAMED_MAX);
+        let mut names: Vec<_> =
+            named.map(|it| format!("{} {}", raw(it.pid), quoted(&it.name))).collect();
+        if survivors.len() > names.len() {
+            names.push(format!("and {} more", survivors.len() - names.len()));
+        }
+        if !names.is_empty() {
+            log(format_args!(
+                "warning: descendants in another session or of another user keep running without the lock: {}",
+                names.join(", ")
+            ));
+        }
     }
 
     /// Returns `true` if processes of the job remain that must not outlive the lock. `end` is the
@@ -168,7 +190,7 @@ impl<'a> Supervisor<'a> {
     /// After a signal, a shell exits at once while its programs are still shutting down. Any
     /// earlier signal counts, because nothing shows whether it caused the exit. Otherwise the
     /// command has left its descendants in the background on purpose, or has crashed.
-    fn must_wait_for_descendants(&self, end: Exit) -> bool {
+    fn must_wait_for_descendants(&mut self, end: Exit) -> bool {
         match self.phase {
             Phase::Holding => {
                 let is_cause = |signal: &Signal| end == Exit::Signal(signal.as_raw());
@@ -465,12 +487,15 @@ impl<'a> Supervisor<'a> {
 fn describe_disconnected(stats: &Stats) -> String {
     let disconnected = stats.nodes.iter().filter(|node| !node.ready);
     disconnected
-        .filter_map(|node| Some(format!("; {}: {}", node.name, node.last_error.as_ref()?)))
+        .filter_map(|node| Some(format!("; {}: {:#}", node.name, node.last_error.as_ref()?)))
         .collect()
 }
 
 /// How long quorlock waits for descendants before it says so. Most exit within moments.
 const QUIET_WAIT: Duration = Duration::from_secs(1);
+
+/// The number of processes that fit in a readable warning.
+const SURVIVORS_NAMED_MAX: usize = 20;
 
 const MAX_HOLD_REACHED: &str = "the --max-hold limit was reached";
 

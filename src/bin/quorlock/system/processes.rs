@@ -13,6 +13,8 @@ use rustix::process::{Pid, getpgrp, getpid};
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
+    /// The name of the program, possibly truncated.
+    pub(crate) name: Vec<u8>,
     /// The parent's PID. Like `group` and `session`, it is zero if it lies outside this PID
     /// namespace.
     pub(crate) parent: i32,
@@ -62,7 +64,29 @@ pub(crate) fn find(pid: Pid) -> Option<Process> {
 /// Returns the children of the main thread, which include adopted orphans, without a scan of all
 /// processes. Returns `None` if the kernel does not list them.
 pub(crate) fn listed_children() -> Option<Vec<Pid>> {
-    let list = fs::read_to_string(format!("/proc/self/task/{}/children", raw(getpid()))).ok()?;
+    children_of_thread(Path::new(&format!("/proc/self/task/{}", raw(getpid()))))
+}
+
+/// Returns this process and its descendants without a scan of all processes, or `None` if the
+/// kernel does not list children. It can miss a process whose parent or sibling exits meanwhile.
+pub(crate) fn own_tree() -> Option<Vec<Process>> {
+    let mut tree = vec![find(getpid())?];
+    let mut pending = listed_children()?;
+    let mut seen = BTreeSet::new();
+    while let Some(pid) = pending.pop() {
+        if seen.insert(raw(pid)) {
+            tree.extend(find(pid));
+            let threads = fs::read_dir(format!("/proc/{}/task", raw(pid)));
+            for thread in threads.into_iter().flatten().flatten() {
+                pending.extend(children_of_thread(&thread.path()).unwrap_or_default());
+            }
+        }
+    }
+    Some(tree)
+}
+
+fn children_of_thread(directory: &Path) -> Option<Vec<Pid>> {
+    let list = fs::read_to_string(directory.join("children")).ok()?;
     list.split_whitespace().map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
 }
 
@@ -76,27 +100,6 @@ pub(crate) fn own_group() -> i32 {
         None if cfg!(target_os = "linux") => 0,
         None => raw(getpgrp()),
     }
-}
-
-/// Returns the descendants of `root`, parents first. A process for which `is_excluded` returns
-/// `true` is omitted together with its own descendants.
-pub(crate) fn descendants(
-    all: &[Process],
-    root: Pid,
-    is_excluded: impl Fn(&Process) -> bool,
-) -> Vec<Process> {
-    let mut found: Vec<Process> = Vec::new();
-    let mut parent = root;
-    // Bound the loop, because PID reuse during the scan can make the snapshot cyclic.
-    for next in 0..=all.len() {
-        let children = all.iter().filter(|process| process.parent == raw(parent));
-        found.extend(children.filter(|process| !is_excluded(process)).cloned());
-        match found.get(next) {
-            Some(process) => parent = process.pid,
-            None => break,
-        }
-    }
-    found
 }
 
 /// Returns the time since boot, on the clock of the processes' start times.
@@ -139,6 +142,10 @@ pub(crate) fn raw(pid: Pid) -> i32 {
 }
 
 impl Process {
+    pub(crate) fn leads_session(&self) -> bool {
+        self.session == Some(raw(self.pid))
+    }
+
     pub(crate) fn is_zombie(&self) -> bool {
         self.state == b'Z'
     }
@@ -157,6 +164,8 @@ impl Process {
     /// contain any bytes, including parentheses.
     fn parse(pid: Pid, stat: &[u8]) -> Option<Self> {
         let name_end = stat.iter().rposition(|&byte| byte == b')')?;
+        let name_start = stat.iter().position(|&byte| byte == b'(')? + 1;
+        let name = stat.get(name_start..name_end)?.to_vec();
         let mut fields = std::str::from_utf8(&stat[name_end + 1..]).ok()?.split_ascii_whitespace();
         let state = *fields.next()?.as_bytes().first()?;
         let mut number = || fields.next()?.parse::<i32>().ok();
@@ -168,7 +177,7 @@ impl Process {
         // The start time is field 22, in hundredths of a second.
         let ticks = fields.nth(14).and_then(|ticks| ticks.parse().ok());
         let started = ticks.map(|ticks| Duration::from_millis(ticks) * 10);
-        Some(Self { pid, parent, group, session, terminal, state, started })
+        Some(Self { pid, name, parent, group, session, terminal, state, started })
     }
 }
 
@@ -180,6 +189,7 @@ mod tests {
         let pid = Pid::from_raw(pid).unwrap();
         Process {
             pid,
+            name: b"sh".into(),
             parent,
             group,
             session: Some(session),
@@ -193,8 +203,9 @@ mod tests {
     fn stat_is_parsed_for_any_process_name() {
         let read = |stat: &[u8]| Process::parse(Pid::from_raw(12).unwrap(), stat);
         let expected = Process { state: b'Z', ..process(12, 1, 42, 7) };
-        assert_eq!(read(b"12 (a) S 9 (b) Z 1 42 7 34816 -1"), Some(expected.clone()));
-        assert_eq!(read(b"12 (\xff\xfe) Z 1 42 7 34816 -1"), Some(expected.clone()));
+        let named = |name: &[u8]| Some(Process { name: name.into(), ..expected.clone() });
+        assert_eq!(read(b"12 (a) S 9 (b) Z 1 42 7 34816 -1"), named(b"a) S 9 (b"));
+        assert_eq!(read(b"12 (\xff\xfe) Z 1 42 7 34816 -1"), named(b"\xff\xfe"));
         assert_eq!(read(b"12 (sh) Z 1 42 7 0 -1"), Some(Process { terminal: None, ..expected }));
         assert_eq!(read(b"12 (sh) Z 1 42"), None);
         assert_eq!(read(b"12 (sh"), None);
@@ -209,18 +220,6 @@ mod tests {
         };
         let all = [(10, 10, 99), (11, 10, 101), (12, 12, 100)].map(read);
         assert_eq!(groups_from_before(all.iter(), Duration::from_secs(1)), [10].into());
-    }
-
-    #[test]
-    fn descendants_are_listed_parents_first_without_excluded_subtrees() {
-        let all = [(14, 12), (10, 1), (12, 10), (13, 10), (15, 13), (16, 14), (20, 1)];
-        let all = all.map(|(pid, parent)| process(pid, parent, 1, 1));
-        let pids = |out: i32| {
-            let found = descendants(&all, all[1].pid, |process| raw(process.pid) == out);
-            found.iter().map(|process| raw(process.pid)).collect::<Vec<_>>()
-        };
-        assert_eq!(pids(0), [12, 13, 14, 15, 16]);
-        assert_eq!(pids(12), [13, 15]);
     }
 
     #[test]

@@ -31,6 +31,7 @@ pub(crate) fn list(timeout: Duration) -> Result<Vec<Process>, Failure> {
     let mut ps = Command::new("ps");
     // In POSIX, a column's title extends to the end of its argument.
     ps.args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "stat=", "-o", "tty="]);
+    ps.args(["-o", "comm="]);
     // A group of its own keeps Ctrl-C from interrupting it.
     ps.env_remove("COLUMNS").process_group(0);
     ps.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
@@ -64,13 +65,15 @@ fn read_in_time(mut output: ChildStdout, timeout: Duration) -> Option<String> {
     }
 }
 
-/// Parses a line of the form `PID PARENT GROUP STATE TERMINAL`.
+/// Parses a line of the form `PID PARENT GROUP STATE TERMINAL NAME`.
 pub(crate) fn parse(line: &str) -> Option<Process> {
     let columns: Vec<_> = line.split_whitespace().collect();
-    let [pid, parent, group, state, terminal] = columns[..] else { return None };
+    let [pid, parent, group, state, terminal, ref name @ ..] = columns[..] else { return None };
     let pid = Pid::from_raw(pid.parse().ok().filter(|pid| *pid > 0)?)?;
     Some(Process {
         pid,
+        // macOS prints the whole path.
+        name: name.join(" ").rsplit('/').next()?.into(),
         parent: parent.parse().ok()?,
         group: group.parse().ok()?,
         session: state.contains('s').then_some(raw(pid)),

@@ -1,0 +1,144 @@
+//! Jobs under `su -c` and `runuser -c`, which run their command in a new Unix session.
+#![cfg(target_os = "linux")]
+
+use std::os::unix::fs::PermissionsExt;
+
+use crate::{
+    descendants::{received, wait_until_kept, write_worker},
+    without_proc::{install, prepare_with_ps},
+    *,
+};
+
+pub(crate) const SU: &str = "su -s /bin/sh nobody -c";
+
+/// Starts a daemon, an orphan and the worker. All of them outlast `TERM` and their parent.
+const JOB: &str = "setsid ./idle daemon & (./idle orphan &); sh worker; true";
+
+/// Records its PID in the file `$1`, and runs until the test ends it.
+const IDLE: &str = "exec >/dev/null 2>&1; trap '' TERM HUP USR1; echo $$ >$1
+    while [ -e idle ] && ! [ -e end-$1 ]; do sleep 0.1; done";
+
+/// Opens `scratch` to other users and writes the scripts. Returns `false` if `su` cannot be used.
+pub(crate) fn prepare(scratch: &Scratch) -> bool {
+    if !rustix::process::getuid().is_root() {
+        println!("skipped: only root can switch users without a password");
+        return false;
+    }
+    if Command::new("runuser").arg("--version").output().is_err() {
+        println!("skipped: there is no `runuser` and `su` from util-linux");
+        return false;
+    }
+    write_worker(scratch);
+    install(scratch, "idle", IDLE);
+    for name in ["", "worker"] {
+        fs::set_permissions(scratch.path(name), fs::Permissions::from_mode(0o777)).expect("a mode");
+    }
+    true
+}
+
+/// Starts `quorlock run r ARGS` without a terminal and calls `check`, with and without `/proc`.
+fn on_both_back_ends(args: &str, check: impl Fn(&Servers, &Scratch, Running)) {
+    for (wrapper, scratch) in [("", Some(Scratch::new("su"))), ("hidden", prepare_with_ps())] {
+        let Some(scratch) = scratch.filter(prepare) else { continue };
+        // A user namespace has no other user to switch to.
+        let hide = r#"exec unshare -m sh -c 'mount -t tmpfs none /proc && exec "$@"' sh "$@""#;
+        install(&scratch, "hidden", hide);
+        let servers = servers(1);
+        if !output(&mut shell(&servers, &scratch, &format!("{wrapper} true"))).status.success() {
+            return println!("skipped: no right to hide /proc");
+        }
+        let line = format!("exec setsid {wrapper} quorlock run --kill-after 0.3 r {args}");
+        println!("{line}");
+        let running = start_telling(&mut shell(&servers, &scratch, &line), &scratch);
+        check(&servers, &scratch, running);
+    }
+}
+
+fn group(running: &Running) -> Pid {
+    Pid::from_child(running.child.as_ref().expect("it was not waited for"))
+}
+
+/// Waits until quorlock has looked at the job. It must do so to forward a signal.
+fn wait_until_scanned(scratch: &Scratch, running: &Running) {
+    for count in 1..=2 {
+        running.signal(Signal::USR1);
+        eventually("the signal", || received(scratch) == count);
+    }
+}
+
+#[test]
+fn lost_lock_ends_the_session_and_names_the_daemon() {
+    for switch in [SU, "timeout 300 runuser -s /bin/sh nobody -c", "su -Ps /bin/sh nobody -c"] {
+        on_both_back_ends(&format!("{switch} '{JOB}'"), |servers, scratch, running| {
+            let pids = ["pid", "orphan", "daemon"].map(|name| scratch.pid(name));
+            servers[0].command(&["DEL", "r"]).unwrap();
+            assert_code(&running.output(), 75);
+            assert_eq!(pids.map(is_running), [false, false, true]);
+            let named = format!("without the lock: {} \"idle\"\n", scratch.line("daemon"));
+            assert!(scratch.told().contains(&named), "{}", scratch.told());
+        });
+    }
+}
+
+#[test]
+fn signalled_session_keeps_the_lock_after_su_has_exited() {
+    for kill in [kill_process, kill_process_group] {
+        on_both_back_ends(&format!("{SU} '{JOB}'"), |servers, scratch, mut running| {
+            let pids = ["pid", "orphan", "daemon"].map(|name| scratch.pid(name));
+            // A younger process group would count as the clean-up after a signal for the group.
+            std::thread::sleep(Duration::from_millis(100));
+            kill(group(&running), Signal::TERM).unwrap();
+            wait_until_kept(scratch, &mut running);
+            eventually("the signal", || received(scratch) == 1);
+            assert_eq!(keys(servers), 1);
+            scratch.end();
+            fs::write(scratch.path("end-orphan"), "").unwrap();
+            assert!(!running.output().status.success());
+            assert_eq!(pids.map(is_running), [false, false, true]);
+            assert_eq!(keys(servers), 0);
+        });
+    }
+}
+
+#[test]
+fn session_dies_with_quorlock() {
+    for kills_su in [false, true] {
+        on_both_back_ends(&format!("{SU} 'trap : USR1; {JOB}'"), |_, scratch, running| {
+            let [worker, orphan, daemon] =
+                ["pid", "orphan", "daemon"].map(|name| scratch.pid(name));
+            if kills_su {
+                wait_until_scanned(scratch, &running);
+                kill_process_group(group(&running), Signal::KILL).unwrap();
+            } else {
+                running.signal(Signal::KILL);
+            }
+            eventually("the end of the job", || !is_running(worker) && !is_running(orphan));
+            assert!(is_running(daemon));
+        });
+    }
+}
+
+/// Init scripts start services in this way.
+#[test]
+fn background_process_of_a_finished_su_survives() {
+    let args = format!("-c \"{SU} './idle daemon & sleep 1'; sh worker\"");
+    on_both_back_ends(&args, |servers, scratch, running| {
+        let pids = ["pid", "daemon"].map(|name| scratch.pid(name));
+        servers[0].command(&["DEL", "r"]).unwrap();
+        assert_code(&running.output(), 75);
+        assert_eq!(pids.map(is_running), [false, true]);
+    });
+}
+
+/// `su` passes on `INT` as `TERM`, so the kernel cannot merge it with a copy from quorlock.
+#[test]
+fn lone_program_gets_an_exit_request_only_from_su() {
+    let job = r#"trap "echo INT >>got" INT; trap "echo TERM >>got; exit" TERM
+        mkfifo pipe; echo $$ >pid; while [ -e worker ]; do read line <>pipe; done"#;
+    on_both_back_ends(&format!("{SU} '{job}'"), |_, scratch, running| {
+        scratch.pid("pid");
+        running.signal(Signal::INT);
+        running.output();
+        assert_eq!(scratch.line("got"), "TERM");
+    });
+}
