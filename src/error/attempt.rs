@@ -222,7 +222,7 @@ impl fmt::Display for Attempt {
         }
         for (name, vote) in self.names.iter().zip(self.votes.iter()) {
             if vote.error().is_some() {
-                write!(f, "; {name}: {vote}")?;
+                write!(f, "; {name}: {vote:#}")?;
             }
         }
         if let Ending::Quarantined { cause, millis, ttl_min_secs } = self.ending {
@@ -279,11 +279,17 @@ impl fmt::Display for Vote {
         match self {
             Self::Failed(error) => error.fmt(f),
             Self::Granted => f.write_str("granted"),
-            Self::NotSent(error) => write!(f, "not sent: {error}"),
+            Self::NotSent(error) => {
+                f.write_str("not sent: ")?;
+                error.fmt(f)
+            }
             Self::Pending => f.write_str("not waited for"),
             Self::Refused => f.write_str("refused"),
             Self::Unknown(NodeError::Timeout) => f.write_str("timed out after sending"),
-            Self::Unknown(error) => write!(f, "no reply after sending: {error}"),
+            Self::Unknown(error) => {
+                f.write_str("no reply after sending: ")?;
+                error.fmt(f)
+            }
         }
     }
 }

@@ -69,9 +69,13 @@ impl NodeError {
 }
 
 impl fmt::Display for NodeError {
+    /// Writes the error. The alternate form (`{:#}`) omits the full stop that ends a server's
+    /// message, so that more text can follow.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Auth(text) | Self::Config(text) | Self::Server(text) => f.write_str(text),
+            Self::Auth(text) | Self::Config(text) | Self::Server(text) => {
+                f.write_str(if f.alternate() { text.trim_end_matches('.') } else { text })
+            }
             Self::Backlog => f.write_str("the send buffer for this node is full"),
             Self::Joining => {
                 f.write_str("holds the lock, but does not count towards the quorum yet")

@@ -313,7 +313,7 @@ impl fmt::Display for ConnectError {
                 )?;
                 for (name, vote) in attempt.names.iter().zip(attempt.votes.iter()) {
                     if let Some(error) = vote.error() {
-                        write!(f, "; {name}: {error}")?;
+                        write!(f, "; {name}: {error:#}")?;
                     }
                 }
                 if attempt.votes.iter().any(|vote| matches!(vote, Vote::Failed(NodeError::Timeout)))

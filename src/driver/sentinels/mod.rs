@@ -350,7 +350,7 @@ impl SentinelMonitor {
             };
             return NodeError::Config(format!("sentinel {name}: {error}{hint}").into());
         }
-        let errors: String = errors().map(|(name, error)| format!("; {name}: {error}")).collect();
+        let errors: String = errors().map(|(name, error)| format!("; {name}: {error:#}")).collect();
         io::Error::other(format!("no majority of the sentinels reports a master{errors}")).into()
     }
 }
