@@ -6,6 +6,8 @@ use crate::*;
 fn guessed_subcommand_points_to_the_right_one() {
     for (args, expected) in [
         (&["status"][..], "quorlock status --all"),
+        (&["status", "--json"], "quorlock status --all"),
+        (&["status", "--key-prefix", "locks/"], "quorlock status --all"),
         (&["list"], "quorlock status --all"),
         (&["ls", "-l"], "quorlock status --all"),
         (&["lock", "r"], "quorlock acquire NAME"),
@@ -43,4 +45,15 @@ fn check_distinguishes_a_failed_connect_from_a_silent_server() {
     assert!(check(&["--json"]).contains(r#""what":"timed out""#));
     servers[0].kill().unwrap();
     assert!(check(&[]).contains("cannot connect: "));
+}
+
+#[test]
+fn server_error_in_a_list_has_no_full_stop() {
+    let servers = servers(3);
+    for server in servers.iter() {
+        server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
+    }
+    let failed = output(&mut quorlock_on(&servers, &["run", "-n", "r", "true"]));
+    assert_code(&failed, 69);
+    assert!(stderr(&failed).contains("replicas to write; "), "{failed:?}");
 }

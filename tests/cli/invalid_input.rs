@@ -270,7 +270,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "",
         "status -N redis://a",
-        "the following required arguments were not provided:\n  <RESOURCE>\n\nUsage: quorlock status --node <URL> <RESOURCE>[help]",
+        "status needs a resource or --all; use one of:\n  quorlock status --all  # list all locks\n  quorlock status NAME   # show one lock",
     ),
     ("", "frob", "unrecognized subcommand 'frob'\n\nUsage: quorlock <COMMAND>[help]"),
     ("", "LONG", "unrecognized subcommand 'CUT'\n\nUsage: quorlock <COMMAND>[help]"),

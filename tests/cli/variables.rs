@@ -121,3 +121,39 @@ fn unused_variable_still_overrides_the_file() {
         assert_eq!((free.status.code(), stderr(&free)), (Some(1), ""));
     }
 }
+
+#[test]
+fn release_on_failure_has_a_variable() {
+    let servers = servers(1);
+    for (value, is_kept) in [("true", false), ("1\r", false), ("no", true)] {
+        let mut command = run(&servers, &["--at-least", "1h", "r", "false"]);
+        let failed = output(command.env("QUORLOCK_RELEASE_ON_FAILURE", value));
+        assert_eq!((failed.status.code(), stderr(&failed)), (Some(1), ""));
+        assert_eq!(servers[0].get("r").unwrap().is_some(), is_kept, "{value}");
+    }
+}
+
+#[test]
+fn variable_for_an_option_that_has_none_causes_a_warning() {
+    let servers = servers(1);
+    let job = &["run", "r", "true"][..];
+    for (name, value, args, warns) in [
+        ("SHARED", "true", job, true),
+        ("NO_WAIT", "1", job, true),
+        ("NO_LABEL", "1", job, true),
+        ("PERMITS", "3", job, true),
+        ("JSON", "1", &["status", "--all"], true),
+        // A script may use a variable of its own to build an argument.
+        ("PERMITS", "3", &["run", "--permits", "3", "r", "true"], false),
+        ("SHARED", "false", job, false),
+        ("JSON", "1", job, false),
+        ("VERSION", "1", job, false),
+        ("RESOURCE", "outer", job, false),
+        ("TTL", "30", job, false),
+    ] {
+        let variable = format!("QUORLOCK_{name}");
+        let ended = output(quorlock_on(&servers, args).env(&variable, value));
+        assert_code(&ended, 0);
+        assert_eq!(stderr(&ended).contains(&variable), warns, "{variable}: {ended:?}");
+    }
+}

@@ -11,7 +11,7 @@ use clap::{
 
 use crate::{
     check,
-    config::{NodeArgs, normalize_variable},
+    config::{NodeArgs, normalize_variable, warn_about_option_variables},
     escape::printable,
     exit::Failure,
     help, manual,
@@ -105,6 +105,11 @@ impl Cli {
             }
         };
         run.map_or(Ok(()), run::flock::reject_unsupported)?;
+        if let Ok(Some((name, given))) = parsed.as_ref().map(ArgMatches::subcommand) {
+            let cli = Self::command();
+            let subcommand = cli.find_subcommand(name).expect("clap has matched the subcommand");
+            warn_about_option_variables(subcommand, given);
+        }
         let error = match parsed.and_then(|found| Self::from_arg_matches(&found)) {
             Ok(cli) => return Ok(Parsed::Command(cli.command)),
             Err(error) => error,
@@ -113,6 +118,13 @@ impl Cli {
             ErrorKind::DisplayHelp => Ok(Parsed::Message(error.to_string())),
             // For `run -V`, clap would name the program `quorlock-run`.
             ErrorKind::DisplayVersion => Ok(Parsed::Message(Self::command().render_version())),
+            ErrorKind::MissingRequiredArgument
+                if args.get(1).is_some_and(|name| name == "status") =>
+            {
+                Err(Failure::usage(format!(
+                    "status needs a resource or --all; use one of:{STATUS_FORMS}"
+                )))
+            }
             _ => {
                 let message = truncate_args(redact_urls(error.to_string(), args), args);
                 Err(Failure::usage(message.trim_start_matches("error: ")))
@@ -121,13 +133,10 @@ impl Cli {
     }
 }
 
-/// Returns the error message for a bare `status`, or for a subcommand that users often guess.
+/// Returns the error message for a subcommand that users often guess.
 fn subcommand_hint(args: &[OsString]) -> Option<String> {
     let name = args.get(1)?.to_str()?;
     let forms = match name {
-        "status" if args.len() == 2 => {
-            return Some(format!("status needs a resource or --all; use one of:{STATUS_FORMS}"));
-        }
         "list" | "ls" => STATUS_FORMS,
         "lock" => LOCK_FORMS,
         "unlock" => UNLOCK_FORMS,
@@ -192,8 +201,10 @@ Environment:
   Each setting has a variable, which is QUORLOCK_ followed by its name in
   capitals, such as QUORLOCK_TTL. The setting for --wait is named timeout. An
   empty variable is ignored, and so is a trailing carriage return. A boolean may
-  also be 1, 0, yes, no, on or off. Options of a single subcommand have a
-  variable too, such as QUORLOCK_ON_LOST, but cannot be set in the file.
+  also be 1, 0, yes, no, on or off. These options have a variable too, but
+  cannot be set in the file: --at-least, --clear-env, --conflict-exit-code,
+  --forward-signals, --kill-after, --max-hold, --on-lost, --quiet,
+  --release-on-failure, --report and --verbose.
 
   QUORLOCK_NODES       node URLs, separated by commas or white space
   QUORLOCK_NODES_FILE  a file that contains such a list; # starts a comment

@@ -18,7 +18,8 @@ const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
 pub(super) const PASSWORD: &str = "QUORLOCK_PASSWORD";
 
 /// The variables of flags that are not settings.
-const FLAGS: [&str; 3] = ["QUORLOCK_CLEAR_ENV", "QUORLOCK_QUIET", "QUORLOCK_VERBOSE"];
+const FLAGS: [&str; 4] =
+    ["QUORLOCK_CLEAR_ENV", "QUORLOCK_QUIET", "QUORLOCK_RELEASE_ON_FAILURE", "QUORLOCK_VERBOSE"];
 
 /// Variables that may contain passwords.
 pub(crate) const SECRETS: [&str; 2] = [NODES, PASSWORD];
@@ -98,7 +99,7 @@ fn read_switch(variable: &str, expected: &str) -> bool {
 }
 
 /// Returns `true` unless `value` is a negative, because scripts enable a flag with any word.
-fn is_on(value: &str) -> bool {
+pub(super) fn is_on(value: &str) -> bool {
     let is_negative = |word: &&str| value.eq_ignore_ascii_case(word);
     boolean(value)
         .unwrap_or_else(|| !["disable", "disabled", "never", "none"].iter().any(is_negative))

@@ -109,7 +109,7 @@ pub(super) fn usual_name(key: &str) -> &str {
 }
 
 /// Options of `quorlock run` that have an environment variable but are not settings.
-pub(super) const COMMAND_OPTIONS: [&str; 10] = [
+pub(super) const COMMAND_OPTIONS: [&str; 11] = [
     "at_least",
     "clear_env",
     "conflict_exit_code",
@@ -118,6 +118,7 @@ pub(super) const COMMAND_OPTIONS: [&str; 10] = [
     "max_hold",
     "on_lost",
     "quiet",
+    "release_on_failure",
     "report",
     "verbose",
 ];

@@ -30,6 +30,7 @@ pub(crate) use self::{
     nodes::NodeArgs,
     scope::Scope,
     show::main,
+    unused::warn_about_option_variables,
 };
 use crate::{escape::quoted, exit::Failure, output::log, system::identity};
 

@@ -4,10 +4,11 @@
 
 use std::env;
 
+use clap::{ArgMatches, Command, parser::ValueSource};
 use quorlock::{NodeConfig, Settings};
 
 use super::{
-    environment::{KEYS, value},
+    environment::{KEYS, is_on, value},
     explain,
 };
 use crate::output::log;
@@ -62,6 +63,28 @@ pub(super) fn warn_about_misspelled_variables(is_argument: impl Fn(&str) -> bool
                 "warning: the variable {} is ignored; did you mean {variable}?",
                 explain::name(&name)
             ));
+        }
+    }
+}
+
+/// Warns about each variable that is named after an option of `subcommand` which has no variable,
+/// unless that option is `given`.
+///
+/// Such options describe a single request. A nested `quorlock` would inherit a variable for them,
+/// and could take a shared lock in place of an exclusive one.
+pub(crate) fn warn_about_option_variables(subcommand: &Command, given: &ArgMatches) {
+    for option in subcommand.get_arguments().filter(|option| !option.is_hide_set()) {
+        // `run` itself sets QUORLOCK_RESOURCE and QUORLOCK_TOKEN for its command.
+        let name = match option.get_long() {
+            None | Some("resource" | "token") => continue,
+            Some(name) => name,
+        };
+        let variable = format!("QUORLOCK_{}", name.to_ascii_uppercase().replace('-', "_"));
+        let is_wanted = value(&variable).is_some_and(|value| is_on(&value.to_string_lossy()));
+        let is_given =
+            given.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine);
+        if is_wanted && !is_given && intended_key(&variable).is_none() {
+            log(format_args!("warning: the variable {variable} is ignored; pass --{name} instead"));
         }
     }
 }

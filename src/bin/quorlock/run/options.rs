@@ -32,7 +32,7 @@ pub(crate) struct Options {
 
     /// Apply --at-least only if quorlock exits with 0, so that a retry of a failed job can run. A
     /// host that is still waiting for the lock then runs the job too.
-    #[arg(long)]
+    #[arg(long, env = "QUORLOCK_RELEASE_ON_FAILURE", hide_env = true, value_parser = flag_parser())]
     pub(crate) release_on_failure: bool,
 
     /// Treat the lock as lost after holding it for this long (see --on-lost).
