@@ -226,3 +226,27 @@ fn missing_directory_does_not_become_a_file() {
     assert_code(&output(&mut shell(&servers, &scratch, "quorlock run --report new/ r true")), 64);
     assert!(!scratch.path("new").exists());
 }
+
+/// A container gets single files as mounts, possibly in a directory that it cannot write.
+#[test]
+#[cfg(target_os = "linux")]
+fn mounted_file_is_overwritten() {
+    let servers = servers(1);
+    for mode in ["rw", "ro"] {
+        let scratch = Scratch::new("mounted");
+        fs::write(scratch.path("report"), "old ".repeat(1000)).unwrap();
+        let mounted = |command| {
+            let script = format!(
+                "unshare -rm sh -ec 'mkdir -p dev; mount -t tmpfs none dev; : >dev/log
+                mount --bind report dev/log; mount -o remount,bind,{mode} dev; {command}'"
+            );
+            output(&mut shell(&servers, &scratch, &script))
+        };
+        if !mounted("true").status.success() {
+            return println!("skipped: there is no `unshare`, or no right to mount a file");
+        }
+        let ended = mounted("quorlock run --report dev/log r true; ls dev");
+        assert_eq!((stdout(&ended), stderr(&ended)), ("log\n", ""));
+        assert_told(&report(&scratch), "ended", Some(0), None, None);
+    }
+}

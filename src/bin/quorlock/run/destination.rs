@@ -28,7 +28,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) enum Destination {
     /// The resolved path of a regular file, which need not exist. It is replaced atomically, so
-    /// readers never see a partial report.
+    /// readers never see a partial report, unless it can only be overwritten.
     File(PathBuf),
     /// A pipe, or quorlock's own stdout or stderr.
     Stream(File),
@@ -46,7 +46,7 @@ impl Destination {
     /// Writes `text`. The lock must have been released, because a signal can now end the process.
     pub(super) fn write(self, text: &str) -> io::Result<()> {
         match self {
-            Self::File(path) => replace(&path, text),
+            Self::File(path) => write_file(&path, text),
             Self::Stream(stream) if terminal::would_stop_on_write(&stream) => {
                 Err(io::Error::other("the terminal accepts no output from background jobs"))
             }
@@ -73,6 +73,9 @@ impl Destination {
             Err(error) => return Err(error),
         };
         match create_draft(&path).and_then(|(draft, _)| fs::remove_file(draft)) {
+            Err(error) if is_pinned(&error) && File::options().write(true).open(&path).is_ok() => {
+                Ok(Self::File(path))
+            }
             // A full disk is not an error yet, because the command may free some space.
             Err(error) if error.kind() != ErrorKind::StorageFull => Err(error),
             _ => Ok(Self::File(path)),
@@ -82,7 +85,7 @@ impl Destination {
 
 /// Returns stdout or stderr if it refers to `file`.
 fn own_output(file: &Metadata) -> Option<File> {
-    let is_same = |other: Metadata| (other.dev(), other.ino()) == (file.dev(), file.ino());
+    let is_same = |other: Metadata| is_same_file(&other, file);
     let outputs = [stdout().as_fd().try_clone_to_owned(), stderr().as_fd().try_clone_to_owned()];
     outputs.into_iter().flatten().map(File::from).find(|it| it.metadata().is_ok_and(is_same))
 }
@@ -121,12 +124,42 @@ fn create_draft(path: &Path) -> io::Result<(PathBuf, File)> {
     File::create_new(&draft).map(|file| (draft, file))
 }
 
-/// Atomically creates or replaces the regular file `path`.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+/// Creates or replaces the regular file `path`, or overwrites it if it cannot be replaced.
+fn write_file(path: &Path, text: &str) -> io::Result<()> {
     let old = fs::symlink_metadata(path).ok();
     if old.as_ref().is_some_and(|file| !file.is_file()) {
         return Err(io::Error::other("something other than a regular file has taken its place"));
     }
+    match (replace(path, old.as_ref(), text), old) {
+        (Err(error), Some(old)) if is_pinned(&error) => overwrite(path, &old, text),
+        (result, _) => result,
+    }
+}
+
+/// Returns `true` if `error` means that a file is a mount point, or its directory is not writable.
+fn is_pinned(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::ResourceBusy | ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem
+    )
+}
+
+/// Overwrites `path` if it is still the file `old`, and not a link that has taken its place.
+fn overwrite(path: &Path, old: &Metadata, text: &str) -> io::Result<()> {
+    let mut file = File::options().write(true).open(path)?;
+    if !is_same_file(&file.metadata()?, old) {
+        return Err(io::Error::other("another file has taken its place"));
+    }
+    file.set_len(0)?;
+    file.write_all(text.as_bytes())
+}
+
+fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
+    a.dev() == b.dev() && a.ino() == b.ino()
+}
+
+/// Atomically creates `path`, or replaces the file `old` there.
+fn replace(path: &Path, old: Option<&Metadata>, text: &str) -> io::Result<()> {
     let (draft, mut file) = create_draft(path)?;
     if let Some(old) = old {
         // The new file has another owner, so it takes no set-ID bit. Some file systems have no modes.
