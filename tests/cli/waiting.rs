@@ -27,6 +27,7 @@ fn verbose_waiter_names_the_holder_once_and_others_are_silent() {
         assert_code(&output(&mut quorlock_on(&servers, &["release", stdout(&held)])), 0);
         assert_code(&verbose.output(), 0);
         assert_eq!(scratch.told().matches("waiting for \"").count(), 1, "{}", scratch.told());
+        assert!(!scratch.told().contains("queued"), "{}", scratch.told());
         for ran in silent.map(Running::output) {
             assert_eq!((ran.status.code(), stderr(&ran)), (Some(0), ""));
         }

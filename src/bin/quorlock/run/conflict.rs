@@ -67,7 +67,8 @@ impl Conflict {
             _ => taken.next()?.1,
         };
         let nodes = self.look_up(builder, resource, wait)?;
-        let mut text = Renderer::new(false).obstacle(&nodes)?;
+        let renderer = Renderer::new(false);
+        let mut text = renderer.obstacle(&nodes)? + &renderer.queue_summary(&nodes);
         if target.resources.len() > 1 {
             text = format!("{}: {text}", quoted(resource));
         }

@@ -51,7 +51,8 @@ impl Drop for WaitNotice {
     }
 }
 
-/// Names the first resource of `target` that is taken, and its holders.
+/// Names the first resource of `target` that is taken, and its holders. Omits the queue, in which
+/// this waiter cannot tell its own entry from the others.
 fn describe_obstacle(builder: &Builder, target: &Target) -> Option<String> {
     target.resources.iter().map(|resource| resource.as_bytes()).find_map(|resource| {
         let nodes = builder.clone().status(resource).ok()?;

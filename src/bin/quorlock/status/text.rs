@@ -65,11 +65,11 @@ impl Renderer {
             Outcome::Split if blocked(nodes).is_some() => String::new(),
             Outcome::Free(_) | Outcome::Split | Outcome::Unknown(_) => return None,
         };
-        Some(self.outcome(nodes) + &holders + &self.queue_summary(nodes))
+        Some(self.outcome(nodes) + &holders)
     }
 
-    /// Describes the first waiters in the queue for [`line`](Self::line).
-    fn queue_summary(self, nodes: &[NodeStatus]) -> String {
+    /// Describes the first waiters in the queue, for appending to a line.
+    pub(crate) fn queue_summary(self, nodes: &[NodeStatus]) -> String {
         let waiters = NodeStatus::waiters(nodes);
         if waiters.is_empty() {
             return String::new();
@@ -146,9 +146,9 @@ impl Renderer {
 
     /// Describes the lock's state on one node.
     pub(crate) fn node(self, node: &NodeStatus) -> String {
-        let unfit = node.unfit().map(|error| format!("; has no vote: {error}"));
+        let unfit = node.unfit().map(|error| format!("; has no vote: {error:#}"));
         let which = if node.queue().is_ok() { "further " } else { "" };
-        let queue = queue_error(node).map(|error| format!("; {which}waiters unknown: {error}"));
+        let queue = queue_error(node).map(|error| format!("; {which}waiters unknown: {error:#}"));
         let nodes = slice::from_ref(node);
         let state = match node.state() {
             state if !node.is_reserved() => self.state(state, nodes, ""),
@@ -176,7 +176,7 @@ impl Renderer {
             KeyState::Shared { holders, .. } => shared(holders.len()),
             KeyState::Permits { holders, .. } => permits(holders.len()),
             KeyState::NotALock => NOT_A_LOCK.into(),
-            KeyState::Unknown(error) => format!("{}: {error}", failure(error)),
+            KeyState::Unknown(error) => format!("{}: {error:#}", failure(error)),
             _ => "unknown state; upgrade quorlock".into(),
         }
     }
