@@ -28,6 +28,7 @@ mod operating;
 mod quarantine;
 mod queue_status;
 mod recipes;
+mod releases;
 mod report;
 mod signals;
 mod status;

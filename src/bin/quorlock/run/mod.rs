@@ -10,22 +10,15 @@ mod notice;
 pub(crate) mod options;
 mod policy;
 mod quarantine;
+mod release;
 pub(crate) mod report;
 mod supervise;
 mod variables;
 pub(crate) mod wait;
 
-use std::{
-    future::Future,
-    pin::pin,
-    sync::mpsc::channel,
-    task::Context,
-    time::{Duration, Instant},
-};
+use std::{future::Future, pin::pin, sync::mpsc::channel, task::Context, time::Instant};
 
-use quorlock::{
-    Attempt, KeepAlive, LockGuard, Locker, NodeError, NodeStats, ReleaseError, RestartGuard, Vote,
-};
+use quorlock::{CloseError, KeepAlive, LockGuard, Locker, NodeStats, ReleaseError, RestartGuard};
 
 use self::{
     acquire::{acquire, connect},
@@ -35,7 +28,13 @@ use self::{
     report::Loss,
     supervise::Supervisor,
 };
-pub(crate) use self::{lock_args::LockArgs, options::Options, report::RunRecord, wait::Wait};
+pub(crate) use self::{
+    lock_args::LockArgs,
+    options::Options,
+    release::{CLOSE_TIMEOUT, release},
+    report::RunRecord,
+    wait::Wait,
+};
 use crate::{
     config::{Config, SECRETS, warn_if_password_readable},
     exit::{self, Exit, Failure},
@@ -138,6 +137,8 @@ pub(crate) fn with_lock(
 /// the sockets close.
 fn close(locker: Locker, lock_args: &LockArgs) {
     match locker.close(CLOSE_TIMEOUT) {
+        // A failed release has closed the locker, and has been reported.
+        Err(CloseError::Closed) => {}
         Err(error) if lock_args.verbose => log(error),
         _ => {}
     }
@@ -217,35 +218,9 @@ fn hold(
     Ok(exit_with(loss))
 }
 
-/// Releases the lock. If nodes time out, allows time to resend the release on new connections.
-pub(crate) fn release(locker: &Locker, guard: LockGuard) -> Result<(), ReleaseError> {
-    let may_succeed = |attempt: &Attempt| {
-        let may_confirm = |vote: &Vote| {
-            matches!(vote, Vote::Granted | Vote::Pending | Vote::Unknown(NodeError::Timeout))
-        };
-        attempt.votes().filter(|(_, vote)| may_confirm(vote)).count() >= attempt.quorum()
-            && !attempt.votes().any(|(_, vote)| matches!(vote, Vote::Failed(_) | Vote::Refused))
-    };
-    match guard.release() {
-        Err(ReleaseError::NoQuorum(attempt))
-            if may_succeed(&attempt) && locker.flush(RESEND_TIMEOUT) == 0 =>
-        {
-            Ok(())
-        }
-        result => result,
-    }
-}
-
-/// Extra time to wait after a release has timed out, so that the locker can resend the release on
-/// new connections. Up to half of this time is available for reconnecting.
-const RESEND_TIMEOUT: Duration = Duration::from_secs(1);
-
 fn warn_about_even_count(nodes: usize) {
     log(format_args!(
         "warning: {nodes} nodes tolerate no more failures than {} would; use an odd number of nodes",
         nodes - 1
     ));
 }
-
-/// The longest time to wait for outstanding replies when closing the locker before exit.
-pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
