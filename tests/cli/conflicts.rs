@@ -102,3 +102,19 @@ fn release_with_a_dead_minority_is_not_reported_as_unconfirmed() {
     assert_code(&output, 0);
     assert!(!stderr(&output).contains("confirm"), "{output:?}");
 }
+
+/// On a busy machine, a reply can miss the few milliseconds that the last attempt has.
+#[test]
+fn end_of_the_wait_does_not_hide_a_quorum_of_refusals() {
+    let servers = servers(3);
+    for server in servers.iter() {
+        server.command(&["SET", "r", "other"]).unwrap();
+    }
+    servers[2].pause().unwrap();
+    let waiter = start(&mut quorlock_on(&servers, &["run", "-v", "-w", "3", "r", "true"]));
+    eventually("the second attempt", || calls(&servers[1], &["set"]) >= 3);
+    servers[1].pause().unwrap();
+    let refused = waiter.output();
+    assert_code(&refused, 1);
+    assert!(stderr(&refused).contains("granted, 2 refused (need 2)"), "{}", stderr(&refused));
+}

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, pin::pin, time::Duration};
 
 use quorlock::{
     AcquireError, Attempt, Builder, ConnectError, Fencing, KeepAlive, LockGuard, LockRequest,
-    Locker, NodeError,
+    Locker, NodeError, Vote,
 };
 use rustix::process::Signal;
 
@@ -157,11 +157,21 @@ fn try_then_wait(
         result => return Ok(result),
     };
     let result = wait_for_lock(locker, request, wait, on_check)?;
-    // If the wait was too short to learn anything, the first attempt shows the cause.
-    Ok(result.map_err(|last| match last.attempt().is_some_and(Attempt::is_cut_short) {
-        true => first,
-        false => last,
-    }))
+    Ok(result.map_err(|last| if shows_less(&last, &first) { first } else { last }))
+}
+
+/// Returns `true` if the wait ended before the `last` attempt could show as much as the `first`.
+fn shows_less(last: &AcquireError, first: &AcquireError) -> bool {
+    let Some(last) = last.attempt() else { return false };
+    let is_refused = |attempt: &Attempt| attempt.refused() >= attempt.quorum();
+    let could_refuse =
+        last.votes().filter(|(_, vote)| matches!(vote, Vote::Refused | Vote::Pending));
+    let mut errors = last.votes().filter_map(|(_, vote)| vote.error());
+    // The deadline fails a node that is still connecting, however little time it had.
+    let lacks_replies = !is_refused(last)
+        && could_refuse.count() >= last.quorum()
+        && errors.all(|error| matches!(error, NodeError::Connecting));
+    last.is_cut_short() || lacks_replies && first.attempt().is_some_and(is_refused)
 }
 
 /// Waits for the lock, and logs each new cause that it finds for a missing quorum. Returns `Err` if
