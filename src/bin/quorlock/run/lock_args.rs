@@ -47,11 +47,14 @@ pub(crate) struct LockArgs {
     ttl: Option<Duration>,
 
     /// Fail if the lock is not acquired within this time. As with --no-wait, the first attempt gets
-    /// the full connect and node timeouts; 0 makes only that attempt. Default: wait indefinitely.
+    /// the full connect and node timeouts; 0 makes only that attempt. That attempt can also wait
+    /// for a quarantine (see --no-wait). Default: wait indefinitely.
     #[arg(short, long, visible_alias = "timeout", value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     wait: Option<Duration>,
 
-    /// Make one attempt and fail if the lock is held. Overrides --wait.
+    /// Make one attempt and fail if the lock is held. Overrides --wait. If a client's arrival has
+    /// just started the quarantine after a restart or failover, first wait for its end, for up to
+    /// five minutes.
     #[arg(short, long, visible_aliases = ["nb", "nonblock"], alias = "nonblocking")]
     pub(super) no_wait: bool,
 
