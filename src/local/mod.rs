@@ -29,6 +29,9 @@ use crate::{
 /// password and certificate files. Each Sentinel node also has a permanent thread that queries its
 /// sentinels.
 ///
+/// If the network loses the release of a dropped guard, the next call makes TCP resend it. Without
+/// one, that takes about 200 ms. [`LocalGuard::release`] recovers within milliseconds.
+///
 /// After a `fork`, the child's copy of the locker is closed: acquiring fails, and dropping a guard
 /// does nothing.
 ///
@@ -256,6 +259,20 @@ impl LocalLocker {
     #[cfg(feature = "internals")]
     pub fn io_counts(&self) -> crate::driver::IoCounts {
         self.shared.driver.borrow().counts()
+    }
+
+    /// Turns nudges on or off, and waits for the unanswered ones. A test that places a fault at a
+    /// byte offset needs a stream that does not depend on timing.
+    #[doc(hidden)]
+    #[cfg(feature = "internals")]
+    pub fn set_nudges(&self, is_enabled: bool) {
+        let mut driver = self.shared.driver.borrow_mut();
+        for node in driver.engine().nodes() {
+            driver.engine().sessions_mut()[node].set_nudges(is_enabled);
+            while driver.engine().sessions()[node].has_unanswered_nudge() {
+                driver.run_once(None);
+            }
+        }
     }
 
     /// Returns the number of replies that arrived after their operation had ended, and the number

@@ -481,11 +481,13 @@ fn ran_traced(work: Work) -> bool {
 fn local_pairs(urls: &[&str], pairs: usize) {
     let locker = unhurried().nodes(urls).connect_local().unwrap();
     let pair = || locker.lock("x").try_acquire().unwrap().release().unwrap();
+    locker.set_nudges(false);
     let before = locker.io_counts();
     pair();
     if locker.io_counts().writes - before.writes != 2 * u64::try_from(urls.len()).unwrap() {
         process::exit(NODE_CAME_LATE);
     }
+    locker.set_nudges(true);
     for _ in 0..pairs {
         pair();
     }
@@ -521,11 +523,11 @@ fn handoffs(urls: &[&str], count: usize) {
 }
 
 /// Reruns the calling test under `strace`, and returns the count of each system call by name.
-/// Returns `None` if a node came late.
+/// Writes of a nudge alone count as `nudge` instead of `sendto`. Returns `None` if a node came late.
 fn traced(urls: &[String], count: usize) -> Option<BTreeMap<String, i64>> {
     let out = env::temp_dir().join(format!("quorlock-strace-{}", process::id()));
     let mut strace = Command::new("strace");
-    strace.args(["-f", "-c", "-U", "calls,name", "-o"]).arg(&out);
+    strace.args(["-f", "-C", "-U", "calls,name", "-o"]).arg(&out);
     let output = again_under(strace)
         .env("QUORLOCK_TEST_COUNT", count.to_string())
         .env("QUORLOCK_TEST_URLS", urls.join(","))
@@ -541,7 +543,15 @@ fn traced(urls: &[String], count: usize) -> Option<BTreeMap<String, i64>> {
         let (calls, name) = line.trim().split_once(' ')?;
         Some((name.trim().to_owned(), calls.parse().ok()?))
     };
-    Some(text.unwrap().lines().filter_map(line).collect())
+    let text = text.unwrap();
+    let (trace, summary) = text.split_once("calls syscall").unwrap();
+    let mut calls: BTreeMap<String, i64> = summary.lines().filter_map(line).collect();
+    // No other write is as short. A TLS record adds 22 bytes.
+    let len = test_support::NUDGE.len() + if urls[0].starts_with("rediss") { 22 } else { 0 };
+    let nudges = i64::try_from(trace.matches(&format!(", {len}, MSG_NOSIGNAL")).count()).unwrap();
+    *calls.get_mut("sendto").unwrap() -= nudges;
+    calls.insert("nudge".into(), nudges);
+    Some(calls)
 }
 
 fn system_calls(urls: &[String], count: usize) -> BTreeMap<String, i64> {
@@ -679,10 +689,19 @@ fn assert_system_calls(urls: &[String]) {
     let (writes, reads, polls) = (cost("sendto"), cost("recvfrom"), cost("epoll_wait"));
     assert_eq!(writes, 2 * NODES * MORE, "one write a node for each of the two");
     // Replies that arrive after the quorum may be read with the next ones, so allow a few extra.
-    assert!(reads <= 2 * NODES * MORE + NODES, "{reads} reads: at most one for each reply");
-    assert!(polls <= reads, "{polls} waits, {reads} reads: every wait has brought something");
+    let nudges = many["nudge"];
+    assert!(nudges <= 6 * NODES + writes / 8, "{nudges} nudges exceed the budget");
+    assert!(
+        reads <= 2 * NODES * MORE + NODES + nudges,
+        "{reads} reads: at most one for each reply"
+    );
+    // A nudge follows a wait that has timed out, and a last look for the reply.
+    assert!(
+        polls <= reads + 2 * nudges,
+        "{polls} waits, {reads} reads: every wait has brought something"
+    );
     assert_eq!(cost("getpid"), 2 * MORE, "looks for a fork before each of the two");
-    let known = ["sendto", "recvfrom", "epoll_wait", "getpid", "total"];
+    let known = ["sendto", "recvfrom", "epoll_wait", "getpid", "nudge", "total"];
     for name in many.keys().filter(|name| !known.contains(&name.as_str())) {
         assert!(cost(name).abs() < MORE / 10, "{} {name} for {MORE} pairs", cost(name));
     }
@@ -753,6 +772,7 @@ fn commands_and_bytes_of_a_pair() {
     let (set, script, leave) = (102, 133, 241);
     for wait_queue in [true, false] {
         let locker = connected_by(unhurried().wait_queue(wait_queue), &servers);
+        locker.set_nudges(false);
         let pair = || locker.lock("orders/42").try_acquire().unwrap().release().unwrap();
         pair();
         let (scripts, release) = match own_release(&servers[0]) {

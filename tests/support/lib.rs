@@ -114,3 +114,6 @@ pub fn polled_once(future: impl Future) -> Weak<impl Wake> {
     assert!(pin!(future).poll(&mut Context::from_waker(&waker)).is_pending());
     Arc::downgrade(&task)
 }
+
+/// The command that a locker sends if a reply is late.
+pub const NUDGE: &str = "*1\r\n$4\r\nTIME\r\n";

@@ -154,6 +154,10 @@ pub fn proxies(servers: &[Server]) -> Network {
 
 /// Waits until every node has granted a warm-up lock, then flushes the release.
 pub fn all_vote(locker: LocalLocker, servers: &Servers) -> LocalLocker {
+    if !can(&servers[0], REDIRECTION) {
+        // `releases` would take a nudge for a call of the queue script.
+        locker.set_nudges(false);
+    }
     eventually("every node votes", || {
         let Ok(guard) = locker.lock("warm-up").try_acquire() else {
             return false;

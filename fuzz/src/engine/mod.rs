@@ -194,7 +194,7 @@ impl World {
             let seed = [flags.wrapping_add(u8::try_from(seed).expect("few clients")); 32];
             let mut engine =
                 Engine::new(settings(count, flags, drift), handshakes(count, flags), seed, now);
-            engine.nodes().for_each(|node| engine.sessions_mut()[node].allow_nudges());
+            engine.nodes().for_each(|node| engine.sessions_mut()[node].set_nudges(true));
             Client {
                 nodes: engine.nodes().map(|id| Node::new(id, now)).collect(),
                 engine,

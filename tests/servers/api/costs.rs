@@ -7,7 +7,7 @@ use quorlock::{
     testing::Servers,
 };
 use test_support::{
-    block_on, connected, eventually,
+    NUDGE, block_on, connected, eventually,
     fake::{Act, Fake},
     features::{REDIRECTION, lacks},
     ms, proxies,
@@ -20,6 +20,7 @@ fn acquire_and_release_each_take_one_write_per_node() {
     for nodes in [1, 3, 5] {
         let servers = Servers::start(usize::try_from(nodes).unwrap()).unwrap();
         let locker = connected(&servers);
+        locker.set_nudges(false);
         for _ in 0..10 {
             // Let late connections and replies finish.
             locker.lock("warm-up").try_acquire().unwrap().release().unwrap();
@@ -86,6 +87,7 @@ fn acquire_sends_one_set_and_release_one_evalsha() {
             let token = guard.token().to_string();
             guard.release().unwrap();
             let sent = String::from_utf8(proxy.sent()[0][before..].to_vec()).unwrap();
+            let sent = sent.replace(NUDGE, "");
             let digest = std::str::from_utf8(script.digest()).unwrap();
             assert_eq!(
                 sent,

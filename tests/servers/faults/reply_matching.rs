@@ -24,7 +24,7 @@ use test_support::{
 // R1: a reply to another command.
 
 /// A lost reply shifts all later replies by one. The next reply does not fit its command and must
-/// be rejected.
+/// be rejected. The reply to a nudge would expose the loss earlier.
 #[test]
 fn r1_lost_reply_is_detected_and_never_causes_a_grant() {
     let is_set: fn(&Command) -> bool = |command| command[0] == b"SET";
@@ -40,6 +40,7 @@ fn r1_lost_reply_is_detected_and_never_causes_a_grant() {
         let fake = fake.unwrap();
         let builder = Builder::new().node(fake.url()).node_timeout(secs(1));
         let locker = builder.connect_timeout(secs(60)).connect_local().unwrap();
+        locker.set_nudges(false);
         losing.store(true, Ordering::SeqCst);
         match locker.lock("r").try_acquire() {
             // The reply to the release arrives in place of the reply to the SET.
@@ -75,6 +76,7 @@ fn connected_alone(server: &Server) -> LocalLocker {
 fn r1_unsolicited_ok_is_not_matched_to_the_next_command() {
     // On Redis 5, a release is followed by a queue call whose reply could shift the byte count.
     let (servers, proxies, locker) = behind_proxies(1, unhurried().wait_queue(false));
+    locker.set_nudges(false);
     let holder = connected_by(unhurried(), &servers).lock("r").try_acquire().unwrap();
     // Inject the reply in the same packet as the reply to a harmless command.
     let place = proxies[0].replied() + b"+OK\r\n".len();
@@ -133,6 +135,7 @@ fn r1_fenced_grant_for_another_token_is_rejected() {
     let urls = [fake.url(), servers[1].tcp_url(), servers[2].tcp_url()];
     let builder = unhurried().nodes(urls);
     let locker = all_vote(builder.connect_local().unwrap(), &servers);
+    locker.set_nudges(false);
     let fenced = |resource| {
         let guard = locker.lock(resource).fencing(Fencing::OneRoundTrip).try_acquire().unwrap();
         assert!(guard.attempt().granted() >= 2 && guard.fencing_token().is_some());
@@ -271,6 +274,7 @@ fn r9_a_quorum_after_the_callers_deadline_is_released() {
 fn r10_set_is_never_resent_and_does_not_block_the_next_attempt() {
     // With the queue, the next attempt would be an offer instead of a `SET`.
     let (servers, proxies, locker) = behind_proxies(1, unhurried().wait_queue(false));
+    locker.set_nudges(false);
     let before = locker.reply_counts();
     reset_calls(&servers);
     for cut in [Cut::Fin, Cut::Rst] {

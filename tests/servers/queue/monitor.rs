@@ -1,6 +1,7 @@
 //! Records the commands that a server runs.
 
 use std::{
+    collections::HashMap,
     io::{BufRead, BufReader},
     net::Shutdown,
     os::unix::net::UnixStream,
@@ -31,20 +32,36 @@ impl Monitor {
         let lines = Arc::new(Mutex::new(Vec::new()));
         let output = lines.clone();
         thread::spawn(move || {
-            input.map_while(Result::ok).for_each(|line| output.lock().unwrap().push(line));
+            let mut streaks = HashMap::new();
+            for line in input.map_while(Result::ok) {
+                // A command can have three nudges. Any further `TIME` counts as traffic.
+                let client = line.split(' ').nth(2).map(str::to_owned);
+                let streak = streaks.entry(client).or_insert(0);
+                let is_time = is_from_locker(&line) && line.ends_with("] \"TIME\"");
+                *streak = if is_time { *streak + 1 } else { 0 };
+                if !(1..=3).contains(streak) {
+                    output.lock().unwrap().push(line);
+                }
+            }
         });
         Self { port: server.port(), stream, lines }
     }
 
-    /// Returns the commands that lockers have sent to `server` since the previous call.
+    /// Returns the commands that lockers have sent to `server` since the previous call, except
+    /// nudges.
     pub(crate) fn take(&self, server: &Server) -> Vec<String> {
+        self.take_all(server).into_iter().filter(|line| is_from_locker(line)).collect()
+    }
+
+    /// Returns the same commands as [`take`](Self::take), and those of scripts and tests.
+    pub(crate) fn take_all(&self, server: &Server) -> Vec<String> {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let mark = format!("mark-{}-", NEXT.fetch_add(1, Ordering::Relaxed));
         server.command(&["ECHO", &mark]).unwrap();
         let end = || self.lines.lock().unwrap().iter().rposition(|line| line.contains(&mark));
         wait_until("the monitor has caught up", || end().is_some());
         let end = end().unwrap();
-        self.lines.lock().unwrap().drain(..=end).filter(|line| is_from_locker(line)).collect()
+        self.lines.lock().unwrap().drain(..=end).collect()
     }
 }
 

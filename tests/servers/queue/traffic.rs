@@ -15,6 +15,7 @@ use test_support::{
 
 use crate::queue::{
     client::{Api, Client, Kind, connect, request},
+    monitor::Monitor,
     nodes::{KEY, LIMIT, Nodes, QUEUE_KEY, RESOURCE, wait_until},
     waiters::{Holder, Waiters},
 };
@@ -97,9 +98,10 @@ fn release_of_the_last_waiter_skips_the_queue_rules() {
     }
     let holder = Holder::from_queue(&nodes);
     holder.locker.flush(LIMIT);
-    let before = calls(server, "time");
+    let monitor = Monitor::start(server);
     holder.release();
-    assert_eq!(calls(server, "time"), before);
+    let commands = monitor.take_all(server).concat();
+    assert!(commands.contains("lua] \"DEL\"") && !commands.contains("\"TIME\""), "{commands}");
     nodes.assert_keys(&[]);
 }
 

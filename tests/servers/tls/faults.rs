@@ -47,6 +47,7 @@ const REPLY: usize = 27;
 fn truncated_reply_is_released_and_repeated_on_the_next_connection() {
     let scene = Scene::start();
     let locker = scene.connect(unhurried());
+    locker.set_nudges(false);
     for read in 0..=REPLY {
         let cut = if read % 2 == 0 { Cut::Fin } else { Cut::Rst };
         for proxy in &scene.proxies[..2] {
@@ -73,6 +74,7 @@ fn truncated_reply_is_released_and_repeated_on_the_next_connection() {
 fn truncated_request_is_repeated_and_not_executed() {
     let scene = Scene::start();
     let locker = scene.connect(unhurried());
+    locker.set_nudges(false);
     for sent in [1, 4, 5, 6, 60, 100] {
         reset_calls(&scene.servers);
         for proxy in &scene.proxies[..2] {

@@ -78,7 +78,7 @@ impl World {
         let nodes = (0..greetings.len()).map(node).collect();
         let mut engine = Engine::new(settings, greetings, [7; 32], now);
         for node in engine.nodes() {
-            engine.sessions_mut()[node].allow_nudges();
+            engine.sessions_mut()[node].set_nudges(true);
         }
         Self { engine, now, nodes, events: vec![] }
     }

@@ -35,7 +35,7 @@ const CACHED: [Script; 5] =
 /// A node's reply to a nudge.
 pub const NUDGE_REPLY: &[u8] = b"*2\r\n$1\r\n1\r\n$1\r\n0\r\n";
 /// Stands for a nudge in an inbox, where it would look like any other `TIME`.
-const NUDGE: &[u8] = b"*1\r\n$5\r\nNUDGE\r\n";
+const MARKED_NUDGE: &[u8] = b"*1\r\n$5\r\nNUDGE\r\n";
 
 /// A command as its name followed by its arguments.
 pub type Command = Vec<Vec<u8>>;
@@ -95,8 +95,8 @@ impl Node {
     /// Appends one write of the engine to the inbox.
     pub(super) fn receive(&mut self, mut bytes: &[u8], starts_with_nudge: bool) {
         if starts_with_nudge {
-            bytes = bytes.strip_prefix(b"*1\r\n$4\r\nTIME\r\n").unwrap();
-            self.inbox.extend_from_slice(NUDGE);
+            bytes = bytes.strip_prefix(crate::NUDGE.as_bytes()).unwrap();
+            self.inbox.extend_from_slice(MARKED_NUDGE);
             self.nudges += 1;
         }
         self.inbox.extend_from_slice(bytes);
@@ -106,8 +106,10 @@ impl Node {
     /// Removes the nudges of a closed connection. The next connection shares the inbox, and would
     /// get their replies.
     pub(super) fn drop_nudges(&mut self) {
-        while let Some(at) = self.inbox.windows(NUDGE.len()).position(|bytes| bytes == NUDGE) {
-            self.inbox.drain(at..at + NUDGE.len());
+        while let Some(at) =
+            self.inbox.windows(MARKED_NUDGE.len()).position(|bytes| bytes == MARKED_NUDGE)
+        {
+            self.inbox.drain(at..at + MARKED_NUDGE.len());
         }
     }
 

@@ -80,7 +80,7 @@ impl World {
         let handshake = HandshakeConfig { tracking: true, ..HandshakeConfig::default() };
         let handshakes = vec![handshake; self.nodes.len()];
         let mut engine = Engine::new(settings, handshakes, self.random.bytes(), self.time());
-        engine.nodes().for_each(|node| engine.sessions_mut()[node].allow_nudges());
+        engine.nodes().for_each(|node| engine.sessions_mut()[node].set_nudges(true));
         if self.plan.processes[p].is_adaptive {
             engine.nodes().for_each(|node| engine.sessions_mut().adapt_timeout_to(node));
         }

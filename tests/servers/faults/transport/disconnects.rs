@@ -37,6 +37,7 @@ impl Broken {
     fn start() -> Self {
         let builder = unhurried().connect_timeout(secs(1));
         let (servers, proxies, locker) = behind_proxies(3, builder);
+        locker.set_nudges(false);
         let sent = || proxies[0].sent()[0].len();
         let before = sent();
         let guard = locker.lock("r").ttl(TTL).try_acquire().unwrap();
@@ -365,6 +366,7 @@ fn t13_set_delivered_after_a_reconnect_is_released() {
 fn t13_set_delivered_after_every_release_expires_with_its_ttl() {
     let builder = Builder::new().node_timeout(ms(500)).connect_timeout(secs(1));
     let (servers, proxies, locker) = behind_proxies(1, builder);
+    locker.set_nudges(false);
     let set_bytes = {
         let before = proxies[0].sent()[0].len();
         let guard = locker.lock("r").ttl(secs(3)).try_acquire().unwrap();
