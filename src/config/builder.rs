@@ -528,10 +528,10 @@ impl Builder {
     /// nodes, the default rises to three times the measured round trip of the farthest connected
     /// node, but at most to a fifth of the TTL.
     ///
-    /// An operation that would end without a quorum extends the default to a twentieth of the TTL,
-    /// so that a short stall of the servers is only a delay. The extension is limited to 1 s, the
-    /// connect timeout, the caller's deadline and the validity. A timeout that you set is never
-    /// adjusted.
+    /// An operation that would end without a quorum waits longer by default, so that a short stall
+    /// of the servers is only a delay. It waits for a twentieth of the TTL, clamped to between
+    /// 500 ms and 1 s. Half the TTL, the connect timeout, the caller's deadline and the validity
+    /// each limit that wait. A timeout that you set is never adjusted.
     ///
     /// The valid range is 1 ms to 60 s.
     pub fn node_timeout(mut self, timeout: Duration) -> Self {
