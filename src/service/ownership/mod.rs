@@ -534,7 +534,10 @@ impl<M, P> LoopOwnership<M, P> {
 /// The time without an iteration after which the background thread takes over the event loop. By
 /// then the owner has left, has stalled or is in a long wait. Replies that no caller waits for can
 /// go unread for this long.
-const ABANDONED_AFTER: Duration = Duration::from_millis(5);
+///
+/// It equals the shortest time until a nudge, plus [`SLACK`]. With a longer time, each command would
+/// move the alarm forward and each reply would move it back.
+const ABANDONED_AFTER: Duration = Duration::from_millis(4);
 
 /// Replaces [`ABANDONED_AFTER`] where the delay could hold up a release or a signal. It is not used
 /// throughout, because the thread would then wake between most requests of a service.

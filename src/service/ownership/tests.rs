@@ -685,6 +685,19 @@ fn working_runtime_postpones_the_takeover_up_to_the_next_timer() {
 }
 
 #[test]
+fn timer_of_a_nudge_does_not_move_the_alarm() {
+    let mut state = idle();
+    let nudge_at = NOW.after(Duration::from_millis(3));
+    let _ = state.enqueue_blocking(NOW, 0).unwrap();
+    state.take_messages(&mut VecDeque::new());
+    assert_eq!(state.caller_next_step(NOW), CallerStep::Sleep);
+    let alarm = state.alarm();
+    let outcome = Outcome { due: nudge_at, replies: Replies::Unawaited, has_backlog: false };
+    let _ = state.release(NOW, (), outcome);
+    assert_eq!(state.alarm(), alarm);
+}
+
+#[test]
 fn messages_do_not_hide_a_blocked_runtime() {
     let mut state = idle();
     state.attach_runtime();
