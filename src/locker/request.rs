@@ -152,6 +152,9 @@ impl LockRequest<'_, Locker> {
     /// The previous holder must have passed the lock on. Never adopt a copy of [`LockGuard::token`]
     /// after its guard was released: a later guard of that locker may hold the lock with that token.
     ///
+    /// If a guard of this locker still has the token, both guards hold one lock. Shortening it
+    /// through either limits the other's validity, and a release or downgrade ends the other.
+    ///
     /// Adopting a semaphore permit takes at least two round trips if the semaphore has other
     /// holders. The permit's entry records the number of permits, so pass 1 if you do not know it.
     /// If an older client acquired the permit without recording the number, pass the actual one.

@@ -116,6 +116,9 @@ impl Engine {
             self.propose_counter_start(now, lease_id);
         }
         let targets = self.exclude_quarantined(now, lease_id, id, nodes);
+        if verb == Verb::Adopt {
+            self.add_adoption(now, lease_id, token);
+        }
         if has_deadline {
             let was_queued = self.waiters.has_joined(id);
             self.waiting().claim(now, id, token, targets);
@@ -290,9 +293,6 @@ impl Engine {
             attempt,
         };
         self.add_guard(holder);
-        if grant.adopted {
-            self.guard_adopted(token);
-        }
         self.output.emit(Event::Acquired { request: by, grant });
         if is_queue_grant {
             self.waiting().offer_completed(by);

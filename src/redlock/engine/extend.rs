@@ -54,6 +54,7 @@ impl Engine {
         if let Some(until) = shortened_to.filter(|_| !lease.is_host()) {
             self.output.emit(Event::Shortened { lease: id, until });
         }
+        self.end_downgraded_guards(now, id);
         self.broadcast(now, id, Verb::Extend, targets);
         if is_early {
             return;

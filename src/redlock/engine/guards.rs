@@ -1,5 +1,6 @@
-//! Ends a guard when this locker releases its token by other means: with a release by token, or
-//! through a second guard that has adopted the token.
+//! Ends or shortens a guard when this locker weakens its lock by other means: with a release by
+//! token, or through a second guard that adopts the token. An adoption in progress counts as a
+//! guard, because its votes may predate the change.
 //!
 //! Few lockers do either, so the index by token is brought up to date only for a search. A grant
 //! just marks its slab slot, and the end of a guard leaves a stale entry until that slot is reused.
@@ -8,14 +9,15 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
-use super::Engine;
+use super::{Engine, Event};
 use crate::{
     error::LostReason,
     redlock::{
-        lease::Ownership,
+        kind::Sharing,
+        lease::{Ownership, Phase},
         util::{BySlot, LeaseId, names},
     },
-    types::{Time, Token},
+    types::{Time, Token, valid_until},
 };
 
 /// An index of the guards' slab slots by token.
@@ -29,7 +31,7 @@ pub(super) struct Guards {
     outdated: Vec<u32>,
     /// `true` for the slots in `outdated`.
     is_outdated: BySlot<bool>,
-    /// Whether two guards have ever had the same token. Until then, a guard's release needs no
+    /// Whether two guards have ever had the same token. Until then, a guard's commands need no
     /// search.
     has_duplicates: bool,
 }
@@ -43,9 +45,46 @@ impl Engine {
         }
     }
 
-    /// Records that a new guard has adopted `token`, which another one may still have.
-    pub(super) fn guard_adopted(&mut self, token: Token) {
+    /// Records that `id` is about to adopt `token`, which another guard may still have.
+    #[cold]
+    pub(super) fn add_adoption(&mut self, now: Time, id: LeaseId, token: Token) {
+        self.add_guard(id);
         self.guards.has_duplicates |= self.guards_with(token).len() > 1;
+        self.end_downgraded_guards(now, id);
+    }
+
+    /// Ends the exclusive guards whose key the adoption or extension of `id` is about to turn into
+    /// a read lock.
+    #[inline]
+    pub(super) fn end_downgraded_guards(&mut self, now: Time, id: LeaseId) {
+        if !self.guards.has_duplicates || self.leases[id].kind().sharing() != Sharing::Readers {
+            return;
+        }
+        for other in self.duplicates_of(id) {
+            if self.leases[other].kind().sharing() == Sharing::None {
+                self.end_guard(now, other);
+            }
+        }
+    }
+
+    /// Limits the other guards of the lock to the expiry that `id` is about to commit.
+    ///
+    /// If one of them has requested a longer TTL since, cancels the commit instead. A slow node's
+    /// stamp would otherwise undo that extension.
+    pub(super) fn shorten_other_guards(&mut self, now: Time, id: LeaseId) {
+        if !self.guards.has_duplicates || !self.leases[id].may_shorten() {
+            return;
+        }
+        let others = self.duplicates_of(id);
+        if others.iter().any(|other| self.leases[*other].supersedes(&self.leases[id])) {
+            return self.leases[id].cancel_shortening();
+        }
+        let until = valid_until(now, self.leases[id].ttl(), self.settings.drift);
+        for other in others {
+            if self.leases[other].limit_validity(now, until) {
+                self.output.emit(Event::Shortened { lease: other, until });
+            }
+        }
     }
 
     /// Ends the other guards whose lock the guard of `id` is about to release.
@@ -67,9 +106,30 @@ impl Engine {
             if lease.is_in_group() {
                 self.step(now, |engine| engine.end_member_guard(now, id));
             } else {
-                self.step(now, |engine| engine.report_loss(now, id, LostReason::Released));
+                self.step(now, |engine| engine.end_guard(now, id));
             }
         }
+    }
+
+    fn end_guard(&mut self, now: Time, id: LeaseId) {
+        if self.leases[id].phase().is_held() {
+            self.report_loss(now, id, LostReason::Released);
+        } else {
+            self.leases[id].limit_validity(now, now);
+        }
+    }
+
+    /// Returns the other guards that have the token of `id` and one of its keys. Omits a member
+    /// without a lease, which relies only on its host's entry.
+    #[cold]
+    fn duplicates_of(&mut self, id: LeaseId) -> SmallVec<[LeaseId; 2]> {
+        let mut guards = self.guards_with(*self.leases[id].token());
+        let has_key = |key: &[u8]| self.leases[id].keys().any(|own| own == key);
+        guards.retain(|other| match self.leases.get(*other) {
+            Some(lease) => *other != id && lease.keys().any(has_key),
+            None => false,
+        });
+        guards
     }
 
     fn guards_with(&mut self, token: Token) -> SmallVec<[LeaseId; 2]> {
@@ -90,13 +150,16 @@ impl Engine {
         guards.filter(|(_, own)| *own == token).map(|(id, _)| id).collect()
     }
 
-    /// Returns the ID and the token of the lock in `slot`, if a guard holds it.
+    /// Returns the ID and the token of the lock in `slot`, if a guard holds or adopts it.
     fn guard_in(&self, slot: u32) -> Option<(LeaseId, Token)> {
         let id = self.leases.id_at(slot)?;
         let Some(lease) = self.leases.get(id) else {
             return Some((id, self.groups.share(id)?.token));
         };
-        let has_guard = lease.phase().is_held() && !lease.is_idle() && !lease.is_host();
+        let has_guard = match lease.phase() {
+            Phase::Acquiring { .. } | Phase::Confirming { .. } => lease.is_adopted(),
+            phase => phase.is_held() && !lease.is_idle() && !lease.is_host(),
+        };
         has_guard.then_some((id, *lease.token()))
     }
 }

@@ -36,12 +36,12 @@ impl Engine {
 
     /// Completes the extension or adoption that a node has answered with a stamp.
     pub fn commit(&mut self, now: Time, stamped: Stamped) {
-        let Stamped { node, command, by, stamp } = stamped;
+        let Stamped { node, command, .. } = stamped;
         let Some(command) = self.answered(command) else {
             return;
         };
         self.step(now, |engine| match engine.sessions[node].is_ready() {
-            true => engine.send_again(now, node, command, by, Some(stamp)),
+            true => engine.send_commit(now, Stamped { command, ..stamped }),
             false => {
                 engine.command_interrupted(now, node, command, Vote::Unknown(NodeError::Closed))
             }
@@ -49,7 +49,7 @@ impl Engine {
     }
 
     pub(super) fn handle_stamp(&mut self, now: Time, stamped: Stamped) {
-        let Stamped { node, command, by, stamp } = stamped;
+        let command = stamped.command;
         let lease = &mut self.leases[command.lease];
         let first_start = match lease.phase() {
             Phase::Acquiring { request } => self.requests[request].interrupted_start(),
@@ -58,7 +58,13 @@ impl Engine {
         lease.record_stamp(now, command, first_start);
         match &mut self.output.stamped {
             Some(postponed) => postponed.push(stamped),
-            None => self.send_again(now, node, command, by, Some(stamp)),
+            None => self.send_commit(now, stamped),
         }
+    }
+
+    fn send_commit(&mut self, now: Time, stamped: Stamped) {
+        let Stamped { node, command, by, stamp } = stamped;
+        self.shorten_other_guards(now, command.lease);
+        self.send_again(now, node, command, by, Some(stamp));
     }
 }

@@ -307,6 +307,9 @@ impl Lease {
         number: u32,
         settings: &Settings,
     ) -> Attempt {
+        if self.is_adopted() {
+            self.valid_until = self.take_validity_limit().min(self.valid_until);
+        }
         let is_confirming = matches!(self.phase, Phase::Confirming { .. });
         if self.is_adopted() && is_confirming && verdict == Verdict::Contended {
             // A node that has the adopted permit must not be reported as a refusal.

@@ -186,18 +186,19 @@ impl Lease {
     ) -> (Extension, Result<Time, ExtendError>) {
         self.change.revoke_unadmitted(&self.kind);
         self.phase = Phase::Held;
+        let limit = self.take_validity_limit();
         let attempt = || Box::new(self.change.record(now, 1, &settings.names));
         let result = if self.valid_until <= now {
             // The votes no longer matter, because another client may have held the lock since.
             Err(ExtendError::Expired)
         } else if verdict == Verdict::Won {
-            Ok(until)
+            Ok(until.min(limit))
         } else if self.is_denied(quorum) {
             Err(ExtendError::Lost(attempt()))
         } else {
             Err(ExtendError::NoQuorum { attempt: attempt(), validity: self.valid_until.since(now) })
         };
-        if result.is_ok() {
+        if let Ok(until) = result {
             self.valid_until = until;
             self.hold.extended();
             self.admit_joining();

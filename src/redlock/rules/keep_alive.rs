@@ -186,6 +186,12 @@ impl Schedule {
         let delay = (self.current.period() / RETRIES).min(left / 2).max(RETRY_DELAY_MIN);
         self.next = Some(now.after(delay));
     }
+
+    /// Moves the next extension forward, because another guard has cut the validity to `left`. As
+    /// with the default interval, two thirds of that remain for retries.
+    pub fn shortened(&mut self, now: Time, left: Duration) {
+        self.next = Some(self.next.unwrap_or(Time::NEVER).min(now.after(left / 3)));
+    }
 }
 
 /// The backoff timer for repairs of an automatically extended lock. This timer paces the repairs

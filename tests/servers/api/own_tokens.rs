@@ -1,9 +1,10 @@
-//! A locker releases the token of one of its own guards.
+//! A locker releases or adopts the token of one of its own guards.
 
 use quorlock::{
-    ExtendError, LockGuard, LostReason, ReleaseError, ShardedLocker, Token, testing::Servers,
+    ExtendError, KeepAlive, LockGuard, LostReason, ReleaseError, ShardedLocker, Token,
+    testing::Servers,
 };
-use test_support::{patient, patient_shared, secs};
+use test_support::{block_on, eventually, patient, patient_shared, secs};
 
 #[track_caller]
 fn assert_ended(guard: LockGuard) {
@@ -29,7 +30,7 @@ fn release_by_token_ends_a_guard_of_every_kind() {
         let waiter = request.clone().acquire_async();
         request.release(guard.token()).unwrap();
         assert!(!guard.is_valid());
-        let next = test_support::block_on(waiter).unwrap();
+        let next = block_on(waiter).unwrap();
         assert_ended(guard);
         next.release().unwrap();
     }
@@ -96,4 +97,132 @@ fn guards_of_one_token_end_together() {
         guards.remove(released).release().unwrap();
         assert!(!guards[0].is_valid());
     }
+}
+
+/// Defines a test for each locker, because their guards have no common trait.
+macro_rules! for_both_lockers {
+    ($name:ident, |$locker:ident| $body:block) => {
+        mod $name {
+            use super::*;
+
+            #[test]
+            fn shared() {
+                let servers = Servers::start(3).unwrap();
+                let $locker = patient_shared(servers.tcp_urls());
+                $body
+            }
+
+            #[test]
+            fn local() {
+                let servers = Servers::start(3).unwrap();
+                let $locker = patient(&servers);
+                $body
+            }
+        }
+    };
+}
+
+for_both_lockers!(shortening_limits_the_other_guard, |locker| {
+    let _readers =
+        [(); 2].map(|()| locker.lock("group").shared().ttl(secs(900)).acquire().unwrap());
+    for request in [
+        locker.lock("plain"),
+        locker.lock("read").shared(),
+        locker.lock("group").shared(),
+        locker.semaphore("permit", 2),
+        locker.lock_all(["a", "b"]),
+    ] {
+        let first = request.clone().ttl(secs(900)).acquire().unwrap();
+        let second = request.ttl(secs(600)).adopt(first.token()).unwrap();
+        assert!(first.validity() <= secs(600), "{first:?}");
+        second.extend(secs(300)).unwrap();
+        assert!(first.validity() <= secs(300), "{first:?}");
+        first.extend(secs(100)).unwrap();
+        assert!(second.validity() <= secs(100), "{second:?}");
+        assert!(second.extend(secs(900)).unwrap() > secs(600));
+        first.release().unwrap();
+    }
+});
+
+for_both_lockers!(downgrade_ends_the_other_guard, |locker| {
+    let request = || locker.lock("r").ttl(secs(600));
+    let first = request().acquire().unwrap();
+    let mut second = request().adopt(first.token()).unwrap();
+    second.downgrade(secs(600)).unwrap();
+    assert!(!first.is_valid());
+    drop(first);
+    second.release().unwrap();
+});
+
+for_both_lockers!(adoption_as_a_reader_ends_the_exclusive_guard, |locker| {
+    let request = || locker.lock("r").ttl(secs(600));
+    let first = request().acquire().unwrap();
+    let second = request().shared().adopt(first.token()).unwrap();
+    assert!(!first.is_valid());
+    drop(first);
+    second.release().unwrap();
+});
+
+for_both_lockers!(adoption_that_weakens_nothing_leaves_the_guard, |locker| {
+    let first = locker.lock("r").ttl(secs(600)).acquire().unwrap();
+    locker.lock("other").shared().adopt(first.token()).unwrap_err();
+    locker.semaphore("r", 2).adopt(first.token()).unwrap_err();
+    let second = locker.lock("r").ttl(secs(900)).adopt(first.token()).unwrap();
+    second.extend(secs(700)).unwrap();
+    second.into_token();
+    assert!(first.validity() > secs(300));
+    first.extend(secs(600)).unwrap();
+    first.release().unwrap();
+});
+
+#[test]
+fn shortened_guard_is_lost_before_the_next_holder() {
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let first = locker.lock("r").ttl(secs(600)).acquire().unwrap();
+    locker.lock("r").ttl(secs(2)).adopt(first.token()).unwrap().into_token();
+    let _next = patient(&servers).lock("r").timeout(secs(60)).acquire().unwrap();
+    assert!(!first.is_valid());
+    assert_eq!(first.lost_signal().wait(), LostReason::Expired);
+}
+
+#[test]
+fn keep_alive_restores_a_shortened_guard() {
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let first = locker.lock("r").ttl(secs(600)).keep_alive(KeepAlive::default()).acquire().unwrap();
+    let _second = locker.lock("r").ttl(secs(6)).adopt(first.token()).unwrap();
+    eventually("the lock is extended", || {
+        first.extended_ago().is_some() && first.validity() > secs(300)
+    });
+}
+
+#[test]
+fn late_node_does_not_undo_a_later_extension() {
+    let servers = Servers::start(3).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let first = locker.lock("r").ttl(secs(600)).acquire().unwrap();
+    eventually("the node has the lock", || servers[2].get("r").unwrap().is_some());
+    servers[2].pause().unwrap();
+    let _second = locker.lock("r").ttl(secs(100)).adopt(first.token()).unwrap();
+    first.extend(secs(600)).unwrap();
+    servers[2].resume().unwrap();
+    drop(locker.lock("other").acquire().unwrap());
+    assert_eq!(locker.flush(secs(60)), 0);
+    assert!(first.validity() > secs(300));
+}
+
+#[test]
+fn release_fails_an_adoption_in_progress() {
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let first = locker.lock("r").ttl(secs(300)).acquire().unwrap();
+    // The server must know the script, or the adoption would be repeated after the release.
+    first.extend(secs(300)).unwrap();
+    servers[0].pause().unwrap();
+    let adoption = locker.lock("r").ttl(secs(600)).adopt_async(first.token());
+    let release = first.release_async();
+    servers[0].resume().unwrap();
+    block_on(release).unwrap();
+    assert!(!block_on(adoption).is_ok_and(|second| second.is_valid()));
 }
