@@ -18,6 +18,12 @@ const JOB: &str = "setsid ./idle daemon & (./idle orphan &); sh worker; true";
 const IDLE: &str = "exec >/dev/null 2>&1; trap '' TERM HUP USR1; echo $$ >$1
     while [ -e idle ] && ! [ -e end-$1 ]; do sleep 0.1; done";
 
+/// Starts `$2`, and then logs each exit request in `got-$1` with the status of its clean-up. It
+/// never sleeps, so it handles a signal before the kernel can merge a second copy with it.
+const COUNTER: &str = r#"for name in INT TERM; do trap "sleep 0.2; echo $name \$? >>got-$1" $name; done
+    $2 &
+    echo $$ >$1; while [ -e counter ] && ! [ -e end ]; do :; done"#;
+
 /// Opens `scratch` to other users and writes the scripts. Returns `false` if `su` cannot be used.
 pub(crate) fn prepare(scratch: &Scratch) -> bool {
     if !rustix::process::getuid().is_root() {
@@ -30,6 +36,7 @@ pub(crate) fn prepare(scratch: &Scratch) -> bool {
     }
     write_worker(scratch);
     install(scratch, "idle", IDLE);
+    install(scratch, "counter", COUNTER);
     for name in ["", "worker"] {
         fs::set_permissions(scratch.path(name), fs::Permissions::from_mode(0o777)).expect("a mode");
     }
@@ -38,6 +45,10 @@ pub(crate) fn prepare(scratch: &Scratch) -> bool {
 
 /// Starts `quorlock run r ARGS` without a terminal and calls `check`, with and without `/proc`.
 fn on_both_back_ends(args: &str, check: impl Fn(&Servers, &Scratch, Running)) {
+    run_on_both_back_ends(&format!("--kill-after 0.3 r {args}"), check);
+}
+
+fn run_on_both_back_ends(args: &str, check: impl Fn(&Servers, &Scratch, Running)) {
     for (wrapper, scratch) in [("", Some(Scratch::new("su"))), ("hidden", prepare_with_ps())] {
         let Some(scratch) = scratch.filter(prepare) else { continue };
         // A user namespace has no other user to switch to.
@@ -47,7 +58,7 @@ fn on_both_back_ends(args: &str, check: impl Fn(&Servers, &Scratch, Running)) {
         if !output(&mut shell(&servers, &scratch, &format!("{wrapper} true"))).status.success() {
             return println!("skipped: no right to hide /proc");
         }
-        let line = format!("exec setsid {wrapper} quorlock run --kill-after 0.3 r {args}");
+        let line = format!("exec setsid {wrapper} quorlock run {args}");
         println!("{line}");
         let running = start_telling(&mut shell(&servers, &scratch, &line), &scratch);
         check(&servers, &scratch, running);
@@ -140,5 +151,90 @@ fn lone_program_gets_an_exit_request_only_from_su() {
         running.signal(Signal::INT);
         running.output();
         assert_eq!(scratch.line("got"), "TERM");
+    });
+}
+
+/// A reason for quorlock to end its job.
+#[derive(Clone, Copy, Debug)]
+enum Cause {
+    Signal(Signal),
+    GroupSignal,
+    LostLock,
+}
+
+const CAUSES: [Cause; 4] =
+    [Cause::Signal(Signal::TERM), Cause::Signal(Signal::INT), Cause::GroupSignal, Cause::LostLock];
+
+/// Ends `job` for `cause`, and asserts that each of its `counters` gets one `TERM`, that their
+/// clean-up gets none, and that the job does not create the file `next`.
+fn assert_terminated_once(job: &str, counters: &[&str], cause: Cause) {
+    run_on_both_back_ends(&format!("--kill-after 60 r {job}"), |servers, scratch, running| {
+        for name in counters {
+            scratch.pid(name);
+        }
+        // A younger process would count as the clean-up after a signal for the group.
+        std::thread::sleep(Duration::from_millis(100));
+        match cause {
+            Cause::Signal(signal) => running.signal(signal),
+            Cause::GroupSignal => kill_process_group(group(&running), Signal::TERM).expect("a job"),
+            Cause::LostLock => drop(servers[0].command(&["DEL", "r"]).expect("a reply")),
+        }
+        for name in counters {
+            scratch.line(&format!("got-{name}"));
+        }
+        scratch.end();
+        let ended = running.output();
+        for name in counters {
+            assert_eq!(scratch.line(&format!("got-{name}")), "TERM 0", "{name}, {cause:?}");
+        }
+        assert!(!scratch.path("next").exists(), "{cause:?}");
+        match cause {
+            Cause::Signal(signal) => assert_ended_by(&ended, signal),
+            Cause::GroupSignal => assert_ended_by(&ended, Signal::TERM),
+            Cause::LostLock => assert_code(&ended, 75),
+        }
+    });
+}
+
+#[test]
+fn command_and_its_child_get_one_exit_request_each() {
+    let job = format!("{SU} 'exec ./counter parent \"./counter child\"'");
+    for cause in CAUSES {
+        assert_terminated_once(&job, &["parent", "child"], cause);
+    }
+}
+
+#[test]
+fn script_does_not_start_its_next_step() {
+    let job = "runuser -s /bin/sh nobody -c './counter child & sleep 300; : >next'";
+    for cause in CAUSES {
+        assert_terminated_once(job, &["child"], cause);
+    }
+}
+
+#[test]
+fn nested_run_and_su_do_not_repeat_an_exit_request() {
+    // Another user may lack access to the build directory.
+    let programs = Scratch::new("su-programs");
+    let program = programs.copy(env!("CARGO_BIN_EXE_quorlock"), "quorlock");
+    let inside = format!("{SU} 'exec {program} run inner ./counter child'");
+    let outside = format!("quorlock run inner {SU} './counter child; : >next'");
+    for job in [inside, outside] {
+        for cause in [Cause::Signal(Signal::TERM), Cause::GroupSignal] {
+            assert_terminated_once(&job, &["child"], cause);
+        }
+    }
+}
+
+/// `su` stops when its command does, and then drops an exit request.
+#[test]
+fn stopped_command_gets_an_exit_request() {
+    let job = format!("{SU} 'echo $PPID >switcher; kill -STOP $$; : >next'");
+    on_both_back_ends(&job, |_, scratch, running| {
+        let switcher = scratch.pid("switcher");
+        eventually("the stop", || state(switcher) == Some('T'));
+        running.signal(Signal::TERM);
+        running.output();
+        assert!(!scratch.path("next").exists());
     });
 }

@@ -15,7 +15,7 @@ use std::{
     iter,
 };
 
-use rustix::process::{Signal, getpid};
+use rustix::process::{Pid, Signal, getpid};
 
 use super::mark::Mark;
 use crate::system::{
@@ -54,16 +54,39 @@ pub(super) struct Member {
     pub(super) shares_group: bool,
     /// Whether the process has a terminal other than quorlock's.
     pub(super) has_other_terminal: bool,
-    /// Whether the process is the command of a user-switching program, and has no children.
-    is_switched_leaf: bool,
+    /// The route of the signals that `su` passes on.
+    route: Route,
+}
+
+/// The way in which a signal reaches a process exactly once.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Route {
+    /// quorlock sends it at once.
+    Direct,
+    /// The process is the command of this user-switching program, which sends it `TERM`.
+    Switcher(Pid),
+    /// The process is elsewhere in the session of such a program. quorlock sends it `TERM` after
+    /// the program has signalled its command.
+    AfterSwitcher,
+    /// The process is in such a session and in the job of a nested run, which signals it.
+    NestedRun,
+}
+
+/// The facts about a process that follow from its ancestors in the job.
+#[derive(Clone, Copy, Default)]
+struct Ancestry<'a> {
+    parent: Option<&'a Process>,
+    is_switched: bool,
+    is_in_nested_run: bool,
 }
 
 impl Member {
-    /// Returns `false` if the process would take `signal` for a second request to exit, because
-    /// `su` passes on its own copy. A script cannot wait for that copy: it would start its next
-    /// step when its child dies.
-    pub(super) fn needs(&self, signal: Signal) -> bool {
-        !(self.is_switched_leaf && matches!(signal, Signal::INT | Signal::QUIT | Signal::TERM))
+    /// Returns the way in which `signal` must reach the process.
+    pub(super) fn route(&self, signal: Signal) -> Route {
+        match signal {
+            Signal::INT | Signal::QUIT | Signal::TERM => self.route,
+            _ => Route::Direct,
+        }
     }
 }
 
@@ -122,12 +145,13 @@ impl Membership {
         let pid = getpid();
         let this = all.iter().find(|process| process.pid == pid);
         let roots = roots(all, |process| is_known(process) || self.is_in_sessions(process));
-        let mut queue: VecDeque<_> = roots.into_iter().map(|root| (root, None)).collect();
+        let mut queue: VecDeque<_> =
+            roots.into_iter().map(|root| (root, Ancestry::default())).collect();
         let mut selection = Selection { members: Vec::new(), daemons: Vec::new() };
         // No root is its own ancestor, so this visits each process at most once.
-        while let Some((process, parent)) = queue.pop_front() {
-            let is_switched = parent.is_some_and(|parent| awaits_session(parent, process));
-            if is_switched && !self.is_in_sessions(process) {
+        while let Some((process, ancestry)) = queue.pop_front() {
+            let is_awaited = ancestry.parent.is_some_and(|parent| awaits_session(parent, process));
+            if is_awaited && !self.is_in_sessions(process) {
                 self.sessions.push(raw(process.pid));
             }
             if is_watchdog(process) {
@@ -137,18 +161,37 @@ impl Membership {
                 selection.daemons.push(process.clone());
                 continue;
             }
-            let children: Vec<_> = all.iter().filter(|it| it.parent == raw(process.pid)).collect();
+            let route = self.route(process, ancestry);
             let has_terminal = process.terminal.is_some();
             selection.members.push(Member {
                 process: process.clone(),
                 shares_group: this.is_some_and(|this| this.group == process.group),
                 has_other_terminal: has_terminal
                     && this.is_some_and(|this| this.terminal != process.terminal),
-                is_switched_leaf: is_switched && !has_terminal && children.is_empty(),
+                route,
             });
-            queue.extend(children.into_iter().map(|child| (child, Some(process))));
+            let ancestry = Ancestry {
+                parent: Some(process),
+                is_switched: route != Route::Direct,
+                is_in_nested_run: ancestry.is_in_nested_run || process.name == b"quorlock",
+            };
+            let children = all.iter().filter(|it| it.parent == raw(process.pid));
+            queue.extend(children.map(|child| (child, ancestry)));
         }
         selection
+    }
+
+    fn route(&self, process: &Process, ancestry: Ancestry<'_>) -> Route {
+        let is_switched = ancestry.is_switched || self.is_in_sessions(process);
+        // A program that provides a terminal, such as `sudo`, has other rules for signals.
+        if !is_switched || process.terminal.is_some() {
+            return Route::Direct;
+        }
+        match ancestry.parent {
+            _ if ancestry.is_in_nested_run => Route::NestedRun,
+            Some(parent) if awaits_session(parent, process) => Route::Switcher(parent.pid),
+            _ => Route::AfterSwitcher,
+        }
     }
 
     fn is_in_sessions(&self, process: &Process) -> bool {

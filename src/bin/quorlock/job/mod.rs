@@ -13,6 +13,7 @@ mod mark;
 mod membership;
 mod relay;
 pub(crate) mod sweep;
+mod switched;
 mod tracker;
 mod watchdog;
 mod with_proc;

@@ -18,8 +18,9 @@ use super::{
     description::{Description, MarkedJob},
     exec::Invocation,
     mark::Mark,
-    membership::{Member, Membership, Selection},
+    membership::{Member, Membership, Route, Selection},
     relay::Recipients,
+    switched,
     tracker::Tracker,
     watchdog::Watchdog,
 };
@@ -126,7 +127,7 @@ impl Tracker for ProcTracker {
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool {
         if signal == Signal::CONT {
             // Children come first, because `su` stops itself if it finds its child stopped.
-            let members = self.members_among(recipients);
+            let members = self.members_among(recipients, signal);
             self.signal_descendants(signal, members.iter().rev());
             return self.signal_command(signal, recipients);
         }
@@ -136,17 +137,20 @@ impl Tracker for ProcTracker {
         if ends_job {
             self.signal_command(Signal::STOP, recipients);
         }
-        let members = self.members_among(recipients);
+        let members = self.members_among(recipients, signal);
         if ends_job {
             self.membership.keep_sessions();
         }
         let is_permitted = self.signal_command(signal, recipients);
         self.signal_descendants(signal, members.iter());
+        switched::signal_sessions(signal, &members, |pid, _| processes::find(pid));
         is_permitted
     }
 
     fn stop(&mut self, signal: Signal, recipients: Recipients) {
-        for member in self.members_among(recipients).iter().filter(|it| !it.has_other_terminal) {
+        for member in
+            self.members_among(recipients, signal).iter().filter(|it| !it.has_other_terminal)
+        {
             let _ = kill_process(member.process.pid, signal);
         }
     }
@@ -183,7 +187,8 @@ impl ProcTracker {
     }
 
     fn signal_descendants<'a>(&self, signal: Signal, members: impl Iterator<Item = &'a Member>) {
-        for member in members.filter(|it| it.process.pid != self.command && it.needs(signal)) {
+        let direct = members.filter(|it| it.route(signal) == Route::Direct);
+        for member in direct.filter(|it| it.process.pid != self.command) {
             // The process may have exited in the meantime.
             let _ = kill_process(member.process.pid, signal);
         }
@@ -204,7 +209,7 @@ impl ProcTracker {
         self.next_scan = Instant::now() + interval;
     }
 
-    fn members_among(&mut self, recipients: Recipients) -> Vec<Member> {
+    fn members_among(&mut self, recipients: Recipients, signal: Signal) -> Vec<Member> {
         let mut members = self.members();
         match recipients {
             // The command has the signal already, so a newer group is part of its clean-up.
@@ -212,6 +217,8 @@ impl ProcTracker {
                 let time = processes::uptime().saturating_sub(since.elapsed());
                 let old = processes::groups_from_before(members.iter().map(|it| &it.process), time);
                 members.retain(|member| old.contains(&member.process.group));
+                // So has the command of `su`, whose clean-up stays in an old group.
+                members.retain(|it| it.route(signal) == Route::Direct || it.process.predates(time));
             }
             _ => {}
         }

@@ -26,8 +26,9 @@ use rustix::{
 use super::{
     description::{Description, TrackedJob},
     exec::Invocation,
-    membership::{Member, Membership, Selection},
+    membership::{Member, Membership, Route, Selection},
     relay::Recipients,
+    switched,
     tracker::Tracker,
     watchdog::Watchdog,
 };
@@ -157,7 +158,8 @@ impl Tracker for PsTracker {
         if EXIT_REQUESTS.contains(&signal) {
             self.membership.keep_sessions();
         }
-        self.send(signal, recipients, |member| member.needs(signal));
+        self.send(signal, recipients, |member| member.route(signal) == Route::Direct);
+        switched::signal_sessions(signal, &self.others, ps::find);
         self.command.is_none_or(|command| test_kill_process(command) != Err(Errno::PERM))
     }
 

@@ -116,7 +116,7 @@ pub(crate) fn groups_from_before<'a>(
     processes: impl Iterator<Item = &'a Process>,
     time: Duration,
 ) -> BTreeSet<i32> {
-    let old = processes.filter(|process| process.started.is_none_or(|started| started < time));
+    let old = processes.filter(|process| process.predates(time));
     old.map(|process| process.group).collect()
 }
 
@@ -144,6 +144,16 @@ pub(crate) fn raw(pid: Pid) -> i32 {
 impl Process {
     pub(crate) fn leads_session(&self) -> bool {
         self.session == Some(raw(self.pid))
+    }
+
+    /// Returns `false` if the process is known to have started at the [`uptime`] `time` or later.
+    pub(crate) fn predates(&self, time: Duration) -> bool {
+        self.started.is_none_or(|started| started < time)
+    }
+
+    /// Returns `true` if the process is running, or waits only for a CPU or a disk.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.state == b'R' || self.is_uninterruptible()
     }
 
     pub(crate) fn is_zombie(&self) -> bool {

@@ -50,6 +50,11 @@ pub(crate) fn list(timeout: Duration) -> Result<Vec<Process>, Failure> {
     if has_succeeded && is_complete { Ok(all) } else { Err(Failure::Unusable) }
 }
 
+/// Returns the process with this PID, if `ps` lists it within `timeout`.
+pub(crate) fn find(pid: Pid, timeout: Duration) -> Option<Process> {
+    list(timeout).ok()?.into_iter().find(|process| process.pid == pid)
+}
+
 /// Reads `output` to its end. Returns `None` if that takes longer than `timeout`.
 fn read_in_time(mut output: ChildStdout, timeout: Duration) -> Option<String> {
     let started = Instant::now();
