@@ -20,7 +20,7 @@ const IDLE: &str = "exec >/dev/null 2>&1; trap '' TERM HUP USR1; echo $$ >$1
 
 /// Starts `$2`, and then logs each exit request in `got-$1` with the status of its clean-up. It
 /// never sleeps, so it handles a signal before the kernel can merge a second copy with it.
-const COUNTER: &str = r#"for name in INT TERM; do trap "sleep 0.2; echo $name \$? >>got-$1" $name; done
+const COUNTER: &str = r#"for name in HUP INT TERM; do trap "sleep 0.2; echo $name \$? >>got-$1" $name; done
     $2 &
     echo $$ >$1; while [ -e counter ] && ! [ -e end ]; do :; done"#;
 
@@ -141,6 +141,27 @@ fn background_process_of_a_finished_su_survives() {
     });
 }
 
+/// A backup script restarts the service that it has stopped, even if it is interrupted.
+#[test]
+fn service_that_the_clean_up_starts_with_su_survives() {
+    let restart = format!("{SU} './idle daemon & sleep 1.5'");
+    let args = format!(
+        r#"--kill-after 10 r -c "trap : TERM; sh -c 'echo >on; exec sleep 300'; {restart}""#
+    );
+    for loses_lock in [true, false] {
+        run_on_both_back_ends(&args, |servers, scratch, running| {
+            scratch.line("on");
+            if loses_lock {
+                servers[0].command(&["DEL", "r"]).unwrap();
+            } else {
+                running.signal(Signal::TERM);
+            }
+            assert_code(&running.output(), if loses_lock { 75 } else { 0 });
+            assert!(is_running(scratch.pid("daemon")));
+        });
+    }
+}
+
 /// `su` passes on `INT` as `TERM`, so the kernel cannot merge it with a copy from quorlock.
 #[test]
 fn lone_program_gets_an_exit_request_only_from_su() {
@@ -224,6 +245,22 @@ fn nested_run_and_su_do_not_repeat_an_exit_request() {
             assert_terminated_once(&job, &["child"], cause);
         }
     }
+}
+
+/// `su` does not pass on `HUP`, but both runs see its session.
+#[test]
+fn nested_run_does_not_repeat_a_hangup_under_su() {
+    let job = format!("quorlock run inner {SU} 'exec ./counter child'");
+    on_both_back_ends(&job, |_, scratch, running| {
+        scratch.pid("child");
+        // A younger process group would count as the clean-up after a signal for the group.
+        std::thread::sleep(Duration::from_millis(100));
+        running.signal(Signal::HUP);
+        scratch.line("got-child");
+        scratch.end();
+        assert_code(&running.output(), 0);
+        assert_eq!(scratch.line("got-child"), "HUP 0");
+    });
 }
 
 /// `su` stops when its command does, and then drops an exit request.

@@ -11,7 +11,7 @@
 //!   programs are recognized by name, because any other may be the parent of `setsid daemon &`.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     iter,
 };
 
@@ -32,9 +32,11 @@ pub(super) struct Membership {
     /// The sessions of user-switching programs. They must be remembered, because the program can
     /// die before the session's processes, and PAM resets their [`Mark`].
     sessions: Vec<i32>,
-    /// Whether a session stays in the job after its leader has exited. Until the job is signalled,
-    /// the remaining processes were left in the background on purpose.
-    keeps_sessions: bool,
+    /// The sessions that stay in the job after their leader has exited, because a signal may have
+    /// ended it. In any other, the remaining processes were left in the background on purpose.
+    kept: BTreeSet<i32>,
+    /// Whether the job has been signalled, or its command has exited.
+    is_ending: bool,
 }
 
 /// The descendants that a scan has found.
@@ -85,6 +87,8 @@ impl Member {
     pub(super) fn route(&self, signal: Signal) -> Route {
         match signal {
             Signal::INT | Signal::QUIT | Signal::TERM => self.route,
+            Signal::KILL => Route::Direct,
+            _ if self.route == Route::NestedRun && signals::can_terminate(signal) => self.route,
             _ => Route::Direct,
         }
     }
@@ -92,12 +96,13 @@ impl Member {
 
 impl Membership {
     pub(super) fn new(command: Option<i32>) -> Self {
-        Self { command, sessions: Vec::new(), keeps_sessions: false }
+        Self { command, sessions: Vec::new(), kept: BTreeSet::new(), is_ending: false }
     }
 
     /// Restores the membership of a job whose quorlock has died.
     pub(super) fn restore(command: Option<i32>, sessions: &[i32]) -> Self {
-        Self { command, sessions: sessions.to_vec(), keeps_sessions: true }
+        let kept = sessions.iter().copied().collect();
+        Self { command, sessions: sessions.to_vec(), kept, is_ending: true }
     }
 
     /// Returns the sessions of user-switching programs, as of the last [`select`](Self::select).
@@ -105,9 +110,22 @@ impl Membership {
         &self.sessions
     }
 
-    /// Keeps each session until its last process has exited, because the job is ending.
+    /// Keeps each known session until its last process has exited, because the job is ending. Only
+    /// the first call counts, because the job's clean-up may use a later one to start a service.
     pub(super) fn keep_sessions(&mut self) {
-        self.keeps_sessions = true;
+        if !self.is_ending {
+            self.is_ending = true;
+            self.kept.extend(&self.sessions);
+        }
+    }
+
+    /// Keeps the sessions of `members` if `signal`, which they are about to receive, can end them.
+    pub(super) fn note_signal(&mut self, signal: Signal, members: &[Member]) {
+        if signals::can_terminate(signal) {
+            self.keep_sessions();
+            let sessions = members.iter().map(|member| session_or_group(&member.process));
+            self.kept.extend(sessions.filter(|session| self.sessions.contains(session)));
+        }
     }
 
     /// Finds the job's processes in `all`, and updates its sessions. The search starts at the
@@ -131,13 +149,16 @@ impl Membership {
 
     fn remove_ended_sessions(&mut self, all: &[Process]) -> Vec<i32> {
         // A signal for the whole group can end a leader before quorlock has forwarded it.
-        let keeps_sessions = self.keeps_sessions || signals::was_signalled();
+        if signals::was_signalled() {
+            self.keep_sessions();
+        }
         let lasts = |&session: &i32| {
             let mut remaining = all.iter().filter(|process| session_or_group(process) == session);
-            remaining.any(|process| keeps_sessions || process.leads_session())
+            remaining.any(|process| self.kept.contains(&session) || process.leads_session())
         };
         let (lasting, ended) = self.sessions.iter().copied().partition(lasts);
         self.sessions = lasting;
+        self.kept.retain(|session| self.sessions.contains(session));
         ended
     }
 
@@ -153,6 +174,10 @@ impl Membership {
             let is_awaited = ancestry.parent.is_some_and(|parent| awaits_session(parent, process));
             if is_awaited && !self.is_in_sessions(process) {
                 self.sessions.push(raw(process.pid));
+            }
+            // After a signal from any sender, `su` leaves its command unreaped for two seconds.
+            if is_awaited && process.is_zombie() && self.is_ending {
+                self.kept.insert(raw(process.pid));
             }
             if is_watchdog(process) {
                 continue;

@@ -55,7 +55,9 @@ pub(super) fn kill(job: &MarkedJob) {
     let mut quiet_scans = 0;
     for _ in 0..SCANS_MAX {
         quiet_scans += 1;
-        for member in membership.select(&processes::all(), is_known).members {
+        let members = membership.select(&processes::all(), is_known).members;
+        membership.note_signal(Signal::KILL, &members);
+        for member in members {
             let pid = member.process.pid;
             if seen.insert(raw(pid)) && kill_process(pid, Signal::KILL).is_ok() {
                 quiet_scans = 0;
@@ -138,9 +140,7 @@ impl Tracker for ProcTracker {
             self.signal_command(Signal::STOP, recipients);
         }
         let members = self.members_among(recipients, signal);
-        if ends_job {
-            self.membership.keep_sessions();
-        }
+        self.membership.note_signal(signal, &members);
         let is_permitted = self.signal_command(signal, recipients);
         self.signal_descendants(signal, members.iter());
         switched::signal_sessions(signal, &members, |pid, _| processes::find(pid));

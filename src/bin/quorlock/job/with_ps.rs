@@ -155,9 +155,7 @@ impl Tracker for PsTracker {
 
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool {
         self.prepare_for(signal);
-        if EXIT_REQUESTS.contains(&signal) {
-            self.membership.keep_sessions();
-        }
+        self.membership.note_signal(signal, &self.others);
         self.send(signal, recipients, |member| member.route(signal) == Route::Direct);
         switched::signal_sessions(signal, &self.others, ps::find);
         self.command.is_none_or(|command| test_kill_process(command) != Err(Errno::PERM))
