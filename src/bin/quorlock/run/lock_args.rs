@@ -41,8 +41,8 @@ pub(crate) struct LockArgs {
     permits: Option<u8>,
 
     /// The lock's time to live, in seconds or with a unit (500ms, 30s, 5m, 1h, 1d). `run` and
-    /// `hold` extend the lock every third of the TTL. If this machine fails, other clients wait up
-    /// to one TTL. Default: 30s. A shorter --ttl-max lowers the default.
+    /// `hold` extend the lock at least three times per TTL. If this machine fails, other clients
+    /// wait up to one TTL. Default: 30s. A shorter --ttl-max lowers the default.
     #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl: Option<Duration>,
 
@@ -64,8 +64,9 @@ pub(crate) struct LockArgs {
     pub(crate) conflict_exit_code: u8,
 
     /// How long to wait for a reply before a node counts as failed. Default: a twentieth of the TTL,
-    /// from 5ms to 50ms, and more if the measured round trip needs it. An attempt that lacks
-    /// a quorum extends the default to a twentieth of the TTL, at most 1s.
+    /// from 5ms to 50ms, and more if the measured round trip needs it. With the default, an
+    /// attempt without a quorum waits longer: 500ms to 1s (1s for the default TTL), and at most
+    /// half the TTL.
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     node_timeout: Option<Duration>,
 
