@@ -5,14 +5,11 @@ use std::time::Duration;
 use quorlock::internal::request::Spec;
 use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, spec, ttl};
 
-const FAR: Duration = Duration::from_millis(150);
+/// Three of these round trips take longer than `STALL`.
+const FAR: Duration = Duration::from_millis(200);
 
-/// The shortest default wait for silent nodes with the TTL of `short`.
-const STALL: Duration = Duration::from_millis(150);
-
-fn short() -> Spec<'static> {
-    Spec { ttl: ttl(STALL * 20), ..spec("r") }
-}
+/// The shortest default wait for silent nodes.
+const STALL: Duration = Duration::from_millis(500);
 
 fn unconnected(adaptive: &[usize]) -> World {
     let mut world = World::unconnected(3);
@@ -52,15 +49,15 @@ fn timeout_is_three_round_trips_of_the_farthest_adaptive_node() {
         (&[0, 1], &[0, 1], STALL),
         (&[], &[], NODE_TIMEOUT),
     ] {
-        let found = timeout(&mut connected(adaptive, near), short());
+        let found = timeout(&mut connected(adaptive, near), spec("r"));
         assert_eq!(found, expected, "adaptive {adaptive:?}, near {near:?}");
     }
 }
 
 #[test]
 fn timeout_is_at_most_a_fifth_of_the_ttl() {
-    let short = Spec { ttl: ttl(secs(1)), ..spec("r") };
-    assert_eq!(timeout(&mut connected(&[0, 1, 2], &[]), short), ms(200));
+    let short = Spec { ttl: ttl(ms(2750)), ..spec("r") };
+    assert_eq!(timeout(&mut connected(&[0, 1, 2], &[]), short), ms(550));
 }
 
 #[test]
@@ -68,7 +65,7 @@ fn disconnected_node_no_longer_raises_the_timeout() {
     let mut world = connected(&[0, 1, 2], &[0, 1]);
     world.nodes[2].up = false;
     world.cut(2);
-    assert_eq!(timeout(&mut world, short()), STALL);
+    assert_eq!(timeout(&mut world, spec("r")), STALL);
 }
 
 #[test]
@@ -103,7 +100,7 @@ fn pause_of_a_nearby_node_does_not_raise_the_timeout() {
     world.live_on(&[0, 1], ms(800));
     world.granted();
     world.settle();
-    assert_eq!(timeout(&mut world, short()), STALL);
+    assert_eq!(timeout(&mut world, spec("r")), STALL);
 }
 
 #[test]
@@ -119,5 +116,5 @@ fn reply_that_waited_unread_is_not_measured() {
         world.engine.sessions_mut().interrupt_measurements(polled_at);
         world.settle();
     }
-    assert_eq!(timeout(&mut world, short()), STALL);
+    assert_eq!(timeout(&mut world, spec("r")), STALL);
 }

@@ -386,10 +386,13 @@ impl Plan {
     }
 
     /// Returns the longest time for one round of an attempt. Distance can raise an adaptive timeout
-    /// to a fifth of the TTL, which is more than a stall gets.
+    /// to a fifth of the TTL, and a stall to half the TTL or 500 ms, whichever is less.
     pub fn round_timeout(&self) -> Duration {
-        let raised = Duration::from_millis(if self.adaptive { self.ttls_ms[2] } else { 0 }) / 5;
-        self.node_timeout.max(raised)
+        if !self.adaptive {
+            return self.node_timeout;
+        }
+        let ttl = Duration::from_millis(self.ttls_ms[2]);
+        self.node_timeout.max(ttl / 5).max((ttl / 2).min(Duration::from_millis(500)))
     }
 
     /// Returns the longest time for a release. No TTL limits that of a lost lock, which gets a
