@@ -217,11 +217,12 @@ impl Client {
         Time::from_nanos(self.clock.local(now))
     }
 
-    /// Returns `true` if every node is connected and no command is unsent or unanswered.
+    /// Returns `true` if every node is connected and no command is unsent or unanswered. A nudge
+    /// does not count, because it has no deadline and a crashed node never answers it.
     pub fn is_at_rest(&self, links: &[Link]) -> bool {
         let count = self.engine.nodes().len();
         let at_rest = |l: &Option<usize>| {
-            l.is_some_and(|l| links[l].client_open && links[l].asked.is_empty())
+            l.is_some_and(|l| links[l].client_open && links[l].asked.iter().all(Option::is_none))
         };
         self.links[..count].iter().all(at_rest)
             && !self.engine.sessions().is_connecting()
