@@ -3,7 +3,7 @@
 #
 #   scripts/bench.sh [quick|build] [NAME]...
 #
-# A full run needs an idle machine. It takes at most 15 minutes, plus 10 for the load check, without building. `quick` only shows that
+# A full run needs an idle machine. It takes about 17 minutes, plus 10 for the load check, without building. `quick` only shows that
 # everything runs, and leaves its pages in target/bench/quick. `build` only builds and installs.
 #
 # With names, only those benchmarks run, and the others keep their results. A failed benchmark does not stop the others.
