@@ -5,7 +5,7 @@
 //! Few lockers do either, so the index by token is brought up to date only for a search. A grant
 //! just marks its slab slot, and the end of a guard leaves a stale entry until that slot is reused.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range};
 
 use smallvec::SmallVec;
 
@@ -27,7 +27,10 @@ pub(super) struct Guards {
     index: BTreeSet<(u64, u32)>,
     /// The hash under which each slot is in `index`.
     hashes: BySlot<Option<u64>>,
-    /// The slots that have had a grant since the last search.
+    /// The slots that no search has covered yet. They need no marks, so a locker that never
+    /// searches stores nothing for each lock.
+    unseen: Range<u32>,
+    /// The lower slots that have had a grant since the last search.
     outdated: Vec<u32>,
     /// `true` for the slots in `outdated`.
     is_outdated: BySlot<bool>,
@@ -40,7 +43,9 @@ impl Engine {
     /// Records the new guard of `id`.
     #[inline]
     pub(super) fn add_guard(&mut self, id: LeaseId) {
-        if !std::mem::replace(self.guards.is_outdated.at(id.slot()), true) {
+        if id.slot() >= self.guards.unseen.start {
+            self.guards.unseen.end = self.guards.unseen.end.max(id.slot() + 1);
+        } else if !std::mem::replace(self.guards.is_outdated.at(id.slot()), true) {
             self.guards.outdated.push(id.slot());
         }
     }
@@ -133,6 +138,7 @@ impl Engine {
     }
 
     fn guards_with(&mut self, token: Token) -> SmallVec<[LeaseId; 2]> {
+        self.guards.outdated.extend(&mut self.guards.unseen);
         while let Some(slot) = self.guards.outdated.pop() {
             *self.guards.is_outdated.at(slot) = false;
             if let Some(hash) = self.guards.hashes.at(slot).take() {
