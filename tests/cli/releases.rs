@@ -1,6 +1,6 @@
 //! The warning about a release that fails at first.
 
-use test_support::features::can;
+use test_support::features::{require_replicas, scripts_ignore_min_replicas};
 
 use crate::*;
 
@@ -12,26 +12,11 @@ fn start_job(servers: &Servers, scratch: &Scratch) -> Running {
     running
 }
 
-/// Returns `true` if `min-replicas-to-write` applies to scripts, as it does from Redis 7 on.
-fn can_reject_releases(server: &Server) -> bool {
-    require_replicas(server, "1");
-    let can_write = can(server, &["EVAL", "return redis.call('DEL', 'unused')", "0"]);
-    require_replicas(server, "0");
-    if can_write {
-        println!("skipped: this server lets scripts write despite min-replicas-to-write");
-    }
-    !can_write
-}
-
-fn require_replicas(server: &Server, count: &str) {
-    server.command(&["CONFIG", "SET", "min-replicas-to-write", count]).expect("a reply");
-}
-
 #[test]
 fn release_that_succeeds_when_resent_causes_no_warning() {
     let servers = servers(1);
     let errors = || format!("{:?}", servers[0].command(&["INFO", "errorstats"]).unwrap());
-    if !can_reject_releases(&servers[0]) {
+    if scripts_ignore_min_replicas(&servers[0]) {
         return;
     }
     let scratch = Scratch::new("resent");
@@ -50,7 +35,7 @@ fn release_that_succeeds_when_resent_causes_no_warning() {
 #[test]
 fn release_that_keeps_failing_causes_a_warning() {
     let servers = servers(1);
-    if !can_reject_releases(&servers[0]) {
+    if scripts_ignore_min_replicas(&servers[0]) {
         return;
     }
     let scratch = Scratch::new("rejected");

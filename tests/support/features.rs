@@ -42,6 +42,23 @@ pub fn lacks(server: &Server, feature: &[&str]) -> bool {
     lacks
 }
 
+/// Returns `true` and prints a `skipped:` line if scripts ignore `min-replicas-to-write`, as they do
+/// before Redis 7. The server must have no replica.
+pub fn scripts_ignore_min_replicas(server: &Server) -> bool {
+    require_replicas(server, "1");
+    let can_write = can(server, &["EVAL", "return redis.call('DEL', 'unused')", "0"]);
+    require_replicas(server, "0");
+    if can_write {
+        println!("skipped: this server lets scripts write despite min-replicas-to-write");
+    }
+    can_write
+}
+
+/// Makes the server reject writes while it has fewer than `count` replicas.
+pub fn require_replicas(server: &Server, count: &str) {
+    server.command(&["CONFIG", "SET", "min-replicas-to-write", count]).expect("a reply");
+}
+
 /// Returns the findings of `report`, except the one that every Redis 5 causes by lacking RESP3.
 pub fn findings(report: &Report) -> impl Iterator<Item = &Finding> {
     let mut servers = report.nodes.iter().filter_map(|node| node.server.as_deref());

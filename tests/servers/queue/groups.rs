@@ -10,7 +10,11 @@ use std::{
 use quorlock::{
     ExtendError, KeepAlive, LockGuard, LockRequest, Locker, LostReason, ReleaseError, Token,
 };
-use test_support::{block_on, features::can, ms, on_all, secs};
+use test_support::{
+    block_on,
+    features::{require_replicas, scripts_ignore_min_replicas},
+    ms, on_all, secs,
+};
 
 use crate::queue::{
     client::{Kind, connect},
@@ -115,15 +119,16 @@ fn token_affects_only_its_own_reader(nodes: &Nodes) {
 
 on_nodes!(token_gets_its_entry_after_an_outage: single);
 fn token_gets_its_entry_after_an_outage(nodes: &Nodes) {
+    let server = &nodes.servers()[0];
+    if scripts_ignore_min_replicas(server) {
+        return;
+    }
     let locker = connect(nodes.builder());
     let [passed, kept] = readers(nodes, &locker, 2).try_into().unwrap();
-    on_all(nodes.servers(), &["CONFIG", "SET", "min-replicas-to-write", "1"]);
-    if can(&nodes.servers()[0], &["EVAL", "return redis.call('DEL', 'unused')", "0"]) {
-        return println!("skipped: this server lets scripts write despite min-replicas-to-write");
-    }
+    require_replicas(server, "1");
     let tokens = [passed.into_token(), *kept.token()];
     assert!(!nodes.all_list(&tokens[..1]));
-    on_all(nodes.servers(), &["CONFIG", "SET", "min-replicas-to-write", "0"]);
+    require_replicas(server, "0");
     wait_until("both have their entries", || nodes.all_list(&tokens));
     drop((read(&connect(nodes.builder())).adopt(&tokens[0]).unwrap(), kept));
     nodes.assert_keys(&[]);
