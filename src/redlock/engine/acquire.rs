@@ -5,7 +5,6 @@ use crate::{
     error::{AcquireError, Attempt, Vote},
     redlock::{
         kind::{LockKind, Sharing, Verb},
-        lease::Reporting,
         quorum::Verdict,
         request::{Obstacle, Spec},
         util::{LeaseId, NodeSet, RequestId},
@@ -241,7 +240,7 @@ impl Engine {
             Verdict::NoQuorum | Verdict::Open => self.stats.no_quorum += 1,
         }
         self.requests[by].end_attempt(attempt.elapsed);
-        // A grant has removed the request's entries. Its next join or its leave serves the queues.
+        // After an offer, the request's next join or its leave serves the queues.
         let joined = if self.leases[id].is_offer() {
             // The permit that the nodes have granted may have been one too many.
             let lists = self.leases[id].full_lists(self.requests[by].spec().max_holders);
@@ -250,7 +249,7 @@ impl Engine {
         } else {
             self.waiting().joins_after(now, by, &attempt)
         };
-        self.begin_release(now, id, Reporting::Unawaited, joined);
+        self.release_for_retry(now, id, by, joined);
         if verdict == Verdict::Contended {
             self.recall_for_try(now, by);
         }

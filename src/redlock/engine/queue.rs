@@ -136,12 +136,33 @@ impl Engine {
     /// Releases the token that request `id` has offered, if any.
     ///
     /// The request's queue entries must be replaced or removed in the same write. `joined` contains
-    /// the nodes on which that happens after the release. The release does not serve their queues,
-    /// so the request keeps its turn.
+    /// the nodes on which that happens after the release.
     pub(super) fn withdraw_offer(&mut self, now: Time, id: RequestId, joined: NodeSet) {
         if let Some(lease) = self.requests[id].replace_offer(None) {
-            self.begin_release(now, lease, Reporting::Unawaited, joined);
+            self.release_for_retry(now, lease, id, joined);
         }
+    }
+
+    /// Releases the attempt or offer `id` of request `by`, which keeps its turn on the nodes in
+    /// `joined`. The request's next call must serve their queues, because the release does not.
+    ///
+    /// A grant removes the waiter's entry, and a proxy can run a later waiter's call right after
+    /// the release. Behind a proxy, the entry is therefore restored first. A server runs the
+    /// commands that it reads together without a break, so there that call would only add load.
+    pub(super) fn release_for_retry(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        by: RequestId,
+        joined: NodeSet,
+    ) {
+        let lease = &self.leases[id];
+        if lease.is_offer() {
+            let reached = joined.filter(|node| lease.has_reached(*node));
+            let proxied = reached.filter(|node| self.sessions[*node].may_be_proxied()).collect();
+            self.waiting().restore_entry(now, by, proxied);
+        }
+        self.begin_release(now, id, Reporting::Unawaited, joined);
     }
 
     /// Withdraws the offer of request `id` and makes a new one at once, in the same write.
@@ -231,9 +252,13 @@ impl Engine {
             return self.handle_offer_grant(now, node, grant, Via::Reply);
         }
         self.waiting().answer_received(now, node, query, answer);
-        if offer.is_some() && self.waiting().review_offer(query.request) {
-            self.withdraw_offer(now, query.request, self.nodes().collect());
-            self.waiting().step_back(now, query.request);
+        if let Some(lease) = offer {
+            if self.waiting().review_offer(query.request) {
+                // The request leaves the queues, so it has no turn to keep.
+                self.requests[query.request].replace_offer(None);
+                self.begin_release(now, lease, Reporting::Unawaited, self.nodes().collect());
+                self.waiting().step_back(now, query.request);
+            }
         }
     }
 

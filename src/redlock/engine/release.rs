@@ -41,7 +41,7 @@ impl Engine {
         if let Some((request, step)) = successor {
             // An attempt that was sent before the release can only be refused.
             if let Some(too_early) = self.requests[request].take_lease() {
-                self.begin_release(now, too_early, Reporting::Unawaited, joined);
+                self.release_for_retry(now, too_early, request, joined);
             }
             self.take_step(now, request, step);
         }

@@ -269,6 +269,26 @@ impl Waiting<'_> {
         self.waiter(id).presence.keys = KeySet::default();
     }
 
+    /// Writes the entry of request `id` to the queues of `nodes` again, without its offer. Does
+    /// nothing if the request has left the queues or cannot use them.
+    pub(crate) fn restore_entry(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
+        let usable = self.usable_nodes(now, id).unwrap_or_default();
+        let presence = &self.waiters.by_request.at(id.slot()).presence;
+        if !presence.has_entries() {
+            return;
+        }
+        let ticket = presence.ticket.expect("a request with entries has a ticket");
+        let request = &self.requests[id];
+        let key = request.keys().next().expect("an offer is for one key");
+        let overdue = overdue(now, request, self.settings);
+        for node in nodes.within(usable) {
+            let mut entry = entry(now, request, self.settings);
+            entry.max_holders = presence.limit_on(now, node, entry.max_holders);
+            let call = Call { key, ticket, operation: Operation::Join(entry, None) };
+            self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
+        }
+    }
+
     /// Records that request `id` has found all permits taken, unless `lists` is empty.
     ///
     /// If the holders use different quorums, each node still has room, and would grant a new offer

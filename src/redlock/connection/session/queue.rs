@@ -118,6 +118,11 @@ impl Session {
         denied.is_empty() || denied.allows(&WAIT_QUEUE)
     }
 
+    /// Returns `true` unless the connection is known to lead straight to one server.
+    pub(crate) fn may_be_proxied(&self) -> bool {
+        !self.connection.handshake().is_direct()
+    }
+
     /// Returns `true` if the connection has subscribed to the locker's channel.
     pub fn is_subscribed(&self) -> bool {
         self.current.queue.subscription == Subscription::Requested

@@ -2,6 +2,7 @@
 
 mod fairness;
 mod herd;
+mod interleaving;
 mod lists;
 mod local;
 mod multi_resource;

@@ -1,0 +1,98 @@
+//! A waiter that returns its grants keeps its turn, even if a proxy runs a rival's calls between the
+//! commands of one write.
+
+use quorlock::internal::{kind::LockKind, request::Spec};
+use test_support::world::{NODE_TIMEOUT, Rival, TTL, World, ms, secs, watched};
+
+use super::patient;
+
+/// Returns a request of each kind that can offer a token.
+fn requests() -> [Spec<'static>; 3] {
+    let kinds = [(LockKind::Exclusive, 1), (LockKind::Shared, 100), (LockKind::Permit, 2)];
+    kinds.map(|(kind, max_holders)| Spec { kind, max_holders, ..watched("r") })
+}
+
+/// Returns a world of `nodes` proxies, in which a request for `spec` was queued ahead of the younger
+/// rival. The nodes in `granting` have granted it, and all replies are still in flight.
+fn granted_behind_proxies(nodes: usize, granting: &[usize], spec: Spec<'_>) -> World {
+    let mut world = World::unconnected(nodes);
+    for node in &mut world.nodes {
+        node.instead = Some(Box::new(|command| {
+            (command[0] == b"CLIENT").then(|| b"-ERR unknown command\r\n".into())
+        }));
+    }
+    let mut world = world.connected();
+    world.taken_until(world.now.after(secs(600)));
+    world.acquire(Spec { deadline: patient(&world).deadline, ..spec });
+    world.live(ms(1));
+    (0..nodes).for_each(|node| world.join_as(Rival::younger(), node));
+    granting.iter().for_each(|node| world.release_as_other(*node));
+    // Without a subscription, the waiter is granted the lock at its next poll.
+    while world.nodes[0].inbox.is_empty() {
+        world.pass(ms(1));
+    }
+    (0..nodes).for_each(|node| world.serve(node));
+    world
+}
+
+/// Runs the pending commands of `node` with a join by the rival after each. Asserts that they
+/// release the waiter's token, and that the rival never gets the lock.
+fn interleave(world: &mut World, node: usize) {
+    let rival = Rival::younger();
+    let granted = world.holders("r")[node].clone();
+    assert!(granted.is_some());
+    let mut was_released = false;
+    for byte in std::mem::take(&mut world.nodes[node].inbox) {
+        world.nodes[node].inbox.push(byte);
+        world.serve(node);
+        was_released |= world.holders("r")[node] != granted;
+        world.join_as(rival, node);
+        assert_eq!(world.held_by(rival.token), [0; 0], "the rival went first");
+    }
+    assert!(was_released);
+}
+
+/// Asserts that the waiter gets the lock, and that the rival follows it.
+fn assert_served_in_order(world: &mut World) {
+    world.live(ms(200));
+    let lease = world.granted().lease;
+    world.release(lease);
+    world.settle();
+    assert!(world.held_by(Rival::younger().token).len() > world.nodes.len() / 2);
+}
+
+#[test]
+fn waiter_that_gives_up_a_minority_keeps_its_turn() {
+    for spec in requests() {
+        let mut world = granted_behind_proxies(3, &[0, 1], spec);
+        // The second grant is still in flight when the waiter gives up the first.
+        world.deliver(0);
+        world.deliver(2);
+        world.pass(NODE_TIMEOUT);
+        interleave(&mut world, 0);
+        interleave(&mut world, 1);
+        assert_served_in_order(&mut world);
+    }
+}
+
+#[test]
+fn waiter_that_loses_a_connection_keeps_its_turn() {
+    for spec in requests() {
+        let mut world = granted_behind_proxies(3, &[0, 1], spec);
+        world.cut(2);
+        interleave(&mut world, 0);
+        interleave(&mut world, 1);
+        assert_served_in_order(&mut world);
+    }
+}
+
+#[test]
+fn waiter_whose_grant_arrives_too_late_keeps_its_turn() {
+    for spec in requests() {
+        let mut world = granted_behind_proxies(1, &[0], Spec { min_validity: TTL / 2, ..spec });
+        world.now = world.now.after(TTL / 2);
+        world.deliver(0);
+        interleave(&mut world, 0);
+        assert_served_in_order(&mut world);
+    }
+}
