@@ -65,7 +65,7 @@ impl Clusters {
 
     /// Handles the timeouts of each Redis Cluster node. Then closes connections, opens connections
     /// and writes commands as that node's `router` requests. Never blocks.
-    pub(super) fn flush(&mut self, now: Time, network: &mut Network) {
+    pub(super) fn flush(&mut self, now: Time, network: &mut Network, engine: &Engine) {
         for cluster in &mut self.0 {
             for (server, link) in cluster.router.servers().zip(&cluster.links) {
                 cluster.router.set_pending_lookup(server, network.pending_lookup(*link));
@@ -109,14 +109,21 @@ impl ClusterNode {
         } else if let Some(server) =
             self.links.iter().position(|id| *id == link).and_then(ServerId::at)
         {
-            self.route(now, server, event, network);
+            self.route(now, server, event, network, engine);
         }
         self.forward_to_engine(now, engine);
-        self.apply_actions(network);
+        self.apply_actions(network, engine);
     }
 
     /// Passes an I/O event from the connection to `server` on to `self.router`.
-    fn route(&mut self, now: Time, server: ServerId, event: IoEvent, network: &mut Network) {
+    fn route(
+        &mut self,
+        now: Time,
+        server: ServerId,
+        event: IoEvent,
+        network: &mut Network,
+        engine: &mut Engine,
+    ) {
         match event {
             IoEvent::FilesRead(credentials) => {
                 credentials.iter().for_each(|it| self.router.set_credentials(it));
@@ -127,8 +134,13 @@ impl ClusterNode {
             | IoEvent::Resolved
             | IoEvent::RouterOutput => {}
             IoEvent::Connected => {
-                self.router
-                    .set_lookup_error(server, network.lookup_error(self.links[server.index()]));
+                let link = self.links[server.index()];
+                self.router.set_lookup_error(server, network.lookup_error(link));
+                if let Some(delay) = network.tls_delay(link) {
+                    self.router.record_tls_delay(now, server, delay);
+                    // The session's timeout would close the connections to all servers.
+                    engine.sessions_mut().record_tls_delay(now, self.node, delay);
+                }
                 self.router.handle_connected(server);
             }
             IoEvent::Input(len) => self.router.handle_input(now, server, network.input(len)),
@@ -137,19 +149,25 @@ impl ClusterNode {
     }
 
     /// Opens and closes connections to the cluster's servers, as `self.router` has requested.
-    fn apply_actions(&mut self, network: &mut Network) {
+    fn apply_actions(&mut self, network: &mut Network, engine: &Engine) {
         while let Some(action) = self.router.poll_action() {
             match action {
                 IoAction::Close(server) => {
                     let closing = self.router.last_closing(server);
                     network.close(self.links[server.index()], closing);
                 }
-                IoAction::Open(server, endpoint) => self.open(server, &endpoint, network),
+                IoAction::Open(server, endpoint) => self.open(server, &endpoint, network, engine),
             }
         }
     }
 
-    fn open(&mut self, server: ServerId, endpoint: &Endpoint, network: &mut Network) {
+    fn open(
+        &mut self,
+        server: ServerId,
+        endpoint: &Endpoint,
+        network: &mut Network,
+        engine: &Engine,
+    ) {
         while self.links.len() <= server.index() {
             let Some(link) = network.add(self.link_config.clone()) else {
                 return; // Out of link IDs. The router sees this as a connect timeout.
@@ -160,7 +178,7 @@ impl ClusterNode {
         let address = Address::from_reported(&endpoint.host, endpoint.port);
         let unknown = || NodeError::Config("the cluster reported an invalid address".into());
         match address.ok_or_else(unknown).and_then(|address| network.set_address(link, address)) {
-            Ok(()) => network.open(link),
+            Ok(()) => network.open(link, || engine.expiry_without(self.node)),
             Err(error) => network.disconnected(link, error),
         }
     }
@@ -190,10 +208,15 @@ impl ClusterNode {
 
     /// Closes all connections to the cluster. Returns an error naming the servers that were still
     /// connecting, if there were any.
-    pub(super) fn close(&mut self, now: Time, network: &mut Network) -> Option<NodeError> {
+    pub(super) fn close(
+        &mut self,
+        now: Time,
+        network: &mut Network,
+        engine: &Engine,
+    ) -> Option<NodeError> {
         let reason = self.router.timeout_reason();
         self.router.close(now);
-        self.apply_actions(network);
+        self.apply_actions(network, engine);
         reason
     }
 

@@ -115,6 +115,7 @@ pub(super) fn unobserved_driver(config: &Config, now: Time) -> Result<Driver, Co
     let link = |(node, tls): (&NodeConfig, _)| {
         Ok(LinkConfig {
             address: node.address().clone(),
+            connect_timeout: config.connect_timeout_of(node),
             tls,
             password_file: PasswordFile::of(node),
             master_state: sentinels::start_monitor(node, config.connect_timeout_of(node))?,
@@ -158,6 +159,7 @@ pub(super) fn unobserved_driver(config: &Config, now: Time) -> Result<Driver, Co
     let mut clusters = Clusters::default();
     for ((id, node), link) in engine.nodes().zip(&config.nodes).zip(&links) {
         if let Address::Cluster(seeds) = node.address() {
+            engine.sessions_mut()[id].set_cluster();
             clusters.add(id, router(node, config, seeds, probe_key.clone()), link.clone());
         }
     }

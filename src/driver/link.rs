@@ -5,7 +5,9 @@ use std::{io, mem, net::SocketAddr, sync::Arc, time::Duration};
 use mio::{Registry, Token, Waker};
 
 use super::{
+    clock,
     files::{PasswordFile, read_timeout_error},
+    handshakes::TlsHandshakes,
     race::Race,
     resolve::{pending_lookup, timeout_error},
     sentinels::{Master, MasterState, MasterStatus},
@@ -27,6 +29,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) struct LinkConfig {
     pub(super) address: Address,
+    pub(super) connect_timeout: Duration,
     /// The TLS client, if connections are encrypted.
     pub(super) tls: Option<Client>,
     /// The password file, if the password is read from one.
@@ -47,6 +50,13 @@ pub(super) struct Link {
     master: Option<Master>,
     pub(super) state: State,
     pub(super) tls: Option<Client>,
+    pub(super) handshakes: TlsHandshakes,
+    /// The time after which the current attempt is too late for a held lock or a waiting command.
+    needed_by: Time,
+    /// The end of the command's wait for this connection, if it has announced one.
+    wait_ends_at: Time,
+    /// How long the TLS handshake of the open connection took, if it outlived its attempt.
+    pub(super) tls_delay: Option<Duration>,
     pub(super) password_file: Option<PasswordFile>,
     /// `true` while a thread is reading the password and certificate files, for the current
     /// connection attempt or an earlier one.
@@ -84,8 +94,11 @@ pub(super) enum State {
         fallback_at: Time,
     },
     Connecting(Race),
-    /// Connected, with the TLS handshake in progress.
-    Handshaking(Transport),
+    /// Waiting for one of the TLS handshakes to finish. `is_resumed` if earlier attempts have
+    /// started all of them.
+    Handshaking {
+        is_resumed: bool,
+    },
     Open(Transport),
     /// No longer usable. The socket stays open until the link's owner has chosen how to close it.
     Failed(Transport),
@@ -95,7 +108,7 @@ impl Link {
     /// Creates a connection in the closed state. For a Sentinel node, `waker` is woken whenever the
     /// master changes.
     pub(super) fn new(node: NodeId, link_config: LinkConfig, waker: &Arc<Waker>) -> Self {
-        let LinkConfig { address, tls, password_file, master_state } = link_config;
+        let LinkConfig { address, connect_timeout, tls, password_file, master_state } = link_config;
         master_state.iter().for_each(|state| state.subscribe(waker.clone()));
         Self {
             address,
@@ -103,6 +116,10 @@ impl Link {
             master: None,
             state: State::Closed,
             tls,
+            handshakes: TlsHandshakes::new(connect_timeout),
+            needed_by: Time::NEVER,
+            wait_ends_at: Time::NEVER,
+            tls_delay: None,
             was_read: password_file.is_none(),
             password_file,
             is_being_read: false,
@@ -131,6 +148,27 @@ impl Link {
             self.last_target = None;
         }
         Ok(())
+    }
+
+    /// Makes the next attempt as urgent as a first one, for a caller that waits until `deadline`.
+    #[cfg(feature = "cli")]
+    pub(super) fn restart_backoff(&mut self, deadline: Time) {
+        self.is_unreachable = false;
+        self.wait_ends_at = deadline;
+        if let Some(master_state) = &self.master_state {
+            master_state.refresh(Urgency::High);
+        }
+    }
+
+    /// Records the start of a connection attempt. `expiry` returns when the first lock expires that
+    /// needs the connection.
+    pub(super) fn begin_attempt(&mut self, now: Time, expiry: impl FnOnce() -> Time) {
+        if self.wait_ends_at <= now {
+            self.wait_ends_at = Time::NEVER;
+        }
+        if !self.handshakes.is_empty() {
+            self.needed_by = expiry().min(self.wait_ends_at);
+        }
     }
 
     /// Returns `true` if a connection attempt should wait for the password and certificate files to
@@ -217,12 +255,17 @@ impl Link {
 
     /// Prepares a connection attempt to the host's last known address, because its lookup has failed
     /// with `error`. Returns that error if no address is known.
-    pub(super) fn fall_back(&mut self, error: NodeError, now: Time) -> Result<(), NodeError> {
+    pub(super) fn fall_back(
+        &mut self,
+        error: NodeError,
+        now: Time,
+        registry: &Registry,
+    ) -> Result<(), NodeError> {
         let Some(target) = self.last_target.clone() else {
             return Err(error);
         };
         if self.lookup_error.replace(error).is_none() {
-            self.race(vec![target], now, Duration::ZERO);
+            self.race(vec![target], now, Duration::ZERO, registry);
         }
         Ok(())
     }
@@ -241,6 +284,7 @@ impl Link {
         mut addresses: Vec<SocketAddr>,
         now: Time,
         timeout: Duration,
+        registry: &Registry,
     ) {
         let Address::Tcp { port, .. } = self.address else {
             return;
@@ -251,12 +295,24 @@ impl Link {
             let first = self.failures % addresses.len();
             addresses.rotate_left(first);
         }
-        self.race(addresses.into_iter().map(Target::Tcp).collect(), now, timeout);
+        self.race(addresses.into_iter().map(Target::Tcp).collect(), now, timeout, registry);
     }
 
-    /// Prepares a connection attempt that tries all `targets` within `timeout`.
-    pub(super) fn race(&mut self, targets: Vec<Target>, now: Time, timeout: Duration) {
-        self.state = State::Connecting(Race::new(&self.address, targets, now, timeout));
+    /// Prepares a connection attempt that tries all `targets` within `timeout`, unless it only
+    /// waits for earlier TLS handshakes with them.
+    pub(super) fn race(
+        &mut self,
+        targets: Vec<Target>,
+        now: Time,
+        timeout: Duration,
+        registry: &Registry,
+    ) {
+        self.handshakes.close_expired(now, registry);
+        self.handshakes.keep_only(&self.address, &targets, registry);
+        self.state = match self.handshakes.is_another_due(now, self.needed_by) {
+            true => State::Connecting(Race::new(&self.address, targets, now, timeout)),
+            false => State::Handshaking { is_resumed: true },
+        };
     }
 
     /// Returns the urgency of the current attempt. The first after a working connection is urgent
@@ -265,28 +321,31 @@ impl Link {
         if self.is_unreachable { client } else { Urgency::High }
     }
 
-    /// Returns the time at which the connection attempt opens another socket, if it will.
+    /// Returns when to call [`connect`](Self::connect), to open or close a socket.
     pub(super) fn next_at(&self, urgency: Urgency) -> Option<Time> {
-        match &self.state {
+        let next_socket = match &self.state {
+            State::Open(_) => return None,
             State::Connecting(race) => race.next_at(self.attempt_urgency(urgency)),
             State::Resolving { fallback_at } => self.last_target.is_some().then_some(*fallback_at),
             _ => None,
-        }
+        };
+        Time::earliest(next_socket, self.handshakes.expires_at())
     }
 
-    /// Opens sockets to those of the host's addresses that are due to be tried. Fails if every
-    /// address has failed.
+    /// Opens sockets to those of the host's addresses that are due to be tried, and closes expired
+    /// TLS handshakes. Fails if every address has failed.
     pub(super) fn connect(
         &mut self,
         now: Time,
         urgency: Urgency,
         registry: &Registry,
     ) -> Result<(), NodeError> {
+        self.handshakes.close_expired(now, registry);
         if let (State::Resolving { fallback_at }, Address::Tcp { host: Host::Name(name), .. }) =
             (&self.state, &self.address)
         {
             if *fallback_at <= now && self.last_target.is_some() {
-                self.fall_back(timeout_error(name), now)?;
+                self.fall_back(timeout_error(name), now, registry)?;
             }
         }
         let urgency = self.attempt_urgency(urgency);
@@ -311,37 +370,48 @@ impl Link {
             return false;
         };
         self.close(registry);
-        self.is_unreachable = false;
-        self.last_target = Some(target);
+        self.record_reached(target.clone());
         let transport = Transport::new(socket);
-        self.state =
-            if self.tls.is_some() { State::Handshaking(transport) } else { State::Open(transport) };
+        if self.tls.is_some() {
+            self.handshakes.start(clock::now(), self.address.clone(), target, transport, registry);
+            self.state = State::Handshaking { is_resumed: false };
+        } else {
+            self.state = State::Open(transport);
+        }
         true
     }
 
-    /// Returns `true` if the mio `token` belongs to a connection whose TLS handshake is in
-    /// progress.
-    pub(super) fn is_in_tls_handshake(&self, token: Token) -> bool {
-        matches!(&self.state, State::Handshaking(transport) if transport.socket.token() == token)
+    fn record_reached(&mut self, target: Target) {
+        self.is_unreachable = false;
+        self.last_target = Some(target);
     }
 
-    /// Advances the TLS handshake. Returns `true` if it has finished and the link is open.
-    pub(super) fn advance_tls(&mut self, registry: &Registry) -> io::Result<bool> {
-        let (State::Handshaking(transport), Some(client)) = (&mut self.state, &mut self.tls) else {
-            return Ok(false);
+    /// Returns `true` if the mio `token` belongs to a TLS handshake that the current connection
+    /// attempt can finish.
+    pub(super) fn is_in_tls_handshake(&self, token: Token) -> bool {
+        let knows_targets = matches!(self.state, State::Connecting(_) | State::Handshaking { .. });
+        knows_targets && self.handshakes.tokens().any(|it| it == token)
+    }
+
+    /// Advances the TLS handshake with the mio `token`. Returns `true` if it has finished and the
+    /// link is open. Fails only if the attempt has no newer socket to wait for.
+    pub(super) fn advance_tls(&mut self, token: Token, registry: &Registry) -> io::Result<bool> {
+        let client = self.tls.as_ref().expect("only a link with TLS has handshakes");
+        let is_newest = matches!(self.state, State::Handshaking { .. })
+            && self.handshakes.tokens().last() == Some(token);
+        let handshake = match self.handshakes.advance(token, client, registry) {
+            Ok(Some(handshake)) => handshake,
+            Err(error) if is_newest => return Err(error),
+            Ok(None) | Err(_) => return Ok(false),
         };
-        transport.socket.on_writable();
-        let channel = match &mut transport.tls {
-            Some(channel) => channel,
-            none => none.insert(client.channel()?),
-        };
-        let is_done = channel.handshake(&mut transport.socket, registry)?;
-        if is_done {
-            if let State::Handshaking(transport) = mem::replace(&mut self.state, State::Closed) {
-                self.state = State::Open(transport);
-            }
+        self.handshakes.close_all(registry);
+        self.tls_delay = handshake.delay(clock::now());
+        self.record_reached(handshake.target);
+        let before = mem::replace(&mut self.state, State::Open(handshake.transport));
+        if let State::Connecting(race) = before {
+            race.close(registry);
         }
-        Ok(is_done)
+        Ok(true)
     }
 
     /// Returns the open connection's byte stream if the mio `token` belongs to its socket.
@@ -370,7 +440,7 @@ impl Link {
         }
     }
 
-    /// Closes the connection.
+    /// Closes the connection, or ends the attempt. Unfinished TLS handshakes stay open.
     ///
     /// If the connection attempt was stalled, returns an error that names the cause, for use in
     /// place of a generic timeout. The causes covered are a wait for the password or certificate
@@ -386,10 +456,9 @@ impl Link {
                 race.close(registry);
                 return self.lookup_error.clone();
             }
-            State::Handshaking(transport) => {
-                self.failures += 1;
-                transport.socket.close(registry);
-                return transport.tls.and_then(|tls| tls.timeout_error());
+            State::Handshaking { is_resumed } => {
+                self.failures += usize::from(!is_resumed);
+                return self.handshakes.end_attempt();
             }
             State::Open(transport) | State::Failed(transport) => {
                 self.failures += usize::from(!transport.has_received);

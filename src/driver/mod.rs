@@ -15,6 +15,7 @@ pub mod clock;
 mod clusters;
 pub(crate) mod connect;
 mod files;
+mod handshakes;
 pub(crate) mod inspect;
 mod link;
 mod network;
@@ -113,6 +114,14 @@ impl Driver {
             self.network.forget_password_file(id);
             self.engine.sessions_mut().set_credentials(clock::now(), id, credentials.clone());
         }
+    }
+
+    /// Retries the unconnected nodes as promptly as a new driver would, for a caller that waits
+    /// until `deadline`. Handshakes in progress continue.
+    #[cfg(feature = "cli")]
+    pub(crate) fn restart_backoff(&mut self, now: Time, deadline: Time) {
+        self.network.restart_backoff(deadline);
+        self.engine.sessions_mut().restart_backoff(now);
     }
 
     /// Helps pending lock releases to complete by `deadline`, because a caller is about to wait for
@@ -346,7 +355,7 @@ impl Driver {
         while let Some(node) = self.engine.sessions_mut().poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),
-                None => self.network.open(node),
+                None => self.network.open(node, || self.engine.expiry_without(node)),
             }
         }
         if self.clusters.is_empty() {
@@ -366,7 +375,7 @@ impl Driver {
                 None => self.network.write(node, bytes),
             }
         });
-        self.clusters.flush(self.checked_at, &mut self.network);
+        self.clusters.flush(self.checked_at, &mut self.network, &self.engine);
     }
 
     /// Closes the connections that the engine has abandoned.
@@ -380,7 +389,7 @@ impl Driver {
     #[cold]
     fn close(&mut self, node: NodeId) {
         let why = match self.clusters.get_mut(node) {
-            Some(cluster) => cluster.close(clock::now(), &mut self.network),
+            Some(cluster) => cluster.close(clock::now(), &mut self.network, &self.engine),
             None => self.network.close(node, self.engine.sessions().last_closing(node)),
         };
         if let Some(why) = why {
@@ -440,6 +449,9 @@ impl Driver {
             IoEvent::Connected => {
                 self.engine.sessions_mut().set_tenure(node, self.network.tenure(node));
                 self.engine.sessions_mut().set_lookup_error(node, self.network.lookup_error(node));
+                if let Some(delay) = self.network.tls_delay(node) {
+                    self.engine.sessions_mut().record_tls_delay(now, node, delay);
+                }
                 self.engine.sessions_mut().handle_connected(now, node);
             }
             IoEvent::Input(len) => self.handle_input(now, node, len),

@@ -157,6 +157,11 @@ impl Network {
         self.links[node.index()].lookup_error.clone()
     }
 
+    /// Returns how long the TLS handshake with `node` took, if it outlived its connection attempt.
+    pub(super) fn tls_delay(&self, node: NodeId) -> Option<Duration> {
+        self.links[node.index()].tls_delay
+    }
+
     /// Returns `true` if events are waiting to be handled, or if the last poll may have left some
     /// in the kernel.
     pub(super) fn has_pending(&self) -> bool {
@@ -165,7 +170,7 @@ impl Network {
     }
 
     /// Returns the time at which [`connect_due`](Self::connect_due) should next be called, to open
-    /// another socket.
+    /// or close a socket.
     pub(super) fn timeout(&self) -> Option<Time> {
         self.links.iter().filter_map(|link| link.next_at(self.urgency)).min()
     }
@@ -254,6 +259,7 @@ impl Network {
     pub(super) fn drop_sockets(&mut self) {
         for link in &mut self.links {
             link.state = State::Closed;
+            link.handshakes.drop_sockets();
         }
     }
 
@@ -292,8 +298,11 @@ impl Network {
 
     /// Starts to connect to `node`, whose connection must be closed. First reads its password and
     /// certificate files if [`Link::wants_files`] requires that.
-    pub(super) fn open(&mut self, node: NodeId) {
+    ///
+    /// `expiry` returns when the first lock expires that needs the connection.
+    pub(super) fn open(&mut self, node: NodeId, expiry: impl FnOnce() -> Time) {
         let link = &mut self.links[node.index()];
+        link.begin_attempt(clock::now(), expiry);
         if !link.wants_files() {
             return self.continue_connect(node);
         }
@@ -304,6 +313,15 @@ impl Network {
                 link.is_being_read = false;
                 self.disconnected(node, error.into());
             }
+        }
+    }
+
+    /// Makes each link's next attempt as urgent as a first one, for a caller that waits until
+    /// `deadline`.
+    #[cfg(feature = "cli")]
+    pub(super) fn restart_backoff(&mut self, deadline: Time) {
+        for link in &mut self.links {
+            link.restart_backoff(deadline);
         }
     }
 
@@ -334,7 +352,8 @@ impl Network {
                         link.state = State::Resolving { fallback_at };
                     }
                     Ok(Some(addresses)) => {
-                        link.resolved(addresses, clock::now(), self.connect_timeout);
+                        let registry = self.selector.registry();
+                        link.resolved(addresses, clock::now(), self.connect_timeout, registry);
                         self.connect(node);
                     }
                     Err(error) => self.disconnected(node, error.into()),
@@ -342,7 +361,7 @@ impl Network {
                 return;
             }
         };
-        link.race(vec![target], clock::now(), self.connect_timeout);
+        link.race(vec![target], clock::now(), self.connect_timeout, self.selector.registry());
         self.connect(node);
     }
 
@@ -473,14 +492,15 @@ impl Network {
                 if !link.is_resolving(&host) {
                     continue;
                 }
+                let registry = self.selector.registry();
                 match addresses.clone() {
                     Ok(addresses) => {
                         self.queue.push_back((node, IoEvent::Resolved));
-                        link.close(self.selector.registry());
-                        link.resolved(addresses, clock::now(), self.connect_timeout);
+                        link.close(registry);
+                        link.resolved(addresses, clock::now(), self.connect_timeout, registry);
                         self.connect(node);
                     }
-                    Err(error) => match link.fall_back(error, clock::now()) {
+                    Err(error) => match link.fall_back(error, clock::now(), registry) {
                         Ok(()) => self.connect(node),
                         Err(error) => self.disconnected(node, error),
                     },
@@ -561,7 +581,7 @@ impl Network {
         if !link.is_in_tls_handshake(readiness.token) {
             return Some(());
         }
-        match link.advance_tls(self.selector.registry()) {
+        match link.advance_tls(readiness.token, self.selector.registry()) {
             Ok(false) => {}
             Ok(true) => {
                 self.queue.push_back((node, IoEvent::Connected));
@@ -624,8 +644,10 @@ impl Network {
     fn connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         if let Err(error) = link.connect(clock::now(), self.urgency, self.selector.registry()) {
-            self.disconnected(node, error);
+            return self.disconnected(node, error);
         }
+        // The events of a TLS handshake are ignored between two attempts.
+        self.handshakes.extend(link.handshakes.tokens().map(Readiness::readable));
     }
 
     /// Stops using the connection to `node` and queues a `Disconnected` event with `error`.

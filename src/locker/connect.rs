@@ -134,6 +134,26 @@ impl Locker {
         self.begin_ready(timeout)
     }
 
+    /// Waits for the nodes as [`Builder::connect_async`] does, but for at most `limit`. It is for
+    /// `quorlock run`, which keeps its locker if that fails.
+    #[doc(hidden)]
+    #[cfg(feature = "cli")]
+    pub fn __connect_async(
+        &self,
+        limit: Duration,
+    ) -> impl Future<Output = Result<(), ConnectError>> + use<> {
+        let timeout = self.handle.config().connect_timeout().min(limit);
+        Connecting::begin(&self.handle, timeout, timeout)
+    }
+
+    /// Retries the unconnected nodes as promptly as a new locker would, for a caller that waits
+    /// for the `remaining` time. Unlike a new locker, this keeps the handshakes in progress.
+    #[doc(hidden)]
+    #[cfg(feature = "cli")]
+    pub fn __restart_backoff(&self, remaining: Duration) {
+        self.handle.send(Message::RestartBackoff { deadline: clock::now().after(remaining) });
+    }
+
     /// Creates a locker and starts its background thread, without waiting for any node.
     pub(crate) fn open(config: Config) -> Result<Self, ConnectError> {
         let driver = driver(&config, clock::now())?;

@@ -1,6 +1,10 @@
 //! TLS connections that are configured entirely by URL parameters.
 
-use test_support::authority::Authority;
+use quorlock::testing::Proxy;
+use test_support::{
+    authority::Authority,
+    proxy::{Flow, Plan},
+};
 
 use crate::*;
 
@@ -25,6 +29,33 @@ fn url_parameters_configure_mutual_tls() {
     let strange = run(&ca);
     assert_code(&strange, 69);
     assert!(stderr(&strange).contains("but not for 127.0.0.1; set `server_name`"), "{strange:?}");
+}
+
+/// Runs a job with the given `options`, through a proxy that treats each connection as `plan` says.
+fn run_through(options: &[&str], plan: impl FnMut(usize) -> Plan + Send + 'static) -> Proxy {
+    let authority = Authority::new();
+    let servers = authority.servers(1);
+    let proxy = Proxy::start(servers[0].tcp_url()).expect("a proxy");
+    proxy.script(plan);
+    let mut command = quorlock(&["run", "--node-timeout", "10s"]);
+    command.args(options).args(["r", "-c", "exit 3"]);
+    assert_code(&output(command.env("QUORLOCK_NODES", authority.trusted(&proxy.url()))), 3);
+    proxy
+}
+
+#[test]
+fn waiting_job_keeps_a_handshake_that_outlasts_the_connect_timeout() {
+    let slow = |_| Plan::down(Flow { delay: Duration::from_millis(300), ..Flow::default() });
+    let sent = run_through(&["--connect-timeout", "100ms", "--wait", "30"], slow).sent();
+    assert!(sent.len() > 1, "the first attempt has timed out");
+    assert!(sent[1..].iter().all(|later| later.len() < sent[0].len()), "only the first is used");
+}
+
+/// Without a limit to the wait, the fourth handshake would start after 13 s.
+#[test]
+fn silent_port_gets_another_handshake_before_the_wait_ends() {
+    let plan = |number| if number < 3 { Plan::silent() } else { Plan::default() };
+    assert_eq!(run_through(&["--connect-timeout", "1s", "--wait", "12"], plan).connections(), 4);
 }
 
 /// Runs the commands in `docs/tls.md`, then passes the same pin in the other ways.

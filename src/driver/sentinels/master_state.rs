@@ -111,7 +111,9 @@ impl MasterState {
             *status = MasterStatus::Pending(why);
         }
         drop(status);
-        *self.0.refresh_request() = Some(urgency);
+        let mut request = self.0.refresh_request();
+        *request = Some(urgency).max(*request);
+        drop(request);
         self.0.wake_monitor();
         master
     }

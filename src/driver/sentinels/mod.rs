@@ -25,7 +25,7 @@ use crate::{
     config::{Address, NodeConfig},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, Urgency},
+        connection::{Closing, Patience, Urgency},
         rules::{MasterReports, STALE_MASTER_WINDOW},
         util::NodeId,
         wire::failover::sentinel::{Details, HostPort, Sentinel, SentinelMessage},
@@ -126,6 +126,9 @@ struct Peer {
     run_id: Option<Box<str>>,
     /// Deadline for the reply to the outstanding query, if there is one.
     deadline: Option<Time>,
+    /// The extra time for replies after a slow TLS handshake. Other delays earn none, because a
+    /// lost query must be repeated while the last reply is still trusted.
+    patience: Patience,
     /// The reason why the last query failed, if it did.
     error: Option<NodeError>,
 }
@@ -144,6 +147,7 @@ impl SentinelMonitor {
             let client = sentinel.tls.as_ref().map(client).transpose();
             links.push(LinkConfig {
                 address: sentinel.address().clone(),
+                connect_timeout: timeout,
                 tls: client.map_err(|error| NodeError::Config(error.to_string().into()))?,
                 password_file: PasswordFile::of(sentinel),
                 master_state: None,
@@ -157,6 +161,7 @@ impl SentinelMonitor {
             details: None,
             run_id: None,
             deadline: None,
+            patience: Patience::default(),
             error: None,
         };
         Ok(Self {
@@ -211,11 +216,13 @@ impl SentinelMonitor {
     fn query_all(&mut self, now: Time) {
         self.next_at = now.after(QUERY_INTERVAL);
         for peer in self.peers.iter_mut().filter(|peer| peer.deadline.is_none()) {
-            peer.deadline = Some(now.after(self.timeout));
+            let deadline = now.after(self.timeout);
             if peer.is_connected {
+                peer.deadline = Some(peer.patience.extend(deadline));
                 peer.query(now);
             } else {
-                self.network.open(peer.node);
+                peer.deadline = Some(deadline);
+                self.network.open(peer.node, || Time::NEVER);
             }
         }
     }
@@ -262,6 +269,10 @@ impl SentinelMonitor {
             | IoEvent::Resolved
             | IoEvent::RouterOutput => {}
             IoEvent::Connected => {
+                if let Some(delay) = self.network.tls_delay(node) {
+                    peer.patience.record_tls_delay(now, delay, self.timeout);
+                    peer.deadline = Some(peer.patience.extend(now.after(self.timeout)));
+                }
                 peer.is_connected = true;
                 peer.sentinel.start_handshake();
                 peer.query(now);
@@ -297,6 +308,7 @@ impl SentinelMonitor {
                     let master = master.map(address).transpose()?;
                     peer.details = master.is_some().then(|| details.clone());
                     self.reports.record(node.index(), master, requested_at, tenure);
+                    peer.patience.record_reply(now, || Some(now.since(requested_at)), self.timeout);
                     peer.deadline = None;
                     peer.error = None;
                     // A sentinel gets no query while one is outstanding, so the next may be overdue.

@@ -389,6 +389,13 @@ impl Cluster {
         self.servers[server.index()].connection.handshake_mut().set_lookup_error(lookup_error);
     }
 
+    /// Records that a TLS handshake with `server` has finished after its timeout, in a total of
+    /// `delay`.
+    pub fn record_tls_delay(&mut self, now: Time, server: ServerId, delay: Duration) {
+        let patience = &mut self.servers[server.index()].patience;
+        patience.record_tls_delay(now, delay, self.settings.connect_timeout);
+    }
+
     /// Starts the handshake with a server whose transport has connected.
     pub fn handle_connected(&mut self, server: ServerId) {
         let server = &mut self.servers[server.index()];
@@ -486,6 +493,7 @@ impl Cluster {
                 }
             },
         }
+        self.servers[id.index()].record_recovery(now, self.settings.connect_timeout);
         Ok(true)
     }
 }

@@ -260,6 +260,11 @@ impl Server {
         }
     }
 
+    /// Ends the extra time for replies soon if the latest round trip was short.
+    pub(super) fn record_recovery(&mut self, now: Time, timeout: Duration) {
+        self.patience.record_reply(now, || self.connection.timer().latest(), timeout);
+    }
+
     /// Returns the server's last error, with its endpoint prefixed to the message.
     pub(super) fn named_error(&self) -> Option<NodeError> {
         let error = self.error.as_ref()?;

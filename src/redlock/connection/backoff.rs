@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::{error::NodeError, types::Time};
 
 /// How soon a client needs to notice that a server is reachable again.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Urgency {
     #[default]
     Low,
@@ -107,6 +107,12 @@ impl Backoff {
     fn grown(&self, min: Duration, max: Duration) -> Duration {
         min.saturating_mul(1 << self.failures.min(10)).min(max)
     }
+}
+
+/// Returns the latest time for the attempt that follows one at `now`, if a connection is useful only
+/// until `needed_by`. Halving the time that is left puts an attempt close to that end, and adds few.
+pub(crate) fn last_chance(now: Time, needed_by: Time) -> Time {
+    now.after((needed_by.since(now) / 2).max(URGENT_MAX))
 }
 
 /// The base of the exponential reconnect delay after an ordinary failure, such as a network error.

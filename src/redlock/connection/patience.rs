@@ -5,10 +5,12 @@
 //! server is slow instead of dead: it replies late, or it accepts a new connection. Both lengthen
 //! the time for replies. The time to open a transport stays the same, so the end of a network outage
 //! is noticed as quickly.
+//!
+//! A TLS handshake that is answered late shows a server that is busy with those of other clients.
+//! A reconnect would add another, so this earns the most time.
 
 use std::time::Duration;
 
-use super::round_trip::RoundTripTimer;
 use crate::types::Time;
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,25 +32,42 @@ impl Patience {
         self.allow(now, delay.saturating_mul(DELAY_GROWTH), timeout);
     }
 
-    /// Ends the extra time soon if the latest round trip of `timer` shows that the server has
+    /// Records that a server has finished a TLS handshake after its timeout, in a total of `delay`.
+    pub(crate) fn record_tls_delay(&mut self, now: Time, delay: Duration, timeout: Duration) {
+        let longest =
+            delay.saturating_mul(TLS_DELAY_GROWTH).min(timeout.saturating_mul(SLOWNESS_MAX));
+        self.raise(now, longest, timeout, now.after(longest));
+    }
+
+    /// Ends the extra time soon if the latest `round_trip` shows that the server has
     /// recovered. Commands that are sent within the next `timeout` still get the extra time.
     #[inline]
-    pub(crate) fn record_reply(&mut self, now: Time, timer: &RoundTripTimer, timeout: Duration) {
-        if now < self.until && timer.latest().is_some_and(|it| it < timeout / DELAY_GROWTH) {
+    pub(crate) fn record_reply(
+        &mut self,
+        now: Time,
+        round_trip: impl FnOnce() -> Option<Duration>,
+        timeout: Duration,
+    ) {
+        if now < self.until && round_trip().is_some_and(|it| it < timeout / DELAY_GROWTH) {
             self.until = self.until.min(now.after(timeout.saturating_mul(2)));
         }
     }
 
     /// Raises the time for a reply to about `wanted`.
     fn allow(&mut self, now: Time, wanted: Duration, timeout: Duration) {
-        let longest = wanted.min(timeout.saturating_mul(GROWTH_MAX));
+        let longest = wanted.min(timeout.saturating_mul(SILENCE_MAX));
+        self.raise(now, longest, timeout, now.after(longest.saturating_mul(MEMORY)));
+    }
+
+    /// Raises the time for a reply to at most `longest`, and keeps it `until` the given time.
+    fn raise(&mut self, now: Time, longest: Duration, timeout: Duration, until: Time) {
         if longest > timeout {
             // The jitter keeps many clients from reconnecting at once. The clock's low digits are
             // random enough for that.
             let jitter = longest / 8000 * u32::try_from(now.as_nanos() % 997).unwrap_or(0);
             self.extra =
                 self.extend(now).since(now).max((longest - jitter).saturating_sub(timeout));
-            self.until = self.until.max(now.after(longest.saturating_mul(MEMORY)));
+            self.until = self.until.max(until);
         }
     }
 
@@ -59,9 +78,18 @@ impl Patience {
     }
 }
 
-/// The longest time for a reply, in connect timeouts. It also bounds the recovery from a proxy that
-/// accepts a connection and never serves it.
-const GROWTH_MAX: u32 = 8;
+/// The longest time before a silent server gets a new connection, in connect timeouts. It bounds the
+/// recovery from a proxy that accepts a connection and never serves it.
+pub(crate) const SILENCE_MAX: u32 = 8;
+
+/// The longest time for a TLS handshake, and for a reply after a late one, in connect timeouts.
+/// Redis 7.0 performs up to 1,000 handshakes before it reads a command, which takes half a minute
+/// on a tenth of a core.
+pub(crate) const SLOWNESS_MAX: u32 = 64;
+
+/// The factor by which a reply may be slower than a late TLS handshake. A client near the front of
+/// a crowd waits for the handshakes of all the others.
+const TLS_DELAY_GROWTH: u32 = 16;
 
 /// The factor by which the next reply may be slower than the last. When many waiters join a wait
 /// queue, their joins cost the server many times as much as the commands before them.

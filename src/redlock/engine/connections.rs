@@ -10,10 +10,10 @@ use crate::{
             Urgency,
             session::{Caller, Closing, InquiryRead, Output, Purpose, Reading},
         },
-        lease::Phase,
+        lease::{Phase, Share},
         quorum::Verdict,
         rules::QuarantinePolicy,
-        util::{LeaseId, NodeId},
+        util::{LeaseId, NodeId, NodeSet},
         wire::{handshake::NodeCapabilities, key_query::is_oversized},
     },
     types::{KeyState, Time},
@@ -88,6 +88,11 @@ impl Engine {
         let may_repeat = was_ready && is_closed && retry_at <= now;
         self.sessions[node].last_closing = self.closing(node);
         let (unanswered, written) = self.sessions[node].fail(error.clone(), retry_at);
+        // The backoff after a refused login can outlast a lock.
+        if error.is_permanent() {
+            let expiry = self.expiry_without(node);
+            self.sessions[node].retry_before(now, expiry);
+        }
         // Reconnecting does not cure a permanent error, so waiters must not rely on it.
         let is_hopeless =
             error.is_permanent() && self.sessions.connections().0 == Verdict::NoQuorum;
@@ -123,6 +128,23 @@ impl Engine {
             self.inquiries.disconnected(now, node);
         }
         self.drain_backlog(now);
+    }
+
+    /// Returns when the first held lock expires that only `node` and other unconnected nodes could
+    /// extend, or [`Time::NEVER`] if there is none.
+    pub(crate) fn expiry_without(&self, node: NodeId) -> Time {
+        let is_available = |other: &NodeId| *other != node && self.sessions.is_ready(*other);
+        let available: NodeSet = self.nodes().filter(is_available).collect();
+        let mut expiry = Time::NEVER;
+        for id in self.leases.select(|lease| lease.phase().is_held()) {
+            let lease = &self.leases[id];
+            let voters = lease.voters();
+            if voters.contains(node) && !self.quorum.is_met_by(voters.within(available)) {
+                let members = self.groups.shares_of(id).map(Share::valid_until);
+                expiry = members.fold(expiry.min(lease.valid_until()), Time::min);
+            }
+        }
+        expiry
     }
 
     /// Returns how soon the end of an outage must be noticed.

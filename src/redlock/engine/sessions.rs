@@ -123,6 +123,20 @@ impl Sessions {
         self[node].record_connect_progress(now);
     }
 
+    /// Reports that a TLS handshake with `node` has finished after its timeout, in a total of
+    /// `delay`.
+    pub fn record_tls_delay(&mut self, now: Time, node: NodeId, delay: Duration) {
+        self[node].record_tls_delay(now, delay);
+    }
+
+    /// Retries the disconnected nodes at once, and then as promptly as new ones.
+    #[cfg(feature = "cli")]
+    pub fn restart_backoff(&mut self, now: Time) {
+        for session in &mut self.all {
+            session.restart_backoff(now);
+        }
+    }
+
     /// Reports that the transport to `node` is open, which starts the handshake.
     pub fn handle_connected(&mut self, now: Time, node: NodeId) {
         self[node].connected(now);

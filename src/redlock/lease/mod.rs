@@ -325,6 +325,11 @@ impl Lease {
         self.valid_until
     }
 
+    /// Returns the nodes whose votes can extend the lock.
+    pub fn voters(&self) -> NodeSet {
+        self.nodes.with(Membership::Voting)
+    }
+
     pub fn deferred(&self) -> Option<DeferredSend> {
         self.delays.get()?.deferred
     }

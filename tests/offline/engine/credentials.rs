@@ -1,9 +1,9 @@
 //! Changing credentials on a live connection, during the handshake and after a rejected login.
 
-use std::time::Duration;
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use quorlock::internal::{Credentials, Secret, engine::Event};
-use test_support::world::{World, spec};
+use test_support::world::{TTL, World, kept, ms, secs, spec, watched};
 
 fn credentials(password: &str) -> Credentials {
     Credentials { user: None, password: Some(Secret::new(password.into())) }
@@ -100,4 +100,51 @@ fn credentials_changed_during_the_handshake_are_sent_after_it() {
     world.settle();
     assert_eq!(world.ready(), 1);
     assert!(world.engine.stats().nodes[0].login_error.is_some());
+}
+
+/// Closes the connection to `node` and makes it refuse logins. Returns the number of refusals.
+fn refuse_logins(world: &mut World, node: usize) -> Rc<Cell<usize>> {
+    let refusals = Rc::new(Cell::new(0));
+    let count = refusals.clone();
+    world.nodes[node].instead = Some(Box::new(move |command| {
+        count.set(count.get() + usize::from(command[0] == b"HELLO"));
+        Some(b"-WRONGPASS no\r\n".into())
+    }));
+    world.cut(node);
+    refusals
+}
+
+#[test]
+fn kept_lock_survives_refused_logins_until_just_before_it_expires() {
+    for outage in (1..=19).map(|halves| ms(500) * halves) {
+        let mut world = World::new(1);
+        let grant = world.acquired_by(kept("r", None));
+        let refusals = refuse_logins(&mut world, 0);
+        world.live(outage);
+        world.nodes[0].instead = None;
+        world.live(TTL * 2);
+        assert_eq!(world.lost(grant.lease), None, "after {outage:?}");
+        assert!((1..=9).contains(&refusals.get()), "{} refusals", refusals.get());
+    }
+}
+
+#[test]
+fn lock_with_a_quorum_does_not_hasten_a_refused_node() {
+    let mut world = World::new(3);
+    let grant = world.acquired_by(kept("r", None));
+    let refusals = refuse_logins(&mut world, 0);
+    world.live(secs(120));
+    assert_eq!(world.lost(grant.lease), None);
+    assert!((7..=12).contains(&refusals.get()), "{} refusals", refusals.get());
+}
+
+#[test]
+fn refused_logins_slow_down_after_the_lock_has_expired() {
+    let mut world = World::new(1);
+    world.acquired_by(watched("r"));
+    let refusals = refuse_logins(&mut world, 0);
+    world.live(TTL + secs(1));
+    refusals.set(0);
+    world.live(secs(60));
+    assert!((2..=4).contains(&refusals.get()), "{} refusals", refusals.get());
 }

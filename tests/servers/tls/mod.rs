@@ -1,6 +1,7 @@
 //! Locks over TLS, on real servers with generated certificates.
 
 mod certificates;
+mod deployment;
 mod failures;
 mod faults;
 mod locks;
@@ -9,4 +10,7 @@ mod nudges;
 mod openssl;
 mod pins;
 mod renewal;
+mod slow_handshakes;
+#[cfg(target_os = "linux")]
+mod storms;
 mod tunnel;

@@ -13,7 +13,7 @@ use super::{
     notice::WaitNotice,
     quarantine,
     report::RunRecord,
-    wait::{Backoff, CHECK_INTERVAL, Wait},
+    wait::{CHECK_INTERVAL, Wait},
 };
 use crate::{
     exit::{self, Failure},
@@ -23,46 +23,41 @@ use crate::{
 
 /// Connects to a quorum of nodes, retrying until `wait` times out.
 ///
-/// A configuration error or a system error is not retried. Retries also stop if so many nodes have
-/// permanent errors that a quorum is impossible.
+/// All tries share one locker, so that a slow server can finish its handshake. A configuration error
+/// or a system error is not retried. Retries also stop if so many nodes have permanent errors that
+/// a quorum is impossible.
 pub(super) fn connect(
     builder: &Builder,
-    connect_timeout: Duration,
-    wait: &mut Wait,
+    wait: &Wait,
     record: &mut RunRecord,
 ) -> Result<Locker, Failure> {
+    let locker = builder.clone().connect_lazily()?;
+    // The first try gets the full connect timeout, however short the wait is.
+    let mut limit = Duration::MAX;
     let mut has_logged = false;
     loop {
-        // The first attempt gets the full connect timeout, however short the wait is.
-        let remaining = if has_logged { wait.remaining() } else { None };
-        let timeout = remaining.unwrap_or(Duration::MAX).max(CONNECT_MIN).min(connect_timeout);
-        let connecting = builder.clone().connect_timeout(timeout).connect_async();
-        let outcome = match remaining {
-            Some(remaining) => wait.block_on_timeout(pin!(connecting), remaining + GRACE),
-            None => wait.block_on(connecting).map(Some),
+        let Err(error) = wait.block_on(locker.__connect_async(limit)).map_err(interrupted)? else {
+            return Ok(locker);
         };
-        let error = match outcome.map_err(interrupted)? {
-            Some(Ok(locker)) => return Ok(locker),
-            Some(Err(error @ (ConnectError::Config(_) | ConnectError::Io(_)))) => {
-                return Err(error.into());
-            }
-            Some(Err(error)) => error,
-            None => return Err(Failure::new(exit::NO_QUORUM, STILL_CONNECTING)),
+        let ConnectError::NoQuorum(attempt) = &error else {
+            return Err(error.into());
         };
-        if let ConnectError::NoQuorum(attempt) = &error {
-            record.record_connect_failure(attempt);
-            if is_permanent_failure(attempt) {
-                return Err(error.into());
-            }
+        record.record_connect_failure(attempt);
+        if is_permanent_failure(attempt) {
+            return Err(error.into());
         }
-        let failure = Failure::from(error);
-        match wait.backoff() {
-            Backoff::Retry if has_logged => {}
-            Backoff::Retry => log(format_args!("{}; trying again", failure.message)),
-            Backoff::TimedOut => return Err(failure),
-            Backoff::Signalled(signal) => return Err(interrupted(signal)),
+        if let Some(signal) = wait.signalled() {
+            return Err(interrupted(signal));
         }
-        has_logged = true;
+        limit = wait.remaining().unwrap_or(Duration::MAX);
+        if limit.is_zero() {
+            return Err(error.into());
+        }
+        if !has_logged {
+            log(format_args!("{}; trying again", Failure::from(error).message));
+            has_logged = true;
+        }
+        locker.__restart_backoff(limit);
     }
 }
 
@@ -272,13 +267,3 @@ fn interrupted(signal: Signal) -> Failure {
         format_args!("interrupted by signal {signal} while waiting for the lock"),
     )
 }
-
-/// The lower bound of the connect timeout, used when the wait has almost expired.
-const CONNECT_MIN: Duration = Duration::from_millis(1);
-
-/// Extra time after the `--wait` deadline, in which a connection attempt can time out and report
-/// its error. A node whose URL sets a longer connect timeout may still be connecting after this
-/// time.
-const GRACE: Duration = Duration::from_millis(200);
-
-const STILL_CONNECTING: &str = "no quorum: --wait expired while still connecting to the nodes; run `quorlock check` to test them";

@@ -96,10 +96,10 @@ pub(crate) fn with_lock(
     signals::listen(sender.clone()).map_err(|error| {
         Failure::system(format_args!("cannot install signal handlers: {error}"))
     })?;
-    let mut wait = Wait::new(settings.timeout, sender, events);
+    let wait = Wait::new(settings.timeout, sender, events);
     let connect_timeout = settings.connect_timeout.unwrap_or_default();
     let started = Instant::now();
-    let locker = connect(&builder, connect_timeout, &mut wait, record)
+    let locker = connect(&builder, &wait, record)
         .inspect_err(|failure| config.explain_rejected_password([&failure.message]))?;
     let connecting = started.elapsed();
     if let Some(nodes) = config.group_sizes().into_iter().find(|nodes| nodes % 2 == 0) {

@@ -1,7 +1,7 @@
 //! Blocking waits that have a deadline and that a signal can interrupt.
 
 use std::{
-    future::{Future, pending},
+    future::Future,
     pin::{Pin, pin},
     sync::mpsc::{Receiver, Sender},
     task::{Context, Poll, Waker},
@@ -19,8 +19,7 @@ use crate::{
     },
 };
 
-/// The state of one wait for a lock: its deadline, the backoff between attempts to connect, and the
-/// channel on which signals arrive.
+/// The state of one wait for a lock: its deadline, and the channel on which signals arrive.
 pub(crate) struct Wait {
     /// A waker that sends [`Event::Woken`] to `events`.
     pub(crate) waker: Waker,
@@ -29,19 +28,6 @@ pub(crate) struct Wait {
     pub(crate) limit: Option<Duration>,
     /// The time at which the wait ends, or `None` to wait indefinitely.
     deadline: Option<Instant>,
-    /// The upper bound of the next backoff delay.
-    delay_max: Duration,
-}
-
-/// The outcome of a backoff delay.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Backoff {
-    /// The delay has elapsed and the caller should retry.
-    Retry,
-    /// The wait's deadline has passed.
-    TimedOut,
-    /// A signal interrupted the wait.
-    Signalled(Signal),
 }
 
 impl Wait {
@@ -54,7 +40,7 @@ impl Wait {
         // A deadline that overflows the clock is treated as no deadline.
         let deadline = wait.and_then(|wait| Instant::now().checked_add(wait));
         let waker = signals::waker(sender);
-        Self { waker, events, limit: wait, deadline, delay_max: BACKOFF_INITIAL }
+        Self { waker, events, limit: wait, deadline }
     }
 
     /// Returns the time until the deadline, or `None` if there is no deadline.
@@ -65,23 +51,6 @@ impl Wait {
     /// Processes the queued events and returns the first signal that ends the wait, if any.
     pub(crate) fn signalled(&self) -> Option<Signal> {
         self.events.try_iter().find_map(handle_event)
-    }
-
-    /// Sleeps for a random time after a failed connection attempt. The longest possible sleep
-    /// doubles with each call, up to [`BACKOFF_MAX`]. A server that is starting is therefore found
-    /// quickly, and one that stays down is retried less often.
-    pub(crate) fn backoff(&mut self) -> Backoff {
-        if let Some(signal) = self.signalled() {
-            return Backoff::Signalled(signal);
-        }
-        let remaining = self.remaining().unwrap_or(Duration::MAX);
-        if remaining.is_zero() {
-            return Backoff::TimedOut;
-        }
-        let delay = jittered(self.delay_max).min(remaining);
-        self.delay_max = (self.delay_max * 2).min(BACKOFF_MAX);
-        self.block_on_timeout(pin!(pending::<()>()), delay)
-            .map_or_else(Backoff::Signalled, |_| Backoff::Retry)
     }
 
     /// Blocks until `future` completes or a signal interrupts the wait. Ignores the deadline.
@@ -137,21 +106,8 @@ fn handle_event(event: Event) -> Option<Signal> {
     }
 }
 
-/// Returns a random delay between a fifth of `max` and `max`.
-fn jittered(max: Duration) -> Duration {
-    let min = max / 5;
-    // The locker needs OS randomness too, so this hardly fails. The midpoint is a fine fallback.
-    let random = getrandom::u32().unwrap_or(u32::MAX / 2);
-    min + (max - min).mul_f64(f64::from(random) / f64::from(u32::MAX))
-}
-
 /// The interval at which a blocked caller wakes up to check for node failures.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-const BACKOFF_INITIAL: Duration = Duration::from_millis(8);
-
-/// The upper limit of the backoff delay, short enough that a user does not notice it.
-const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
@@ -160,31 +116,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backoff_grows_and_stays_within_bounds() {
-        for _ in 0..1000 {
-            let delay = jittered(BACKOFF_MAX);
-            assert!((BACKOFF_MAX / 5..=BACKOFF_MAX).contains(&delay), "{delay:?}");
-        }
-        let (sender, events) = channel();
-        let mut wait = Wait::new(None, sender, events);
-        for _ in 0..4 {
-            assert_eq!(wait.backoff(), Backoff::Retry);
-        }
-        assert_eq!(wait.delay_max, BACKOFF_INITIAL * 16);
-    }
-
-    #[test]
-    fn zero_wait_times_out_after_first_attempt() {
-        let (sender, events) = channel();
-        assert_eq!(Wait::new(Some(Duration::ZERO), sender, events).backoff(), Backoff::TimedOut);
-    }
-
-    #[test]
-    fn sigterm_interrupts_backoff_but_sigcont_does_not() {
+    fn sigterm_ends_a_wait_but_sigcont_does_not() {
         let (sender, events) = channel();
         sender.send(Event::Signal(Signal::CONT)).unwrap();
         sender.send(Event::Signal(Signal::TERM)).unwrap();
-        let mut wait = Wait::new(None, sender, events);
-        assert_eq!(wait.backoff(), Backoff::Signalled(Signal::TERM));
+        assert_eq!(Wait::new(None, sender, events).signalled(), Some(Signal::TERM));
     }
 }

@@ -142,6 +142,7 @@ impl Session {
             Progress::Done => {
                 self.current.scripts = ScriptCache::new(self.connection.capabilities());
                 self.start_role_checks();
+                self.record_recovery(now);
                 if std::mem::take(&mut self.needs_login) {
                     self.log_in(now);
                 }
@@ -216,7 +217,7 @@ impl Session {
         self.current.batching.completed(role);
         self.current.is_deadline_extended = false;
         self.silent_since = now;
-        self.patience.record_reply(now, self.connection.timer(), self.connect_timeout);
+        self.record_recovery(now);
         // The node is responsive, so the next command is not overdue just because it was queued.
         if let Some(next) = self.connection.oldest_mut() {
             next.deadline = next.deadline.max(now.after(self.connect_timeout));

@@ -148,7 +148,7 @@ impl Session {
             State::Connecting { .. } => {}
             // The new credentials may fix a permanent error, so the backoff ends now.
             State::Disconnected { .. } if self.last_error.is_permanent() => {
-                self.connection.retry_now(now);
+                self.connection.retry_by(now);
                 self.last_error = NodeError::Connecting;
             }
             State::Disconnected { .. } => {}

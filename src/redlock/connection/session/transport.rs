@@ -6,7 +6,7 @@ use super::{Closing, Expected, Purpose, Session, scripts::ScriptCache};
 use crate::{
     error::NodeError,
     redlock::{
-        connection::{LateEffect, Patience, State, Urgency},
+        connection::{LateEffect, Patience, State, Urgency, last_chance},
         util::LeaseId,
         wire::handshake::NodeCapabilities,
     },
@@ -23,8 +23,20 @@ impl Session {
     /// Makes the next connection attempt due at `now`, unless the last error was permanent.
     pub fn skip_backoff(&mut self, now: Time) {
         if !self.last_error.is_permanent() {
-            self.connection.retry_now(now);
+            self.connection.retry_by(now);
         }
+    }
+
+    /// Forgets the failed attempts, and makes the next one due at `now` after any error.
+    #[cfg(feature = "cli")]
+    pub fn restart_backoff(&mut self, now: Time) {
+        self.connection.backoff_mut().record_success();
+        self.connection.retry_by(now);
+    }
+
+    /// Shortens the backoff, so that the node is tried again before `expiry`.
+    pub fn retry_before(&mut self, now: Time, expiry: Time) {
+        self.connection.retry_by(last_chance(now, expiry));
     }
 
     /// Records that a connection attempt has completed a step.
@@ -79,13 +91,17 @@ impl Session {
         }
     }
 
+    /// Records that the node is a cluster, whose router opens the transports and runs the handshakes.
+    pub fn set_cluster(&mut self) {
+        self.is_cluster = true;
+    }
+
     /// Marks the session as ready without a handshake, for a cluster node. `Cluster` has already
     /// run the handshake with each server, and `capabilities` combines the results.
     pub fn cluster_connected(&mut self, now: Time, capabilities: NodeCapabilities) {
         self.current.scripts = ScriptCache::new(&capabilities);
         self.connection.handshake_mut().set_capabilities(capabilities);
         self.connection.skip_handshake(now);
-        self.is_cluster = true;
         self.login_error = None;
     }
 

@@ -81,6 +81,12 @@ impl Groups {
         Some(self.find(id)?.host)
     }
 
+    /// Iterates over the shares of the members that rely on `id`. There are none unless it is a host.
+    pub(super) fn shares_of(&self, id: LeaseId) -> impl Iterator<Item = &Share> {
+        let group = self.find(id).filter(|group| group.host == id);
+        group.into_iter().flat_map(Group::members).filter_map(|(_, member)| member.share.as_ref())
+    }
+
     /// Returns the members without a lease whose next extension is a separation.
     pub(super) fn unseparated(&self) -> Vec<LeaseId> {
         self.select(|member| member.share.as_ref().is_some_and(Share::awaits_separation))

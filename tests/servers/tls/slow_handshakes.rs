@@ -1,0 +1,113 @@
+//! TLS handshakes that outlast the connect timeout, because the server is slow or stays silent.
+
+use std::time::{Duration, Instant};
+
+use quorlock::{
+    Builder, KeepAlive, Locker,
+    testing::{Answer, Proxy, Server},
+};
+use test_support::{
+    eventually, ms,
+    proxy::{Flow, Plan},
+    secs,
+};
+
+use super::deployment::Deployment;
+
+const TIMEOUT: Duration = ms(100);
+
+/// Starts a proxy that delays each of the server's replies by three connect timeouts.
+fn slow_proxy(server: &Server) -> Proxy {
+    let proxy = Proxy::start(server.tcp_url()).unwrap();
+    proxy.set(Plan::down(Flow { delay: TIMEOUT * 3, ..Flow::default() }));
+    proxy
+}
+
+fn hasty(url: String) -> Builder {
+    Builder::new().node(url).connect_timeout(TIMEOUT)
+}
+
+fn connected(url: String) -> Locker {
+    let locker = hasty(url).connect_lazily().unwrap();
+    locker.ready(secs(30)).unwrap();
+    locker
+}
+
+#[test]
+fn slow_server_finishes_the_first_handshake() {
+    let node = Deployment::plain();
+    let proxy = slow_proxy(&node.servers[0]);
+    let _locker = connected(node.url_at(proxy.port()));
+    let sent = proxy.sent();
+    assert!(sent.len() > 1, "the first attempt has timed out");
+    assert!(sent[1..].iter().all(|later| later.len() < sent[0].len()), "only the first is used");
+    eventually("the others are closed", || proxy.ended() == sent.len() - 1);
+}
+
+#[test]
+fn slow_sentinel_and_its_slow_master_finish_their_handshakes() {
+    let mut to_master = None;
+    let announce = |master: &Server| to_master.insert(slow_proxy(master)).port();
+    let Some(node) = Deployment::sentinel(announce) else { return };
+    let to_sentinel = slow_proxy(&node.servers[0]);
+    let locker = connected(node.url_at(to_sentinel.port()));
+    let master = format!("127.0.0.1:{}", to_master.as_ref().unwrap().port());
+    assert_eq!(locker.stats().unwrap().nodes[0].master.as_deref(), Some(&*master));
+}
+
+#[test]
+fn slow_cluster_finishes_the_first_handshake() {
+    let node = Deployment::cluster(1);
+    let proxy = slow_proxy(&node.servers[0]);
+    let announce = ["CONFIG", "SET", "cluster-announce-port", &proxy.port().to_string()];
+    assert_eq!(node.servers[0].command(&announce).unwrap(), Answer::Text("OK".into()));
+    let _locker = connected(node.url_at(proxy.port()));
+    let sent = proxy.sent();
+    assert!(sent.len() > 1, "the first attempt has timed out");
+    assert!(sent[1..].iter().all(|later| later.len() < sent[0].len()), "only the first is used");
+}
+
+#[test]
+fn connect_keeps_its_timeout_and_closes_its_handshakes() {
+    let node = Deployment::plain();
+    let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
+    proxy.set(Plan::down(Flow { swallow: true, ..Flow::default() }));
+    let error = hasty(node.url_at(proxy.port())).connect().unwrap_err().to_string();
+    assert!(error.contains("timed out"), "{error}");
+    eventually("all are closed", || {
+        proxy.connections() > 0 && proxy.ended() == proxy.connections()
+    });
+}
+
+#[test]
+fn silent_port_gets_few_handshakes_and_is_used_once_it_serves() {
+    let node = Deployment::plain();
+    let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
+    proxy.set(Plan::down(Flow { swallow: true, ..Flow::default() }));
+    let started = Instant::now();
+    let locker = hasty(node.url_at(proxy.port())).connect_lazily().unwrap();
+    eventually("the oldest and the newest stay open", || {
+        proxy.connections() >= 6 && proxy.connections() - proxy.ended() == 2
+    });
+    // The sixth follows intervals of at least 1, 4, 8, 8 and 8 timeouts.
+    assert!(started.elapsed() >= TIMEOUT * 25, "{:?}", started.elapsed());
+    proxy.set(Plan::default());
+    locker.ready(secs(60)).unwrap();
+    eventually("one stays open", || proxy.connections() - proxy.ended() == 1);
+}
+
+/// Without a lock, the fourth handshake would start after 13 s.
+#[test]
+fn silent_port_gets_another_handshake_before_a_lock_expires() {
+    let node = Deployment::plain();
+    let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
+    let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(1));
+    let locker = builder.ttl(secs(12)).keep_alive(KeepAlive::default()).connect_lazily().unwrap();
+    let guard = locker.lock("r").timeout(secs(60)).acquire().unwrap();
+    let served_from = proxy.connections() + 3;
+    proxy.script(move |number| if number < served_from { Plan::silent() } else { Plan::default() });
+    proxy.cut_all();
+    eventually("the port serves again", || proxy.connections() > served_from);
+    eventually("the lock is extended or lost", || guard.validity() > secs(6) || !guard.is_valid());
+    assert!(guard.is_valid());
+}
