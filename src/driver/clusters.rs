@@ -71,8 +71,11 @@ impl Clusters {
                 cluster.router.set_pending_lookup(server, network.pending_lookup(*link));
             }
             cluster.router.set_urgency(network.urgency);
-            cluster.router.handle_timeout(now);
-            cluster.apply_actions(network);
+            if cluster.router.poll_timeout().is_some_and(|due| due <= now) {
+                cluster.router.set_routine(engine.is_routine(cluster.node));
+                cluster.router.handle_timeout(now);
+            }
+            cluster.apply_actions(network, engine);
             cluster.write(network);
             if cluster.router.has_output() {
                 network.notify_router_output(cluster.node);

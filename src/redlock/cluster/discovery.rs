@@ -267,7 +267,7 @@ impl Cluster {
             self.run_timers(now);
         }
         for server in &mut self.servers {
-            server.connection.nudge(now);
+            server.connection.nudge(now, self.is_routine);
         }
     }
 

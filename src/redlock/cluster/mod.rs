@@ -92,6 +92,8 @@ pub struct Cluster {
     distance: Duration,
     stage: Stage,
     urgency: Urgency,
+    /// Whether nobody waits for the outstanding replies, so that they need no nudge.
+    is_routine: bool,
     /// The known servers, indexed by [`ServerId`].
     servers: Vec<Server>,
     /// The owner of each hash slot, or [`ServerId::NONE`]. Empty until the first slot map arrives.
@@ -197,6 +199,11 @@ impl Cluster {
         // unavailable only during the backoff.
         let needs_backoff = self.node_timeout() >= self.settings.connect_timeout;
         self.urgency = if needs_backoff { Urgency::Low } else { urgency };
+    }
+
+    /// Sets whether the next timeouts omit their nudges, because nobody waits for a reply.
+    pub(crate) fn set_routine(&mut self, is_routine: bool) {
+        self.is_routine = is_routine;
     }
 
     /// Returns the round-trip time to the farthest server, or zero if none has replied.

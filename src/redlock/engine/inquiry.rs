@@ -121,6 +121,11 @@ impl Inquiries {
         is_sent
     }
 
+    /// Returns `true` if a caller waits for the inquiry `id`.
+    pub(super) fn is_awaited(&self, id: InquiryId) -> bool {
+        self.open.get(id).is_some_and(|inquiry| inquiry.holder.is_none())
+    }
+
     /// Ends the inquiry `id` if it is a holder's read, and returns it with its key.
     pub(super) fn take_holder_read(&mut self, id: InquiryId) -> Option<(Box<[u8]>, HolderRead)> {
         let inquiry = self.open.get_mut(id)?;

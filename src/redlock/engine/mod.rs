@@ -40,6 +40,7 @@ mod groups;
 mod guards;
 mod inquiry;
 mod leases;
+mod nudges;
 mod queue;
 mod release;
 mod replies;

@@ -49,9 +49,7 @@ impl Engine {
             }
         }
         // Nudges come last, because a command that a timer has queued makes one unnecessary.
-        for session in &mut self.sessions.all {
-            session.nudge(now);
-        }
+        self.nudge(now);
     }
 
     /// Runs the timer of the lease or member `id`. Returns `true` if that is then being extended.

@@ -146,6 +146,11 @@ impl Lease {
         }
     }
 
+    /// Returns `true` if the holder has requested automatic extensions.
+    pub fn has_keep_alive(&self) -> bool {
+        self.schedule().is_some()
+    }
+
     /// Returns `true` if the holder waits for the outcome of any extension.
     pub fn has_requested_extension(&self) -> bool {
         self.extensions.read(Extensions::awaited) > 0

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use quorlock::internal::{handshake::HandshakeConfig, request::Spec, session::Closing};
-use test_support::world::{NUDGE_REPLY, TTL, World, ms, secs, spec};
+use quorlock::internal::{
+    handshake::HandshakeConfig, kind::LockKind, request::Spec, session::Closing,
+};
+use test_support::world::{NUDGE_REPLY, TTL, World, kept, ms, secs, spec};
 
 /// Acquires a new lock whose reply takes `delay`, and returns the number of nudges for it.
 fn exchange(world: &mut World, delay: Duration) -> usize {
@@ -99,6 +101,27 @@ fn idle_client_does_not_nudge_a_late_role_check() {
     world.pass(ms(3500));
     assert!(world.nodes[0].inbox.ends_with(b"replication\r\n"));
     assert_eq!(world.nodes[0].nudges, 0);
+}
+
+#[test]
+fn extension_is_nudged_only_if_a_caller_waits_for_it() {
+    for kind in [LockKind::Exclusive, LockKind::Shared] {
+        let mut world = World::new(1);
+        // Later readers share an entry, which the engine extends for them.
+        let holders = if kind == LockKind::Shared { 3 } else { 1 };
+        let spec = Spec { kind, max_holders: 100, ..kept("r", None) };
+        let leases: Vec<_> = (0..holders).map(|_| world.acquired_by(spec).lease).collect();
+        world.engine.watch_deletion(world.now, leases[0]);
+        world.carry();
+        world.settle();
+        world.pass(TTL / 4 + ms(100));
+        assert!(world.engine.sessions().is_awaiting(), "an extension is unanswered");
+        assert_eq!(world.nodes[0].nudges, 0, "{kind:?}");
+        world.settle();
+        world.extend(leases[holders - 1], TTL).unwrap();
+        world.pass(ms(3));
+        assert_eq!(world.nodes[0].nudges, 1, "{kind:?}");
+    }
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use std::slice;
 
-use quorlock::{Builder, LocalLocker, testing::Server};
+use quorlock::{Builder, KeepAlive, LocalLocker, testing::Server};
 use test_support::{authority::Authority, calls, eventually, info, ms, reset_calls, secs};
 
-use super::tunnel::Tunnel;
+use super::{deployment::Deployment, tunnel::Tunnel};
 
 /// Returns a locker that has acquired and released `pairs` locks.
 fn used(url: &str, pairs: usize) -> LocalLocker {
@@ -66,4 +66,33 @@ fn running_client_of_a_tls_server_releases_on_its_next_connection() {
     eventually("the release is confirmed", || locker.flush(ms(100)) == 0);
     assert_eq!(calls(&servers[0], "set"), 1);
     assert_eq!(servers[0].get("r").unwrap(), None);
+}
+
+/// The server reads only two writes of a client that has left, so a nudge would displace the release.
+#[test]
+fn lock_that_ends_behind_a_stalled_keep_alive_is_released() {
+    for node in [Deployment::plain(), Deployment::cluster(1)] {
+        let server = &node.servers[0];
+        let builder = Builder::new().node(node.url()).ttl(secs(600)).node_timeout(secs(30));
+        let locker = builder.connect_timeout(secs(60)).connect().unwrap();
+        // These earn nudges.
+        for _ in 0..100 {
+            locker.lock("warm-up").acquire().unwrap().release().unwrap();
+        }
+        let keep_alive = KeepAlive::default().every(secs(1));
+        let guard = locker.lock("r").keep_alive(keep_alive).acquire().unwrap();
+        guard.watch_deletion();
+        eventually("the lock is extended", || calls(server, "pexpire") > 0);
+        reset_calls(slice::from_ref(server));
+        server.pause().unwrap();
+        std::thread::sleep(ms(1300));
+        drop(guard);
+        locker.close(ms(100)).unwrap_err();
+        server.resume().unwrap();
+        eventually("the client is gone", || {
+            info(server, "clients").contains("connected_clients:1\r")
+        });
+        assert_eq!(calls(server, "pexpire"), 1);
+        assert_eq!(server.get("r").unwrap(), None);
+    }
 }

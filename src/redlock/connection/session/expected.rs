@@ -144,10 +144,6 @@ impl Pending for Expected {
     fn end(&self) -> u64 {
         self.end
     }
-
-    fn is_routine(&self) -> bool {
-        self.purpose == Purpose::Role
-    }
 }
 
 impl Expected {

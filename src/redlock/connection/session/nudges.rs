@@ -1,6 +1,6 @@
 //! Gives the engine access to the nudges of a session's connection.
 
-use super::Session;
+use super::{Purpose, Session};
 use crate::types::Time;
 
 impl Session {
@@ -11,9 +11,15 @@ impl Session {
         self.connection.nudge_at()
     }
 
-    /// Queues a nudge if a reply is late.
-    pub fn nudge(&mut self, now: Time) {
-        self.connection.nudge(now);
+    /// Queues a nudge if a reply is late, unless the unanswered commands are routine.
+    pub fn nudge(&mut self, now: Time, is_routine: bool) {
+        self.connection.nudge(now, is_routine);
+    }
+
+    /// Iterates over the purposes of the unanswered commands.
+    pub fn unanswered(&self) -> impl Iterator<Item = Purpose> {
+        let all = self.connection.pending().iter().chain(&self.current.postponed);
+        all.map(|expected| expected.purpose)
     }
 }
 
