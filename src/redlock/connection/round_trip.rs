@@ -83,8 +83,13 @@ impl RoundTripTimer {
     }
 
     /// Returns the latest round-trip time.
-    pub(super) fn latest(&self) -> Option<Duration> {
+    pub(crate) fn latest(&self) -> Option<Duration> {
         self.latest.map(Duration::from_nanos)
+    }
+
+    #[inline]
+    pub(super) fn latest_nanos(&self) -> Option<u64> {
+        self.latest
     }
 
     /// Returns `true` if the estimate may have changed since the last call.

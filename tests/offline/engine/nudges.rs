@@ -51,7 +51,7 @@ fn extension_and_unawaited_release_are_nudged_only_on_the_late_node() {
 #[test]
 fn only_prompt_replies_earn_nudges() {
     let mut world = World::new(1);
-    assert_eq!([(); 3].map(|()| exchange(&mut world, ms(100))), [3, 3, 0]);
+    assert_eq!([(); 3].map(|()| exchange(&mut world, ms(22))), [3, 3, 0]);
     world.cut(0);
     world.live(ms(1));
     for _ in 0..100 {
@@ -63,6 +63,13 @@ fn only_prompt_replies_earn_nudges() {
         }
         assert_eq!((0..10).map(|_| exchange(&mut world, ms(4))).sum::<usize>(), earned);
     }
+}
+
+#[test]
+fn slow_reply_pauses_nudges_until_a_quicker_one() {
+    let mut world = World::new(1);
+    let delays = [100, 100, 100, 0, 4];
+    assert_eq!(delays.map(|delay| exchange(&mut world, ms(delay))), [3, 0, 0, 0, 1]);
 }
 
 #[test]

@@ -176,7 +176,12 @@ impl Session {
                     self.record_miss(script);
                 }
             }
-            Output::Reply { command, ballot, .. } => self.update_health(now, command.verb, ballot),
+            Output::Reply { command, ballot, .. } => {
+                self.update_health(now, command.verb, ballot);
+                if command.verb.takes_lock() && matches!(ballot, Ballot::Refused) {
+                    self.record_refusal_time(now);
+                }
+            }
             Output::Permission { permission, is_denied } => {
                 self.record_probe(*permission, *is_denied);
             }

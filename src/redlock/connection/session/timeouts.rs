@@ -39,6 +39,27 @@ impl Session {
         );
     }
 
+    /// Records the round trip of a refused acquire, even if its attempt has timed out.
+    ///
+    /// A late refusal is the first sign of a crowd, whose joins can occupy the server for longer
+    /// than the connect timeout. Each waiter that reconnected would repeat its commands.
+    pub(super) fn record_refusal_time(&mut self, now: Time) {
+        if let Some(elapsed) = self.connection.timer().latest() {
+            self.record_reply_time(now, elapsed);
+        }
+    }
+
+    /// Records that a TLS handshake has finished after its timeout, in a total of `delay`.
+    pub fn record_tls_delay(&mut self, now: Time, delay: Duration) {
+        self.patience.record_tls_delay(now, delay, self.connect_timeout);
+    }
+
+    /// Ends the extra time for replies soon if the latest round trip was short.
+    #[inline]
+    pub(super) fn record_recovery(&mut self, now: Time) {
+        self.patience.record_reply(now, || self.connection.timer().latest(), self.connect_timeout);
+    }
+
     /// Records that the connection is about to be closed because of a timeout.
     pub fn record_timeout(&mut self, now: Time) {
         if !self.awaits_transport() {

@@ -161,6 +161,20 @@ fn waiter_sends_nothing_more_while_slow_nodes_owe_replies() {
 }
 
 /// Each extension looks like a lost race, which lengthens the waiter's random delay.
+/// The refusal may arrive during its attempt or after that has timed out.
+#[test]
+fn late_refusal_keeps_the_connection_while_a_crowd_joins() {
+    for (delay, is_kept) in [(0, false), (80, true), (400, true)] {
+        let mut world = World::new(1);
+        world.taken_until(world.now.after(secs(60)));
+        world.acquire(patient(&world));
+        world.pass(ms(delay));
+        world.answer(0);
+        world.pass(ms(2000));
+        assert_eq!(world.ready() == 1, is_kept, "after {delay} ms");
+    }
+}
+
 #[test]
 fn racing_waiter_delays_its_attempt_by_at_most_an_eighth_of_the_ttl() {
     let (lock_ttl, round_trip) = (ms(400), ms(10));
