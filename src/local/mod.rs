@@ -261,14 +261,25 @@ impl LocalLocker {
         self.shared.driver.borrow().counts()
     }
 
-    /// Turns nudges on or off, and waits for the unanswered ones. A test that places a fault at a
-    /// byte offset needs a stream that does not depend on timing.
+    /// Turns nudges on or off, and waits for the unanswered ones.
     #[doc(hidden)]
     #[cfg(feature = "internals")]
     pub fn set_nudges(&self, is_enabled: bool) {
         let mut driver = self.shared.driver.borrow_mut();
         for node in driver.engine().nodes() {
             driver.engine().sessions_mut()[node].set_nudges(is_enabled);
+        }
+        drop(driver);
+        self.await_nudges();
+    }
+
+    /// Waits for the replies to all nudges, so that a test can place a fault at the byte offset of
+    /// the next command or reply.
+    #[doc(hidden)]
+    #[cfg(feature = "internals")]
+    pub fn await_nudges(&self) {
+        let mut driver = self.shared.driver.borrow_mut();
+        for node in driver.engine().nodes() {
             while driver.engine().sessions()[node].has_unanswered_nudge() {
                 driver.run_once(None);
             }

@@ -20,6 +20,13 @@ pub fn asked(proxy: &Proxy, resource: &str) -> Vec<Vec<Asked>> {
     proxy.sent().iter().map(|bytes| read(bytes, resource)).collect()
 }
 
+/// Returns the length of the first command in `bytes`, without a nudge that follows it.
+pub fn command_len(bytes: &[u8]) -> usize {
+    let mut rest = bytes;
+    RawCommand::next(&mut rest).expect("a whole command");
+    bytes.len() - rest.len()
+}
+
 fn read(mut bytes: &[u8], resource: &str) -> Vec<Asked> {
     let commands =
         std::iter::from_fn(|| RawCommand::next(&mut bytes)).map(|words| Command::parse(&words));

@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use quorlock::{
-    AcquireError, Builder, ExtendError, Fencing, LocalLocker,
+    AcquireError, Builder, ExtendError, Fencing, LocalGuard, LocalLocker,
     testing::{Server, Servers},
 };
 use test_support::{
@@ -24,32 +24,48 @@ use test_support::{
 // R1: a reply to another command.
 
 /// A lost reply shifts all later replies by one. The next reply does not fit its command and must
-/// be rejected. The reply to a nudge would expose the loss earlier.
+/// be rejected. That is the reply to a nudge, unless the locker has used up its budget for those.
 #[test]
 fn r1_lost_reply_is_detected_and_never_causes_a_grant() {
     let is_set: fn(&Command) -> bool = |command| command[0] == b"SET";
-    for (lost, is_it) in [("a SET", is_set), ("a release", is_release)] {
+    let losses = [("a SET", is_set), ("a release", is_release)];
+    for ((lost, is_it), has_nudges) in losses.into_iter().flat_map(|it| [(it, true), (it, false)]) {
         let server = Server::start().unwrap();
         let losing = Arc::new(AtomicBool::new(false));
         let loses = losing.clone();
+        let nudged = Arc::new(AtomicBool::new(false));
+        let sees_nudge = nudged.clone();
+        let mut follows_loss = false;
         let fake = Fake::start(server.tcp_url(), move |command| {
             let is_lost = is_it(command) && loses.swap(false, Ordering::SeqCst);
+            if std::mem::replace(&mut follows_loss, is_lost) && command[0] == b"TIME" {
+                sees_nudge.store(true, Ordering::SeqCst);
+            }
             // Drop the command, so that it gets no reply and changes no key.
             if is_lost { Act::Ignore } else { Act::Forward }
         });
         let fake = fake.unwrap();
         let builder = Builder::new().node(fake.url()).node_timeout(secs(1));
         let locker = builder.connect_timeout(secs(60)).connect_local().unwrap();
-        locker.set_nudges(false);
+        if !has_nudges {
+            locker.set_nudges(false);
+        }
         losing.store(true, Ordering::SeqCst);
-        match locker.lock("r").try_acquire() {
+        let result = locker.lock("r").try_acquire().map(LocalGuard::release);
+        let is_nudged = nudged.load(Ordering::SeqCst);
+        match result {
+            Err(error) if is_nudged => {
+                let vote =
+                    "no reply after sending: protocol error: a reply does not match its command";
+                assert_eq!(said(&no_quorum(error)), [vote]);
+            }
             // The reply to the release arrives in place of the reply to the SET.
             Err(error) => assert_eq!(said(&no_quorum(error)), ["timed out after sending"]),
-            Ok(guard) if can(&server, REDIRECTION) => drop(guard.release().unwrap_err()),
-            // Redis 5 gets a separate queue call after the release. Its reply exposes the loss at
-            // once, so the release is repeated in time.
-            Ok(guard) => {
-                guard.release().unwrap();
+            Ok(released) if can(&server, REDIRECTION) && !is_nudged => drop(released.unwrap_err()),
+            // Redis 5 gets a separate queue call after the release. Its reply or that to a nudge
+            // exposes the loss at once, so the release is repeated in time.
+            Ok(released) => {
+                released.unwrap();
                 assert_eq!((locker.reply_counts().1, server.get("r").unwrap()), (1, None));
             }
         }
@@ -76,8 +92,8 @@ fn connected_alone(server: &Server) -> LocalLocker {
 fn r1_unsolicited_ok_is_not_matched_to_the_next_command() {
     // On Redis 5, a release is followed by a queue call whose reply could shift the byte count.
     let (servers, proxies, locker) = behind_proxies(1, unhurried().wait_queue(false));
-    locker.set_nudges(false);
     let holder = connected_by(unhurried(), &servers).lock("r").try_acquire().unwrap();
+    locker.await_nudges();
     // Inject the reply in the same packet as the reply to a harmless command.
     let place = proxies[0].replied() + b"+OK\r\n".len();
     let inject = Some((place, b"+OK\r\n".to_vec()));
@@ -123,6 +139,12 @@ fn r1_injected_bytes_cause_a_protocol_error() {
 /// mismatch closes the connection.
 #[test]
 fn r1_fenced_grant_for_another_token_is_rejected() {
+    lose_fenced_grant(true);
+    // The reply to a nudge can expose the loss before the next grant does.
+    lose_fenced_grant(false);
+}
+
+fn lose_fenced_grant(has_nudges: bool) {
     let servers = Servers::start(3).unwrap();
     let losing = Arc::new(AtomicBool::new(false));
     let loses = losing.clone();
@@ -135,7 +157,9 @@ fn r1_fenced_grant_for_another_token_is_rejected() {
     let urls = [fake.url(), servers[1].tcp_url(), servers[2].tcp_url()];
     let builder = unhurried().nodes(urls);
     let locker = all_vote(builder.connect_local().unwrap(), &servers);
-    locker.set_nudges(false);
+    if !has_nudges {
+        locker.set_nudges(false);
+    }
     let fenced = |resource| {
         let guard = locker.lock(resource).fencing(Fencing::OneRoundTrip).try_acquire().unwrap();
         assert!(guard.attempt().granted() >= 2 && guard.fencing_token().is_some());
@@ -274,10 +298,10 @@ fn r9_a_quorum_after_the_callers_deadline_is_released() {
 fn r10_set_is_never_resent_and_does_not_block_the_next_attempt() {
     // With the queue, the next attempt would be an offer instead of a `SET`.
     let (servers, proxies, locker) = behind_proxies(1, unhurried().wait_queue(false));
-    locker.set_nudges(false);
     let before = locker.reply_counts();
     reset_calls(&servers);
     for cut in [Cut::Fin, Cut::Rst] {
+        locker.await_nudges();
         let earlier = proxies[0].connections();
         let cut_after = Some((proxies[0].replied(), cut));
         proxies[0].set_live(Plan::down(Flow { cut_after, ..Flow::default() }));

@@ -47,8 +47,8 @@ const REPLY: usize = 27;
 fn truncated_reply_is_released_and_repeated_on_the_next_connection() {
     let scene = Scene::start();
     let locker = scene.connect(unhurried());
-    locker.set_nudges(false);
     for read in 0..=REPLY {
+        locker.await_nudges();
         let cut = if read % 2 == 0 { Cut::Fin } else { Cut::Rst };
         for proxy in &scene.proxies[..2] {
             let cut_after = Some((proxy.replied() + read, cut));
@@ -74,8 +74,8 @@ fn truncated_reply_is_released_and_repeated_on_the_next_connection() {
 fn truncated_request_is_repeated_and_not_executed() {
     let scene = Scene::start();
     let locker = scene.connect(unhurried());
-    locker.set_nudges(false);
     for sent in [1, 4, 5, 6, 60, 100] {
+        locker.await_nudges();
         reset_calls(&scene.servers);
         for proxy in &scene.proxies[..2] {
             let cut_after = Some((proxy.sent().last().unwrap().len() + sent, Cut::Rst));

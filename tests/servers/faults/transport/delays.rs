@@ -200,8 +200,8 @@ fn t8_partly_written_command_is_finished_before_the_next() {
 fn t19_reply_that_arrives_with_eof_counts() {
     // On Redis 5, a release is followed by a queue call whose reply could shift the byte count.
     let (servers, proxies, mut locker) = behind_proxies(3, unhurried().wait_queue(false));
-    locker.set_nudges(false);
     for round in 1..=10 {
+        locker.await_nudges();
         for proxy in proxies.iter() {
             let cut_after = Some((proxy.replied() + b"+OK\r\n".len(), Cut::Fin));
             proxy.set_live(Plan::down(Flow { cut_after, ..Flow::default() }));

@@ -9,7 +9,7 @@ use quorlock::{
 };
 use test_support::{
     all_vote,
-    asked::{RELEASE, SET, asked},
+    asked::{RELEASE, SET, asked, command_len},
     behind_proxies, calls,
     child::{black_hole, in_namespace, ip, undo_black_hole},
     connected_by, connections_to, deletes, eventually,
@@ -37,12 +37,12 @@ impl Broken {
     fn start() -> Self {
         let builder = unhurried().connect_timeout(secs(1));
         let (servers, proxies, locker) = behind_proxies(3, builder);
-        locker.set_nudges(false);
+        locker.await_nudges();
         let sent = || proxies[0].sent()[0].len();
         let before = sent();
         let guard = locker.lock("r").ttl(TTL).try_acquire().unwrap();
         eventually("it is sent", || sent() > before);
-        let set_bytes = sent() - before;
+        let set_bytes = command_len(&proxies[0].sent()[0][before..]);
         guard.release().unwrap();
         assert_eq!(locker.flush(secs(5)), 0);
         reset_calls(&servers);
@@ -55,6 +55,7 @@ impl Broken {
     /// silent.
     fn fail(&self, ttl: Duration, plan: impl Fn(usize, usize) -> Plan) -> String {
         let third = || asked(&self.proxies[2], "r")[0].clone();
+        self.locker.await_nudges();
         let before = third().len();
         for proxy in &self.proxies[..2] {
             proxy.set_live(plan(proxy.sent()[0].len(), proxy.replied()));
@@ -366,15 +367,12 @@ fn t13_set_delivered_after_a_reconnect_is_released() {
 fn t13_set_delivered_after_every_release_expires_with_its_ttl() {
     let builder = Builder::new().node_timeout(ms(500)).connect_timeout(secs(1));
     let (servers, proxies, locker) = behind_proxies(1, builder);
-    locker.set_nudges(false);
-    let set_bytes = {
-        let before = proxies[0].sent()[0].len();
-        let guard = locker.lock("r").ttl(secs(3)).try_acquire().unwrap();
-        let after = proxies[0].sent()[0].len();
-        guard.release().unwrap();
-        after - before
-    };
+    locker.await_nudges();
+    let before = proxies[0].sent()[0].len();
+    locker.lock("r").ttl(secs(3)).try_acquire().unwrap().release().unwrap();
+    let set_bytes = command_len(&proxies[0].sent()[0][before..]);
     assert_eq!(locker.flush(secs(5)), 0);
+    locker.await_nudges();
     reset_calls(&servers);
     let cut_after = Some((proxies[0].sent()[0].len() + set_bytes, Cut::Rst));
     proxies[0].set_live(Plan::up(Flow { delay: secs(4), cut_after, ..Flow::default() }));
