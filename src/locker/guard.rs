@@ -249,6 +249,10 @@ impl LockGuard {
     /// locker while the guard is alive frees the lock immediately, and
     /// [`into_token`](Self::into_token) discards the minimum.
     ///
+    /// If this locker has two guards with the same token, the first release ends both. Without a
+    /// minimum, it deletes the keys. Otherwise the longer minimum applies once both guards are
+    /// released. After a release by token, the minimum applies to the resources that are left.
+    ///
     /// If a node restarts later, this locker [quarantines](crate::RestartGuard) it until the hold
     /// ends, but only for this resource or group of slots. Without
     /// [`ttl_max`](crate::Builder::ttl_max), up to 24 h of `hold` also count as a TTL of that

@@ -28,19 +28,6 @@ enum Lock<'a> {
     Ended,
 }
 
-impl Lock<'_> {
-    /// Returns the start of the hold and the end of its validity.
-    fn tenure(&self) -> Option<(Time, Time)> {
-        match self {
-            Self::Own(lease) | Self::Separating(lease) => {
-                Some((lease.held_since(), lease.valid_until()))
-            }
-            Self::Shared(share) => Some((share.held_since, share.valid_until())),
-            Self::Ended => None,
-        }
-    }
-}
-
 // Requests.
 impl Engine {
     /// Starts a request to acquire a lock. The outcome is reported as [`Event::Acquired`] or
@@ -110,6 +97,18 @@ impl Engine {
             Some(lease) if lease.link().is_some() => Lock::Separating(lease),
             Some(lease) => Lock::Own(lease),
             None => self.groups.share(id).map_or(Lock::Ended, Lock::Shared),
+        }
+    }
+
+    /// Returns the start of the hold and the end of its validity, if the lock `id` is held.
+    #[inline]
+    pub(super) fn tenure(&self, id: LeaseId) -> Option<(Time, Time)> {
+        match self.lock(id) {
+            Lock::Own(lease) | Lock::Separating(lease) => {
+                Some((lease.held_since(), lease.valid_until()))
+            }
+            Lock::Shared(share) => Some((share.held_since, share.valid_until())),
+            Lock::Ended => None,
         }
     }
 
@@ -282,7 +281,8 @@ impl Engine {
     /// The outcome of an awaited release is emitted as an [`Event::Released`]. In any case, the
     /// engine keeps the lock's lease while the release is pending on any node.
     pub fn release(&mut self, now: Time, id: LeaseId, reporting: Reporting) {
-        if let Some((since, _)) = self.lock(id).tenure() {
+        self.ended.remove(id);
+        if let Some((since, _)) = self.tenure(id) {
             self.end_hold(now, id, since, since, reporting);
         }
     }
@@ -300,22 +300,40 @@ impl Engine {
         reporting: Reporting,
     ) -> LeaseId {
         self.end_other_guards(now, id, owner);
-        if let Some((since, valid_until)) = self.lock(id).tenure() {
-            self.record_min_hold(now, since, owner);
-            self.end_hold(now, id, since, owner.keep_until(now, since, valid_until), reporting);
-            return id;
-        }
-        self.record_min_hold(now, now, owner);
-        // The lock is being released already, or its keys have been handed to the next holder.
-        if self.leases.latest(id).is_some() || self.leases.is_reserved(id) {
-            return id;
-        }
-        self.step(now, |engine| {
-            let id = engine.recover(now, owner);
-            engine.leases[id].set_longest_ttl(engine.longest_lost_ttl);
-            engine.release_recovered(now, id, reporting);
+        let keep_until = self.begin_min_hold(now, id, owner);
+        let release = if let Some((since, _)) = self.tenure(id) {
+            self.end_hold(now, id, since, keep_until, reporting);
             id
-        })
+        } else if self.leases.latest(id).is_some() || self.leases.is_reserved(id) {
+            // The lock is being released already, or its keys have been handed to the next holder.
+            id
+        } else {
+            self.step(now, |engine| {
+                let release = engine.recover(now, owner);
+                engine.leases[release].set_longest_ttl(engine.longest_lost_ttl);
+                engine.leases[release].set_keep_until(keep_until);
+                engine.skip_longer_holds(now, id, owner, release);
+                engine.release_recovered(now, release, reporting);
+                release
+            })
+        };
+        self.share_hold(now, owner, release, keep_until);
+        self.ended.remove(id);
+        release
+    }
+
+    /// Records the minimum hold of the guard `id` for quarantines. Returns until when its release
+    /// must leave the resources of `owner` locked.
+    #[inline]
+    fn begin_min_hold(&mut self, now: Time, id: LeaseId, owner: Ownership<'_>) -> Time {
+        let tenure = self.tenure(id).or_else(|| self.ended.tenure(id));
+        let (since, valid_until) = tenure.unwrap_or((now, now));
+        self.record_min_hold(now, since, owner);
+        let own = owner.keep_until(now, since, valid_until);
+        match self.ended.common_hold(id, owner) {
+            Some(earlier) => own.max(earlier),
+            None => own,
+        }
     }
 
     /// Releases the held lock `id`, whose hold began at `since` and must last until `keep_until`.
@@ -363,14 +381,14 @@ impl Engine {
         self.step(now, |engine| {
             // A lease of its own keeps the release pending on nodes that do not reply.
             let part = engine.recover(now, owner);
-            let tenure = engine.lock(id).tenure();
-            engine.record_min_hold(now, tenure.map_or(now, |(since, _)| since), owner);
-            if let Some((since, valid_until)) = tenure {
+            let keep_until = engine.begin_min_hold(now, id, owner);
+            engine.leases[part].set_keep_until(keep_until);
+            engine.share_hold(now, owner, part, keep_until);
+            if engine.tenure(id).is_some() {
                 // The reduced lock's release will not wake the waiters for all of its resources.
                 engine.waiting().hold_ended(now, id, None);
                 let (lease, released) = engine.leases.pair(id, part);
                 lease.remove_key(released.key());
-                engine.leases[part].set_keep_until(owner.keep_until(now, since, valid_until));
             }
             engine.release_lease(now, part, Reporting::Unawaited);
         });
@@ -381,6 +399,7 @@ impl Engine {
     /// A node that is slow to connect may not have received the original acquire yet. It is still
     /// sent that command.
     pub fn detach(&mut self, now: Time, id: LeaseId) {
+        self.ended.remove(id);
         self.step(now, |engine| match engine.lock(id) {
             Lock::Own(_) => engine.detach_lease(now, id),
             Lock::Shared(_) | Lock::Separating(_) => engine.detach_member(now, id),

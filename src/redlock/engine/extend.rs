@@ -140,6 +140,7 @@ impl Engine {
         } else if lease.link().is_some() {
             self.lose_member(now, id, reason);
         } else {
+            self.record_lost_guard(now, id);
             self.report_loss(now, id, reason);
         }
     }

@@ -109,6 +109,9 @@ impl Engine {
                 continue;
             }
             if lease.is_in_group() {
+                if self.groups.has_guard(id) {
+                    self.record_ended_guard(id, owner.token);
+                }
                 self.step(now, |engine| engine.end_member_guard(now, id));
             } else {
                 self.step(now, |engine| engine.end_guard(now, id));
@@ -118,9 +121,26 @@ impl Engine {
 
     fn end_guard(&mut self, now: Time, id: LeaseId) {
         if self.leases[id].phase().is_held() {
+            self.record_ended_guard(id, *self.leases[id].token());
             self.report_loss(now, id, LostReason::Released);
         } else {
             self.leases[id].limit_validity(now, now);
+            // The adoption may run after the release, and must not shorten its minimum hold.
+            self.leases[id].cancel_shortening();
+        }
+    }
+
+    /// Records the guard `id`, which this locker is about to end, so that it keeps its minimum hold.
+    fn record_ended_guard(&mut self, id: LeaseId, token: Token) {
+        let tenure = self.tenure(id).expect("the guard holds its lock");
+        self.ended.add(id, token, tenure);
+    }
+
+    /// Records the guard of `id`, which has lost its lock, if another guard may have its token.
+    pub(super) fn record_lost_guard(&mut self, now: Time, id: LeaseId) {
+        if self.guards.has_duplicates {
+            let lease = &self.leases[id];
+            self.ended.add(id, *lease.token(), (lease.held_since(), now));
         }
     }
 

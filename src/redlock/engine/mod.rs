@@ -33,6 +33,7 @@ mod connections;
 mod counters;
 mod diagnostics;
 mod dispatch;
+mod ended;
 mod event;
 mod extend;
 mod flush;
@@ -57,6 +58,7 @@ mod watch;
 use self::{
     backlog::Backlog,
     cache::{Cache, IdleLeases},
+    ended::EndedGuards,
     event::Output,
     groups::Groups,
     guards::Guards,
@@ -117,6 +119,7 @@ pub struct Engine {
     cache: Cache,
     groups: Groups,
     guards: Guards,
+    ended: EndedGuards,
     backlog: Backlog,
     /// The source of lock tokens and of all random delays.
     random: TokenSource,
@@ -157,6 +160,7 @@ impl Engine {
             inquiries: Inquiries::default(),
             cache: Cache::default(),
             guards: Guards::default(),
+            ended: EndedGuards::default(),
             backlog: Backlog::default(),
             random,
             output: Output::default(),
@@ -261,6 +265,12 @@ impl Engine {
     #[cfg(feature = "internals")]
     pub fn is_sending(&self) -> bool {
         !self.backlog.is_empty() || self.sessions.all.iter().any(|it| !it.outgoing().is_empty())
+    }
+
+    /// Returns the number of guards that have ended, and of which the engine keeps a record.
+    #[cfg(feature = "internals")]
+    pub fn ended_guards(&self) -> usize {
+        self.ended.len()
     }
 
     /// Returns `true` if a lock is watched, as every cached lock is.

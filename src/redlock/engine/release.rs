@@ -52,7 +52,7 @@ impl Engine {
         let token = *self.leases[id].token();
         let kind = self.leases[id].kind();
         // A lost lock may have come from an offer, which a node can still grant.
-        self.offers.release(token, kind, now);
+        self.offers.release(token, kind, self.leases[id].keep_until().max(now));
         let mut holders = self.waiting().holders_of(id);
         holders.retain(|holder| *self.leases[*holder].token() == token);
         for holder in holders {

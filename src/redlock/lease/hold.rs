@@ -31,7 +31,12 @@ pub struct Ownership<'a> {
     pub min_hold: Option<Ttl>,
 }
 
-impl Ownership<'_> {
+impl<'a> Ownership<'a> {
+    /// Iterates over the names of the resources.
+    pub fn resources(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.kind.split(self.resource)
+    }
+
     /// Returns until when the keys must stay on the nodes, if the hold has begun at `since`.
     ///
     /// A lock that is past `valid_until` has no minimum hold, because another client may have it.
@@ -193,7 +198,12 @@ impl Lease {
             return false;
         }
         let has = |resource| self.keys().any(|key| key.strip_prefix(key_prefix) == Some(resource));
-        owner.kind.split(owner.resource).any(has)
+        owner.resources().any(has)
+    }
+
+    /// Returns `true` if `owner` names every resource of this lock.
+    pub fn is_within(&self, owner: Ownership<'_>, key_prefix: &[u8]) -> bool {
+        self.keys().all(|key| owner.resources().any(|it| key.strip_prefix(key_prefix) == Some(it)))
     }
 
     /// Removes `key` and its fencing counter from a multi-resource lock.

@@ -29,6 +29,7 @@ mod repair;
 mod replies;
 mod reuse;
 mod script_cache;
+mod second_guard;
 mod slots;
 mod slow_nodes;
 mod stalls;

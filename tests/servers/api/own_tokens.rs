@@ -1,10 +1,10 @@
 //! A locker releases or adopts the token of one of its own guards.
 
 use quorlock::{
-    ExtendError, KeepAlive, LockGuard, LostReason, ReleaseError, ShardedLocker, Token,
+    ExtendError, Fencing, KeepAlive, LockGuard, LostReason, ReleaseError, ShardedLocker, Token,
     testing::Servers,
 };
-use test_support::{block_on, eventually, patient, patient_shared, secs};
+use test_support::{block_on, eventually, patient, patient_shared, pttl, secs};
 
 #[track_caller]
 fn assert_ended(guard: LockGuard) {
@@ -102,20 +102,23 @@ fn guards_of_one_token_end_together() {
 /// Defines a test for each locker, because their guards have no common trait.
 macro_rules! for_both_lockers {
     ($name:ident, |$locker:ident| $body:block) => {
+        for_both_lockers!($name, |$locker, servers| $body);
+    };
+    ($name:ident, |$locker:ident, $servers:ident| $body:block) => {
         mod $name {
             use super::*;
 
             #[test]
             fn shared() {
-                let servers = Servers::start(3).unwrap();
-                let $locker = patient_shared(servers.tcp_urls());
+                let $servers = Servers::start(3).unwrap();
+                let $locker = patient_shared($servers.tcp_urls());
                 $body
             }
 
             #[test]
             fn local() {
-                let servers = Servers::start(3).unwrap();
-                let $locker = patient(&servers);
+                let $servers = Servers::start(3).unwrap();
+                let $locker = patient(&$servers);
                 $body
             }
         }
@@ -174,6 +177,61 @@ for_both_lockers!(adoption_that_weakens_nothing_leaves_the_guard, |locker| {
     first.extend(secs(600)).unwrap();
     first.release().unwrap();
 });
+
+for_both_lockers!(ended_guard_leaves_the_longer_minimum_hold, |locker, servers| {
+    for (round, holds) in [[900, 900], [900, 0], [900, 50], [50, 900]].into_iter().enumerate() {
+        let name = |kind| format!("{kind}-{round}");
+        for request in [
+            locker.lock(name("plain")),
+            locker.lock(name("fenced")).fencing(Fencing::Confirmed),
+            locker.lock(name("read")).shared(),
+            locker.semaphore(name("permit"), 2),
+            locker.slots(name("slot"), 1),
+            locker.lock_all([name("a"), name("b")]),
+        ] {
+            let request = request.ttl(secs(100));
+            let mut first = request.clone().acquire().unwrap();
+            let mut second = request.adopt(first.token()).unwrap();
+            let keys: Vec<_> = first.resources().map(|it| it.escape_ascii().to_string()).collect();
+            second.at_least(secs(holds[0])).unwrap();
+            first.at_least(secs(holds[1])).unwrap();
+            second.release().unwrap();
+            first.release().unwrap();
+            assert_eq!(locker.flush(secs(60)), 0);
+            for (server, key) in servers.iter().zip(keys.iter().cycle()) {
+                assert!(pttl(server, key) > 600_000, "{key}");
+            }
+        }
+    }
+});
+
+#[test]
+fn release_by_token_leaves_the_hold_of_other_resources() {
+    let servers = Servers::start(3).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let mut guard = locker.lock_all(["a", "b"]).ttl(secs(100)).acquire().unwrap();
+    guard.at_least(secs(900)).unwrap();
+    locker.lock("a").release(guard.token()).unwrap();
+    drop(guard);
+    assert_eq!(locker.flush(secs(60)), 0);
+    for server in servers.iter() {
+        assert_eq!(server.get("a").unwrap(), None);
+        assert!(pttl(server, "b") > 600_000);
+    }
+}
+
+#[test]
+fn ended_member_of_a_group_leaves_the_minimum_hold() {
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let read = || locker.lock("r").shared().ttl(secs(100));
+    let [lone, member, other] = [(); 3].map(|()| read().acquire().unwrap());
+    let mut second = read().adopt(member.token()).unwrap();
+    second.at_least(secs(900)).unwrap();
+    drop((second, member, lone, other));
+    assert_eq!(locker.flush(secs(60)), 0);
+    assert!(pttl(&servers[0], "r") > 600_000);
+}
 
 #[test]
 fn shortened_guard_is_lost_before_the_next_holder() {

@@ -87,6 +87,11 @@ impl Groups {
         group.into_iter().flat_map(Group::members).filter_map(|(_, member)| member.share.as_ref())
     }
 
+    /// Returns `true` if the guard of the member `id` has not ended.
+    pub(super) fn has_guard(&mut self, id: LeaseId) -> bool {
+        self.of(id).member(id).ending.is_none()
+    }
+
     /// Returns the members without a lease whose next extension is a separation.
     pub(super) fn unseparated(&self) -> Vec<LeaseId> {
         self.select(|member| member.share.as_ref().is_some_and(Share::awaits_separation))
