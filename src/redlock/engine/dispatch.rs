@@ -191,6 +191,9 @@ impl Engine {
         match session.send(&self.scratch, command, by, may_batch, overdue) {
             Ok(_) => {
                 lease.command_sent(node.into(), command.verb);
+                if command.verb == Verb::Release {
+                    self.resent.add(node, command.lease, lease);
+                }
                 // Any earlier call of the queue script found the lock still held.
                 if self.settings.wait_queue && !lease.frees(command.verb, node.into()).is_empty() {
                     session.serve_queues(now, lease.keys(), overdue);

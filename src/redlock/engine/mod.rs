@@ -45,6 +45,7 @@ mod nudges;
 mod queue;
 mod release;
 mod replies;
+mod resent;
 mod reuse;
 mod sessions;
 mod settle;
@@ -65,6 +66,7 @@ use self::{
     inquiry::Inquiries,
     leases::Leases,
     queue::Offers,
+    resent::ResentReleases,
     watch::{Watches, Watching},
 };
 pub use self::{
@@ -120,6 +122,7 @@ pub struct Engine {
     groups: Groups,
     guards: Guards,
     ended: EndedGuards,
+    resent: ResentReleases,
     backlog: Backlog,
     /// The source of lock tokens and of all random delays.
     random: TokenSource,
@@ -161,6 +164,7 @@ impl Engine {
             cache: Cache::default(),
             guards: Guards::default(),
             ended: EndedGuards::default(),
+            resent: ResentReleases::default(),
             backlog: Backlog::default(),
             random,
             output: Output::default(),

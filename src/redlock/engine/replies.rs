@@ -35,7 +35,9 @@ impl Engine {
                 self.handle_any_grant(now, node, command);
             }
             verb @ Verb::Acquire => self.count_grant(now, node, Command { verb, ..command }),
-            verb @ Verb::Release => self.count_grant(now, node, Command { verb, ..command }),
+            verb @ Verb::Release if self.resent.is_empty() => {
+                self.count_grant(now, node, Command { verb, ..command });
+            }
             _ => self.handle_any_grant(now, node, command),
         }
     }
@@ -246,6 +248,9 @@ impl Engine {
             _ => (None, false),
         };
         let is_release = command.verb == Verb::Release;
+        if is_release && matches!(vote, Vote::Granted) {
+            self.grant_overtaken_releases(node, command.lease);
+        }
         let lease = &mut self.leases[command.lease];
         self.stats.abandoned_replies += u64::from(!lease.awaits(command));
         if is_release && is_transient && lease.may_be_on(node) {

@@ -186,6 +186,9 @@ impl Engine {
             if lease.is_offer() {
                 self.offers.remove(lease.token());
             }
+            if !self.resent.is_empty() {
+                self.resent.remove(id, lease);
+            }
             if !lease.kind().is_exclusive() {
                 self.groups.forget(id);
             }

@@ -15,7 +15,7 @@ use crate::{
         request::Spec,
         rules::{KeepAliveParams, Supervision},
         settings::Settings,
-        util::NodeSet,
+        util::{NodeId, NodeSet},
     },
     types::{Time, Token, Ttl},
 };
@@ -90,6 +90,19 @@ impl Lease {
     /// Returns `true` if this is a host, or is linked to one.
     pub fn is_in_group(&self) -> bool {
         self.is_host() || self.link.is_some()
+    }
+
+    /// Returns the token whose entry stands for this lease on `node`.
+    pub fn entry_on(&self, node: NodeId) -> &Token {
+        match self.link() {
+            Some(link) if !link.copied.contains(node) => &link.source,
+            _ => self.token(),
+        }
+    }
+
+    /// Iterates over the tokens whose entries stand for this lease on any node.
+    pub fn entries(&self) -> impl Iterator<Item = &Token> {
+        std::iter::once(self.token()).chain(self.link().map(|link| &link.source))
     }
 
     /// Resets the lease so that it continues the hold of `share`, linked to `host`.

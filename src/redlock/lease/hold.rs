@@ -206,6 +206,23 @@ impl Lease {
         self.keys().all(|key| owner.resources().any(|it| key.strip_prefix(key_prefix) == Some(it)))
     }
 
+    /// Returns `true` if this lease's release would succeed on the entry that the release of
+    /// `other` has found, given the right token.
+    pub fn would_find(&self, other: &Self) -> bool {
+        // The release of an exclusive lock does not look into a list of holders.
+        if self.kind().sharing() == Sharing::None && other.kind().sharing() != Sharing::None {
+            return false;
+        }
+        let is_found = |key: &[u8]| other.keys().any(|it| it == key);
+        match (self.kind(), other.kind()) {
+            (LockKind::AnySlot, LockKind::AnySlot) => self.key() == other.key(),
+            (LockKind::AnySlot, _) => self.keys().any(is_found),
+            // A token has only one of the slots.
+            (_, LockKind::AnySlot) => self.kind().is_plain() && is_found(self.key()),
+            _ => self.keys().all(is_found),
+        }
+    }
+
     /// Removes `key` and its fencing counter from a multi-resource lock.
     pub fn remove_key(&mut self, key: &[u8]) {
         let index = self.keys().position(|other| other == key);
@@ -371,6 +388,11 @@ impl Lease {
     /// node and is sent again later.
     pub fn release_delayed(&mut self, node: NodeId, vote: Vote) {
         self.change.cast(node, vote);
+    }
+
+    /// Counts `node` as having confirmed the release, whatever it will reply.
+    pub fn grant_release(&mut self, node: NodeId) {
+        self.change.cast(node, Vote::Granted);
     }
 
     /// Schedules a retry of a release that the ACL of `node` rejected, because an operator may fix

@@ -93,6 +93,40 @@ fn release_is_sent_before_that_of_its_entry() {
     assert_eq!(world.holders("r"), [None, None, None]);
 }
 
+/// The nodes lack the script for the member's release, and get it from another client before they
+/// run that of the entry.
+#[test]
+fn resent_release_takes_the_result_of_the_entry_that_has_overtaken_it() {
+    for (is_lost, expected) in [(false, "ok"), (true, "not held")] {
+        for is_moved in [false, true] {
+            let (mut world, members) = group(2);
+            if is_lost {
+                (0..3).for_each(|node| world.delete(node, "r"));
+            }
+            if is_moved {
+                world.acquire(reader());
+                (0..3).for_each(|node| world.serve(node));
+            }
+            release(&mut world, Some(members[0].lease), members[0].token);
+            world.pass(ms(0));
+            for node in 0..3 {
+                let scripts = std::mem::take(&mut world.nodes[node].scripts);
+                world.serve(node);
+                world.nodes[node].scripts = scripts;
+            }
+            if is_moved {
+                // The grant arrives before the `NOSCRIPT`, and the old entry is released.
+                assert!(world.nodes[0].outbox.windows(8).any(|bytes| bytes == b"NOSCRIPT"));
+            } else {
+                world.engine.release(world.now, members[1].lease, Reporting::Unawaited);
+                world.carry();
+            }
+            world.live(ms(1));
+            assert_eq!(results(&mut world), [expected], "moved: {is_moved}");
+        }
+    }
+}
+
 #[test]
 fn releases_fail_without_a_quorum() {
     let (mut world, members) = group(3);

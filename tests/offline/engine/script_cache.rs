@@ -1,7 +1,12 @@
 //! Which scripts a connection sends, and when.
 
-use quorlock::internal::{engine::Event, request::Spec, script::Script};
-use test_support::world::{World, ms, secs, watched};
+use quorlock::internal::{
+    engine::{Event, Reporting},
+    lease::Ownership,
+    request::Spec,
+    script::Script,
+};
+use test_support::world::{NODE_TIMEOUT, World, ms, secs, watched};
 
 #[test]
 fn warm_node_is_sent_no_script() {
@@ -56,6 +61,41 @@ fn first_release_on_a_cold_node_needs_no_reply() {
         world.carry();
         world.serve(0);
         assert!(world.nodes[0].keys.is_empty(), "without {denied}");
+    }
+}
+
+/// A release by token ends the guard, whose own release then follows. The node lacks the scripts
+/// for the first `misses` of the two.
+#[test]
+fn flush_does_not_change_which_release_finds_the_lock() {
+    for misses in 0..=2 {
+        let mut world = World::new(1);
+        lock_once(&mut world);
+        let grant = world.acquired("r");
+        let owner = Ownership {
+            kind: grant.kind,
+            resource: b"r",
+            token: grant.token,
+            node_timeout: NODE_TIMEOUT,
+            min_hold: None,
+        };
+        let scripts = world.nodes[0].scripts.clone();
+        let serve = |world: &mut World, is_miss: bool| {
+            world.nodes[0].scripts = if is_miss { Default::default() } else { scripts.clone() };
+            world.carry();
+            world.serve(0);
+        };
+        let first = world.engine.release_token(world.now, owner, Reporting::Awaited);
+        serve(&mut world, misses > 0);
+        let second = world.engine.release_owned(world.now, grant.lease, owner, Reporting::Awaited);
+        serve(&mut world, misses > 1);
+        world.settle();
+        let is_ok = |id| {
+            let is_success = |it: &Event| matches!(it, Event::Released { lease, result: Ok(()) } if *lease == id);
+            world.events.iter().any(is_success)
+        };
+        assert!(is_ok(first), "{misses} misses: {:?}", world.events);
+        assert_eq!(is_ok(second), misses == 1, "only a release that deletes the key succeeds");
     }
 }
 

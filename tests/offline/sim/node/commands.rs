@@ -17,6 +17,9 @@ impl World {
         if !self.has_script(n, call) {
             trace!(self, "n{n} has no script for {:?}", sent.command);
             self.links[l].has_queue_failed |= sent.command.has_ticket();
+            if let Command::Run { script: Script::Release, .. } = sent.command {
+                self.oracle.tokens[sent.token].release_missed |= 1 << n;
+            }
             return self.links[l].say(NO_SCRIPT, Said::Courtesy);
         }
         self.check_process(n, sent.process);

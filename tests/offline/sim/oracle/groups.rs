@@ -33,14 +33,19 @@ impl World {
     }
 
     /// Checks that a member's release succeeds only if a quorum has confirmed one in its group that
-    /// was written after the call.
+    /// was written after the call. On a node that has lacked the script for that release, the
+    /// release of an entry counts instead.
     pub(super) fn check_departure(&mut self, t: usize, is_ok: bool) {
         let (tokens, group_of) = (&self.oracle.tokens, |id: u128| id & u128::from(u64::MAX));
-        let mut rounds = tokens.iter().filter(|it| {
+        let rounds = tokens.iter().filter(|it| {
             group_of(it.id) == group_of(tokens[t].id)
                 && it.release_written_at.is_some_and(|at| at >= tokens[t].released_at)
         });
-        if is_ok && !rounds.any(|it| it.heard_deleted.count_ones() >= self.quorum()) {
+        let entries = rounds.clone().filter(|it| it.holders == 0);
+        let entry_deleted = entries.fold(0, |nodes, it| nodes | it.heard_deleted);
+        let mut confirmations =
+            rounds.map(|it| it.heard_deleted | it.release_missed & entry_deleted);
+        if is_ok && !confirmations.any(|nodes| nodes.count_ones() >= self.quorum()) {
             self.violated(Check::Credit, format!("no quorum has confirmed the release of t{t}"));
         }
     }

@@ -153,6 +153,8 @@ pub struct Token {
     release_written: u8,
     /// The link on which the release was first written to each node.
     released_on: [Option<usize>; NODES_MAX],
+    /// The nodes that have answered the release with `NOSCRIPT`.
+    pub release_missed: u8,
     /// Whether the lock was valid when its caller released it.
     pub was_released_valid: bool,
     /// When its caller released the lock, and when the release was first written to a node.
