@@ -41,12 +41,11 @@ impl World {
         let validity = ttl.validity(self.drift);
         let interval = keep_alive_interval(ttl, self.drift);
         let max_hold = Some(ms(if flags & 2 == 0 { 300 } else { short }));
-        let steps = (flags & 4 != 0).then_some(KeepAliveParams {
-            ttl,
-            interval,
-            allows_for_failover: false,
-            max_hold,
-        });
+        // A locker does this for a single node, unless that cannot fail over or the caller has set
+        // the interval.
+        let allows_for_failover = self.clients[c].nodes.len() == 1 && short % 4 != 0;
+        let steps = KeepAliveParams { ttl, interval, allows_for_failover, max_hold };
+        let steps = (flags & 4 != 0).then_some(steps);
         let watched = flags & 8 != 0;
         let spec = Spec {
             kind: LockKind::Exclusive,

@@ -4,7 +4,7 @@ use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use quorlock::{
     ExtendError, NodeError, Vote,
-    internal::{failover::marker::MARKER_SCRIPT, request::Spec},
+    internal::{engine::Event, failover::marker::MARKER_SCRIPT, request::Spec},
 };
 use test_support::world::{World, ms, secs, spec, ttl, votes};
 
@@ -26,11 +26,16 @@ fn world(nodes: usize) -> (World, Rc<RefCell<String>>) {
 }
 
 /// Replaces the first node's master with a replica that has all of its data.
-fn fail_over(world: &mut World, marker: &RefCell<String>) {
+fn promote_replica(world: &mut World, marker: &RefCell<String>) {
     *marker.borrow_mut() = "b 0 again".into();
     let id = world.id(0);
     world.engine.set_master(id, "10.0.0.7:6379");
     world.cut(0);
+}
+
+/// Promotes the first node's replica, and waits until the engine has connected to it.
+fn fail_over(world: &mut World, marker: &RefCell<String>) {
+    promote_replica(world, marker);
     world.live(ms(10));
     assert_eq!(world.ready(), world.nodes.len());
 }
@@ -107,6 +112,32 @@ fn lock_that_expires_while_the_old_master_is_in_use_is_not_extended() {
     fail_over(&mut world, &marker);
     let refused = world.extended_by_all(grant.lease).unwrap_err();
     assert!(matches!(refused, ExtendError::NoQuorum { .. }), "{refused}");
+}
+
+/// The writes pause for two seconds, at every stage of the longest keep-alive interval.
+#[test]
+fn default_keep_alive_survives_a_planned_failover_of_the_only_node() {
+    for delay in (0..3400).step_by(100).map(ms) {
+        let (mut world, marker) = world(1);
+        let grant = world.acquired_by(world.kept_by_default("r"));
+        world.live(delay);
+        world.pass(secs(2));
+        // The old master never runs what it has received in the pause.
+        world.nodes[0].inbox.clear();
+        promote_replica(&mut world, &marker);
+        world.live(secs(30));
+        assert_eq!(world.lost(grant.lease), None, "after {delay:?}");
+    }
+}
+
+#[test]
+fn only_a_single_node_that_can_fail_over_gets_more_extensions() {
+    for (mut world, extensions) in [(world(1).0, 18), (world(3).0, 9), (World::new(1), 9)] {
+        world.acquired_by(world.kept_by_default("r"));
+        world.live(secs(31));
+        let is_extension = |event: &&Event| matches!(event, Event::Extended { result: Ok(_), .. });
+        assert_eq!(world.events.iter().filter(is_extension).count(), extensions);
+    }
 }
 
 #[test]

@@ -3,7 +3,9 @@
 use std::panic::{catch_unwind, set_hook, take_hook};
 
 use crate::sim::{
-    Mode, endpoints, mode, number,
+    Mode,
+    client::scenes,
+    endpoints, mode, number,
     oracle::{Check, Violation},
     progress, slots,
     world::{CACHING, COMPANY, World},
@@ -34,6 +36,7 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
             }
             if only.is_none() && seed == 0 {
                 progress::rejoin::run()?;
+                scenes::run()?;
             }
             let name = |violation: Violation| format!("{:?}", violation.check);
             let seed = caching + first + seed;

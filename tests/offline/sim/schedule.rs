@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use quorlock::{Drift, Fencing, RestartGuard};
+use quorlock::{
+    Drift, Fencing, RestartGuard,
+    internal::{keep_alive::KeepAliveParams, ttl::Ttl},
+};
 
 use crate::sim::{
     clock::{Clock, MS},
@@ -157,6 +160,8 @@ pub struct Plan {
     pub recheck: Duration,
     /// The longest time, in nanoseconds, for which clients are assumed to use a replaced master.
     pub left_within: u64,
+    /// Whether keep-alive uses the shorter interval for a single node that can fail over.
+    pub allows_for_failover: bool,
     pub fault_gap: u64,
     pub faults: Vec<Fault>,
     /// Whether extra connection cuts are timed to hit commands in flight.
@@ -175,7 +180,7 @@ pub struct Plan {
     /// The nodes that do not support `HELLO`, as a bit set.
     pub plain: u8,
     /// The clients that use the wait queue, as a bit set.
-    wait_queue: u8,
+    pub wait_queue: u8,
     /// The nodes whose ACL denies access to channels, as a bit set.
     pub no_channels: u8,
     /// Whether engines repair locks on nodes that lack them.
@@ -213,6 +218,17 @@ impl Mode {
     pub fn fails_over(self) -> bool {
         matches!(self, Self::Unguarded)
             || self.is_held_back() && !matches!(self, Self::Guarded | Self::MixedTtls)
+    }
+
+    /// Returns the number of steps in a schedule, relative to a `Sound` one.
+    fn length(self) -> u32 {
+        match self {
+            Self::Repaired => 2,
+            Self::Store { .. } => 3,
+            // Run long enough for some quarantines to end.
+            _ if self.fails_over() => 4,
+            _ => 1,
+        }
     }
 
     /// Returns `true` if clients quarantine nodes after a restart or failover.
@@ -287,18 +303,12 @@ impl Plan {
             // Quarantines take nodes out for long, so use fewer faults to keep a quorum available.
             fault_gap: ttl / rng.pick(&[12, 6, 3, 1]) * if mode.is_held_back() { 2 } else { 1 },
             left_within: ttl * rng.pick(&[1, 2]),
+            allows_for_failover: false,
             cuts_writes: faults.contains(&Fault::Cut),
             faults,
             op_gap: ttl / rng.pick(&[40, 20, 10, 5]),
             to_the_end: rng.permille(400) && mode != Mode::Repaired,
-            steps: rng.between(100, 180) as u32
-                * match mode {
-                    Mode::Repaired => 2,
-                    Mode::Store { .. } => 3,
-                    // Run long enough for some quarantines to end.
-                    _ if mode.fails_over() => 4,
-                    _ => 1,
-                },
+            steps: rng.between(100, 180) as u32 * mode.length(),
             connected: mode == Mode::Sound && rng.permille(850) || mode != Mode::Sound,
             tracking: rng.permille(700),
             labels: [""; CLIENTS_MAX],
@@ -359,6 +369,28 @@ impl Plan {
             self.faults.retain(|fault| *fault != Fault::ClientCrash);
         } else {
             self.faults.push(Fault::ClientCrash);
+        }
+    }
+
+    /// Turns on the keep-alive interval for failovers wherever a locker would.
+    ///
+    /// The modes with failovers check only one property each. A single node of another mode
+    /// therefore stands for a Sentinel service if `is_service` is set.
+    pub fn allow_for_failover(&mut self, is_service: bool) {
+        self.allows_for_failover = self.nodes == 1
+            && match self.mode {
+                Mode::Unguarded | Mode::Endpoint(_) => false,
+                mode => mode.fails_over() || is_service,
+            };
+    }
+
+    /// Returns the default keep-alive of a lock with this `ttl`.
+    pub fn keep_alive(&self, ttl: Ttl) -> KeepAliveParams {
+        KeepAliveParams {
+            ttl,
+            interval: ttl.duration() / 3,
+            allows_for_failover: self.allows_for_failover,
+            max_hold: None,
         }
     }
 

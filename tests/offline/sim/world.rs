@@ -135,6 +135,11 @@ impl World {
         if mode.is_fenced() || matches!(mode, Mode::Store { .. }) {
             plan.vary_counters(&mut rng);
         }
+        plan.allow_for_failover(label_rng.coin());
+        Self::with_plan(plan, seed, rng, traced)
+    }
+
+    pub fn with_plan(plan: Plan, seed: u64, rng: Random, traced: bool) -> Self {
         let mut world = Self {
             seed,
             rng,
@@ -169,7 +174,7 @@ impl World {
             world.processes += 1;
             world.nodes.push(Node::new(world.plan.node_clocks[n], plain, world.processes));
             world.nodes[n].server.pubsub.is_denied = world.plan.no_channels & (1 << n) != 0;
-            if mode.is_endpoint() {
+            if world.plan.mode.is_endpoint() {
                 world.replace_replica(n);
             }
         }
@@ -217,7 +222,7 @@ impl World {
         self.oracle.violation.take().map_or(Ok(()), Err)
     }
 
-    fn start_engines(&mut self) {
+    pub fn start_engines(&mut self) {
         for c in 0..self.plan.clients {
             self.wake_engine(c);
         }

@@ -47,7 +47,7 @@ pub fn watched(resource: &str) -> Spec<'_> {
 }
 
 /// Returns a request for a lock that the engine extends every quarter of its TTL, for up to
-/// `at_most` if that is set.
+/// `max_hold` if that is set. Like any explicit interval, this one does not allow for failovers.
 pub fn kept(resource: &str, max_hold: Option<Duration>) -> Spec<'_> {
     let steps =
         KeepAliveParams { ttl: ttl(TTL), interval: TTL / 4, allows_for_failover: false, max_hold };
@@ -60,6 +60,17 @@ pub fn votes(attempt: &Attempt) -> Vec<String> {
 }
 
 impl World {
+    /// Returns a request for a lock with the keep-alive that a locker has by default on these nodes.
+    pub fn kept_by_default<'a>(&self, resource: &'a str) -> Spec<'a> {
+        let steps = KeepAliveParams {
+            ttl: ttl(TTL),
+            interval: TTL / 3,
+            allows_for_failover: self.has_failover_window,
+            max_hold: None,
+        };
+        Spec { supervision: Supervision::Engine { keep_alive: Some(steps) }, ..spec(resource) }
+    }
+
     pub fn acquire(&mut self, spec: Spec<'_>) -> RequestId {
         let id = self.engine.acquire(self.now, spec);
         self.carry();

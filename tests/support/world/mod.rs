@@ -36,6 +36,8 @@ pub struct World {
     pub now: Time,
     pub nodes: Vec<Node>,
     pub events: Vec<Event>,
+    /// Whether the only node can fail over, and is quarantined if it does.
+    has_failover_window: bool,
 }
 
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,11 +78,13 @@ impl World {
         change(&mut settings);
         let node = |i| Node::new(Server::new(format!("{i:040}")));
         let nodes = (0..greetings.len()).map(node).collect();
+        let has_failover_window = settings.restart_guard != RestartGuard::Off
+            && matches!(&greetings[..], [only] if only.marker.is_some());
         let mut engine = Engine::new(settings, greetings, [7; 32], now);
         for node in engine.nodes() {
             engine.sessions_mut()[node].set_nudges(true);
         }
-        Self { engine, now, nodes, events: vec![] }
+        Self { engine, now, nodes, events: vec![], has_failover_window }
     }
 
     pub fn settings(nodes: usize) -> Settings {

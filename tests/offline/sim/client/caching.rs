@@ -4,11 +4,7 @@ use std::time::Duration;
 
 use quorlock::{
     Fencing,
-    internal::{
-        keep_alive::{KeepAliveParams, Supervision},
-        kind::LockKind,
-        request::Spec,
-    },
+    internal::{keep_alive::Supervision, kind::LockKind, request::Spec},
 };
 
 use super::Lock;
@@ -126,12 +122,7 @@ impl World {
     /// Tries the first resource with the lease cache, and waits for the result.
     fn try_with_cache(&mut self, c: usize, is_kept_alive: bool) {
         let (lock, ttl) = (Lock::on(0), self.longest_ttl());
-        let steps = KeepAliveParams {
-            ttl,
-            interval: ttl.duration() / 3,
-            allows_for_failover: false,
-            max_hold: None,
-        };
+        let steps = self.plan.keep_alive(ttl);
         let supervision = Supervision::Engine { keep_alive: is_kept_alive.then_some(steps) };
         let fencing = if self.plan.mode.is_fenced() { Fencing::Confirmed } else { Fencing::Off };
         let resource = lock.names();

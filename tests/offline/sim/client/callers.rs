@@ -136,19 +136,14 @@ impl World {
 
     /// Draws how a lock is supervised.
     pub(super) fn care(&mut self, ttl: Ttl) -> Supervision {
-        let steps = || KeepAliveParams {
-            ttl,
-            interval: ttl.duration() / 3,
-            allows_for_failover: false,
-            max_hold: None,
-        };
+        let steps = self.plan.keep_alive(ttl);
         match self.rng.below(10) {
             0..4 => Supervision::Holder,
             4..6 => Supervision::Engine { keep_alive: None },
-            6..8 => Supervision::Engine { keep_alive: Some(steps()) },
+            6..8 => Supervision::Engine { keep_alive: Some(steps) },
             _ => {
                 let max_hold = Some(ttl.duration() * self.rng.between(1, 4) as u32);
-                Supervision::Engine { keep_alive: Some(KeepAliveParams { max_hold, ..steps() }) }
+                Supervision::Engine { keep_alive: Some(KeepAliveParams { max_hold, ..steps }) }
             }
         }
     }

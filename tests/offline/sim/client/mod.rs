@@ -11,6 +11,7 @@ mod lock_kinds;
 mod old_tokens;
 mod overtaking;
 mod readers;
+pub mod scenes;
 mod survival;
 mod teardown;
 mod waiting;

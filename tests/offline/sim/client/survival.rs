@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::{
-    Vote,
-    internal::keep_alive::{KeepAliveParams, Supervision},
-};
+use quorlock::{Vote, internal::keep_alive::Supervision};
 
 use super::{Hold, Lock};
 use crate::sim::{
@@ -48,12 +45,7 @@ impl World {
             return;
         }
         let ttl = self.longest_ttl();
-        let keep_alive = Some(KeepAliveParams {
-            ttl,
-            interval: ttl.duration() / 3,
-            allows_for_failover: false,
-            max_hold: None,
-        });
+        let keep_alive = Some(self.plan.keep_alive(ttl));
         for c in 0..self.plan.clients {
             let lock = if self.plan.company { self.any_lock(c) } else { Lock::on(0) };
             self.ask(c, lock, ttl, None, Duration::ZERO, Supervision::Engine { keep_alive });

@@ -42,6 +42,9 @@ impl World {
             return;
         }
         self.check_let_go();
+        if self.clients.iter().any(|client| client.engine.ended_guards() > 0) {
+            self.violated(Check::Leftover, "an engine remembers a guard that is gone".into());
+        }
         self.pass(self.plan.longest_life() + 2 * MS);
         self.check_no_keys("after the longest life");
         for c in 0..self.plan.clients {

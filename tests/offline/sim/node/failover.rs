@@ -32,13 +32,7 @@ pub struct Marker {
 impl World {
     /// Replaces a node's master with a copy that may lack recent writes.
     pub fn fail_over(&mut self, n: usize) {
-        self.processes += 1;
-        let mut next = self.nodes[n].clone();
-        next.process = self.processes;
-        next.is_heir = true;
-        next.restart();
-        next.trackers.clear();
-        next.stuck_until = 0;
+        let mut next = self.heir_of(n);
         let is_copied = self.rng.coin();
         for key in 0..KEYS_MAX as u8 {
             if next.holder(self.now, key).is_some() && !is_copied && !self.rng.coin() {
@@ -49,9 +43,6 @@ impl World {
             if !is_copied && !self.rng.coin() {
                 next.server.counters.remove(counter_name(key));
             }
-        }
-        for l in mem::take(&mut next.subscribers) {
-            next.server.pubsub.disconnect(l);
         }
         if let Some(queues) = next.lagging_queues.take().filter(|_| !is_copied && self.rng.coin()) {
             next.server.queues = queues;
@@ -64,6 +55,31 @@ impl World {
             *at = self.now + self.rng.below(latest + late - self.now);
         }
         trace!(self, "n{n} fails over, all is copied: {is_copied}; it is left at {left_at:?}");
+        self.replace_master(n, next, left_at);
+    }
+
+    /// Replaces a node's master with a complete copy, to which all clients move at once.
+    pub fn switch_over(&mut self, n: usize) {
+        let next = self.heir_of(n);
+        self.replace_master(n, next, [self.now; CLIENTS_MAX]);
+    }
+
+    /// Returns a new process with the data of a node's master.
+    fn heir_of(&mut self, n: usize) -> Node {
+        self.processes += 1;
+        let mut next = self.nodes[n].clone();
+        next.process = self.processes;
+        next.is_heir = true;
+        next.restart();
+        next.trackers.clear();
+        next.stuck_until = 0;
+        for l in mem::take(&mut next.subscribers) {
+            next.server.pubsub.disconnect(l);
+        }
+        next
+    }
+
+    fn replace_master(&mut self, n: usize, next: Node, left_at: [At; CLIENTS_MAX]) {
         let server = mem::replace(&mut self.nodes[n], next);
         self.formers[n] = Some(Former { server, left_at });
         for l in 0..self.links_used {

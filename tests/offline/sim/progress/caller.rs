@@ -156,7 +156,8 @@ impl World {
         let keep_alive = KeepAliveParams {
             ttl,
             interval: ttl.duration() / 3,
-            allows_for_failover: false,
+            // A single node stands for a Sentinel service to every other process.
+            allows_for_failover: self.nodes.len() == 1 && p % 2 == 0,
             max_hold: None,
         };
         let spec = Spec {

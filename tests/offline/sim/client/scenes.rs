@@ -1,0 +1,148 @@
+//! Scripted scenes for the rules that random schedules cannot check.
+//!
+//! The TTLs of those schedules are shorter than the real failover window, and their oracle cannot
+//! tell two guards of one token apart. Each scene therefore checks its own outcome.
+
+use std::time::Duration;
+
+use quorlock::{
+    Drift,
+    internal::{
+        engine::Reporting, keep_alive::Supervision, kind::LockKind, lease::Ownership,
+        request::Spec, restart::STALE_MASTER_WINDOW, script::Script, token::Token, ttl::Ttl,
+    },
+};
+
+use super::{Hold, Lock};
+use crate::sim::{
+    clock::MS,
+    oracle::Check,
+    random::Random,
+    schedule::{Mode, Plan},
+    world::World,
+};
+
+const SECOND: u64 = 1000 * MS;
+const TTL: Duration = Duration::from_secs(10);
+const NODE_TIMEOUT: Duration = Duration::from_millis(50);
+const BOTH: Lock = Lock { kind: LockKind::MultiResource, keys: 0b11 };
+
+/// Runs all scenes, and describes the first wrong outcome.
+pub fn run() -> Result<(), String> {
+    // The failover begins at every stage of the longest keep-alive interval.
+    (0..34).try_for_each(|tenths| fail_over_after(tenths * SECOND / 10))?;
+    drop_ended_guard()?;
+    overtake_release()
+}
+
+/// Pauses the only node for two seconds and then promotes its replica, as a planned failover does.
+fn fail_over_after(delay: u64) -> Result<(), String> {
+    let mut world = World::for_scene(Mode::FailedOver);
+    let keep_alive = Some(world.plan.keep_alive(Ttl::round_up(TTL)));
+    world.hold(Lock::on(0), None, Supervision::Engine { keep_alive });
+    world.pass(delay);
+    world.nodes[0].stuck_until = world.now + 2 * SECOND;
+    world.pass(2 * SECOND);
+    world.switch_over(0);
+    world.pass(20 * SECOND);
+    require(world.kept_alive().len() == 1, "a lock lost in a planned failover")
+}
+
+/// Releases the first resource through a second guard, and then both through the ended one.
+fn drop_ended_guard() -> Result<(), String> {
+    let mut world = World::for_scene(Mode::Sound);
+    let first = world.hold(BOTH, None, Supervision::Holder);
+    let second = world.hold(Lock::on(0), Some(first.own_token), Supervision::Holder);
+    world.drop_guard(second, 60);
+    world.drop_guard(first, 30);
+    let mut locked_after = |seconds| {
+        world.pass(seconds * SECOND);
+        [0, 1].map(|key| world.nodes[0].holder(world.now, key).is_some())
+    };
+    require(locked_after(20) == [true, true], "an erased minimum hold")?;
+    require(locked_after(20) == [true, false], "another resource's minimum hold")
+}
+
+/// Releases a lock twice, on a node that has only the script for the second release.
+fn overtake_release() -> Result<(), String> {
+    let mut world = World::for_scene(Mode::Sound);
+    let lock = Lock { keys: 1, ..BOTH };
+    // The client learns that the node has both scripts.
+    for lock in [Lock::on(0), lock] {
+        world.hold(lock, None, Supervision::Holder);
+        world.release(0, 0, false);
+        world.until_quiet();
+    }
+    let hold = world.hold(Lock::on(0), None, Supervision::Holder);
+    world.nodes[0].scripts = Script::ReleaseAll.bit();
+    world.release(0, 0, true);
+    let resource = lock.names();
+    let owner = owner(lock, &resource, hold.own_token);
+    let now = world.clients[0].time(world.now);
+    world.clients[0].engine.release_token(now, owner, Reporting::Unawaited);
+    world.carry(0);
+    world.until_quiet();
+    require(world.clients[0].last_release == Some(true), "a false loss after NOSCRIPT")
+}
+
+fn owner(lock: Lock, resource: &[u8], token: Token) -> Ownership<'_> {
+    Ownership { kind: lock.kind, resource, token, node_timeout: NODE_TIMEOUT, min_hold: None }
+}
+
+fn require(is_right: bool, otherwise: &str) -> Result<(), String> {
+    if is_right { Ok(()) } else { Err(otherwise.into()) }
+}
+
+impl World {
+    /// Returns one connected client with default settings, and one node.
+    fn for_scene(mode: Mode) -> Self {
+        let mut rng = Random(0);
+        let mut plan = Plan {
+            nodes: 1,
+            clients: 1,
+            resources: 2,
+            ttls_ms: [TTL.as_millis() as u64; 3],
+            drift: Drift::default(),
+            latency: MS,
+            partial_permille: 0,
+            node_timeout: NODE_TIMEOUT,
+            connect_timeout: Duration::from_secs(1),
+            left_within: STALE_MASTER_WINDOW.as_nanos() as u64,
+            cuts_writes: false,
+            plain: 0,
+            crowded: false,
+            ..Plan::draw(mode, true, &mut rng)
+        };
+        plan.allow_for_failover(false);
+        let mut world = Self::with_plan(plan, 0, rng, false);
+        world.oracle.only = Some(Check::Survival);
+        world.calm = true;
+        world.start_engines();
+        world.until_quiet();
+        world
+    }
+
+    /// Acquires `lock`, or adopts it if there is a `token`.
+    fn hold(&mut self, lock: Lock, token: Option<Token>, care: Supervision) -> Hold {
+        let resource = lock.names();
+        let spec = self.spec(lock, &resource, Ttl::round_up(TTL), care);
+        self.submit(0, lock, Spec { token, ..spec });
+        self.until("verdict", |world| world.clients[0].pending.is_empty());
+        *self.clients[0].holds.last().expect("the lock is free")
+    }
+
+    /// Drops the guard of `hold`, with a minimum hold of that many `seconds` unless they are zero.
+    fn drop_guard(&mut self, hold: Hold, seconds: u64) {
+        let resource = hold.lock.names();
+        let min_hold = (seconds > 0).then(|| Ttl::round_up(Duration::from_secs(seconds)));
+        let owner = Ownership { min_hold, ..owner(hold.lock, &resource, hold.own_token) };
+        let now = self.clients[0].time(self.now);
+        self.clients[0].engine.release_owned(now, hold.lease, owner, Reporting::Unawaited);
+        self.carry(0);
+    }
+}
+
+#[test]
+fn scenes_have_the_right_outcomes() {
+    assert_eq!(run(), Ok(()));
+}
