@@ -184,6 +184,10 @@ impl LocalGuard {
     /// The release does not wait for the expiry, and the process may exit. This method does not
     /// extend the lock while it is held, and has no effect on a lock that was lost.
     ///
+    /// If this locker has two guards with the same token, the first release ends both. Without a
+    /// minimum, it deletes the keys. Otherwise the longer minimum applies once both guards are
+    /// released.
+    ///
     /// Each call replaces the previous value. Pass zero to cancel the minimum, for example so that
     /// another client can retry a failed job.
     ///
