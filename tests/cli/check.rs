@@ -6,6 +6,7 @@ use quorlock::testing::ServerBuilder;
 use serde_json::Value;
 use test_support::{
     authority::Authority,
+    fake::{Act, Fake},
     features::{ACL, HELLO, can, lacks},
     preload::Preload,
 };
@@ -181,6 +182,47 @@ fn missing_permissions_are_reported_by_severity() {
     user(&["~*", "+@all", "-config", "-info"]);
     assert_found(&url, "remark rights");
     assert_eq!(server.command(&["DBSIZE"]).expect("an answer"), Answer::Integer(0));
+}
+
+/// Asserts that the check denies the node at `url` its vote, and blames only the database.
+#[track_caller]
+fn assert_database_is_blamed(url: &str) {
+    let report = &lines(&output(&mut check(&[url.into()], &["--json"])))[0];
+    assert_eq!(report["votes"], 0, "{report}");
+    assert_eq!(report["nodes"][0]["missing_rights"], Value::Array(Vec::new()), "{report}");
+    let finding = &report["findings"][0];
+    assert_eq!([&finding["severity"], &finding["kind"]], ["fault", "rights"], "{report}");
+    let remedy = finding["remedy"].as_str().expect("a text");
+    assert!(remedy.contains("ACL SETUSER USER db="), "{report}");
+}
+
+#[test]
+fn denied_database_is_not_blamed_on_the_key_pattern() {
+    // Valkey 9.1 runs these commands in any database.
+    let allowed =
+        ["AUTH", "CLIENT", "CONFIG", "HELLO", "INFO", "PUBLISH", "SCRIPT", "SUBSCRIBE", "TIME"];
+    let server = start(Server::builder());
+    let fake = Fake::start(server.tcp_url(), move |command| {
+        match allowed.iter().any(|name| name.as_bytes() == command[0]) {
+            true => Act::Forward,
+            false => Act::Reply(b"-NOPERM No permissions to access database\r\n".into()),
+        }
+    });
+    let fake = fake.unwrap();
+    assert_database_is_blamed(&fake.url());
+    assert_database_is_blamed(&format!("{}/2", fake.url()));
+}
+
+#[test]
+fn user_of_one_database_has_a_vote_only_there() {
+    let server = start(Server::builder());
+    if lacks(&server, &["ACL", "SETUSER", "ann", "on", ">pw", "~*", "&*", "+@all", "db=3"]) {
+        return;
+    }
+    let url = server.tcp_url().replace("//", "//ann:pw@");
+    assert_database_is_blamed(&url);
+    assert_database_is_blamed(&format!("{url}/2"));
+    assert_eq!(found(&mut check(&[format!("{url}/3")], &[])), (0, vec![]));
 }
 
 #[test]

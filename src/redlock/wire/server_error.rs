@@ -19,6 +19,8 @@ pub enum ServerError {
     ClusterUnavailable,
     /// A script cannot advance the fencing counter, because its value is invalid.
     BadCounter,
+    /// The ACL user may not use the selected database, and thus none of its keys.
+    DatabaseDenied,
     /// The ACL user may not run the command, or a script may not call the command. Denials of
     /// `EVAL` and `EVALSHA` have their own variants.
     Denied,
@@ -61,6 +63,7 @@ impl ServerError {
         let is_match = |(start, _): &&(&str, Self)| phrase.starts_with(start.as_bytes());
         let known = known.or_else(|| PHRASES.iter().find(is_match).map(|(_, error)| *error));
         match known {
+            Some(Self::Denied) if is_about_database(text) => Self::DatabaseDenied,
             Some(Self::Denied) if is_about_keys(text) => Self::KeyDenied,
             Some(Self::Denied) | None if rejects_command(text, "EVALSHA") => Self::EvalshaRejected,
             Some(Self::Denied) | None if rejects_command(text, "EVAL") => Self::EvalRejected,
@@ -85,7 +88,9 @@ impl ServerError {
     pub fn to_node_error(self, text: &[u8]) -> NodeError {
         match self {
             _ if text.starts_with(b"NOPERM") => NodeError::Auth(sanitize(text)),
-            Self::Denied | Self::KeyDenied => NodeError::Auth(sanitize(text)),
+            Self::DatabaseDenied | Self::Denied | Self::KeyDenied => {
+                NodeError::Auth(sanitize(text))
+            }
             Self::CrossSlot | Self::BadCounter => NodeError::Config(sanitize(text)),
             _ => NodeError::Server(sanitize(text)),
         }
@@ -97,6 +102,7 @@ impl ServerError {
         matches!(
             self,
             Self::ClusterUnavailable
+                | Self::DatabaseDenied
                 | Self::Denied
                 | Self::Unavailable
                 | Self::Moved
@@ -201,6 +207,14 @@ pub fn rejects_command(text: &[u8], command: &str) -> bool {
     start.windows(command.len() + 2).any(quoted)
 }
 
+/// Returns `true` if a permission error is about a database, as in "No permissions to access
+/// database". Only the first phrase counts, because the name of a key can follow it.
+fn is_about_database(text: &[u8]) -> bool {
+    const PHRASE: &[u8] = b" to access ";
+    let start = text.windows(PHRASE.len()).position(|window| window == PHRASE);
+    start.is_some_and(|start| text[start + PHRASE.len()..].starts_with(b"database"))
+}
+
 /// Returns `true` if a permission error is about keys, as in "can't access at least one of the
 /// keys" or "no permissions to access a key".
 ///
@@ -260,7 +274,7 @@ mod tests {
     ///
     /// Each row has three flags for the expected effects: the node's error is permanent, a failed
     /// release is retried, and the connection is replaced.
-    const KNOWN: [(ServerError, [bool; 3], &[&str]); 19] = [
+    const KNOWN: [(ServerError, [bool; 3], &[&str]); 20] = [
         (
             ServerError::Unavailable,
             [false, true, false],
@@ -309,9 +323,18 @@ mod tests {
             ],
         ),
         (
+            ServerError::DatabaseDenied,
+            [true, true, false],
+            &[
+                "NOPERM No permissions to access database",
+                "ERR ACL failure in script: No permissions to access database script: on @user_script:1.",
+            ],
+        ),
+        (
             ServerError::KeyDenied,
             [true, false, false],
             &[
+                "NOPERM No permissions to access a key: \"how to access database\"",
                 "NOPERM this user has no permissions to access one of the keys used as arguments",
                 "NOPERM No permissions to access a key",
                 "NOPERM No permissions to access a key: \"'eval'\"",

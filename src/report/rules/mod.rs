@@ -142,6 +142,10 @@ fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'stati
         error => matches!(error, NodeError::Closed | NodeError::Io(_)),
     };
     Some(match node.reached {
+        _ if server_error == Some(ServerError::DatabaseDenied) => (
+            Kind::Rights,
+            "End the URL with the number of a database that the user may use, or ACL SETUSER USER db=NUMBER. The default database is 0.",
+        ),
         _ if matches!(error, NodeError::Auth(text) if text.contains(LACKS) || text.contains("NOPERM")) => {
             (Kind::Rights, "Grant the permission with ACL SETUSER, on every server of the node.")
         }

@@ -446,6 +446,8 @@ impl Handshake {
         let error = ServerError::classify(text);
         let is_missing = match step {
             Step::Delete | Step::Expire | Step::Read => rejects_command(text, step.command()),
+            // The server checks the database first, so this error reveals nothing about the command.
+            _ if error == ServerError::DatabaseDenied => false,
             // `NOSCRIPT` or a denied key shows that the user may call the command.
             Step::Load | Step::RunDigest | Step::RunSource => {
                 !error.is_transient()
@@ -582,6 +584,7 @@ impl Handshake {
         let denied = &self.capabilities.denied;
         let known = rules(denied.of(&LOCKS).chain(denied.of(&FAILOVER)));
         let cause = match ServerError::classify(text) {
+            ServerError::DatabaseDenied => return Some(refusal::database_denied(self.config.db)),
             ServerError::KeyDenied => format!("{LACKS} a key pattern that covers it"),
             ServerError::Denied | ServerError::EvalRejected if !known.is_empty() => {
                 format!("{LACKS} {known}")

@@ -43,6 +43,7 @@ pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
         (Step::Hello, _) => Some(Refusal::NoHello),
         (Step::Select, error) if error.is_transient() => temporary(&format!("SELECT {db}")),
         (Step::Select, ServerError::Denied) => auth("the user may not use SELECT (NOPERM)"),
+        (Step::Select, ServerError::DatabaseDenied) => Some(Refusal::Node(database_denied(db))),
         (Step::Select, _) => {
             Some(config(&format!("the server refused SELECT {db}; check the database number")))
         }
@@ -74,6 +75,12 @@ pub fn parse_auth_reply(reply: Reply<'_>) -> Result<Result<(), NodeError>, Proto
         },
         _ => Err(ProtocolError::UnexpectedReply),
     }
+}
+
+/// Returns the error for a user that may not use the database `db`. It repeats the server's words,
+/// so that it keeps its [class](ServerError::DatabaseDenied).
+pub(super) fn database_denied(db: u32) -> NodeError {
+    NodeError::Auth(format!("NOPERM No permissions to access database {db}").into())
 }
 
 /// Returns a handshake failure that lasts until an operator changes the configuration.

@@ -178,12 +178,15 @@ pub(crate) fn record_probe(
     let Err(error @ NodeError::Auth(_)) = result else {
         return;
     };
-    let rule =
-        match (permission, ServerError::from_node_error(error) == Some(ServerError::KeyDenied)) {
-            (Permission::CounterKeys, false) => return,
-            (Permission::CounterKeys, true) | (_, false) => permission.rule_for(prefix).into(),
-            (_, true) => keys.into(),
-        };
+    let rule = match (permission, ServerError::from_node_error(error)) {
+        (Permission::CounterKeys, Some(ServerError::KeyDenied)) => {
+            permission.rule_for(prefix).into()
+        }
+        // The server checks the database first, so that error reveals nothing about other rules.
+        (Permission::CounterKeys, _) | (_, Some(ServerError::DatabaseDenied)) => return,
+        (_, Some(ServerError::KeyDenied)) => keys.into(),
+        _ => permission.rule_for(prefix).into(),
+    };
     if !node.missing_rights.contains(&rule) {
         node.missing_rights.push(rule);
     }
