@@ -1,6 +1,15 @@
-//! The warning about a release that fails at first.
+//! The outcome of a release that fails at first.
 
-use test_support::features::{require_replicas, scripts_ignore_min_replicas};
+use std::{
+    io::{Read, Write},
+    sync::{Arc, atomic::AtomicBool},
+};
+
+use test_support::{
+    fake::{Act, Fake},
+    features::{require_replicas, scripts_ignore_min_replicas},
+    proxy::{Accept, Plan, Proxy},
+};
 
 use crate::*;
 
@@ -45,4 +54,108 @@ fn release_that_keeps_failing_causes_a_warning() {
     let ended = running.output();
     assert_code(&ended, 0);
     assert!(stderr(&ended).contains("release not confirmed"), "{ended:?}");
+}
+
+/// The subcommands that release their lock at the end of their input.
+const HOLDERS: [&[&str]; 3] =
+    [&["run", "r", "cat"], &["run", "--at-least", "1h", "r", "cat"], &["hold", "r"]];
+
+/// Starts one of the [`HOLDERS`], and waits until it has the lock. It neither extends nor watches
+/// the lock, so only its release can reveal a loss.
+fn start_holder(args: &[&str], url: &str, node_timeout: &str) -> Running {
+    let mut command = quorlock(args);
+    command.env("QUORLOCK_NODES", url).env("QUORLOCK_NODE_TIMEOUT", node_timeout);
+    command.env("QUORLOCK_CONNECT_TIMEOUT", "10s").env("QUORLOCK_TTL", "1h");
+    let mut running = start(command.env("QUORLOCK_TRACKING", "false").stdin(Stdio::piped()));
+    let child = running.child.as_mut().expect("it was not waited for");
+    // `cat` prints this line, and `hold` prints its handle.
+    writeln!(child.stdin.as_mut().expect("a pipe")).expect("a reader");
+    child.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("a line");
+    running
+}
+
+/// Runs a holder whose connection dies unnoticed, and answers its release with `act`. `meanwhile`
+/// runs before the release. New connections work.
+fn release_on_dead_connection(
+    args: &[&str],
+    node_timeout: &str,
+    act: fn() -> Act,
+    meanwhile: fn(&mut Server),
+) -> Output {
+    let mut server = Server::start().expect("a server starts");
+    let is_dead = Arc::new(AtomicBool::new(false));
+    let shared = Arc::clone(&is_dead);
+    let fake = Fake::start(server.tcp_url(), move |command| {
+        if command[0] == b"HELLO" || command[0] == b"INFO" {
+            shared.store(false, Ordering::SeqCst);
+        }
+        if shared.load(Ordering::SeqCst) { act() } else { Act::Forward }
+    });
+    let fake = fake.expect("a fake starts");
+    let running = start_holder(args, &fake.url(), node_timeout);
+    is_dead.store(true, Ordering::SeqCst);
+    meanwhile(&mut server);
+    running.output()
+}
+
+/// A host that has rebooted resets its old connections.
+#[test]
+fn release_that_is_cut_off_by_a_restart_shows_the_loss() {
+    for args in HOLDERS {
+        let restart = |server: &mut Server| server.restart(Data::Wipe).unwrap();
+        assert_code(&release_on_dead_connection(args, "10s", || Act::Close, restart), 75);
+    }
+}
+
+/// The missing key does not show a loss, because the first release may have deleted it.
+#[test]
+fn release_that_is_cut_off_without_a_restart_causes_no_warning() {
+    for args in HOLDERS {
+        let delete = |server: &mut Server| drop(server.command(&["DEL", "r"]).unwrap());
+        let ended = release_on_dead_connection(args, "10s", || Act::Close, delete);
+        assert_code(&ended, 0);
+        assert_eq!(stderr(&ended), "", "{args:?}");
+    }
+}
+
+/// A host that crashes does not close its connections, so the first release times out.
+#[test]
+fn release_that_is_resent_to_a_restarted_server_causes_a_warning() {
+    for args in HOLDERS {
+        let restart = |server: &mut Server| {
+            server.restart(Data::Wipe).unwrap();
+            // The locker replaces a silent connection only if it has been idle for a second.
+            std::thread::sleep(Duration::from_millis(1100));
+        };
+        let ended = release_on_dead_connection(args, "0.4s", || Act::Ignore, restart);
+        assert_code(&ended, 0);
+        assert!(stderr(&ended).contains("release not confirmed"), "{args:?}: {ended:?}");
+    }
+}
+
+#[test]
+fn node_that_returns_just_after_the_job_shows_whether_the_lock_was_lost() {
+    for (args, is_lost) in HOLDERS.into_iter().flat_map(|args| [(args, true), (args, false)]) {
+        let servers = servers(1);
+        let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
+        let mut running = start_holder(args, &proxy.url(), "10s");
+        // The first attempt to reconnect shows that quorlock has noticed the outage.
+        proxy.set(Plan { accept: Accept::Reset, ..Plan::default() });
+        let connections = proxy.connections();
+        proxy.cut_all();
+        eventually("a new connection", || proxy.connections() > connections);
+        if is_lost {
+            servers[0].command(&["DEL", "r"]).unwrap();
+        }
+        let started = Instant::now();
+        drop(running.child.as_mut().unwrap().stdin.take());
+        std::thread::sleep(Duration::from_millis(50));
+        proxy.heal().unwrap();
+        let ended = running.output();
+        // On a busy machine, the wait for the node can end first.
+        let is_late = started.elapsed() >= Duration::from_millis(500);
+        let has_warned = stderr(&ended).contains("release not confirmed");
+        assert!(is_late || !has_warned, "{args:?}: {ended:?}");
+        assert_code(&ended, if is_lost && !has_warned { 75 } else { 0 });
+    }
 }
