@@ -21,6 +21,7 @@ mod invalid_input;
 mod invisible;
 mod json_examples;
 mod killed;
+mod left_behind;
 mod lock_kinds;
 mod lost;
 mod manual;

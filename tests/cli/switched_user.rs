@@ -77,6 +77,25 @@ fn wait_until_scanned(scratch: &Scratch, running: &Running) {
     }
 }
 
+/// Returns `true` if `quorlock` has a thread that waits for the leader of a session to exit.
+pub(crate) fn awaits_exit(quorlock: Pid) -> bool {
+    let threads = fs::read_dir(format!("/proc/{}/task", quorlock.as_raw_nonzero()));
+    let name = |thread: fs::DirEntry| fs::read_to_string(thread.path().join("comm")).ok();
+    threads.expect("it runs").flatten().filter_map(name).any(|name| name == "quorlock-exit\n")
+}
+
+/// Returns `true` if the main thread of `quorlock` waits for its next event, and not for `ps`.
+pub(crate) fn is_asleep(quorlock: Pid) -> bool {
+    let channel = fs::read_to_string(format!("/proc/{}/wchan", quorlock.as_raw_nonzero()));
+    let channel = channel.unwrap_or_default();
+    state(quorlock) == Some('S') && !channel.contains("poll") && channel != "do_wait"
+}
+
+/// Waits until `quorlock` and its watchdog know the session of a `su` that a script has started.
+pub(crate) fn wait_until_session_is_known(quorlock: Pid) {
+    eventually("the scan", || awaits_exit(quorlock) && is_asleep(quorlock));
+}
+
 #[test]
 fn lost_lock_ends_the_session_and_names_the_daemon() {
     for switch in [SU, "timeout 300 runuser -s /bin/sh nobody -c", "su -Ps /bin/sh nobody -c"] {

@@ -11,32 +11,28 @@
 //!   programs are recognized by name, because any other may be the parent of `setsid daemon &`.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     iter,
 };
 
 use rustix::process::{Pid, Signal, getpid};
 
-use super::mark::Mark;
+use super::{
+    mark::Mark,
+    sessions::{Sessions, session_or_group},
+};
 use crate::system::{
     processes::{self, Process, raw},
     signals,
 };
 
-/// The Unix sessions that belong to a job, besides quorlock's own. A session's ID is the PID of the
-/// process that started it, even after that has exited.
+/// The facts from which the members of a job follow, besides the process tree.
 #[derive(Debug)]
 pub(super) struct Membership {
-    /// The PID that the command was given.
+    /// The PID that the command was given, which is also the ID of any session that it starts.
     command: Option<i32>,
-    /// The sessions of user-switching programs. They must be remembered, because the program can
-    /// die before the session's processes, and PAM resets their [`Mark`].
-    sessions: Vec<i32>,
-    /// The sessions that stay in the job after their leader has exited, because a signal may have
-    /// ended it. In any other, the remaining processes were left in the background on purpose.
-    kept: BTreeSet<i32>,
-    /// Whether the job has been signalled, or its command has exited.
-    is_ending: bool,
+    /// The sessions of user-switching programs.
+    pub(super) sessions: Sessions,
 }
 
 /// The descendants that a scan has found.
@@ -95,36 +91,17 @@ impl Member {
 }
 
 impl Membership {
-    pub(super) fn new(command: Option<i32>) -> Self {
-        Self { command, sessions: Vec::new(), kept: BTreeSet::new(), is_ending: false }
-    }
-
-    /// Restores the membership of a job whose quorlock has died.
-    pub(super) fn restore(command: Option<i32>, sessions: &[i32]) -> Self {
-        let kept = sessions.iter().copied().collect();
-        Self { command, sessions: sessions.to_vec(), kept, is_ending: true }
-    }
-
-    /// Returns the sessions of user-switching programs, as of the last [`select`](Self::select).
-    pub(super) fn sessions(&self) -> &[i32] {
-        &self.sessions
-    }
-
-    /// Keeps each known session until its last process has exited, because the job is ending. Only
-    /// the first call counts, because the job's clean-up may use a later one to start a service.
-    pub(super) fn keep_sessions(&mut self) {
-        if !self.is_ending {
-            self.is_ending = true;
-            self.kept.extend(&self.sessions);
-        }
+    pub(super) fn new(command: Option<i32>, sessions: Sessions) -> Self {
+        Self { command, sessions }
     }
 
     /// Keeps the sessions of `members` if `signal`, which they are about to receive, can end them.
     pub(super) fn note_signal(&mut self, signal: Signal, members: &[Member]) {
         if signals::can_terminate(signal) {
-            self.keep_sessions();
-            let sessions = members.iter().map(|member| session_or_group(&member.process));
-            self.kept.extend(sessions.filter(|session| self.sessions.contains(session)));
+            self.sessions.keep_all();
+            for member in members {
+                self.sessions.keep_for(&member.process);
+            }
         }
     }
 
@@ -135,49 +112,29 @@ impl Membership {
         all: &[Process],
         is_known: impl Fn(&Process) -> bool,
     ) -> Selection {
-        let ended = self.remove_ended_sessions(all);
+        let ended = self.sessions.remove_ended(all);
         let is_known = |it: &Process| is_known(it) && !ended.contains(&session_or_group(it));
         loop {
-            let count = self.sessions.len();
+            let count = self.sessions.ids().count();
             let selection = self.search(all, is_known);
             // The search may have passed over the orphans of a session before it found the leader.
-            if self.sessions.len() == count {
+            if self.sessions.ids().count() == count {
                 return selection;
             }
         }
     }
 
-    fn remove_ended_sessions(&mut self, all: &[Process]) -> Vec<i32> {
-        // A signal for the whole group can end a leader before quorlock has forwarded it.
-        if signals::was_signalled() {
-            self.keep_sessions();
-        }
-        let lasts = |&session: &i32| {
-            let mut remaining = all.iter().filter(|process| session_or_group(process) == session);
-            remaining.any(|process| self.kept.contains(&session) || process.leads_session())
-        };
-        let (lasting, ended) = self.sessions.iter().copied().partition(lasts);
-        self.sessions = lasting;
-        self.kept.retain(|session| self.sessions.contains(session));
-        ended
-    }
-
     fn search(&mut self, all: &[Process], is_known: impl Fn(&Process) -> bool) -> Selection {
         let pid = getpid();
         let this = all.iter().find(|process| process.pid == pid);
-        let roots = roots(all, |process| is_known(process) || self.is_in_sessions(process));
+        let roots = roots(all, |process| is_known(process) || self.sessions.contains(process));
         let mut queue: VecDeque<_> =
             roots.into_iter().map(|root| (root, Ancestry::default())).collect();
         let mut selection = Selection { members: Vec::new(), daemons: Vec::new() };
         // No root is its own ancestor, so this visits each process at most once.
         while let Some((process, ancestry)) = queue.pop_front() {
-            let is_awaited = ancestry.parent.is_some_and(|parent| awaits_session(parent, process));
-            if is_awaited && !self.is_in_sessions(process) {
-                self.sessions.push(raw(process.pid));
-            }
-            // After a signal from any sender, `su` leaves its command unreaped for two seconds.
-            if is_awaited && process.is_zombie() && self.is_ending {
-                self.kept.insert(raw(process.pid));
+            if ancestry.parent.is_some_and(|parent| awaits_session(parent, process)) {
+                self.sessions.record(process, Some(process.parent) == self.command);
             }
             if is_watchdog(process) {
                 continue;
@@ -207,7 +164,7 @@ impl Membership {
     }
 
     fn route(&self, process: &Process, ancestry: Ancestry<'_>) -> Route {
-        let is_switched = ancestry.is_switched || self.is_in_sessions(process);
+        let is_switched = ancestry.is_switched || self.sessions.contains(process);
         // A program that provides a terminal, such as `sudo`, has other rules for signals.
         if !is_switched || process.terminal.is_some() {
             return Route::Direct;
@@ -219,14 +176,10 @@ impl Membership {
         }
     }
 
-    fn is_in_sessions(&self, process: &Process) -> bool {
-        self.sessions.contains(&session_or_group(process))
-    }
-
     fn is_daemon(&self, process: &Process, this: Option<&Process>) -> bool {
         let ours = [this.and_then(|this| this.session), self.command];
         let has_left = process.session.is_some() && !ours.contains(&process.session);
-        has_left && process.terminal.is_none() && !self.is_in_sessions(process)
+        has_left && process.terminal.is_none() && !self.sessions.contains(process)
     }
 }
 
@@ -238,12 +191,6 @@ fn awaits_session(parent: &Process, child: &Process) -> bool {
         b"sudo" => child.leads_session() && child.terminal.is_some(),
         _ => false,
     }
-}
-
-/// Returns the session of `process`. If that is unknown, returns its group, which has the same ID
-/// unless the process has left the group of the session's leader.
-fn session_or_group(process: &Process) -> i32 {
-    process.session.unwrap_or(process.group)
 }
 
 /// Returns the known processes that have no known ancestor.
@@ -287,7 +234,7 @@ mod tests {
             "15 13 13 S ? a",
             "20 5 5 S ? a",
         ];
-        assert_eq!(members(&mut Membership::new(Some(10)), &all), [10, 12, 8]);
+        assert_eq!(members(&mut Membership::new(Some(10), Sessions::new(None)), &all), [10, 12, 8]);
     }
 
     #[test]
@@ -299,16 +246,16 @@ mod tests {
             ("sudo", "?", true, false),
             ("sh", "?", true, false),
         ] {
-            let mut membership = Membership::new(Some(10));
+            let mut membership = Membership::new(Some(10), Sessions::new(None));
             let command = format!("10 5 5 S ? {program}");
             members(&mut membership, &[&command, &format!("11 10 11 Ss {terminal} sh")]);
             if is_ending {
-                membership.keep_sessions();
+                membership.sessions.keep_all();
             }
             assert_eq!(members(&mut membership, &["12 1 11 S ? a"]) == [12], is_kept, "{program}");
             // The ID of an empty session can be reused.
             members(&mut membership, &[]);
-            assert!(membership.sessions().is_empty());
+            assert_eq!(membership.sessions.ids().count(), 0);
         }
     }
 }

@@ -12,6 +12,7 @@ pub(crate) mod exec;
 mod mark;
 mod membership;
 mod relay;
+mod sessions;
 pub(crate) mod sweep;
 mod switched;
 mod tracker;
@@ -35,8 +36,8 @@ pub(crate) use self::{
     relay::Recipients,
 };
 use self::{
-    relay::Relay, tracker::Tracker, watchdog::Watchdog, with_proc::ProcTracker, with_ps::PsTracker,
-    witness::Witness,
+    relay::Relay, sessions::Sessions, tracker::Tracker, watchdog::Watchdog, with_proc::ProcTracker,
+    with_ps::PsTracker, witness::Witness,
 };
 use crate::{
     exit::{self, Exit, Failure},
@@ -89,7 +90,8 @@ impl Job {
         // If this fails, orphaned descendants cannot be found.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
-        let (pid, tracker) = T::spawn(invocation, watchdog.as_mut())?;
+        let sessions = Sessions::new(Some(waker.clone()));
+        let (pid, tracker) = T::spawn(invocation, sessions, watchdog.as_mut())?;
         let relay = Relay::new(witness);
         let mut job =
             Self { pid, end: None, unrelated, tracker: Box::new(tracker), watchdog, relay };

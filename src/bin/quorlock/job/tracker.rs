@@ -7,7 +7,10 @@ use rustix::{
     process::{Pid, Signal},
 };
 
-use super::{description::Description, exec::Invocation, relay::Recipients, watchdog::Watchdog};
+use super::{
+    description::Description, exec::Invocation, relay::Recipients, sessions::Sessions,
+    watchdog::Watchdog,
+};
 use crate::system::processes::Process;
 
 /// A back end that follows the processes of one job.
@@ -18,7 +21,11 @@ pub(super) trait Tracker: Debug + 'static {
         Self: Sized;
 
     /// Spawns the command so that `watchdog` can find it, and returns its PID with its tracker.
-    fn spawn(invocation: &Invocation, watchdog: Option<&mut Watchdog>) -> io::Result<(Pid, Self)>
+    fn spawn(
+        invocation: &Invocation,
+        sessions: Sessions,
+        watchdog: Option<&mut Watchdog>,
+    ) -> io::Result<(Pid, Self)>
     where
         Self: Sized;
 

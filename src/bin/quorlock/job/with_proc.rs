@@ -20,6 +20,7 @@ use super::{
     mark::Mark,
     membership::{Member, Membership, Route, Selection},
     relay::Recipients,
+    sessions::Sessions,
     switched,
     tracker::Tracker,
     watchdog::Watchdog,
@@ -46,7 +47,7 @@ pub(super) struct ProcTracker {
 
 /// Kills `job`, whose quorlock has died, including the processes that it starts meanwhile.
 pub(super) fn kill(job: &MarkedJob) {
-    let mut membership = Membership::restore(job.command, &job.sessions);
+    let mut membership = Membership::new(job.command, Sessions::restore(&job.sessions));
     let is_known = |process: &Process| {
         job.children.contains(&raw(process.pid))
             || job.mark.is_some() && Mark::of(process.pid) == job.mark
@@ -74,14 +75,18 @@ impl Tracker for ProcTracker {
         true
     }
 
-    fn spawn(invocation: &Invocation, watchdog: Option<&mut Watchdog>) -> io::Result<(Pid, Self)> {
+    fn spawn(
+        invocation: &Invocation,
+        sessions: Sessions,
+        watchdog: Option<&mut Watchdog>,
+    ) -> io::Result<(Pid, Self)> {
         let mut mark = None;
         if let Some(watchdog) = watchdog {
             mark = Mark::random();
             watchdog.aim(&Description::Marked(MarkedJob { mark, ..MarkedJob::default() }));
         }
         let command = Pid::from_child(&invocation.prepare(mark).spawn()?);
-        let membership = Membership::new(Some(raw(command)));
+        let membership = Membership::new(Some(raw(command)), sessions);
         let started = Instant::now();
         let tracker = Self {
             command,
@@ -99,9 +104,9 @@ impl Tracker for ProcTracker {
         self.is_running = is_running;
         self.unrelated = unrelated.to_vec();
         if !is_running {
-            self.membership.keep_sessions();
+            self.membership.sessions.keep_all();
         }
-        if self.poll_interval().is_zero() {
+        if self.membership.sessions.end_finished() || self.poll_interval().is_zero() {
             self.update_sessions();
         }
     }
@@ -118,7 +123,7 @@ impl Tracker for ProcTracker {
             mark: self.mark,
             command: Some(raw(self.command)),
             children: children.into_iter().map(raw).collect(),
-            sessions: self.membership.sessions().to_vec(),
+            sessions: self.membership.sessions.ids().collect(),
         })
     }
 
@@ -197,7 +202,7 @@ impl ProcTracker {
     /// Records the job's sessions ahead of a signal for the whole group, which can kill `su`.
     fn update_sessions(&mut self) {
         let has_leaders = |tree: &[Process]| {
-            self.membership.sessions().iter().all(|&id| tree.iter().any(|it| raw(it.pid) == id))
+            self.membership.sessions.ids().all(|id| tree.iter().any(|it| raw(it.pid) == id))
         };
         // Only a full scan can show that a session has ended.
         let scan = match processes::own_tree() {

@@ -30,6 +30,7 @@ use super::{
     exec::Invocation,
     membership::{Member, Membership, Route, Selection},
     relay::Recipients,
+    sessions::Sessions,
     switched,
     tracker::Tracker,
     watchdog::Watchdog,
@@ -68,9 +69,9 @@ pub(super) struct PsTracker {
 
 /// Kills `job`, whose quorlock has died, with the descendants that it has started since.
 pub(super) fn kill(job: &TrackedJob) {
-    let groups = job.groups.iter().filter_map(target).collect();
-    let mut tracker = PsTracker::new(job.command.as_ref().and_then(target), groups);
-    tracker.membership = Membership::restore(job.command, &job.sessions);
+    let groups = job.groups.iter().copied().filter_map(target).collect();
+    let sessions = Sessions::restore(&job.sessions);
+    let mut tracker = PsTracker::new(job.command.and_then(target), groups, sessions);
     let mut known = job.others.clone();
     // A process can fork until it is stopped, so the last scan must find no new one.
     for _ in 0..KILL_SCANS_MAX {
@@ -92,7 +93,11 @@ impl Tracker for PsTracker {
         terminal::is_attached()
     }
 
-    fn spawn(invocation: &Invocation, watchdog: Option<&mut Watchdog>) -> io::Result<(Pid, Self)> {
+    fn spawn(
+        invocation: &Invocation,
+        sessions: Sessions,
+        watchdog: Option<&mut Watchdog>,
+    ) -> io::Result<(Pid, Self)> {
         let mut command = invocation.prepare(None);
         // Without the watchdog, a job in another group would survive a `KILL` for quorlock's group.
         let may_separate = watchdog.is_some() && !Self::needs_our_group();
@@ -103,21 +108,22 @@ impl Tracker for PsTracker {
             command.process_group(raw(group));
         }
         let pid = Pid::from_child(&command.spawn()?);
-        let tracker = Self::new(Some(pid), group.into_iter().chain([pid]).collect());
+        let tracker = Self::new(Some(pid), group.into_iter().chain([pid]).collect(), sessions);
         Ok((pid, Self { shares_group: group.is_none(), ..tracker }))
     }
 
     fn update(&mut self, is_running: bool, _unrelated: &[Pid]) {
         if !is_running {
             self.command = None;
-            self.membership.keep_sessions();
+            self.membership.sessions.keep_all();
         }
         let exists = |group: Pid| test_kill_process_group(group) != Err(Errno::SRCH);
         self.groups.retain(|&group| Some(group) == self.command || exists(group));
         self.others.retain(|other| test_kill_process(other.process.pid) != Err(Errno::SRCH));
-        let needs_scans =
-            self.shares_group || !self.others.is_empty() || !self.membership.sessions().is_empty();
-        if needs_scans && self.scanned_at.elapsed() >= SCAN_INTERVAL {
+        let has_sessions = self.membership.sessions.ids().next().is_some();
+        let needs_scans = self.shares_group || !self.others.is_empty() || has_sessions;
+        let has_finished_session = self.membership.sessions.end_finished();
+        if has_finished_session || needs_scans && self.scanned_at.elapsed() >= SCAN_INTERVAL {
             self.record_scan(ps::list(SCAN_TIMEOUT));
         }
     }
@@ -132,7 +138,7 @@ impl Tracker for PsTracker {
             command: self.command.map(raw),
             groups: self.groups.iter().copied().map(raw).collect(),
             others: self.known(),
-            sessions: self.membership.sessions().to_vec(),
+            sessions: self.membership.sessions.ids().collect(),
         })
     }
 
@@ -191,13 +197,13 @@ impl Tracker for PsTracker {
 }
 
 impl PsTracker {
-    fn new(command: Option<Pid>, groups: Vec<Pid>) -> Self {
+    fn new(command: Option<Pid>, groups: Vec<Pid>, sessions: Sessions) -> Self {
         Self {
             command,
             groups,
             others: Vec::new(),
             daemons: Vec::new(),
-            membership: Membership::new(command.map(raw)),
+            membership: Membership::new(command.map(raw), sessions),
             shares_group: false,
             scanned_at: Instant::now(),
             is_stopped: false,
@@ -258,7 +264,7 @@ impl PsTracker {
 
     /// Returns the leader's group of each session, which can have processes that no scan has seen.
     fn session_groups(&self) -> impl Iterator<Item = Pid> {
-        self.membership.sessions().iter().filter_map(target)
+        self.membership.sessions.ids().filter_map(target)
     }
 
     /// Returns the PID and the group of each of `others`. The group guards against a reused PID.
@@ -285,7 +291,7 @@ impl PsTracker {
 }
 
 /// Converts the ID of a process or group, except 1, which `kill` takes to mean every process.
-fn target(&id: &i32) -> Option<Pid> {
+fn target(id: i32) -> Option<Pid> {
     if id > 1 { Pid::from_raw(id) } else { None }
 }
 
@@ -332,7 +338,7 @@ mod tests {
     #[test]
     fn descendants_are_remembered_after_their_parent_exits() {
         let command = Pid::from_raw(10);
-        let mut tracker = PsTracker::new(command, Vec::from_iter(command));
+        let mut tracker = PsTracker::new(command, Vec::from_iter(command), Sessions::new(None));
         // Process 6 is another member of quorlock's pipeline, and 13 is a daemon.
         let all = [
             "6 2 5 S ?",

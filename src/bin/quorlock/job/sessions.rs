@@ -1,0 +1,156 @@
+//! The Unix sessions of user-switching programs, and the time for which each belongs to the job.
+//!
+//! A session ends with its leader, because the remaining processes were left in the background on
+//! purpose. It is kept if a signal may have ended the leader. Only the order of the two events
+//! tells these cases apart, so quorlock is woken as soon as a leader is gone. A signal that arrives
+//! before quorlock has noticed that counts as the earlier event.
+
+use std::{collections::BTreeMap, task::Waker};
+
+use rustix::process::Pid;
+
+use crate::system::{
+    exits,
+    processes::{Process, raw},
+    signals,
+};
+
+/// The known sessions. They must be remembered, because the program can die before the session's
+/// processes, and PAM resets their [`Mark`](super::mark::Mark).
+#[derive(Debug)]
+pub(super) struct Sessions {
+    /// A session's ID is the PID of the process that started it, even after that has exited.
+    states: BTreeMap<i32, State>,
+    /// Whether the job has been signalled, or its command has exited.
+    is_ending: bool,
+    /// The waker for the exit of a leader, unless quorlock has died.
+    waker: Option<Waker>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum State {
+    /// The session ends as soon as this leader is gone.
+    Watched(Pid),
+    /// The session ends when a scan lacks its leader.
+    Unwatched,
+    /// The session stays in the job until its last process has exited.
+    Kept,
+    /// The session has left the job, but no scan has removed its processes yet.
+    Ended,
+}
+
+impl Sessions {
+    pub(super) fn new(waker: Option<Waker>) -> Self {
+        Self { states: BTreeMap::new(), is_ending: false, waker }
+    }
+
+    /// Restores the sessions of a job whose quorlock has died.
+    pub(super) fn restore(ids: &[i32]) -> Self {
+        let states = ids.iter().map(|&id| (id, State::Kept)).collect();
+        Self { states, is_ending: true, waker: None }
+    }
+
+    /// Returns the sessions that belong to the job.
+    pub(super) fn ids(&self) -> impl Iterator<Item = i32> {
+        self.states.iter().filter(|(_, state)| **state != State::Ended).map(|(id, _)| *id)
+    }
+
+    /// Returns `true` if `process` is in a session that belongs to the job.
+    pub(super) fn contains(&self, process: &Process) -> bool {
+        self.states.get(&session_or_group(process)).is_some_and(|state| *state != State::Ended)
+    }
+
+    /// Records the session of `leader`, which a scan has found as the child of a user-switching
+    /// program. `is_of_command` is `true` if that program is the job's command.
+    pub(super) fn record(&mut self, leader: &Process, is_of_command: bool) {
+        let id = raw(leader.pid);
+        let state = match self.states.get(&id) {
+            Some(State::Kept) => return,
+            // After a signal from any sender, `su` leaves its command unreaped for two seconds.
+            _ if leader.is_zombie() && self.is_ending => State::Kept,
+            // The program's exit follows the leader's, and may show that a signal has ended the job.
+            _ if leader.is_zombie() || is_of_command => State::Unwatched,
+            Some(_) => return,
+            None => self.watch(leader.pid),
+        };
+        self.states.insert(id, state);
+    }
+
+    /// Keeps each session until its last process has exited, because the job is ending. Only the
+    /// first call counts, because the job's clean-up may use a later session to start a service.
+    pub(super) fn keep_all(&mut self) {
+        if !self.is_ending {
+            self.is_ending = true;
+            for state in self.states.values_mut().filter(|state| **state != State::Ended) {
+                *state = State::Kept;
+            }
+        }
+    }
+
+    /// Keeps the session of `process`, if it has one that belongs to the job.
+    pub(super) fn keep_for(&mut self, process: &Process) {
+        if self.contains(process) {
+            self.states.insert(session_or_group(process), State::Kept);
+        }
+    }
+
+    /// Ends the sessions whose leader is gone, without a scan. Returns `true` if there were any.
+    pub(super) fn end_finished(&mut self) -> bool {
+        let is_finished =
+            |state: &State| matches!(*state, State::Watched(it) if exits::is_gone(it));
+        let finished = self.states.iter().filter(|(_, state)| is_finished(state));
+        let finished: Vec<_> = finished.map(|(id, _)| *id).collect();
+        if finished.is_empty() {
+            return false;
+        }
+        self.keep_all_if_signalled();
+        for id in finished {
+            if self.states[&id] != State::Kept {
+                self.states.insert(id, State::Ended);
+            }
+        }
+        true
+    }
+
+    /// Forgets the sessions that have ended according to the scan `all`, and returns their IDs.
+    pub(super) fn remove_ended(&mut self, all: &[Process]) -> Vec<i32> {
+        self.keep_all_if_signalled();
+        let mut ended = Vec::new();
+        self.states.retain(|&id, state| {
+            let mut remaining = all.iter().filter(|process| session_or_group(process) == id);
+            let lasts = match state {
+                State::Watched(_) | State::Unwatched => remaining.any(Process::leads_session),
+                State::Kept => remaining.next().is_some(),
+                State::Ended => false,
+            };
+            if !lasts {
+                ended.push(id);
+            }
+            lasts
+        });
+        ended
+    }
+
+    /// Covers a signal for the whole group, which can end a leader before quorlock has forwarded
+    /// it. Must follow the check of the leaders, or a signal could arrive between the two.
+    fn keep_all_if_signalled(&mut self) {
+        if signals::was_signalled() {
+            self.keep_all();
+        }
+    }
+
+    fn watch(&self, leader: Pid) -> State {
+        match &self.waker {
+            Some(waker) if exits::wake_when_gone(leader, waker.clone()).is_ok() => {
+                State::Watched(leader)
+            }
+            _ => State::Unwatched,
+        }
+    }
+}
+
+/// Returns the session of `process`. If that is unknown, returns its group, which has the same ID
+/// unless the process has left the group of the session's leader.
+pub(super) fn session_or_group(process: &Process) -> i32 {
+    process.session.unwrap_or(process.group)
+}
