@@ -48,7 +48,7 @@ fn assert_service_survives(end: impl Fn(&Scratch, Pid)) {
         end(&scratch, quorlock);
         scratch.line("code");
         eventually("the end of the command", || !is_running(command));
-        // A fatal signal for the service would have preceded the command's exit, or followed at once.
+        // The service would get a signal together with the command, but may take longer to exit.
         std::thread::sleep(Duration::from_millis(200));
         assert!(is_running(service), "{run}");
     }

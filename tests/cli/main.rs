@@ -17,6 +17,7 @@ mod group_signals;
 mod hints;
 mod hold_limits;
 mod holder_ages;
+mod idle_job;
 mod invalid_input;
 mod invisible;
 mod json_examples;

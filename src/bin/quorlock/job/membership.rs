@@ -130,6 +130,10 @@ impl Membership {
         let roots = roots(all, |process| is_known(process) || self.sessions.contains(process));
         let mut queue: VecDeque<_> =
             roots.into_iter().map(|root| (root, Ancestry::default())).collect();
+        let mut children: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for process in all {
+            children.entry(process.parent).or_default().push(process);
+        }
         let mut selection = Selection { members: Vec::new(), daemons: Vec::new() };
         // No root is its own ancestor, so this visits each process at most once.
         while let Some((process, ancestry)) = queue.pop_front() {
@@ -157,8 +161,8 @@ impl Membership {
                 is_switched: route != Route::Direct,
                 is_in_nested_run: ancestry.is_in_nested_run || process.name == b"quorlock",
             };
-            let children = all.iter().filter(|it| it.parent == raw(process.pid));
-            queue.extend(children.map(|child| (child, ancestry)));
+            let children = children.remove(&raw(process.pid)).unwrap_or_default();
+            queue.extend(children.into_iter().map(|child| (child, ancestry)));
         }
         selection
     }
@@ -184,7 +188,7 @@ impl Membership {
 }
 
 /// Returns `true` if `parent` is a user-switching program, and `child` leads its session.
-fn awaits_session(parent: &Process, child: &Process) -> bool {
+pub(super) fn awaits_session(parent: &Process, child: &Process) -> bool {
     match &parent.name[..] {
         b"su" | b"runuser" => child.leads_session(),
         // Without a terminal, `sudo` starts no session itself.

@@ -11,6 +11,7 @@ mod description;
 pub(crate) mod exec;
 mod mark;
 mod membership;
+mod newcomers;
 mod relay;
 mod sessions;
 pub(crate) mod sweep;

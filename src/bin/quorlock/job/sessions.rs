@@ -7,11 +7,14 @@
 
 use std::{collections::BTreeMap, task::Waker};
 
-use rustix::process::Pid;
+use rustix::{
+    io::Errno,
+    process::{Pid, test_kill_process_group},
+};
 
 use crate::system::{
     exits,
-    processes::{Process, raw},
+    processes::{self, Process, raw},
     signals,
 };
 
@@ -92,6 +95,21 @@ impl Sessions {
         if self.contains(process) {
             self.states.insert(session_or_group(process), State::Kept);
         }
+    }
+
+    /// Returns `true` if a scan of `/proc` would leave each known session as it is.
+    pub(super) fn are_unchanged(&self) -> bool {
+        self.states.iter().all(|(&id, state)| {
+            let Some(leader) = Pid::from_raw(id) else { return false };
+            match state {
+                State::Watched(_) | State::Unwatched => {
+                    processes::find(leader).is_some_and(|leader| !leader.is_zombie())
+                }
+                // A group lies within one session, and this one has the session's ID.
+                State::Kept => test_kill_process_group(leader) != Err(Errno::SRCH),
+                State::Ended => false,
+            }
+        })
     }
 
     /// Ends the sessions whose leader is gone, without a scan. Returns `true` if there were any.

@@ -19,6 +19,7 @@ use super::{
     exec::Invocation,
     mark::Mark,
     membership::{Member, Membership, Route, Selection},
+    newcomers::Newcomers,
     relay::Recipients,
     sessions::Sessions,
     switched,
@@ -43,6 +44,9 @@ pub(super) struct ProcTracker {
     started: Instant,
     /// The time of the next search for sessions.
     next_scan: Instant,
+    newcomers: Option<Newcomers>,
+    /// The number of processes that the last search for sessions has read.
+    scan_len: usize,
 }
 
 /// Kills `job`, whose quorlock has died, including the processes that it starts meanwhile.
@@ -85,6 +89,7 @@ impl Tracker for ProcTracker {
             mark = Mark::random();
             watchdog.aim(&Description::Marked(MarkedJob { mark, ..MarkedJob::default() }));
         }
+        let newcomers = Newcomers::start();
         let command = Pid::from_child(&invocation.prepare(mark).spawn()?);
         let membership = Membership::new(Some(raw(command)), sessions);
         let started = Instant::now();
@@ -96,6 +101,8 @@ impl Tracker for ProcTracker {
             membership,
             started,
             next_scan: started + SCAN_INTERVAL_MIN,
+            newcomers,
+            scan_len: 0,
         };
         Ok((command, tracker))
     }
@@ -106,8 +113,13 @@ impl Tracker for ProcTracker {
         if !is_running {
             self.membership.sessions.keep_all();
         }
-        if self.membership.sessions.end_finished() || self.poll_interval().is_zero() {
+        let is_due = self.poll_interval().is_zero();
+        if self.membership.sessions.end_finished() || is_due && self.may_have_other_sessions() {
             self.update_sessions();
+        }
+        if is_due {
+            let interval = (self.started.elapsed() / 2).clamp(SCAN_INTERVAL_MIN, SCAN_INTERVAL_MAX);
+            self.next_scan = Instant::now() + interval;
         }
     }
 
@@ -210,8 +222,14 @@ impl ProcTracker {
             _ => processes::all(),
         };
         self.select(&scan);
-        let interval = (self.started.elapsed() / 2).clamp(SCAN_INTERVAL_MIN, SCAN_INTERVAL_MAX);
-        self.next_scan = Instant::now() + interval;
+        self.scan_len = scan.len();
+    }
+
+    /// Returns `false` if no session has started or changed, so that a scan is unnecessary.
+    fn may_have_other_sessions(&mut self) -> bool {
+        let Some(newcomers) = &mut self.newcomers else { return true };
+        newcomers.may_lead_session(self.scan_len * PIDS_PER_SCANNED_PROCESS)
+            || !self.membership.sessions.are_unchanged()
     }
 
     fn members_among(&mut self, recipients: Recipients, signal: Signal) -> Vec<Member> {
@@ -246,6 +264,10 @@ impl ProcTracker {
 /// jobs switch users as they start, and a long one should cost little CPU time.
 const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
+/// The number of new PIDs that cost as much to examine as one process costs in a scan. A scan reads
+/// two files and a directory for each process, and most new PIDs have no process any more.
+const PIDS_PER_SCANNED_PROCESS: usize = 8;
 
 /// The number of consecutive scans that must find nothing new. A single one misses the child of a
 /// process that forks and exits during it.

@@ -90,6 +90,12 @@ fn children_of_thread(directory: &Path) -> Option<Vec<Pid>> {
     list.split_whitespace().map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
 }
 
+/// Returns the PID that was last given to a process or thread in this PID namespace, or `None` if
+/// the kernel does not reveal it.
+pub(crate) fn last_pid() -> Option<i32> {
+    fs::read_to_string("/proc/sys/kernel/ns_last_pid").ok()?.trim_end().parse().ok()
+}
+
 /// Returns this process's group ID, or zero if the group was created outside this PID namespace. On
 /// Linux, also returns zero if `/proc` is not usable.
 ///
