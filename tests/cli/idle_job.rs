@@ -59,7 +59,7 @@ fn idle_workers_are_not_read_again() {
             eventually("two scans", || counts(pid.trim())[1] >= sleeps + 3);
             counts(pid.trim())[0] - reads
         };
-        // The first scans still read the workers, because they are new.
+        // The first scans can still read the workers, because they outnumber the known processes.
         let is_quiet = (0..4).any(|_| reads_of_two_scans() < WORKERS / 3);
         assert!(is_quiet, "{switch}: {} reads", reads_of_two_scans());
         assert_code(&running.output(), 0);

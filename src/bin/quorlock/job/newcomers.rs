@@ -4,11 +4,15 @@
 //! of this search therefore depends on the number of new processes, and not on the job's size.
 
 use std::{
+    iter,
     ops::RangeInclusive,
     time::{Duration, Instant},
 };
 
-use rustix::process::Pid;
+use rustix::{
+    io::Errno,
+    process::{Pid, getpid, test_kill_process_group},
+};
 
 use super::membership::awaits_session;
 use crate::system::processes::{self, Process};
@@ -29,17 +33,15 @@ impl Newcomers {
         Some(Self { settled: last, pending: (last, Instant::now()) })
     }
 
-    /// Returns `false` if no recent process leads a session of a user-switching program. Examines
+    /// Returns `false` if no recent descendant leads a session of a user-switching program. Examines
     /// at most `limit` PIDs, and returns `true` if there are more.
     pub(super) fn may_lead_session(&mut self, limit: usize) -> bool {
         let Some(last) = processes::last_pid() else { return true };
         let Some(pids) = self.advance(last, Instant::now(), limit) else { return true };
-        let has_switcher = |leader: &Process| {
-            let parent = Pid::from_raw(leader.parent).and_then(processes::find);
-            parent.is_some_and(|parent| awaits_session(&parent, leader))
-        };
-        let mut new = pids.filter_map(Pid::from_raw).filter_map(processes::find);
-        new.any(|process| process.leads_session() && has_switcher(&process))
+        // The leader of a session also leads a group. That test is far cheaper than a read.
+        let leads_group = |pid: &Pid| test_kill_process_group(*pid) != Err(Errno::SRCH);
+        let leaders = pids.filter_map(Pid::from_raw).filter(leads_group);
+        leaders.filter_map(processes::find).any(|leader| is_switched_descendant(&leader))
     }
 
     /// Returns the PIDs to examine, given the `last` one that was allocated. Returns `None` if they
@@ -54,6 +56,13 @@ impl Newcomers {
         let count = usize::try_from(last - settled).ok()?;
         (count <= limit).then_some(settled + 1..=last)
     }
+}
+
+/// Returns `true` if `leader` leads the session of a user-switching program under this process.
+fn is_switched_descendant(leader: &Process) -> bool {
+    let parent_of = |process: &Process| Pid::from_raw(process.parent).and_then(processes::find);
+    let switcher = parent_of(leader).filter(|parent| awaits_session(parent, leader));
+    iter::successors(switcher, parent_of).any(|ancestor| ancestor.pid == getpid())
 }
 
 /// The time for which a new process is examined again, because it starts its session only after

@@ -266,8 +266,8 @@ const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The number of new PIDs that cost as much to examine as one process costs in a scan. A scan reads
-/// two files and a directory for each process, and most new PIDs have no process any more.
-const PIDS_PER_SCANNED_PROCESS: usize = 8;
+/// two files and a directory for each process, whereas most new PIDs take one system call.
+const PIDS_PER_SCANNED_PROCESS: usize = 32;
 
 /// The number of consecutive scans that must find nothing new. A single one misses the child of a
 /// process that forks and exits during it.
