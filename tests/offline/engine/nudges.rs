@@ -121,7 +121,7 @@ fn extension_is_nudged_only_if_a_caller_waits_for_it() {
         world.engine.watch_deletion(world.now, leases[0]);
         world.carry();
         world.settle();
-        world.pass(TTL / 4 + ms(100));
+        world.pass(TTL / 4 + ms(22));
         assert!(world.engine.sessions().is_awaiting(), "an extension is unanswered");
         assert_eq!(world.nodes[0].nudges, 0, "{kind:?}");
         world.settle();

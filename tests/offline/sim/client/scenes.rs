@@ -16,10 +16,11 @@ use quorlock::{
 use super::{Hold, Lock};
 use crate::sim::{
     clock::MS,
+    node::Refusal,
     oracle::Check,
     random::Random,
     schedule::{Mode, Plan},
-    world::World,
+    world::{Event, World},
 };
 
 const SECOND: u64 = 1000 * MS;
@@ -32,14 +33,17 @@ pub fn run() -> Result<(), String> {
     // The failover begins at every stage of the longest keep-alive interval.
     (0..34).try_for_each(|tenths| fail_over_after(tenths * SECOND / 10))?;
     drop_ended_guard()?;
+    refuse_logins()?;
+    stall_keep_alive()?;
+    reply_slowly()?;
+    refuse_late()?;
     overtake_release()
 }
 
 /// Pauses the only node for two seconds and then promotes its replica, as a planned failover does.
 fn fail_over_after(delay: u64) -> Result<(), String> {
     let mut world = World::for_scene(Mode::FailedOver);
-    let keep_alive = Some(world.plan.keep_alive(Ttl::round_up(TTL)));
-    world.hold(Lock::on(0), None, Supervision::Engine { keep_alive });
+    world.keep_alive();
     world.pass(delay);
     world.nodes[0].stuck_until = world.now + 2 * SECOND;
     world.pass(2 * SECOND);
@@ -85,6 +89,47 @@ fn overtake_release() -> Result<(), String> {
     require(world.clients[0].last_release == Some(true), "a false loss after NOSCRIPT")
 }
 
+/// Refuses every command and login until shortly before a kept-alive lock expires.
+fn refuse_logins() -> Result<(), String> {
+    let mut world = World::for_scene(Mode::Sound);
+    world.keep_alive();
+    world.nodes[0].refusing = Some(Refusal::NoAuth);
+    world.pass(9400 * MS);
+    world.nodes[0].refusing = None;
+    world.pass(20 * SECOND);
+    require(world.kept_alive().len() == 1, "a lock lost to the backoff of refused logins")
+}
+
+/// Stalls the node just before the first keep-alive extension.
+fn stall_keep_alive() -> Result<(), String> {
+    let mut world = World::for_scene(Mode::Sound);
+    world.keep_alive();
+    world.stall(3500 * MS);
+    world.pass(4 * SECOND);
+    require(world.links[0].nudges == 0, "a nudge for a keep-alive extension")
+}
+
+/// Delays the replies to two acquires beyond all their nudges.
+fn reply_slowly() -> Result<(), String> {
+    let mut world = World::for_scene(Mode::Sound);
+    for key in 0..2 {
+        world.submit_during_stall(Lock::on(key), 200 * MS);
+    }
+    let nudges = world.links[0].nudges;
+    require(nudges == 3, &format!("{nudges} nudges for a slow node"))
+}
+
+/// Delays a refusal, and then the next reply beyond the connect timeout, as a crowd does.
+fn refuse_late() -> Result<(), String> {
+    let mut world = World::for_scene(Mode::Sound);
+    let hold = world.hold(Lock::on(0), None, Supervision::Holder);
+    let now = world.clients[0].time(world.now);
+    world.clients[0].engine.detach(now, hold.lease);
+    world.submit_during_stall(Lock::on(0), 200 * MS);
+    world.submit_during_stall(Lock::on(0), 2 * SECOND);
+    require(world.links.len() == 1, "a reconnect to a node that is busy with a crowd")
+}
+
 fn owner(lock: Lock, resource: &[u8], token: Token) -> Ownership<'_> {
     Ownership { kind: lock.kind, resource, token, node_timeout: NODE_TIMEOUT, min_hold: None }
 }
@@ -111,6 +156,7 @@ impl World {
             cuts_writes: false,
             plain: 0,
             crowded: false,
+            probes: true,
             ..Plan::draw(mode, true, &mut rng)
         };
         plan.allow_for_failover(false);
@@ -129,6 +175,27 @@ impl World {
         self.submit(0, lock, Spec { token, ..spec });
         self.until("verdict", |world| world.clients[0].pending.is_empty());
         *self.clients[0].holds.last().expect("the lock is free")
+    }
+
+    /// Acquires the first resource with the default keep-alive.
+    fn keep_alive(&mut self) {
+        let keep_alive = Some(self.plan.keep_alive(Ttl::round_up(TTL)));
+        self.hold(Lock::on(0), None, Supervision::Engine { keep_alive });
+    }
+
+    /// Keeps the node from running commands for `time`.
+    fn stall(&mut self, time: u64) {
+        self.nodes[0].stuck_until = self.now + time;
+        self.push(self.now + time, Event::NodeWake(0));
+    }
+
+    /// Tries to acquire `lock` while the node stalls for `stall`, and lets the reply arrive.
+    fn submit_during_stall(&mut self, lock: Lock, stall: u64) {
+        self.stall(stall);
+        let resource = lock.names();
+        let spec = self.spec(lock, &resource, Ttl::round_up(TTL), Supervision::Holder);
+        self.submit(0, lock, Spec { node_timeout: TTL / 2, ..spec });
+        self.pass(stall + 10 * MS);
     }
 
     /// Drops the guard of `hold`, with a minimum hold of that many `seconds` unless they are zero.
