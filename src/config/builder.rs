@@ -551,7 +551,8 @@ impl Builder {
     /// last known address, and accepts only the same server process there.
     ///
     /// A connection that stays silent for this long is replaced. A server that has proved slow gets
-    /// up to eight times as long for its replies, so that reconnects do not add to its load.
+    /// up to eight times as long for its replies, so that reconnects do not add to its load. A TLS
+    /// handshake stays open after this time, and a later attempt can finish it.
     ///
     /// The default is 1 s, and the valid range is 1 ms to 60 s. The default is longer than that of
     /// [`node_timeout`](Self::node_timeout) because a connection is still useful after the lock
