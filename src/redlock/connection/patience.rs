@@ -40,7 +40,8 @@ impl Patience {
     }
 
     /// Ends the extra time soon if the latest `round_trip` shows that the server has
-    /// recovered. Commands that are sent within the next `timeout` still get the extra time.
+    /// recovered. Commands that are sent within the next `timeout` still get the extra time, but no
+    /// more than a silent server would.
     #[inline]
     pub(crate) fn record_reply(
         &mut self,
@@ -50,6 +51,7 @@ impl Patience {
     ) {
         if now < self.until && round_trip().is_some_and(|it| it < timeout / DELAY_GROWTH) {
             self.until = self.until.min(now.after(timeout.saturating_mul(2)));
+            self.extra = self.extra.min(timeout.saturating_mul(SILENCE_MAX - 1));
         }
     }
 
@@ -97,3 +99,24 @@ const DELAY_GROWTH: u32 = 32;
 
 /// How long a raised timeout stays in effect, as a multiple of that timeout.
 const MEMORY: u32 = 4;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_tls_handshake_earns_long_waits_until_a_prompt_reply() {
+        let now = Time::from_nanos(0);
+        let timeout = Duration::from_secs(1);
+        let wait = |patience: Patience| patience.extend(now.after(timeout)).since(now).as_secs();
+        for (delay, expected) in [(2, 32), (30, 64)] {
+            let mut patience = Patience::default();
+            patience.record_tls_delay(now, Duration::from_secs(delay), timeout);
+            patience.record_reply(now, || Some(timeout), timeout);
+            assert_eq!(wait(patience), expected);
+            patience.record_reply(now, || Some(Duration::ZERO), timeout);
+            assert_eq!(wait(patience), 8);
+            assert_eq!(patience.extend(now.after(timeout * 2)), now.after(timeout * 2));
+        }
+    }
+}
