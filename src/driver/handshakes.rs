@@ -16,7 +16,7 @@ use super::{socket::Target, tls::Client, transport::Transport};
 use crate::{
     config::Address,
     error::NodeError,
-    redlock::connection::{SILENCE_MAX, SLOWNESS_MAX, last_chance},
+    redlock::connection::{SILENCE_MAX, SLOWNESS_MAX},
     types::Time,
 };
 
@@ -36,6 +36,15 @@ pub(super) struct TlsHandshake {
     started_at: Time,
     /// `true` if the attempt that started the handshake has ended.
     is_late: bool,
+}
+
+/// How soon a client needs a connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Need {
+    /// A lock must be extended or released.
+    Lock,
+    /// The client gives up at this time, which may be [`Time::NEVER`].
+    By(Time),
 }
 
 impl TlsHandshakes {
@@ -67,16 +76,21 @@ impl TlsHandshakes {
         self.all.iter().map(|handshake| handshake.transport.socket.token())
     }
 
-    /// Returns `true` if an attempt at `now` should start another handshake. The connection is
-    /// useful only until `needed_by`.
-    pub(super) fn is_another_due(&self, now: Time, needed_by: Time) -> bool {
+    /// Returns `true` if an attempt at `now` should start another handshake, for a client with the
+    /// given `need`.
+    pub(super) fn is_another_due(&self, now: Time, need: Need) -> bool {
         let [oldest, newest] = &self.all[..] else {
             return true;
         };
         let waited = newest.started_at.since(oldest.started_at);
-        let longest = self.connect_timeout.saturating_mul(SILENCE_MAX);
-        let interval = waited.saturating_mul(INTERVAL_GROWTH).min(longest);
-        now >= newest.started_at.after(interval).min(last_chance(newest.started_at, needed_by))
+        let interval = match need {
+            Need::Lock => waited / LOCK_INTERVAL_DIVISOR,
+            Need::By(deadline) => {
+                waited.saturating_mul(INTERVAL_GROWTH).min(deadline.since(now) / 2)
+            }
+        };
+        now.since(newest.started_at)
+            >= interval.min(self.connect_timeout.saturating_mul(SILENCE_MAX))
     }
 
     /// Advances the handshake with the mio `token`. Removes it if it fails, and returns it if it has
@@ -165,3 +179,7 @@ impl TlsHandshake {
 /// timeout, handshakes start after 0, 1, 5 and 13 s. Doubling would make a server that is ten
 /// seconds behind pay for each client three times.
 const INTERVAL_GROWTH: u32 = 4;
+
+/// While a lock needs the node, the interval is this fraction of the time since the oldest handshake.
+/// A short silence then costs no lock, and the end of a longer one is noticed soon.
+const LOCK_INTERVAL_DIVISOR: u32 = 8;

@@ -7,12 +7,12 @@ use mio::{Registry, Token, Waker};
 use super::{
     clock,
     files::{PasswordFile, read_timeout_error},
-    handshakes::TlsHandshakes,
+    handshakes::{Need, TlsHandshakes},
     race::Race,
     resolve::{pending_lookup, timeout_error},
     sentinels::{Master, MasterState, MasterStatus},
     socket::{Socket, Target},
-    tls::Client,
+    tls::{Client, explained},
     transport::Transport,
 };
 use crate::{
@@ -51,8 +51,7 @@ pub(super) struct Link {
     pub(super) state: State,
     pub(super) tls: Option<Client>,
     pub(super) handshakes: TlsHandshakes,
-    /// The time after which the current attempt is too late for a held lock or a waiting command.
-    needed_by: Time,
+    need: Need,
     /// The end of the command's wait for this connection, if it has announced one.
     wait_ends_at: Time,
     /// How long the TLS handshake of the open connection took, if it outlived its attempt.
@@ -117,7 +116,7 @@ impl Link {
             state: State::Closed,
             tls,
             handshakes: TlsHandshakes::new(connect_timeout),
-            needed_by: Time::NEVER,
+            need: Need::By(Time::NEVER),
             wait_ends_at: Time::NEVER,
             tls_delay: None,
             was_read: password_file.is_none(),
@@ -160,14 +159,14 @@ impl Link {
         }
     }
 
-    /// Records the start of a connection attempt. `expiry` returns when the first lock expires that
-    /// needs the connection.
-    pub(super) fn begin_attempt(&mut self, now: Time, expiry: impl FnOnce() -> Time) {
+    /// Records the start of a connection attempt. `is_needed` returns `true` if a lock needs the
+    /// connection.
+    pub(super) fn begin_attempt(&mut self, now: Time, is_needed: impl FnOnce() -> bool) {
         if self.wait_ends_at <= now {
             self.wait_ends_at = Time::NEVER;
         }
         if !self.handshakes.is_empty() {
-            self.needed_by = expiry().min(self.wait_ends_at);
+            self.need = if is_needed() { Need::Lock } else { Need::By(self.wait_ends_at) };
         }
     }
 
@@ -309,7 +308,7 @@ impl Link {
     ) {
         self.handshakes.close_expired(now, registry);
         self.handshakes.keep_only(&self.address, &targets, registry);
-        self.state = match self.handshakes.is_another_due(now, self.needed_by) {
+        self.state = match self.handshakes.is_another_due(now, self.need) {
             true => State::Connecting(Race::new(&self.address, targets, now, timeout)),
             false => State::Handshaking { is_resumed: true },
         };
@@ -394,14 +393,18 @@ impl Link {
     }
 
     /// Advances the TLS handshake with the mio `token`. Returns `true` if it has finished and the
-    /// link is open. Fails only if the attempt has no newer socket to wait for.
-    pub(super) fn advance_tls(&mut self, token: Token, registry: &Registry) -> io::Result<bool> {
+    /// link is open. Ignores a passing error if the attempt has a newer socket to wait for.
+    pub(super) fn advance_tls(
+        &mut self,
+        token: Token,
+        registry: &Registry,
+    ) -> Result<bool, NodeError> {
         let client = self.tls.as_ref().expect("only a link with TLS has handshakes");
         let is_newest = matches!(self.state, State::Handshaking { .. })
             && self.handshakes.tokens().last() == Some(token);
-        let handshake = match self.handshakes.advance(token, client, registry) {
+        let handshake = match self.handshakes.advance(token, client, registry).map_err(explained) {
             Ok(Some(handshake)) => handshake,
-            Err(error) if is_newest => return Err(error),
+            Err(error) if is_newest || error.is_permanent() => return Err(error),
             Ok(None) | Err(_) => return Ok(false),
         };
         self.handshakes.close_all(registry);

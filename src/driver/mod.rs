@@ -121,7 +121,7 @@ impl Driver {
     #[cfg(feature = "cli")]
     pub(crate) fn restart_backoff(&mut self, now: Time, deadline: Time) {
         self.network.restart_backoff(deadline);
-        self.engine.sessions_mut().restart_backoff(now);
+        self.engine.sessions_mut().restart_backoff(now, deadline);
     }
 
     /// Helps pending lock releases to complete by `deadline`, because a caller is about to wait for
@@ -355,7 +355,7 @@ impl Driver {
         while let Some(node) = self.engine.sessions_mut().poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),
-                None => self.network.open(node, || self.engine.expiry_without(node)),
+                None => self.network.open(node, || self.engine.is_needed_by_lock(node)),
             }
         }
         if self.clusters.is_empty() {

@@ -299,10 +299,10 @@ impl Network {
     /// Starts to connect to `node`, whose connection must be closed. First reads its password and
     /// certificate files if [`Link::wants_files`] requires that.
     ///
-    /// `expiry` returns when the first lock expires that needs the connection.
-    pub(super) fn open(&mut self, node: NodeId, expiry: impl FnOnce() -> Time) {
+    /// `is_needed` returns `true` if a lock needs the connection.
+    pub(super) fn open(&mut self, node: NodeId, is_needed: impl FnOnce() -> bool) {
         let link = &mut self.links[node.index()];
-        link.begin_attempt(clock::now(), expiry);
+        link.begin_attempt(clock::now(), is_needed);
         if !link.wants_files() {
             return self.continue_connect(node);
         }
@@ -590,7 +590,7 @@ impl Network {
             }
             Err(error) => {
                 // Another server may have taken over the last known address.
-                let error = link.lookup_error.clone().unwrap_or_else(|| explained(error));
+                let error = link.lookup_error.clone().unwrap_or(error);
                 self.disconnected(node, error);
             }
         }

@@ -1,5 +1,8 @@
 //! Exit codes and diagnostics of `quorlock run`, and its use of stdout and stderr.
 
+use quorlock::testing::Proxy;
+use test_support::proxy::{Accept, Plan};
+
 use crate::*;
 
 #[test]
@@ -189,23 +192,35 @@ fn wait_limit_cuts_short_a_repeated_attempt_to_connect() {
     let url = format!("{}?connect_timeout=4s", servers[0].tcp_url());
     let output = output(&mut quorlock(&["run", "--node", &url, "-w", "6", "r", "--", "true"]));
     assert_code(&output, 69);
-    assert!(stderr(&output).contains("--wait expired while still connecting"), "{output:?}");
+    let last = stderr(&output).lines().last().unwrap();
+    assert!(last.contains("timed out") && !last.contains(" in 4."), "{output:?}");
+}
+
+/// Doubling the time for each handshake would start the fifth after about 13 s.
+#[test]
+fn silent_port_gets_another_connection_before_the_wait_ends() {
+    let servers = servers(1);
+    let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
+    proxy.script(|number| if number < 4 { Plan::silent() } else { Plan::default() });
+    let mut command = quorlock(&["run", "--node", &proxy.url(), "-w", "11", "r", "--", "true"]);
+    assert_code(&output(command.env("QUORLOCK_CONNECT_TIMEOUT", "1s")), 0);
 }
 
 #[test]
 fn wait_outlasts_an_outage() {
     let mut servers = servers(3);
-    servers[0].kill().unwrap();
+    let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
+    proxy.set(Plan { accept: Accept::Reset, ..Plan::default() });
     servers[1].kill().unwrap();
+    let nodes = [proxy.url(), servers[1].tcp_url(), servers[2].tcp_url()].join(",");
     let scratch = Scratch::new("outage");
-    let args = ["-w", "600", "r", "--", "echo", "done"];
-    let waiter = start_telling(&mut run(&servers, &args), &scratch);
+    let mut command = quorlock(&["run", "-w", "600", "r", "--", "echo", "done"]);
+    let waiter = start_telling(command.env("QUORLOCK_NODES", nodes), &scratch);
     scratch.wait_until_told("trying again");
-    // Each handshake tests `SCRIPT LOAD`, and every retry does a handshake with this server.
-    let greeted = || calls(&servers[2], &["script", "script|load"]);
-    let before = greeted();
-    eventually("more tries", || greeted() > before);
-    servers[0].restart(Data::Wipe).unwrap();
+    // Each try connects about five times.
+    let before = proxy.connections();
+    eventually("more tries", || proxy.connections() > before + 12);
+    proxy.heal().unwrap();
     let output = waiter.output();
     assert_code(&output, 0);
     assert_eq!(stdout(&output), "done\n");

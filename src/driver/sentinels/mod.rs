@@ -222,7 +222,7 @@ impl SentinelMonitor {
                 peer.query(now);
             } else {
                 peer.deadline = Some(deadline);
-                self.network.open(peer.node, || Time::NEVER);
+                self.network.open(peer.node, || false);
             }
         }
     }

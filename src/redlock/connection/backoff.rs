@@ -109,11 +109,15 @@ impl Backoff {
     }
 }
 
-/// Returns the latest time for the attempt that follows one at `now`, if a connection is useful only
-/// until `needed_by`. Halving the time that is left puts an attempt close to that end, and adds few.
-pub(crate) fn last_chance(now: Time, needed_by: Time) -> Time {
-    now.after((needed_by.since(now) / 2).max(URGENT_MAX))
+/// Returns the latest time for the attempt that follows one at `now`, if a lock needs the connection
+/// before its `expiry`.
+pub(super) fn attempt_before(now: Time, expiry: Time) -> Time {
+    now.after((expiry.since(now) / EXPIRY_DIVISOR).max(URGENT_MAX))
 }
+
+/// The fraction of a lock's remaining validity after which a refused login is repeated. It is small,
+/// because a holder may stop its work well before the expiry, as `quorlock run` does.
+const EXPIRY_DIVISOR: u32 = 8;
 
 /// The base of the exponential reconnect delay after an ordinary failure, such as a network error.
 const MIN: Duration = Duration::from_millis(25);

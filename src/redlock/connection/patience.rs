@@ -55,6 +55,14 @@ impl Patience {
         }
     }
 
+    /// Limits the extra time to `longest`, unless a late TLS handshake has earned more than silence can.
+    #[cfg(feature = "cli")]
+    pub(crate) fn limit(&mut self, longest: Duration, timeout: Duration) {
+        if self.extra < timeout.saturating_mul(SILENCE_MAX) {
+            self.extra = self.extra.min(longest);
+        }
+    }
+
     /// Raises the time for a reply to about `wanted`.
     fn allow(&mut self, now: Time, wanted: Duration, timeout: Duration) {
         let longest = wanted.min(timeout.saturating_mul(SILENCE_MAX));

@@ -130,9 +130,15 @@ impl Engine {
         self.drain_backlog(now);
     }
 
+    /// Returns `true` if a release is pending on `node`, or a held lock cannot be extended without it.
+    pub(crate) fn is_needed_by_lock(&self, node: NodeId) -> bool {
+        self.releases().any(|id| self.pending_nodes(id).contains(node))
+            || self.expiry_without(node) != Time::NEVER
+    }
+
     /// Returns when the first held lock expires that only `node` and other unconnected nodes could
     /// extend, or [`Time::NEVER`] if there is none.
-    pub(crate) fn expiry_without(&self, node: NodeId) -> Time {
+    fn expiry_without(&self, node: NodeId) -> Time {
         let is_available = |other: &NodeId| *other != node && self.sessions.is_ready(*other);
         let available: NodeSet = self.nodes().filter(is_available).collect();
         let mut expiry = Time::NEVER;

@@ -129,11 +129,12 @@ impl Sessions {
         self[node].record_tls_delay(now, delay);
     }
 
-    /// Retries the disconnected nodes at once, and then as promptly as new ones.
+    /// Retries the disconnected nodes at once, and then as promptly as new ones, for a caller
+    /// that waits until `deadline`.
     #[cfg(feature = "cli")]
-    pub fn restart_backoff(&mut self, now: Time) {
+    pub fn restart_backoff(&mut self, now: Time, deadline: Time) {
         for session in &mut self.all {
-            session.restart_backoff(now);
+            session.restart_backoff(now, deadline);
         }
     }
 

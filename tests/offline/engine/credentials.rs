@@ -122,9 +122,11 @@ fn kept_lock_survives_refused_logins_until_just_before_it_expires() {
         let refusals = refuse_logins(&mut world, 0);
         world.live(outage);
         world.nodes[0].instead = None;
+        world.live(((TTL - outage) / 7).max(ms(250)));
+        assert_eq!(world.ready(), 1, "after {outage:?}");
         world.live(TTL * 2);
         assert_eq!(world.lost(grant.lease), None, "after {outage:?}");
-        assert!((1..=9).contains(&refusals.get()), "{} refusals", refusals.get());
+        assert!((1..=24).contains(&refusals.get()), "{} refusals", refusals.get());
     }
 }
 

@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use quorlock::{
-    Builder, KeepAlive, Locker,
+    Builder, Locker,
     testing::{Answer, Proxy, Server},
 };
 use test_support::{
+    authority::Authority,
     eventually, ms,
     proxy::{Flow, Plan},
     secs,
@@ -96,18 +97,36 @@ fn silent_port_gets_few_handshakes_and_is_used_once_it_serves() {
     eventually("one stays open", || proxy.connections() - proxy.ended() == 1);
 }
 
-/// Without a lock, the fourth handshake would start after 13 s.
+/// Without a lock, the fifth handshake would start after 21 s.
 #[test]
-fn silent_port_gets_another_handshake_before_a_lock_expires() {
+fn silent_port_is_retried_promptly_for_a_held_lock_or_a_pending_release() {
+    for is_released in [false, true] {
+        let node = Deployment::plain();
+        let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
+        let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(1));
+        let locker = builder.ttl(secs(15)).connect_lazily().unwrap();
+        let mut guard = Some(locker.lock("r").timeout(secs(60)).acquire().unwrap());
+        let served_from = proxy.connections() + 4;
+        proxy.script(move |it| if it < served_from { Plan::silent() } else { Plan::default() });
+        proxy.cut_all();
+        eventually("a handshake is silent", || proxy.connections() > served_from - 4);
+        if is_released {
+            guard = None;
+        }
+        locker.ready(secs(10)).unwrap();
+        assert_eq!(locker.flush(secs(10)), 0);
+        assert_eq!(node.servers[0].get("r").unwrap().is_some(), guard.is_some());
+    }
+}
+
+#[test]
+fn slow_server_with_an_untrusted_certificate_is_rejected_for_that() {
     let node = Deployment::plain();
     let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
-    let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(1));
-    let locker = builder.ttl(secs(12)).keep_alive(KeepAlive::default()).connect_lazily().unwrap();
-    let guard = locker.lock("r").timeout(secs(60)).acquire().unwrap();
-    let served_from = proxy.connections() + 3;
-    proxy.script(move |number| if number < served_from { Plan::silent() } else { Plan::default() });
-    proxy.cut_all();
-    eventually("the port serves again", || proxy.connections() > served_from);
-    eventually("the lock is extended or lost", || guard.validity() > secs(6) || !guard.is_valid());
-    assert!(guard.is_valid());
+    let slow = Plan::down(Flow { delay: TIMEOUT * 3, ..Flow::default() });
+    proxy.script(move |number| if number == 0 { slow.clone() } else { Plan::silent() });
+    let stranger = Authority::new();
+    let locker = hasty(stranger.trusted(&proxy.url())).connect_lazily().unwrap();
+    let error = locker.ready(secs(30)).unwrap_err().to_string();
+    assert!(error.contains("certificate") && !error.contains("timed out"), "{error}");
 }
