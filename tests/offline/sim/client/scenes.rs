@@ -119,14 +119,14 @@ fn reply_slowly() -> Result<(), String> {
     require(nudges == 3, &format!("{nudges} nudges for a slow node"))
 }
 
-/// Delays a refusal, and then the next reply beyond the connect timeout, as a crowd does.
+/// Delays a refusal, and then the next reply beyond its timeout, as a crowd does.
 fn refuse_late() -> Result<(), String> {
     let mut world = World::for_scene(Mode::Sound);
     let hold = world.hold(Lock::on(0), None, Supervision::Holder);
     let now = world.clients[0].time(world.now);
     world.clients[0].engine.detach(now, hold.lease);
     world.submit_during_stall(Lock::on(0), 200 * MS);
-    world.submit_during_stall(Lock::on(0), 2 * SECOND);
+    world.submit_during_stall(Lock::on(0), 7 * SECOND);
     require(world.links.len() == 1, "a reconnect to a node that is busy with a crowd")
 }
 
