@@ -72,6 +72,12 @@ const OPTIONS: &[Case] = &[
 const OPTIONS_FORMAT_4: &[Case] =
     &[("QUORLOCK_FORWARD_SIGNALS", "invalid", |cli| cli.run(SUCCESS).code == 64)];
 
+const OPTIONS_0_1_18: &[Case] = &[("QUORLOCK_RELEASE_ON_FAILURE", "1", |cli| {
+    let name = format!("failed-{}", cli.home.path().display());
+    cli.run(&["run", "--at-least", "10m", &name, "--", "false"]).expect_code(1);
+    cli.run(&["run", "-n", &name, "--", "true"]).code == 0
+})];
+
 const SUCCESS: &[&str] = &["run", "free", "--", "true"];
 const CONFLICT: &[&str] = &["run", "-n", "held", "--", "true"];
 
@@ -86,7 +92,10 @@ fn variables_of_options_take_effect() {
         let cli = || Cli::with_nodes(build, &[server.tcp_url()]);
         cli().stdout(&["acquire", "-t", "10m", "held"]);
         let added = if build.format >= 4 { OPTIONS_FORMAT_4 } else { &[] };
-        for (name, value, takes_effect) in OPTIONS.iter().chain(added) {
+        // 0.1.18 has the format of the release before it.
+        let is_recent = build.format >= 7 && build.name != "6a8aa611";
+        let recent = if is_recent { OPTIONS_0_1_18 } else { &[] };
+        for (name, value, takes_effect) in OPTIONS.iter().chain(added).chain(recent) {
             assert!(!takes_effect(&cli()), "{build} behaves as if {name} were set");
             assert!(takes_effect(&cli().env(name, value)), "{build} ignores {name}={value}");
         }
