@@ -196,6 +196,15 @@ fn assert_database_is_blamed(url: &str) {
     assert!(remedy.contains("ACL SETUSER USER db="), "{report}");
 }
 
+/// Asserts that the node at `url`, which names database 2, fails with a configuration error.
+#[track_caller]
+fn assert_select_is_blamed(url: &str) {
+    let report = &lines(&output(&mut check(&[url.into()], &["--json"])))[0];
+    assert_eq!(report["votes"], 0, "{report}");
+    assert_eq!(report["nodes"][0]["missing_rights"], Value::Array(Vec::new()), "{report}");
+    assert!(report.to_string().contains("refused SELECT 2; check the database"), "{report}");
+}
+
 #[test]
 fn denied_database_is_not_blamed_on_the_key_pattern() {
     // Valkey 9.1 runs these commands in any database.
@@ -210,7 +219,7 @@ fn denied_database_is_not_blamed_on_the_key_pattern() {
     });
     let fake = fake.unwrap();
     assert_database_is_blamed(&fake.url());
-    assert_database_is_blamed(&format!("{}/2", fake.url()));
+    assert_select_is_blamed(&format!("{}/2", fake.url()));
 }
 
 #[test]
@@ -221,7 +230,7 @@ fn user_of_one_database_has_a_vote_only_there() {
     }
     let url = server.tcp_url().replace("//", "//ann:pw@");
     assert_database_is_blamed(&url);
-    assert_database_is_blamed(&format!("{url}/2"));
+    assert_select_is_blamed(&format!("{url}/2"));
     assert_eq!(found(&mut check(&[format!("{url}/3")], &[])), (0, vec![]));
 }
 

@@ -43,7 +43,6 @@ pub(super) fn refusal(step: Step, text: &[u8], db: u32) -> Option<Refusal> {
         (Step::Hello, _) => Some(Refusal::NoHello),
         (Step::Select, error) if error.is_transient() => temporary(&format!("SELECT {db}")),
         (Step::Select, ServerError::Denied) => auth("the user may not use SELECT (NOPERM)"),
-        (Step::Select, ServerError::DatabaseDenied) => Some(Refusal::Node(database_denied(db))),
         (Step::Select, _) => {
             Some(config(&format!("the server refused SELECT {db}; check the database number")))
         }
