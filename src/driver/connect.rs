@@ -46,6 +46,8 @@ pub(crate) struct QuorumWait {
     /// Time at which to stop waiting. Shortened to the end of the grace period once there is a
     /// quorum.
     pub(crate) deadline: Time,
+    /// When the caller gives up. This is after the `deadline` if the caller will wait again.
+    pub(crate) gives_up_at: Time,
     /// The longest time to wait for the remaining nodes once a quorum has connected. If the quorum
     /// connected in less time than this, that shorter time is the limit.
     grace: Duration,
@@ -57,12 +59,14 @@ pub(crate) type ConnectResult = Result<(), (Names, Vec<Vote>)>;
 
 impl QuorumWait {
     pub(crate) fn new(started: Time, timeout: Duration, grace: Duration) -> Self {
-        Self { started, deadline: started.after(timeout), grace, has_quorum: false }
+        let deadline = started.after(timeout);
+        Self { started, deadline, gives_up_at: deadline, grace, has_quorum: false }
     }
 
     /// Returns the result if the wait for a connected quorum has ended. The wait fails before its
     /// deadline if permanent errors, such as a wrong password, rule out a quorum.
-    pub(crate) fn check(&mut self, now: Time, driver: &Driver) -> Option<ConnectResult> {
+    pub(crate) fn check(&mut self, now: Time, driver: &mut Driver) -> Option<ConnectResult> {
+        driver.network.record_wait(now, self.gives_up_at);
         let engine = &driver.engine;
         if !self.has_quorum {
             match engine.sessions().connections() {

@@ -38,15 +38,6 @@ pub(super) struct TlsHandshake {
     is_late: bool,
 }
 
-/// How soon a client needs a connection.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Need {
-    /// A lock must be extended or released.
-    Lock,
-    /// The client gives up at this time, which may be [`Time::NEVER`].
-    By(Time),
-}
-
 impl TlsHandshakes {
     pub(super) fn new(connect_timeout: Duration) -> Self {
         Self { all: Vec::new(), connect_timeout }
@@ -76,19 +67,16 @@ impl TlsHandshakes {
         self.all.iter().map(|handshake| handshake.transport.socket.token())
     }
 
-    /// Returns `true` if an attempt at `now` should start another handshake, for a client with the
-    /// given `need`.
-    pub(super) fn is_another_due(&self, now: Time, need: Need) -> bool {
+    /// Returns `true` if an attempt at `now` should start another handshake, for a client that
+    /// needs the connection by `needed_by`.
+    pub(super) fn is_another_due(&self, now: Time, needed_by: Time) -> bool {
         let [oldest, newest] = &self.all[..] else {
             return true;
         };
         let waited = newest.started_at.since(oldest.started_at);
-        let interval = match need {
-            Need::Lock => waited / LOCK_INTERVAL_DIVISOR,
-            Need::By(deadline) => {
-                waited.saturating_mul(INTERVAL_GROWTH).min(deadline.since(now) / 2)
-            }
-        };
+        let shortest = waited / URGENT_INTERVAL_DIVISOR;
+        let longest = waited.saturating_mul(INTERVAL_GROWTH);
+        let interval = (needed_by.since(now) / 2).clamp(shortest, longest);
         now.since(newest.started_at)
             >= interval.min(self.connect_timeout.saturating_mul(SILENCE_MAX))
     }
@@ -180,6 +168,6 @@ impl TlsHandshake {
 /// seconds behind pay for each client three times.
 const INTERVAL_GROWTH: u32 = 4;
 
-/// While a lock needs the node, the interval is this fraction of the time since the oldest handshake.
+/// If the node is needed at once, the interval is this fraction of the time since the oldest handshake.
 /// A short silence then costs no lock, and the end of a longer one is noticed soon.
-const LOCK_INTERVAL_DIVISOR: u32 = 8;
+const URGENT_INTERVAL_DIVISOR: u32 = 8;

@@ -7,7 +7,7 @@ use mio::{Registry, Token, Waker};
 use super::{
     clock,
     files::{PasswordFile, read_timeout_error},
-    handshakes::{Need, TlsHandshakes},
+    handshakes::TlsHandshakes,
     race::Race,
     resolve::{pending_lookup, timeout_error},
     sentinels::{Master, MasterState, MasterStatus},
@@ -51,9 +51,8 @@ pub(super) struct Link {
     pub(super) state: State,
     pub(super) tls: Option<Client>,
     pub(super) handshakes: TlsHandshakes,
-    need: Need,
-    /// The end of the command's wait for this connection, if it has announced one.
-    wait_ends_at: Time,
+    /// When the client needs the connection at the latest, as of the start of the current attempt.
+    needed_by: Time,
     /// How long the TLS handshake of the open connection took, if it outlived its attempt.
     pub(super) tls_delay: Option<Duration>,
     pub(super) password_file: Option<PasswordFile>,
@@ -116,8 +115,7 @@ impl Link {
             state: State::Closed,
             tls,
             handshakes: TlsHandshakes::new(connect_timeout),
-            need: Need::By(Time::NEVER),
-            wait_ends_at: Time::NEVER,
+            needed_by: Time::NEVER,
             tls_delay: None,
             was_read: password_file.is_none(),
             password_file,
@@ -149,24 +147,20 @@ impl Link {
         Ok(())
     }
 
-    /// Makes the next attempt as urgent as a first one, for a caller that waits until `deadline`.
+    /// Makes the next attempt as urgent as a first one.
     #[cfg(feature = "cli")]
-    pub(super) fn restart_backoff(&mut self, deadline: Time) {
+    pub(super) fn restart_backoff(&mut self) {
         self.is_unreachable = false;
-        self.wait_ends_at = deadline;
         if let Some(master_state) = &self.master_state {
             master_state.refresh(Urgency::High);
         }
     }
 
-    /// Records the start of a connection attempt. `is_needed` returns `true` if a lock needs the
-    /// connection.
-    pub(super) fn begin_attempt(&mut self, now: Time, is_needed: impl FnOnce() -> bool) {
-        if self.wait_ends_at <= now {
-            self.wait_ends_at = Time::NEVER;
-        }
+    /// Records the start of a connection attempt. `needed_by` returns when the client needs the
+    /// connection at the latest.
+    pub(super) fn begin_attempt(&mut self, needed_by: impl FnOnce() -> Time) {
         if !self.handshakes.is_empty() {
-            self.need = if is_needed() { Need::Lock } else { Need::By(self.wait_ends_at) };
+            self.needed_by = needed_by();
         }
     }
 
@@ -308,7 +302,7 @@ impl Link {
     ) {
         self.handshakes.close_expired(now, registry);
         self.handshakes.keep_only(&self.address, &targets, registry);
-        self.state = match self.handshakes.is_another_due(now, self.need) {
+        self.state = match self.handshakes.is_another_due(now, self.needed_by) {
             true => State::Connecting(Race::new(&self.address, targets, now, timeout)),
             false => State::Handshaking { is_resumed: true },
         };

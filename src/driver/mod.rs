@@ -120,7 +120,7 @@ impl Driver {
     /// until `deadline`. Handshakes in progress continue.
     #[cfg(feature = "cli")]
     pub(crate) fn restart_backoff(&mut self, now: Time, deadline: Time) {
-        self.network.restart_backoff(deadline);
+        self.network.restart_backoff();
         self.engine.sessions_mut().restart_backoff(now, deadline);
     }
 
@@ -355,7 +355,7 @@ impl Driver {
         while let Some(node) = self.engine.sessions_mut().poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),
-                None => self.network.open(node, || self.engine.is_needed_by_lock(node)),
+                None => self.network.open(node, |now| self.engine.needed_by(now, node)),
             }
         }
         if self.clusters.is_empty() {

@@ -44,6 +44,8 @@ pub(super) struct Network {
     connect_timeout: Duration,
     /// Selects whether unanswered connects to an unreachable server are repeated.
     pub(super) urgency: Urgency,
+    /// When the first caller that waits for the nodes gives up. It has no effect once it has passed.
+    wait_ends_at: Time,
     /// Socket readiness that has been polled but not yet handled.
     ready: VecDeque<Readiness>,
     /// Readiness of sockets in a TLS handshake. Handshakes are CPU-intensive, so they are handled
@@ -115,6 +117,7 @@ impl Network {
             waker,
             connect_timeout,
             urgency: Urgency::Low,
+            wait_ends_at: Time::NEVER,
             ready: VecDeque::with_capacity(EVENTS_PER_POLL),
             handshakes: VecDeque::new(),
             handshake_budget: 0,
@@ -299,10 +302,15 @@ impl Network {
     /// Starts to connect to `node`, whose connection must be closed. First reads its password and
     /// certificate files if [`Link::wants_files`] requires that.
     ///
-    /// `is_needed` returns `true` if a lock needs the connection.
-    pub(super) fn open(&mut self, node: NodeId, is_needed: impl FnOnce() -> bool) {
+    /// `needed_by` takes the current time, and returns when a lock or request needs the connection.
+    pub(super) fn open(&mut self, node: NodeId, needed_by: impl FnOnce(Time) -> Time) {
         let link = &mut self.links[node.index()];
-        link.begin_attempt(clock::now(), is_needed);
+        link.begin_attempt(|| {
+            let now = clock::now();
+            let wait_ends_at =
+                if now < self.wait_ends_at { self.wait_ends_at } else { Time::NEVER };
+            needed_by(now).min(wait_ends_at)
+        });
         if !link.wants_files() {
             return self.continue_connect(node);
         }
@@ -316,12 +324,18 @@ impl Network {
         }
     }
 
-    /// Makes each link's next attempt as urgent as a first one, for a caller that waits until
-    /// `deadline`.
+    /// Records that a caller waits for the nodes until `deadline`.
+    pub(super) fn record_wait(&mut self, now: Time, deadline: Time) {
+        if self.wait_ends_at <= now || deadline < self.wait_ends_at {
+            self.wait_ends_at = deadline;
+        }
+    }
+
+    /// Makes each link's next attempt as urgent as a first one.
     #[cfg(feature = "cli")]
-    pub(super) fn restart_backoff(&mut self, deadline: Time) {
+    pub(super) fn restart_backoff(&mut self) {
         for link in &mut self.links {
-            link.restart_backoff(deadline);
+            link.restart_backoff();
         }
     }
 

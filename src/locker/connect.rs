@@ -143,7 +143,7 @@ impl Locker {
         limit: Duration,
     ) -> impl Future<Output = Result<(), ConnectError>> + use<> {
         let timeout = self.handle.config().connect_timeout().min(limit);
-        Connecting::begin(&self.handle, timeout, timeout)
+        Connecting::begin(&self.handle, timeout, timeout, limit)
     }
 
     /// Retries the unconnected nodes as promptly as a new locker would, for a caller that waits
@@ -170,13 +170,13 @@ impl Locker {
         let locker = Self::open(config)?;
         // Reading the certificate files may have used part of the timeout.
         let timeout = timeout.saturating_sub(clock::now().since(started));
-        let connecting = Connecting::begin(&locker.handle, timeout, timeout);
+        let connecting = Connecting::begin(&locker.handle, timeout, timeout, timeout);
         Ok((locker, connecting))
     }
 
     /// Starts waiting up to `timeout` for a quorum of connected nodes.
     pub(crate) fn begin_ready(&self, timeout: Duration) -> Connecting {
-        Connecting::begin(&self.handle, timeout, Duration::ZERO)
+        Connecting::begin(&self.handle, timeout, Duration::ZERO, timeout)
     }
 }
 
@@ -193,12 +193,19 @@ pub(crate) struct Connecting {
 
 impl Connecting {
     /// Starts waiting up to `timeout` for a quorum. Once a quorum is connected, the wait continues
-    /// for at most `straggler_timeout` so that the remaining nodes can connect too.
-    fn begin(handle: &Arc<Handle>, timeout: Duration, straggler_timeout: Duration) -> Self {
+    /// for at most `straggler_timeout` so that the remaining nodes can connect too. The caller
+    /// may repeat the wait until `limit` has passed.
+    fn begin(
+        handle: &Arc<Handle>,
+        timeout: Duration,
+        straggler_timeout: Duration,
+        limit: Duration,
+    ) -> Self {
         let step = OperationSpan::connect();
         let (promise, completion) = Promise::new();
         let started = clock::now();
-        let quorum = QuorumWait::new(started, timeout, straggler_timeout);
+        let mut quorum = QuorumWait::new(started, timeout, straggler_timeout);
+        quorum.gives_up_at = started.after(limit);
         handle.send(Message::AwaitQuorum { quorum, answer: promise });
         Self { _handle: handle.clone(), started, timeout, completion, step }
     }

@@ -222,7 +222,7 @@ impl SentinelMonitor {
                 peer.query(now);
             } else {
                 peer.deadline = Some(deadline);
-                self.network.open(peer.node, || false);
+                self.network.open(peer.node, |_| Time::NEVER);
             }
         }
     }

@@ -130,10 +130,15 @@ impl Engine {
         self.drain_backlog(now);
     }
 
-    /// Returns `true` if a release is pending on `node`, or a held lock cannot be extended without it.
-    pub(crate) fn is_needed_by_lock(&self, node: NodeId) -> bool {
-        self.releases().any(|id| self.pending_nodes(id).contains(node))
-            || self.expiry_without(node) != Time::NEVER
+    /// Returns when the connection to `node` is needed at the latest. That is `now` for a pending
+    /// release or a lock that cannot be extended without it, and otherwise when a request times out.
+    pub(crate) fn needed_by(&self, now: Time, node: NodeId) -> Time {
+        let is_releasing = self.releases().any(|id| self.pending_nodes(id).contains(node));
+        if is_releasing || self.expiry_without(node) != Time::NEVER {
+            return now;
+        }
+        let deadlines = self.requests.values().filter_map(|request| request.final_deadline());
+        deadlines.min().unwrap_or(Time::NEVER)
     }
 
     /// Returns when the first held lock expires that only `node` and other unconnected nodes could

@@ -119,6 +119,22 @@ fn silent_port_is_retried_promptly_for_a_held_lock_or_a_pending_release() {
     }
 }
 
+/// Without a deadline, the fourth handshake would start after 13 s.
+#[test]
+fn silent_port_gets_another_handshake_before_a_caller_gives_up() {
+    let node = Deployment::plain();
+    let waits: [fn(&Locker); 2] = [
+        |locker| locker.ready(secs(11)).unwrap(),
+        |locker| drop(locker.lock("r").timeout(secs(11)).acquire().unwrap()),
+    ];
+    for wait in waits {
+        let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
+        proxy.script(|number| if number < 3 { Plan::silent() } else { Plan::default() });
+        let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(1));
+        wait(&builder.connect_lazily().unwrap());
+    }
+}
+
 #[test]
 fn slow_server_with_an_untrusted_certificate_is_rejected_for_that() {
     let node = Deployment::plain();
