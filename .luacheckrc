@@ -10,6 +10,7 @@ end
 
 -- A part defines local functions for the scripts that it is joined to.
 files["lua/parts"] = { ignore = { "211" } }
+files["lua/queue"] = { ignore = { "211" } }
 
 -- These files predate luacheck. Do not add to the list.
 exclude_files = {

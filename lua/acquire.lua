@@ -73,7 +73,7 @@ local number, failure = '0', nil
 if counter_ttl then
   -- include parts/run
   -- include parts/count
-  number, failure = count(locks + 1, counter_ttl, run_of(run) or UNKNOWN_RUN, step, start, is_new)
+  number, failure = count(KEYS, locks + 1, counter_ttl, run_of(run) or UNKNOWN_RUN, step, start, is_new)
 end
 if failure then
   return failure

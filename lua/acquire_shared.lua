@@ -58,7 +58,7 @@ if counter_ttl then
   -- include parts/expiry
   -- include parts/run
   -- include parts/count
-  number, failure = count(2, counter_ttl, run_of(run) or UNKNOWN_RUN, 1, start)
+  number, failure = count(KEYS, 2, counter_ttl, run_of(run) or UNKNOWN_RUN, 1, start)
 end
 if failure then
   return failure

@@ -37,5 +37,25 @@ local FLAG_MANAGED = 1
 local FLAG_SUBSCRIBED = 2
 -- The waiter's offer is stored.
 local FLAG_HAS_OFFER = 4
--- The waiter's entry stands for all of its slots.
+-- The waiter is in the line for a choice of slots, and is called for whichever becomes free.
 local FLAG_RELAYED = 8
+
+-- The wait queue's periods, in milliseconds.
+-- How long a called waiter has to respond.
+local CALL = 300
+-- How long the queue keeps newcomers out of a holder list without hearing from its first waiter.
+local BLOCK = 750
+-- That reservation is renewed if it ends within this time, which is the case at each check by that waiter.
+local RENEW_WITHIN = 500
+-- How long the lock is left free for a client that does not know the queue.
+local GAP = 50
+
+-- The sizes of a wait queue. Each grant rewrites and replicates its string, so that is kept short.
+-- The length of the movable entries in the string from which new ones go to the tail.
+local FRONT_BYTES = 640
+-- When their length falls below REFILL_BELOW, REFILL_LEN entries return from the tail.
+local REFILL_BELOW = 256
+local REFILL_LEN = 4
+-- Their length from which the surplus moves to the tail. Earlier releases fill the string almost that far.
+local SPILL_BYTES = 5760
+local TAIL_LEN_MAX = 50000

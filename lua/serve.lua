@@ -3,8 +3,9 @@
 --
 -- The queue's keys are derived instead of declared, so that a release succeeds even if they are
 -- not accessible. Only a server without cluster mode and without a proxy is sent this script.
--- luacheck: read globals call_queue
--- include queue_call
+-- luacheck: read globals hand_off run_general
+-- include queue/common
+-- include queue/handoff
 
 -- The first error of the queue script, which a reply reports after its marks.
 local failure
@@ -20,7 +21,13 @@ local function serve(key, run)
     redis.pcall('DEL', keys[2])
     return false
   end
-  local is_ok, reply = pcall(call_queue, keys, {'leave', '0', run}, stored)
+  local time = redis.call('TIME')
+  local now = time[1] * 1000 + math.floor(time[2] / 1000)
+  -- After an error, the general rules either do without the command or report it.
+  if select(2, pcall(hand_off, keys, run, stored, now)) == true then
+    return stored
+  end
+  local is_ok, reply = pcall(run_general, keys, {'leave', '0', run}, stored, now)
   failure = failure or type(reply) == 'table' and reply.err or not is_ok and tostring(reply)
   return stored
 end

@@ -1,7 +1,6 @@
 -- Starts the batch script. With one key, it releases that lock and replies as release.lua does. ARGV
 -- is then the token and, if INFO does not tell it, the server's run ID. Most locks have no waiter,
 -- and end here.
--- luacheck: read globals hand_off
 if not KEYS[2] then
   local key = KEYS[1]
   local value = redis.call('GET', key)
@@ -11,11 +10,6 @@ if not KEYS[2] then
   redis.call('DEL', key)
   local count = redis.pcall('EXISTS', key .. ':wait-queue', key .. ':somebody-waits')
   if count == 0 then
-    return 1
-  end
-  -- include parts/handoff
-  -- After an error, the whole queue script either does without the command or reports it.
-  if count == 1 and select(2, pcall(hand_off, key, key .. ':wait-queue')) == true then
     return 1
   end
 end

@@ -42,7 +42,7 @@ fn scripts() -> Vec<(&'static str, String)> {
         ("ExtendListed", assemble("extend_listed")),
         ("ExtendPermit", assemble("extend_permit")),
         ("Permit", ["permit", "parts/list", "parts/entered", "permit_among"].map(read).concat()),
-        ("Queue", assemble("queue_main")),
+        ("Queue", assemble("queue")),
         ("Release", assemble("release")),
         ("ReleaseAll", assemble("release_all")),
         ("ReleaseAny", read("release_any")),

@@ -12,10 +12,10 @@ end
 local now = clock()
 
 -- Those in VALUE but for TOKEN, who is in `own` if he is there. Of those who wait, `first` has done so since then.
-local function read(value, token)
+local function read(value, token, key)
   local alone, before, rest = string.match(value, '^(%l+:1\n%l) 0 (%d+)( .*)')
   if alone then
-    local left = redis.call('PTTL', KEYS[1])
+    local left = redis.call('PTTL', key or KEYS[1])
     -- Some servers' clocks go on meanwhile, and he is to end no earlier than the key. Somebody may have had it stay for ever.
     local ends = clock() + (left < 0 and before or left)
     value = string.format('%s %.0f %.0f%s', alone, ends, ends - before, rest)

@@ -63,7 +63,7 @@ pub(super) fn read(
 }
 
 /// If `key` is a slot, completes its `queue` with the waiters that have joined only the queue of a
-/// later slot (`lua/parts/pool.lua`).
+/// later slot (`lua/queue/pool.lua`).
 fn add_relayed(
     connection: &mut BlockingConnection,
     key: &[u8],

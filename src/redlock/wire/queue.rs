@@ -39,7 +39,7 @@ use crate::{
 /// The suffix that turns a lock's key into the key of its wait queue.
 pub const QUEUE_SUFFIX: &[u8] = b":wait-queue";
 
-/// The suffix that turns a wait queue's key into the key of its tail (`lua/parts/tail.lua`).
+/// The suffix that turns a wait queue's key into the key of its tail (`lua/queue/tail.lua`).
 pub const TAIL_SUFFIX: &[u8] = b":tail";
 
 /// The suffix that turns a lock's key into the key of its contention marker.
@@ -240,7 +240,7 @@ pub fn encode_subscribe(out: &mut impl BufMut, locker: u64) {
 }
 
 /// Iterates over the possible numbers of a shard channel, each with its hash slot. The number is the
-/// channel's hash tag, and must fit into an entry beside a time (`lua/parts/entries.lua`).
+/// channel's hash tag, and must fit into an entry beside a time (`lua/queue/entries.lua`).
 pub fn shard_numbers() -> impl Iterator<Item = (u16, u16)> {
     (1..900).map(|number: u16| (number, slot_of(Decimal::new(number.into()).as_bytes())))
 }

@@ -83,18 +83,26 @@ fn string_stays_short_in_any_order_of_arrival() {
     }
 }
 
+/// Each grant rewrites the string, and a replica receives all of it.
+#[test]
+fn waiters_that_arrive_in_order_keep_the_string_below_a_kilobyte() {
+    let server = held();
+    (0..100).for_each(|rank| assert_eq!(join(&server, rank), rank));
+    assert!(number(&server, &["STRLEN", "r:wait-queue"]) < 1000);
+}
+
 #[test]
 fn waiter_beyond_the_limit_is_told_that_it_is_last() {
     let server = held();
-    (0..33).for_each(|rank| _ = join(&server, rank));
-    let fill = "for rank = ARGV[1], math.min(ARGV[1] + 999, 50030) do \
+    (0..9).for_each(|rank| _ = join(&server, rank));
+    let fill = "for rank = ARGV[1], math.min(ARGV[1] + 999, 50006) do \
         redis.call('ZADD', KEYS[1], 0, string.format('\\n%016d%024d x1 pull movable 1 0 - ', rank, 0)) end";
-    for first in (33..50_030).step_by(1000) {
+    for first in (9..50_006).step_by(1000) {
         server.command(&["EVAL", fill, "1", TAIL, &first.to_string()]).unwrap();
     }
     let positions = [60_000, 60_001, 60_002, 5].map(|rank| join(&server, rank));
-    assert_eq!(positions, [50_031, 50_032, 50_033, 5]);
-    assert_eq!(listed(&server), 50_033);
+    assert_eq!(positions, [50_007, 50_008, 50_009, 5]);
+    assert_eq!(listed(&server), 50_009);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Differential test of `lua/parts/pool.lua` against its model, by the method of [`super::queue`].
+//! Differential test of `lua/queue/pool.lua` against its model, by the method of [`super::queue`].
 
 use std::{collections::BTreeSet, os::unix::net::UnixStream, time::Duration};
 

@@ -4,7 +4,7 @@
 //! A prelude gives the script the test's clock and records expiry times instead of setting them.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeSet, VecDeque},
     io::{Read, Write},
     os::unix::net::UnixStream,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -26,6 +26,7 @@ use quorlock::{
     testing::{Answer as Reply, Server},
 };
 use test_support::{
+    calls,
     model::{
         command::{Command, RawCommand},
         list::millis,
@@ -144,6 +145,7 @@ impl Pair {
             40 if self.has_resp3 => self.toggle_pattern(rng),
             41..48 => self.serve_offers(rng),
             48..55 => self.release(rng),
+            55 | 56 if self.has_resp3 => self.contend(rng),
             _ => self.call(rng),
         }
     }
@@ -188,10 +190,16 @@ impl Pair {
             self.model.pubsub.disconnect(locker);
             return format!("locker {locker} goes away");
         }
+        self.subscribe(locker);
+        format!("locker {locker} subscribes")
+    }
+
+    fn subscribe(&mut self, locker: usize) {
+        let channel = self.channel(locker);
+        let shard = if channel.ends_with('}') { "S" } else { "" };
         let stream = self.subscribers[locker - 1].get_or_insert_with(|| connect(&self.server));
         let confirmation = exchange(stream, &format!("{shard}SUBSCRIBE {channel}\r\n"));
         assert_eq!(confirmation.as_bytes(), self.model.pubsub.subscribe(locker, &channel));
-        format!("locker {locker} subscribes")
     }
 
     /// Returns the number of the channel of `locker`. The last one uses a shard channel if it can.
@@ -232,8 +240,9 @@ impl Pair {
             2 => (rng.between(68, 76), 100),
             3 => (rng.between(242, 247), 1_000),
             8 => (260, 1_000),
-            // Around the length at which a tail begins, and far beyond it.
-            4 | 5 => (rng.between(54, 64), 1),
+            // Around the lengths at which a tail begins and a surplus moves, and far beyond them.
+            4 => (rng.between(5, 12), 1),
+            5 => (rng.between(70, 80), 1),
             6 | 7 => (rng.pick(&[70, 130, 200]), 1),
             _ => return "the queue is deleted".into(),
         };
@@ -286,6 +295,61 @@ impl Pair {
         self.write(LOCK, None);
         self.pass(rng.pick(&[0, 0, 0, 50, 51]));
         format!("{count} waiters have offers; {}", self.release(rng))
+    }
+
+    /// Lets subscribed waiters of one kind join and take turns, which mostly needs only the short paths.
+    fn contend(&mut self, rng: &mut Random) -> String {
+        self.model.queues.clear();
+        self.write(QUEUE, None);
+        self.write(LOCK, Some(("another holder", 2_000)).filter(|_| rng.permille(200)));
+        if !self.model.pubsub.is_denied {
+            (1..=LOCKERS).for_each(|locker| self.subscribe(locker));
+        }
+        let mode = rng.pick(&["x1", "x1", "p1", "p3", "r2"]);
+        let (len, block) = (rng.pick(&[2, 5, 14]), rng.pick(&[0, 0, 1]));
+        let (mut tokens, mut done) = (VecDeque::new(), Vec::new());
+        for index in 0..len + 12 {
+            let token = draw_token(rng).to_string();
+            // Some waiters arrive late.
+            let micros = millis(self.now) * 1000 + index * 10 - rng.pick(&[0, 0, 0, 0, 25]);
+            let ticket = Ticket::new(micros, draw_locker(rng), 0);
+            let mode = if rng.permille(50) { "x1" } else { mode };
+            let terms = rng.permille(950).then(|| format!("1,4000,500,{block},600000"));
+            done.push(self.join(ticket, mode, &token, terms.as_deref()));
+            self.assert_equal();
+            tokens.push_back(token);
+            if index >= len {
+                self.pass(rng.pick(&[0, 0, 1, 1, 51, 251]));
+                done.push(self.end_hold(&tokens.pop_front().unwrap(), rng));
+                self.assert_equal();
+            }
+        }
+        format!("{done:#?}")
+    }
+
+    /// Joins the queue as a subscribed waiter, with a new offer if there are `terms`.
+    fn join(&mut self, ticket: Ticket, mode: &str, token: &str, terms: Option<&str>) -> String {
+        let wake = match self.channel_number(ticket.locker) {
+            0 => "push".into(),
+            number => number.to_string(),
+        };
+        let (source, ticket) = (Script::Queue.source(), ticket.to_string());
+        let mut words = vec!["EVAL", source, "4", LOCK, QUEUE, MARKER, COUNTER];
+        words.extend(["join", &ticket, "", mode, &wake, "5000", ""]);
+        words.extend(terms.map_or(vec!["-"], |terms| vec![token, terms, "1"]));
+        self.run("reply", &words, Limit::None)
+    }
+
+    /// Releases `token` if it holds the lock, and serves the queue.
+    fn end_hold(&mut self, token: &str, rng: &mut Random) -> String {
+        let is_listed = self.stored(LOCK).is_some_and(|(value, _)| value.contains('\n'));
+        if !is_listed && rng.coin() {
+            let words = ["EVAL", Script::Batch.source(), "1", LOCK, token];
+            return self.run("release", &words, Limit::None);
+        }
+        let script = if is_listed { Script::ReleaseListed } else { Script::Release };
+        self.run("plain", &["EVAL", script.source(), "1", LOCK, token], Limit::None);
+        self.serve()
     }
 
     /// Sets the contention marker as an older client does. The lock may then be freed without a
@@ -392,6 +456,7 @@ impl Pair {
     /// Runs a script call on the server and the model, and compares the replies and messages.
     fn run(&mut self, source: &str, words: &[&str], limit: Limit) -> String {
         let what = format!("{source} {} ({limit:?})", words[2..].join(" "));
+        let general_runs = calls(&self.server, "type");
         let reply = self.run_on_server(words, limit);
         // A join that starts with a deletion succeeds on a full server. Either outcome must be whole.
         let has_failed = reply.contains("OOM");
@@ -405,6 +470,12 @@ impl Pair {
             "{what}: {reply}{expected}"
         );
         self.note(source, &reply);
+        let is_short = calls(&self.server, "type") == general_runs;
+        if is_short {
+            self.note(&format!("short {source}"), &reply);
+            let is_in_tail = source == "reply" && self.ask(&["EXISTS", TAIL]) == Reply::Integer(1);
+            self.seen.extend(is_in_tail.then(|| "short with tail".into()));
+        }
 
         let pushes = self.model.pubsub.take_pushes();
         for locker in 1..=LOCKERS {
@@ -414,12 +485,16 @@ impl Pair {
             let expected: Vec<_> = expected.flat_map(|(_, push)| push).copied().collect();
             let mut both = [received.clone(), String::from_utf8(expected).unwrap()];
             // A failed script, and a short path that gives up, have tested connections in vain.
-            if has_failed || source == "release" {
-                let probe = pubsub::message(&self.channel(locker), b"");
-                both = both.map(|it| it.replace(std::str::from_utf8(&probe).unwrap(), ""));
+            let probe = String::from_utf8(pubsub::message(&self.channel(locker), b"")).unwrap();
+            let [sent, needed] = both.each_ref().map(|it| it.matches(&probe).count());
+            if has_failed || !is_short && (1..=2).contains(&sent.saturating_sub(needed)) {
+                both = both.map(|it| it.replace(&probe, ""));
             }
             assert_eq!(both[0], both[1], "{what}: locker {locker}");
             self.note("push", &received);
+            if is_short {
+                self.note(&format!("short push after {source}"), &received);
+            }
             self.note(&format!("push after {source}"), &received);
             self.note(&format!("push with {limit:?}"), &received);
         }
@@ -437,7 +512,9 @@ impl Pair {
         let configure =
             |line: &str| on_all(from_ref(&self.server), &Vec::from_iter(line.split(' ')));
         limit.commands().into_iter().for_each(|[impose, _]| configure(impose));
-        let reply = eval_at(&self.server, self.now, words);
+        let marking = format!("{RUN_GENERAL} real.call('TYPE', '{GENERAL}')");
+        let source = words[1].replace(RUN_GENERAL, &marking);
+        let reply = eval_at(&self.server, self.now, &[&["EVAL", &source], &words[2..]].concat());
         limit.commands().into_iter().for_each(|[_, lift]| configure(lift));
         reply
     }
@@ -652,7 +729,8 @@ fn compare(program: Option<PathBuf>, seed: u64, steps: usize) -> BTreeSet<String
 #[test]
 fn model_matches_the_queue_script() {
     let can_push = Pair::start(None).has_resp3;
-    let needs_pushes = |kind: &str| ["push", "asked"].iter().any(|it| kind.starts_with(it));
+    let needs_pushes =
+        |kind: &str| ["push", "asked", "short"].iter().any(|it| kind.starts_with(it));
     let seen = compare(None, 1, 3_000);
     let expected = COVERED.iter().filter(|kind| can_push || !needs_pushes(kind));
     let missing: Vec<_> = expected.filter(|kind| !seen.contains(**kind)).collect();
@@ -706,6 +784,14 @@ const COVERED: &[&str] = &[
     "reply listed",
     "reply reserved",
     "reply turn",
+    "short push after release grant",
+    "short push after reply among",
+    "short push after reply grant",
+    "short push after reply held",
+    "short push after reply listed",
+    "short reply held",
+    "short reply listed",
+    "short with tail",
 ];
 
 /// Replaces the server's clock with `NOW`, and keeps the expiry time of a key under `until:KEY`.
@@ -730,6 +816,10 @@ function redis.call(name, key, ...)
   end
   return real.call(name, key, ...)
 end";
+
+/// The start of the function that runs the general rules, and a key whose type a test reads there.
+const RUN_GENERAL: &str = "local function run_general(keys,args,stored,now)";
+const GENERAL: &str = "until:general";
 
 const LOCK: &str = "lock";
 const SECOND: &str = "second";

@@ -120,7 +120,7 @@ fn queue_script_calls_only_commands_of_its_features() {
             && source.matches("advance_counter(").count() == 1
     );
     let (start, rest) = source.split_once("local function advance_counter(").unwrap();
-    let required = [start, rest.split_once("local function grant(").unwrap().1].concat();
+    let required = [start, rest.split_once("local function run_general(").unwrap().1].concat();
     assert_eq!(&calls(&required, "redis.call") - &rules_of([&LOCKS]), rules_of([&WAIT_QUEUE]));
     let all = rules_of([
         &LOCKS,

@@ -1,4 +1,4 @@
-//! A model of `lua/parts/holders.lua`, the wait queue's view of a holder list.
+//! A model of `lua/queue/holders.lua`, the wait queue's view of a holder list.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The steps of `lua/parts/pool.lua`. Methods have the names of the script's functions.
+//! The steps of `lua/queue/pool.lua`. Methods have the names of the script's functions.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -144,7 +144,7 @@ impl<'a> Pools<'a> {
         !copies.is_empty()
     }
 
-    /// Returns a copy of the waiter behind the `dropped` copy, as `lua/parts/successor.lua` finds it.
+    /// Returns a copy of the waiter behind the `dropped` copy, as `lua/queue/choices.lua` finds it.
     pub(super) fn successor(&self, dropped: Choice) -> Option<QueuedWaiter> {
         let Choice { ticket, count, .. } = dropped;
         let (line, _) = self.stored(count - 1)?;

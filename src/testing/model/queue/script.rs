@@ -1,4 +1,4 @@
-//! The steps of `lua/queue.lua`. Methods have the names of the script's functions.
+//! The steps of `lua/queue/general.lua`. Methods have the names of the script's functions.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ impl QueueCall {
         server.queues.remove(&self.queue).filter(|(_, until)| now <= *until)
     }
 
-    /// Runs `lua/queue.lua` on a queue that expires at `until`, and returns its two results.
+    /// Runs `lua/queue/general.lua` on a queue that expires at `until`, and returns its two results.
     pub(super) fn run_queue(
         &self,
         now: Time,

@@ -1,4 +1,4 @@
-//! A model of the wait queue that `lua/parts/entries.lua` and `lua/parts/tail.lua` store.
+//! A model of the wait queue that `lua/queue/entries.lua` and `lua/queue/tail.lua` store.
 //! `Display` gives the stored text.
 
 use std::fmt;
@@ -14,7 +14,7 @@ pub struct Queue {
     pub admitted: Option<(Ticket, Token)>,
     /// The waiters in the queue's string, sorted by ticket.
     pub entries: Vec<QueuedWaiter>,
-    /// The waiters in the sorted set of `lua/parts/tail.lua`, sorted by ticket.
+    /// The waiters in the sorted set of `lua/queue/tail.lua`, sorted by ticket.
     pub tail: Vec<QueuedWaiter>,
 }
 
@@ -95,7 +95,7 @@ impl Queue {
     /// Moves the string's surplus to the tail, apart from the entry of `ticket`.
     pub(super) fn spill(&mut self, ticket: Ticket) {
         let Some(start) = self.movable_offsets().next() else { return };
-        if self.movable_offsets().all(|at| at < start + FRONT_BYTES * 5 / 4) {
+        if self.movable_offsets().all(|at| at < start + SPILL_BYTES) {
             return;
         }
         let mut at = 0;
@@ -113,7 +113,7 @@ impl Queue {
 
     /// Moves the tail's first entries to the string, if few movable ones are left there.
     pub(super) fn refill(&mut self) {
-        if self.tail.is_empty() || self.movable_offsets().any(|at| at >= FRONT_BYTES / 4) {
+        if self.tail.is_empty() || self.movable_offsets().any(|at| at >= REFILL_BELOW) {
             return;
         }
         for entry in self.tail.drain(..REFILL_LEN.min(self.tail.len())).collect::<Vec<_>>() {
@@ -169,8 +169,10 @@ impl fmt::Display for QueuedWaiter {
     }
 }
 
-pub(super) const FRONT_BYTES: usize = 4608;
-const REFILL_LEN: usize = 16;
+pub(super) const FRONT_BYTES: usize = 640;
+const REFILL_BELOW: usize = 256;
+const REFILL_LEN: usize = 4;
+const SPILL_BYTES: usize = 5760;
 
 /// An upper bound on the stored length of an entry without its label.
 const ENTRY_BYTES_MAX: usize = 300;

@@ -2,48 +2,49 @@
 --
 -- Such a waiter has an entry with the mode xK in the queue of the last slot, the line. The queues of the other slots
 -- have copies of the first few, so a waiter is called as if it had joined them all, even by an older script.
--- luacheck: read globals find format_entry locate match parse_entry run_queue splice sub
--- include parts/entries
+--
+-- The functions share a `pool`, which has these fields:
+--   keys, run, now   those of the call that has affected a line
+--   stem             the start of each slot's key, which its number follows
+--   outdated         for each K whose line has changed, the number of waiters to copy
+--   has_dropped      true if a copy has been dropped since the slots were read
+-- luacheck: read globals find format_entry locate match parse_entry run_steps splice sub
 
 -- The number of waiters that are copied: one to call, and one to notice if the first does not respond.
 local COPIES = 2
 -- That number after a copy was dropped, because waiters often fail together.
 local COPIES_AFTER_DROP = 32
 -- The reservation of a free slot is renewed if it ends within this time.
-local RENEW_WITHIN = 150
-local SLOTS_MAX, QUEUE_TTL_MIN = 16, 750
-
--- The keys of the other slots are derived, so in cluster mode they need a hash tag.
-local stem, own_slot = match(KEYS[1], '^(.*:)(%d+)$')
--- For each K whose line has changed, the number of waiters to copy.
-local outdated = {}
--- True if a copy has been dropped since the slots were read.
-local has_dropped
+local SLOT_RENEW_WITHIN = 150
+local SLOTS_MAX = 16
 
 -- Runs "leave" for `slot`, and returns the entries for a choice of slots that it has affected.
-local function leave(slot, ticket)
-  local key = stem .. slot
-  local keys = {key, key .. ':wait-queue', KEYS[3] and key .. ':somebody-waits', KEYS[4] and key .. ':fencing-counter'}
+local function leave(pool, slot, ticket)
+  local key = pool.stem .. slot
+  local keys = {
+    key, key .. ':wait-queue', pool.keys[3] and key .. ':somebody-waits', pool.keys[4] and key .. ':fencing-counter',
+  }
   local text = redis.pcall('GET', keys[2])
-  return type(text) == 'string' and select(2, run_queue(keys, {'leave', ticket, ARGV[3]}, text))
+  return type(text) == 'string' and select(2, run_steps(keys, {'leave', ticket, pool.run}, text, pool.now))
 end
 
--- Handles the `entries` that a call has affected in the queue of `slot`. A dropped copy leaves its line too.
-local function record_changes(slot, entries)
+-- Marks the lines of `entries` as outdated, after a call has affected them in the queue of `slot`. If a copy was
+-- dropped, its waiter is gone, so its entry is removed from the line too.
+local function record_changes(pool, slot, entries)
   for _, entry in ipairs(entries or {}) do
     local last = entry.limit - 1
     if slot == last then
-      outdated[entry.limit] = outdated[entry.limit] or COPIES
+      pool.outdated[entry.limit] = pool.outdated[entry.limit] or COPIES
     elseif slot < last and entry.is_dropped then
-      outdated[entry.limit], has_dropped = COPIES_AFTER_DROP, true
-      record_changes(last, leave(last, entry.ticket))
+      pool.outdated[entry.limit], pool.has_dropped = COPIES_AFTER_DROP, true
+      record_changes(pool, last, leave(pool, last, entry.ticket))
     end
   end
 end
 
 -- Returns the keys and values of the queues of `count` slots, each followed by its lock. Returns nothing if one of
 -- the queues is not accessible.
-local function read_slots(count)
+local function read_slots(stem, count)
   local keys = {}
   for slot = 0, count - 1 do
     local key = stem .. slot
@@ -95,17 +96,17 @@ end
 
 -- Updates the copies of the line for `count` slots, and serves the queues that have a new first waiter. Returns true
 -- if the line has copies.
-local function update_copies(count, copy_count)
-  local keys, values = read_slots(count)
+local function update_copies(pool, count, copy_count)
+  local keys, values = read_slots(pool.stem, count)
   if not keys then
     return false
   end
   local line, mode = values[#keys - 1] or '', ' x' .. count .. ' '
   local copies = first_entries(line, mode, copy_count)
-  local ttl = math.max(redis.call('PTTL', keys[#keys - 1]), QUEUE_TTL_MIN)
-  -- Most of the queues have the same entries, so each result is kept.
+  local ttl = math.max(redis.call('PTTL', keys[#keys - 1]), BLOCK)
+  -- `results` caches `with_copies` by a queue's old entries, which most slots have in common.
   local results, has_called = {}, false
-  has_dropped = false
+  pool.has_dropped = false
   for slot = 0, count - 2 do
     local key, text, lock = keys[2 * slot + 1], values[2 * slot + 1] or 'queue:1 0 - -', values[2 * slot + 2]
     local at = find(text, '\n', 1, true) or #text + 1
@@ -119,13 +120,14 @@ local function update_copies(count, copy_count)
     if new.has_new_front and type(lock) ~= 'table' then
       local has_turn = new.is_copy and (not lock or find(lock, '^%l+:1\nw [^\n]*$'))
       -- One call is enough for a waiter, as long as the other free slots stay reserved.
-      if not new.is_copy or has_turn and not (has_called and redis.call('PTTL', keys[2 * slot + 2]) > RENEW_WITHIN) then
+      local is_reserved = has_turn and has_called and redis.call('PTTL', keys[2 * slot + 2]) > SLOT_RENEW_WITHIN
+      if not new.is_copy or has_turn and not is_reserved then
         has_called = has_called or has_turn
-        record_changes(slot, leave(slot, '0'))
+        record_changes(pool, slot, leave(pool, slot, '0'))
       end
     end
-    if has_dropped then
-      outdated[count] = outdated[count] or copy_count
+    if pool.has_dropped then
+      pool.outdated[count] = pool.outdated[count] or copy_count
       break
     end
   end
@@ -134,33 +136,37 @@ end
 
 -- Returns true if the caller has joined a line too far back for a copy, and the first waiter there also waits for
 -- slot 0. The line is then moved by every slot, and not only by the last.
-local function is_far_back(entries)
-  local line = redis.call('GET', KEYS[2]) or ''
-  local copies = first_entries(line, ' ' .. ARGV[4] .. ' ', COPIES)
-  if #entries > 1 or entries[1].is_dropped or find(table.concat(copies), ARGV[2], 1, true) then
+local function is_far_back(pool, ticket, mode, entries)
+  local line = redis.call('GET', pool.keys[2]) or ''
+  local copies = first_entries(line, ' ' .. mode .. ' ', COPIES)
+  if #entries > 1 or entries[1].is_dropped or find(table.concat(copies), ticket, 1, true) then
     return false
   end
-  local other = redis.pcall('GET', stem .. '0:wait-queue')
+  local other = redis.pcall('GET', pool.stem .. '0:wait-queue')
   return type(other) == 'string' and find(other, match(line, '\n%d+') or '?', 1, true)
 end
 
--- Brings all affected slots up to date after a call has changed `entries`. Returns true if the caller has joined a
--- line, and will be called for any slot.
-local function update_pools(entries)
-  if not stem or KEYS[2] ~= KEYS[1] .. ':wait-queue' then
+-- Brings all affected slots up to date after the call with `keys` and `args` has changed `entries`. Returns true if the
+-- caller has joined a line, and will be called for any slot.
+local function update_pools(keys, args, now, entries)
+  -- The keys of the other slots are derived, so in cluster mode they need a hash tag.
+  local stem, own_slot = match(keys[1], '^(.*:)(%d+)$')
+  if not stem or keys[2] ~= keys[1] .. ':wait-queue' then
     return false
   end
-  local own_count = ARGV[4] ~= 'x1' and ARGV[4] == 'x' .. own_slot + 1 and own_slot + 1
-  if own_count and is_far_back(entries) then
+  local _, ticket, run, mode = unpack(args)
+  local pool = {keys = keys, run = run, now = now, stem = stem, outdated = {}}
+  local own_count = mode ~= 'x1' and mode == 'x' .. own_slot + 1 and own_slot + 1
+  if own_count and is_far_back(pool, ticket, mode, entries) then
     return true
   end
-  record_changes(tonumber(own_slot), entries)
+  record_changes(pool, tonumber(own_slot), entries)
   local count, is_relayed = 2, false
   while count <= SLOTS_MAX do
-    local copy_count = outdated[count]
-    outdated[count] = nil
+    local copy_count = pool.outdated[count]
+    pool.outdated[count] = nil
     if copy_count then
-      is_relayed = update_copies(count, copy_count) and count == own_count or is_relayed
+      is_relayed = update_copies(pool, count, copy_count) and count == own_count or is_relayed
     end
     count = copy_count and 2 or count + 1
   end

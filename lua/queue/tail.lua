@@ -1,15 +1,13 @@
 -- Keeps the back of a long wait queue in a sorted set, the tail, so that a call costs the same at any length.
--- Needs parts/entries.
+-- Needs queue/entries.
 --
 -- Every movable entry in the queue's string ranks before the whole tail. The string also has the entries of all
 -- clients that cannot use the tail. The serving rules see only the string.
 -- luacheck: read globals find format_entry locate parse_entry splice sub
 
--- Returns the tail of `queue` in `key`, or nothing if the caller cannot read it or the key has other data.
--- The movable entries in the string should take about `front_bytes`.
-local function open_tail(queue, key, front_bytes)
-  local REFILL_LEN = 16
-  local tail = {}
+-- Returns the tail of `queue`, or nothing if the caller cannot read it or its key has other data.
+local function open_tail(queue)
+  local key, tail = queue.tail_key, {}
 
   -- Returns up to `count` entries, after skipping `offset`.
   function tail.read(offset, count)
@@ -24,7 +22,7 @@ local function open_tail(queue, key, front_bytes)
   -- Returns true if the string has enough movable entries before offset `at`, and none after it.
   function tail.starts_at(at)
     local start = find(queue.text, ' movable ', queue.at, true) or at
-    return at > start + front_bytes and not find(queue.text, ' movable ', at, true)
+    return at > start + FRONT_BYTES and not find(queue.text, ' movable ', at, true)
   end
 
   -- Adds `entry`, and returns true on success.
@@ -44,10 +42,9 @@ local function open_tail(queue, key, front_bytes)
   -- Moves the string's surplus to the tail, apart from the entry of `ticket`. Only entries that arrive out of
   -- order cause a surplus.
   function tail.spill(ticket)
-    local limit = front_bytes * 5 / 4
-    local start = #queue.text > limit and find(queue.text, ' movable ', queue.at, true)
-    if start and find(queue.text, ' movable ', start + limit, true) then
-      local kept = string.gsub(sub(queue.text, start + front_bytes), '\n[^\n]*', function(line)
+    local start = #queue.text > SPILL_BYTES and find(queue.text, ' movable ', queue.at, true)
+    if start and find(queue.text, ' movable ', start + SPILL_BYTES, true) then
+      local kept = string.gsub(sub(queue.text, start + FRONT_BYTES), '\n[^\n]*', function(line)
         local entry = parse_entry(line, 1)
         if entry and entry.state == 'movable' and entry.ticket ~= ticket then
           -- The entry's own client may be unable to withdraw an offer from the tail.
@@ -55,16 +52,16 @@ local function open_tail(queue, key, front_bytes)
           return tail.add(entry) and ''
         end
       end)
-      splice(queue, start + front_bytes, #queue.text + 1, kept)
+      splice(queue, start + FRONT_BYTES, #queue.text + 1, kept)
     end
   end
 
   -- Moves the tail's first entries to the string, if few movable ones are left there.
   function tail.refill()
-    if not tail.has_entries or find(queue.text, ' movable ', queue.at + front_bytes / 4, true) then
+    if not tail.has_entries or find(queue.text, ' movable ', queue.at + REFILL_BELOW, true) then
       return
     end
-    local lines = tail.read(0, REFILL_LEN)
+    local lines = tail.read('0', 'REFILL_LEN')
     tail.has_entries = #lines == REFILL_LEN
     if not lines[1] or not tonumber(redis.pcall('ZREMRANGEBYLEX', key, '-', '[' .. lines[#lines])) then
       return

@@ -2,7 +2,7 @@
 --
 -- A queue is one string, sorted by ticket, so that it needs no ACL permission beyond GET and SET. Lua copies and
 -- hashes every new string, so a cursor moves over the stored one: `queue.text` is unvisited from `queue.at` on.
-local find, match, sub = string.find, string.match, string.sub
+-- luacheck: read globals find match sub
 
 -- SEEN also stores the number of a shard channel, in these units. Older scripts keep that field intact.
 local CHANNEL_UNIT = 1e13
