@@ -1,6 +1,7 @@
 -- Finds the commands that some locks need and that the server hides from scripts. An ACL denial does not count.
 -- KEYS: an unused key, which is not created.
--- Replies 1, or the error "HIDDEN" followed by the commands' names.
+-- Replies with the error "HIDDEN" followed by the commands' names. If there are none, replies 3 if a script can reach a
+-- wait queue without declaring its key, and otherwise 1.
 local key, hidden = KEYS[1], ''
 local function try(name, ...)
   local reply = redis.pcall(name, ...)
@@ -16,4 +17,7 @@ try('HMGET', key, 'count')
 try('HSET', key, 'count', '0', 'run')
 try('PTTL', key)
 try('TIME')
-return hidden == '' and 1 or redis.error_reply('HIDDEN' .. hidden)
+if hidden ~= '' then
+  return redis.error_reply('HIDDEN' .. hidden)
+end
+return redis.pcall('PTTL', key .. ':wait-queue') == -2 and 3 or 1

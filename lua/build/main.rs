@@ -34,7 +34,7 @@ fn scripts() -> Vec<(&'static str, String)> {
         ("Acquire", assemble("acquire")),
         ("AcquireShared", assemble("acquire_shared")),
         ("Align", assemble("align")),
-        ("Batch", assemble("batch")),
+        ("Batch", assemble("serve")),
         ("Confirm", assemble("confirm")),
         ("ConfirmShared", assemble("confirm_shared")),
         ("Extend", assemble("extend")),

@@ -103,9 +103,9 @@ fn spares_a_script(command: &Command) -> bool {
 /// Returns `true` if `command` releases a lock, by script or natively. Handshake probes have no
 /// token and do not match.
 pub fn is_release(command: &Command) -> bool {
-    // A batch may end with the server's run.
+    // A serving release may end with the server's run and its form.
     let is_batch = command.get(1).is_some_and(|word| **word == Script::Batch.digest()[..]);
-    let mut last_words = command.iter().rev().take(1 + usize::from(is_batch));
+    let mut last_words = command.iter().rev().take(if is_batch { 3 } else { 1 });
     let has_token = last_words.any(|word| word.len() == Token::NONE.as_str().len());
     has_token && matches!(&*command[0], b"EVALSHA" | b"DELEX" | b"DELIFEQ")
 }

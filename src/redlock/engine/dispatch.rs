@@ -70,14 +70,14 @@ impl Engine {
         let may_serve = serving == Serving::Included;
         let is_served = may_serve && self.settings.wait_queue;
         let freed = if is_served { lease.frees(verb, targets) } else { NodeSet::default() };
-        let is_deletion = lease.is_plain_deletion(now, verb);
+        let is_deletion = lease.is_deletion(now, verb);
         let mut sent = targets;
         let sessions = &mut self.sessions.all[..];
         for node in targets {
             let session = &mut sessions[node.index()];
             let checks_key = session.identity().replaces_other_types;
             let serves = freed.contains(node) && session.may_queue();
-            let by = if serves && is_deletion && session.supports_batches(now) {
+            let by = if serves && is_deletion && session.can_serve_in_release(now) {
                 Invocation::Serving
             } else {
                 single_invocation(session, command, knows_value)
@@ -85,7 +85,7 @@ impl Engine {
             // The name of a fencing counter, and the way to increment it, depend on the server.
             let counter =
                 has_counter.then(|| (session.identity().is_cluster_mode, session.lacks_hincrby()));
-            let names_run = by == Invocation::Serving && !session.marked_run().is_empty();
+            let names_run = by == Invocation::Serving && !lease.serving_run(session).is_empty();
             let step = lease.first_step(command, session, &mut self.random);
             let form = (by, step, counter, checks_key, names_run.then_some(node));
             if encoded.replace(form) != Some(form) {

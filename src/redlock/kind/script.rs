@@ -9,8 +9,8 @@ pub enum Script {
     AcquireShared,
     /// Raises fencing counters that lag behind those of other nodes.
     Align,
-    /// Releases one exclusive lock, or extends and releases several, and serves the wait queues of
-    /// those that it has released.
+    /// Releases one lock of any kind, or extends and releases several exclusive ones, and serves the
+    /// wait queues of those that it has released.
     Batch,
     Confirm,
     ConfirmShared,

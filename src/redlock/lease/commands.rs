@@ -46,6 +46,19 @@ impl Lease {
         verb == Verb::Release && self.kind().is_plain() && self.keep_for(now).is_zero()
     }
 
+    /// Returns `true` if `verb` removes the lock's own keys or entry, and leaves no minimum hold.
+    pub(crate) fn is_deletion(&self, now: Time, verb: Verb) -> bool {
+        verb == Verb::Release && self.keep_for(now).is_zero() && self.link().is_none()
+    }
+
+    /// Returns the server's run for a release that serves the wait queue, or an empty string.
+    ///
+    /// Only a grant to a fenced waiter needs the run. The script can usually look it up, but that is
+    /// too slow for a lock whose holders are all fenced.
+    pub(crate) fn serving_run<'a>(&self, session: &'a Session) -> &'a str {
+        if self.is_fenced() { session.run() } else { session.marked_run() }
+    }
+
     /// Replaces the contents of `out` with `command`, encoded for the server of `session`.
     pub fn encode(
         &self,
@@ -68,7 +81,13 @@ impl Lease {
                 return encode_release(out, key, token);
             }
             Verb::Release if by == Invocation::Serving => {
-                return encode_serving_release(out, key, token, session.marked_run());
+                return encode_serving_release(
+                    out,
+                    command.kind,
+                    &self.key,
+                    token,
+                    self.serving_run(session),
+                );
             }
             _ => {}
         }

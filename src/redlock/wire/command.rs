@@ -96,7 +96,9 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     let mut words: SmallVec<[&[u8]; WORDS]> = match by {
         Invocation::DelEx => return command(out, &[b"DELEX", key, b"IFEQ", value]),
         Invocation::DelIfEq => return command(out, &[b"DELIFEQ", key, value]),
-        Invocation::Serving => return encode_serving_release(out, key, args.token, args.run_id),
+        Invocation::Serving => {
+            return encode_serving_release(out, kind, key, args.token, args.run_id);
+        }
         Invocation::Digest => SmallVec::from_slice(&[&b"EVALSHA"[..], &script.digest()[..]]),
         Invocation::Source => SmallVec::from_slice(&[&b"EVAL"[..], script.source().as_bytes()]),
     };
@@ -222,14 +224,31 @@ pub fn encode_release(out: &mut impl BufMut, key: &[u8], token: &Token) {
     encode_with_token(out, Script::Release.digest(), key, token);
 }
 
-/// Appends the release of an exclusive lock that also serves its wait queue. `run_id` may be empty
-/// if the script can look it up.
-pub fn encode_serving_release(out: &mut impl BufMut, key: &[u8], token: &Token, run_id: &str) {
+/// Appends a call of `lua/serve.lua`, which releases a lock and serves its wait queues. `key` is as in
+/// [`CommandArgs`]. `run_id` may be empty if the script can look it up.
+pub fn encode_serving_release(
+    out: &mut impl BufMut,
+    kind: LockKind,
+    key: &[u8],
+    token: &Token,
+    run_id: &str,
+) {
     let digest = Script::Batch.digest();
-    if !run_id.is_empty() {
-        return command(out, &[b"EVALSHA", digest, b"1", key, token.as_bytes(), run_id.as_bytes()]);
-    }
-    encode_with_token(out, digest, key, token);
+    let run = run_id.as_bytes();
+    let form: &[u8] = match kind {
+        LockKind::Exclusive if run.is_empty() => return encode_with_token(out, digest, key, token),
+        LockKind::Exclusive => {
+            return command(out, &[b"EVALSHA", digest, b"1", key, token.as_bytes(), run]);
+        }
+        LockKind::Shared | LockKind::Permit => b"listed",
+        LockKind::MultiResource => b"all",
+        LockKind::AnySlot => b"any",
+    };
+    let keys = kind.split(key);
+    let count = number(keys.clone().count());
+    let mut words = SmallVec::<[&[u8]; WORDS]>::from_slice(&[b"EVALSHA", digest, count.as_bytes()]);
+    keys.for_each(|key| words.push(key));
+    command_from_parts(out, &words, &[token.as_bytes(), run, form]);
 }
 
 fn encode_with_token(out: &mut impl BufMut, digest: &[u8; 40], key: &[u8], token: &Token) {

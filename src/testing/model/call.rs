@@ -39,6 +39,8 @@ pub struct Call {
     /// The token of the reader's entry that the caller shares.
     pub source: Option<String>,
     pub step: ExtendStep,
+    /// Whether a release is part of `serve.lua`, which also serves the wait queues.
+    pub serves: bool,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
     pub by_source: bool,
 }
@@ -46,6 +48,18 @@ pub struct Call {
 impl Call {
     /// Runs the script on `server` and returns the encoded reply.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let reply = self.run_script(now, server);
+        if !self.serves {
+            return reply;
+        }
+        let served: Vec<_> = self.keys.iter().map(|key| server.serve(now, key)).collect();
+        match served[..] {
+            [code] if reply == number(1) => number(code),
+            _ => reply,
+        }
+    }
+
+    fn run_script(&self, now: Time, server: &mut Server) -> Vec<u8> {
         match self.script {
             Script::Acquire => self.acquire_all(now, server),
             Script::Confirm if self.keys.iter().any(|key| !self.is_unchanged(now, server, key)) => {

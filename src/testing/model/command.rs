@@ -180,6 +180,18 @@ impl Command {
         if script == Script::Queue {
             return Self::Queue(Box::new(QueueCall::parse(keys, rest, by_source)));
         }
+        if let (Script::Batch, [token, _, form @ (b"listed" | b"all" | b"any")]) = (script, rest) {
+            let release = match *form {
+                b"listed" => Script::ReleaseListed,
+                b"all" => Script::ReleaseAll,
+                _ => Script::ReleaseAny,
+            };
+            let args = [&[*count], keys, &[*token]].concat();
+            let Self::ScriptCall(call) = Self::parse_script(release, by_source, &args) else {
+                unreachable!("these scripts are parsed as a `Call`");
+            };
+            return Self::ScriptCall(Call { serves: true, ..call });
+        }
         if let (Script::Batch, [key]) = (script, keys) {
             let claim = KeyAndToken::new(key, rest[0]);
             return Self::Release { claim, stay_ms: None, serves: true, by_source };
@@ -215,6 +227,7 @@ impl Command {
                 rest: numbers,
                 source,
                 step,
+                serves: false,
                 by_source,
             });
         }

@@ -99,7 +99,11 @@ fn release_is_sent_before_that_of_its_entry() {
 fn resent_release_takes_the_result_of_the_entry_that_has_overtaken_it() {
     for (is_lost, expected) in [(false, "ok"), (true, "not held")] {
         for is_moved in [false, true] {
-            let (mut world, members) = group(2);
+            let (mut world, members) = group(3);
+            // This release loads the script, which the nodes then lose.
+            release(&mut world, Some(members[2].lease), members[2].token);
+            world.live(ms(1));
+            assert_eq!(results(&mut world), ["ok"]);
             if is_lost {
                 (0..3).for_each(|node| world.delete(node, "r"));
             }

@@ -40,7 +40,9 @@ fn is_silent(world: &mut World, lease: LeaseId) -> bool {
     world.take_logs();
     world.release(lease);
     world.settle();
-    let released = world.events.remove(0);
+    // A node can publish its grant to a queued local waiter before it replies to the release.
+    let index = world.events.iter().position(|it| matches!(it, Event::Released { .. }));
+    let released = world.events.remove(index.unwrap());
     assert!(matches!(released, Event::Released { lease: of, result: Ok(()) } if of == lease));
     world.take_logs().iter().all(Vec::is_empty)
 }

@@ -232,6 +232,7 @@ pub fn script_of(parsed: &Parsed) -> Option<(Script, bool)> {
         Parsed::Release { by_source, .. } => (Script::Release, by_source),
         Parsed::Repair { by_source, .. } => (Script::Repair, by_source),
         Parsed::Queue(call) => (Script::Queue, &call.by_source),
+        Parsed::ScriptCall(call) if call.serves => (Script::Batch, &call.by_source),
         Parsed::ScriptCall(call) => (call.script, &call.by_source),
         _ => return None,
     };

@@ -1,11 +1,13 @@
 //! Every end of a hold serves the queue, although the holder has never met contention.
 
 use quorlock::{
-    Fencing,
+    Fencing, LockRequest, Locker,
+    internal::script::Script,
     testing::{Answer, Server},
 };
 use test_support::{
     all_have, calls,
+    fake::{Act, Fake},
     features::{REDIRECTION, can},
     reset_calls, send,
 };
@@ -119,4 +121,61 @@ fn one_release_skips_all_disconnected_waiters_despite_a_pattern_subscriber() {
     holder.release();
     assert_granted(&nodes, KEY, &mut waiter);
     assert!(server.get(QUEUE_KEY).unwrap().is_none_or(|queue| !queue.contains('\n')));
+}
+
+/// The requests for each kind of lock on the key `r:0`.
+const KINDS: [fn(&Locker) -> LockRequest<'static, Locker>; 5] = [
+    |it| it.lock("r:0"),
+    |it| it.lock("r:0").shared(),
+    |it| it.semaphore("r:0", 2),
+    |it| it.slots("r", 1),
+    |it| it.lock_all(["other", "r:0"]),
+];
+
+/// Releases each kind of lock through `proxy`, and asserts that the first waiter is then called.
+fn assert_release_calls_the_waiter(server: &Server, proxy: &Fake) {
+    let locker = connect(test_support::unhurried().node(proxy.url()));
+    for (index, request) in KINDS.into_iter().enumerate() {
+        let guard = request(&locker).acquire().unwrap();
+        let queue = format!("queue:1 0 - -\n{:040} x1 pull waits 1 0 - ", 1);
+        server.command(&["SET", "r:0:wait-queue", &queue, "PX", "60000"]).unwrap();
+        guard.release().unwrap();
+        // This read follows any second command of the release.
+        locker.is_locked("r:0").unwrap();
+        let queue = server.get("r:0:wait-queue").unwrap().unwrap();
+        assert!(queue.contains(" called "), "{index}: {queue}");
+        server.command(&["DEL", "r:0", "r:0:wait-queue"]).unwrap();
+    }
+}
+
+/// A proxy can run a newcomer's acquire between two commands, so the release must need no second one.
+#[test]
+fn release_of_every_kind_serves_the_queue_itself() {
+    for is_direct in [true, false] {
+        let server = Server::start().unwrap();
+        let proxy = Fake::start(server.tcp_url(), move |command| {
+            let is_serving = command.iter().any(|word| word == b"leave");
+            match is_serving || !is_direct && command.last().unwrap() == b"GETREDIR" {
+                true => Act::Reply(b"-ERR unknown command\r\n".into()),
+                false => Act::Forward,
+            }
+        });
+        assert_release_calls_the_waiter(&server, &proxy.unwrap());
+    }
+}
+
+#[test]
+fn second_command_serves_the_queue_if_scripts_cannot_reach_undeclared_keys() {
+    let server = Server::start().unwrap();
+    let proxy = Fake::start(server.tcp_url(), |command| match &command[..] {
+        [_, name] if name == b"GETREDIR" => Act::Reply(b"-ERR unknown command\r\n".into()),
+        [_, script, ..] if script.windows(6).any(|it| it == b"HIDDEN") => {
+            Act::Reply(b":1\r\n".into())
+        }
+        [_, script, _, _, ..] if script == Script::Batch.digest() => {
+            Act::Reply(b"-ERR script tried accessing undeclared key\r\n".into())
+        }
+        _ => Act::Forward,
+    });
+    assert_release_calls_the_waiter(&server, &proxy.unwrap());
 }

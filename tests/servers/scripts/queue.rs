@@ -145,7 +145,7 @@ impl Pair {
             40 if self.has_resp3 => self.toggle_pattern(rng),
             41..48 => self.serve_offers(rng),
             48..55 => self.release(rng),
-            55 | 56 if self.has_resp3 => self.contend(rng),
+            55..58 if self.has_resp3 => self.contend(rng),
             _ => self.call(rng),
         }
     }
@@ -343,9 +343,21 @@ impl Pair {
     /// Releases `token` if it holds the lock, and serves the queue.
     fn end_hold(&mut self, token: &str, rng: &mut Random) -> String {
         let is_listed = self.stored(LOCK).is_some_and(|(value, _)| value.contains('\n'));
-        if !is_listed && rng.coin() {
-            let words = ["EVAL", Script::Batch.source(), "1", LOCK, token];
-            return self.run("release", &words, Limit::None);
+        if rng.coin() {
+            let form = match is_listed {
+                true => Some("listed"),
+                false => rng.pick(&[None, None, None, Some("all"), Some("any")]),
+            };
+            let keys =
+                if is_listed || form.is_none() { &["1", LOCK][..] } else { &["2", SECOND, LOCK] };
+            let mut words = [&["EVAL", Script::Batch.source()], keys, &[token, ""]].concat();
+            words.extend(form);
+            let limit = match rng.below(20) {
+                0 => Limit::Memory,
+                1 => Limit::OnlyLockKeys,
+                _ => Limit::None,
+            };
+            return self.run("release", &words, limit);
         }
         let script = if is_listed { Script::ReleaseListed } else { Script::Release };
         self.run("plain", &["EVAL", script.source(), "1", LOCK, token], Limit::None);
@@ -487,7 +499,8 @@ impl Pair {
             // A failed script, and a short path that gives up, have tested connections in vain.
             let probe = String::from_utf8(pubsub::message(&self.channel(locker), b"")).unwrap();
             let [sent, needed] = both.each_ref().map(|it| it.matches(&probe).count());
-            if has_failed || !is_short && (1..=2).contains(&sent.saturating_sub(needed)) {
+            let may_give_up = !is_short || limit == Limit::Memory;
+            if has_failed || may_give_up && (1..=4).contains(&sent.saturating_sub(needed)) {
                 both = both.map(|it| it.replace(&probe, ""));
             }
             assert_eq!(both[0], both[1], "{what}: locker {locker}");
@@ -627,6 +640,7 @@ pub(super) fn stored(server: &Server, key: &str) -> Option<(String, u64)> {
 fn without_serving(mut command: Command) -> Command {
     match &mut command {
         Command::Release { serves, .. } => *serves = false,
+        Command::ScriptCall(call) => call.serves = false,
         Command::Batch(members) => *members = members.drain(..).map(without_serving).collect(),
         _ => {}
     }
@@ -784,7 +798,9 @@ const COVERED: &[&str] = &[
     "reply listed",
     "reply reserved",
     "reply turn",
+    "short push after release among",
     "short push after release grant",
+    "short push after release listed",
     "short push after reply among",
     "short push after reply grant",
     "short push after reply held",

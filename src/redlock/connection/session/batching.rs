@@ -65,14 +65,21 @@ impl Session {
         }
     }
 
-    /// Returns `true` if the server can be sent the batch script now.
-    ///
-    /// In cluster mode, the keys of a script must share a slot. A proxy may send a script to the
-    /// server of its first key, where the other locks would appear to be lost.
+    /// Returns `true` if the server can be sent a batch now. A proxy may send a script to the server
+    /// of its first key, where the other locks would appear to be lost.
     #[inline]
     pub fn supports_batches(&self, now: Time) -> bool {
+        self.connection.handshake().is_direct() && self.can_serve_in_release(now)
+    }
+
+    /// Returns `true` if the server can be sent the batch script now, and lets it reach the wait queues.
+    ///
+    /// In cluster mode, a lock and its queue are on different servers while their slot migrates. Only
+    /// a call that declares both keys is then redirected.
+    #[inline]
+    pub(crate) fn can_serve_in_release(&self, now: Time) -> bool {
         let denied = &self.connection.capabilities().denied;
-        self.connection.handshake().is_direct()
+        self.connection.handshake().reaches_undeclared_keys()
             && !self.identity().is_cluster_mode
             && !self.identity().replication.is_replica
             && self.connection.handshake().can_load_scripts()

@@ -106,6 +106,8 @@ pub struct Handshake {
     /// is one server process and not a proxy that shares connections. Such a direct connection
     /// closes when the server process exits.
     is_direct: bool,
+    /// `true` if a script has accessed a key that its call did not declare.
+    reaches_undeclared_keys: bool,
     /// Whether the ACL denied reading `config.probe_key`, an unused key for testing permissions.
     is_read_denied: bool,
     /// Whether the ACL allowed deleting `config.probe_key`, an unused key for testing permissions.
@@ -226,6 +228,13 @@ impl Handshake {
         self.is_direct
     }
 
+    /// Returns `true` if a script can access keys that its call does not declare, as it can on every
+    /// server that accepts a direct connection.
+    #[inline]
+    pub(crate) fn reaches_undeclared_keys(&self) -> bool {
+        self.is_direct || self.reaches_undeclared_keys
+    }
+
     /// Returns `true` unless the peer denies `SCRIPT LOAD`, or seems to lack it.
     #[inline]
     pub fn can_load_scripts(&self) -> bool {
@@ -338,6 +347,7 @@ impl Handshake {
         self.refusal = None;
         self.capabilities = NodeCapabilities::default();
         self.is_direct = false;
+        self.reaches_undeclared_keys = false;
         self.is_sharded = false;
         self.is_cluster_down = false;
         self.is_read_denied = false;
@@ -515,6 +525,7 @@ impl Handshake {
             (Step::DelIfEq, ReplyKind::Integer(0)) => *delete_command = Some(Invocation::DelIfEq),
             // The length check keeps a later `INFO` reply from being taken for a digest.
             (Step::Load, ReplyKind::Bulk(digest)) if digest.len() <= 40 => {}
+            (Step::Hidden, ReplyKind::Integer(3)) => self.reaches_undeclared_keys = true,
             (Step::GetRedir, ReplyKind::Integer(_)) => self.is_direct = true,
             (Step::Track, ReplyKind::Simple(_)) => found.supports_tracking = true,
             (Step::Info, ReplyKind::Bulk(text) | ReplyKind::Verbatim(text)) => {

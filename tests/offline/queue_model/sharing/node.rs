@@ -191,6 +191,7 @@ impl Model {
             (_, false) => (Script::ReleaseListed, Vec::new()),
         };
         command::Command::ScriptCall(Call {
+            serves: false,
             source: None,
             step: Default::default(),
             script,

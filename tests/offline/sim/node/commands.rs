@@ -5,7 +5,9 @@ use quorlock::internal::script::Script;
 use super::{KEYS_MAX, name, refusals::Does};
 use crate::sim::{
     link::{Said, Sent},
-    model::{NO_SCRIPT, bulk, command::Command as Parsed, scripts::Counter},
+    model::{
+        NO_SCRIPT, bulk, call::Call, command::Command as Parsed, queue::QueueCall, scripts::Counter,
+    },
     oracle::Check,
     wire::{Command, Step, script_of, token_of},
     world::{World, trace},
@@ -37,6 +39,19 @@ impl World {
                 match self.run_on_lock(l, sent, &release) {
                     (_, Said::Deleted(_)) => self.serve_queue(l, sent, &claim.key),
                     (reply, said) => self.links[l].say(&reply, said),
+                }
+            }
+            Parsed::ScriptCall(call) if call.serves => {
+                let release = Parsed::ScriptCall(Call { serves: false, ..call.clone() });
+                let (reply, said) = self.run_on_lock(l, sent, &release);
+                match (said, &call.keys[..]) {
+                    (Said::Deleted(_), [key]) => self.serve_queue(l, sent, key),
+                    (_, keys) => {
+                        for key in keys {
+                            self.call_queue(l, &QueueCall::serving(key));
+                        }
+                        self.links[l].say(&reply, said);
+                    }
                 }
             }
             Parsed::ScriptCall(call) if call.script == Script::Align => self.align(l, call),

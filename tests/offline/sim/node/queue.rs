@@ -80,7 +80,7 @@ impl World {
 
     /// Runs the queue script for link `l`, sends its messages, and passes the changes to the
     /// oracle. Returns the script's reply.
-    fn call_queue(&mut self, l: usize, call: &QueueCall) -> Vec<u8> {
+    pub(super) fn call_queue(&mut self, l: usize, call: &QueueCall) -> Vec<u8> {
         let n = self.links[l].node;
         self.drop_closed_subscribers(n);
         let node = &self.nodes[n];
