@@ -132,8 +132,8 @@ pub mod internal {
             },
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
-                acl, ballot, batch, command, compare_commands, failover, handshake, notification,
-                occupants, queue, resp, server_error, snapshot,
+                KeyStart, acl, ballot, batch, command, compare_commands, failover, handshake,
+                notification, occupants, queue, resp, server_error, snapshot,
             },
         },
         telemetry::Nodes,

@@ -1,9 +1,14 @@
-//! The [`LocalLocker`] methods that ask whether a resource is locked.
+//! The [`LocalLocker`] methods that ask whether a resource is locked, and by whom.
 
 use std::time::Duration;
 
 use super::LocalLocker;
-use crate::{driver::clock, error::AcquireError, redlock::engine::Event};
+use crate::{
+    driver::clock,
+    error::AcquireError,
+    redlock::engine::{Event, Occupancy, Topic},
+    types::Holder,
+};
 
 impl LocalLocker {
     /// Returns `true` unless `resource` is free. The answer is advisory.
@@ -17,7 +22,24 @@ impl LocalLocker {
     ///
     /// Blocks for as long as for a `Locker`.
     pub fn is_locked(&self, resource: impl AsRef<[u8]>) -> Result<bool, AcquireError> {
-        self.ask(resource.as_ref(), None)
+        Ok(self.ask(resource.as_ref(), Topic::Verdict)?.is_locked)
+    }
+
+    /// Returns the holders of `resource` that a quorum of nodes lists. The answer is advisory.
+    /// See [`Locker::confirmed_holders`](crate::Locker::confirmed_holders).
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as for a `Locker`.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for as long as for a `Locker`.
+    pub fn confirmed_holders(
+        &self,
+        resource: impl AsRef<[u8]>,
+    ) -> Result<Vec<Holder>, AcquireError> {
+        Ok(self.ask(resource.as_ref(), Topic::Holders)?.holders)
     }
 
     /// Waits until `resource` is free, without taking the lock.
@@ -35,11 +57,11 @@ impl LocalLocker {
         resource: impl AsRef<[u8]>,
         timeout: Duration,
     ) -> Result<(), AcquireError> {
-        self.ask(resource.as_ref(), Some(timeout)).map(drop)
+        self.ask(resource.as_ref(), Topic::Release { timeout }).map(drop)
     }
 
-    fn ask(&self, resource: &[u8], timeout: Option<Duration>) -> Result<bool, AcquireError> {
-        let question = self.lock(resource).question(&self.shared.config, timeout);
+    fn ask(&self, resource: &[u8], topic: Topic) -> Result<Occupancy, AcquireError> {
+        let question = self.lock(resource).question(&self.shared.config, topic);
         let question = question.map_err(AcquireError::InvalidRequest)?;
         let mut driver = self.shared.driver.borrow_mut();
         if driver.is_inherited() {
@@ -48,7 +70,7 @@ impl LocalLocker {
         driver.resume();
         driver.engine().inquiring().ask(clock::now(), 0, &question);
         match driver.run(|event| matches!(event, Event::Answered { .. })) {
-            Event::Answered { is_locked, .. } => is_locked,
+            Event::Answered { result, .. } => result,
             _ => Err(AcquireError::Closed),
         }
     }

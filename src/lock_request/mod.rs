@@ -12,7 +12,7 @@ use crate::{
     config::{Config, KeepAlive, NodeConfig, RetryPolicy},
     error::{InvalidRequest, RESOURCE_LEN_MAX},
     redlock::{
-        engine::Question,
+        engine::{Question, Topic},
         kind::{LockKind, slots},
         lease::COUNTER_SUFFIX,
         request::Spec,
@@ -353,17 +353,16 @@ impl<'a, L> LockRequest<'a, L> {
         }
     }
 
-    /// Validates the resource, and returns the question whether it is locked. With a `timeout`, the
-    /// answer is delayed until the resource is free.
+    /// Validates the resource, and returns a question about it.
     pub(crate) fn question(
         &self,
         config: &Config,
-        timeout: Option<Duration>,
+        topic: Topic,
     ) -> Result<Question, InvalidRequest> {
         self.check_resources(config)?;
         let key = [&config.key_prefix, self.resource.as_ref()].concat().into();
         let ttl = config.parse_ttl(config.ttl)?;
-        Ok(Question { key, timeout, ttl, node_timeout: config.node_timeout_for(config.ttl) })
+        Ok(Question { key, topic, ttl, node_timeout: config.node_timeout_for(config.ttl) })
     }
 
     /// Returns the kind of lock that this request describes, without validating it.

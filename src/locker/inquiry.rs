@@ -1,4 +1,4 @@
-//! The [`Locker`] methods that ask whether a resource is locked.
+//! The [`Locker`] methods that ask whether a resource is locked, and by whom.
 
 use std::{
     future,
@@ -12,7 +12,9 @@ use std::{
 use super::{Locker, budget::Charge};
 use crate::{
     error::AcquireError,
+    redlock::engine::Topic,
     service::{Answered, CallerKind, Completion, Handle, Message, Promise},
+    types::Holder,
 };
 
 impl Locker {
@@ -39,7 +41,7 @@ impl Locker {
     /// resource. In an outage, each takes the [connect timeout](crate::Builder::connect_timeout) or
     /// the node timeout, whichever is longer.
     pub fn is_locked(&self, resource: impl AsRef<[u8]>) -> Result<bool, AcquireError> {
-        self.ask(resource.as_ref(), None, CallerKind::Blocking).wait()
+        Ok(self.ask(resource.as_ref(), Topic::Verdict, CallerKind::Blocking).wait()?.is_locked)
     }
 
     /// Starts to ask whether `resource` is locked, and returns a future for the answer.
@@ -53,7 +55,81 @@ impl Locker {
         &self,
         resource: R,
     ) -> impl Future<Output = Result<bool, AcquireError>> + Send + 'static + use<R> {
-        self.ask(resource.as_ref(), None, CallerKind::Task).answered()
+        let asked = self.ask(resource.as_ref(), Topic::Verdict, CallerKind::Task);
+        async { Ok(asked.answered().await?.is_locked) }
+    }
+
+    /// Returns the holders of `resource` that a quorum of nodes lists: one exclusive holder, or any
+    /// number of readers or permit holders.
+    ///
+    /// Give each locker a [label](crate::Builder::label), such as its address, to identify it. The
+    /// answer is advisory, like that of [`is_locked`](Self::is_locked). An empty list does not mean
+    /// that the resource is free.
+    ///
+    /// | State of the resource | Result |
+    /// | --- | --- |
+    /// | The nodes that replied disagree, for example while the lock changes hands | Only the holders on a quorum, which may be none |
+    /// | Reserved for a waiter | The waiter is not listed. |
+    /// | Released, but within its [minimum hold](crate::LockGuard::at_least) | The former holder |
+    /// | Idle in a [lease cache](crate::Builder::lease_cache) | The former holder, or none if the cache is this locker's |
+    /// | Another library's lock, or any other string | One holder without a label. Its token is the first 32 KiB of the value, escaped. |
+    /// | A key of another type | No holder |
+    /// | A full list of readers | All 100 entries. Readers that [share an entry](crate::manual::lock_types#many-readers) are one holder. |
+    ///
+    /// A token has the same limits as one from [`Builder::status`](crate::Builder::status). It is
+    /// enough to release the lock, so keep it secret. It can stand for several guards: the readers
+    /// that share an entry, or the consecutive holders of a lock that is
+    /// [handed over](crate::Builder::hand_overs).
+    ///
+    /// The query uses the locker's connections, and needs the ACL permission `+getrange`. Without
+    /// `+pttl`, [`Holder::remaining`] is `None`, and an expired reader or permit may be listed.
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as [`is_locked`](Self::is_locked). If too few nodes reply, the result
+    /// is [`AcquireError::NoQuorum`] and never an empty list.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for as long as [`is_locked`](Self::is_locked). If the fastest quorum disagrees about a
+    /// holder, it waits up to the node timeout for the other nodes.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # let servers = quorlock::testing::Servers::start(3)?;
+    /// # let urls = servers.patient_urls();
+    /// use quorlock::Locker;
+    ///
+    /// let editor = Locker::builder().nodes(&urls).label("ann").connect()?;
+    /// let guard = editor.lock("pages/7").try_acquire()?;
+    ///
+    /// let holders = Locker::connect(&urls)?.confirmed_holders("pages/7")?;
+    /// assert_eq!(holders[0].label.as_deref(), Some("ann"));
+    /// # drop(guard);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("holder", "owner", "locked_by"))]
+    pub fn confirmed_holders(
+        &self,
+        resource: impl AsRef<[u8]>,
+    ) -> Result<Vec<Holder>, AcquireError> {
+        Ok(self.ask(resource.as_ref(), Topic::Holders, CallerKind::Blocking).wait()?.holders)
+    }
+
+    /// Starts to read the holders of `resource`, and returns a future for the answer.
+    ///
+    /// This is the async version of [`confirmed_holders`](Self::confirmed_holders).
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the query.
+    pub fn confirmed_holders_async<R: AsRef<[u8]>>(
+        &self,
+        resource: R,
+    ) -> impl Future<Output = Result<Vec<Holder>, AcquireError>> + Send + 'static + use<R> {
+        let asked = self.ask(resource.as_ref(), Topic::Holders, CallerKind::Task);
+        async { Ok(asked.answered().await?.holders) }
     }
 
     /// Waits until `resource` is no longer [locked](Self::is_locked), without taking the lock.
@@ -84,7 +160,9 @@ impl Locker {
         resource: impl AsRef<[u8]>,
         timeout: Duration,
     ) -> Result<(), AcquireError> {
-        self.ask(resource.as_ref(), Some(timeout), CallerKind::Blocking).wait().map(drop)
+        self.ask(resource.as_ref(), Topic::Release { timeout }, CallerKind::Blocking)
+            .wait()
+            .map(drop)
     }
 
     /// Starts to wait until `resource` is free, and returns a future for the result.
@@ -99,14 +177,14 @@ impl Locker {
         resource: R,
         timeout: Duration,
     ) -> impl Future<Output = Result<(), AcquireError>> + Send + 'static + use<R> {
-        self.ask(resource.as_ref(), Some(timeout), CallerKind::Task).freed()
+        self.ask(resource.as_ref(), Topic::Release { timeout }, CallerKind::Task).freed()
     }
 
-    fn ask(&self, resource: &[u8], timeout: Option<Duration>, kind: CallerKind) -> Asked {
+    fn ask(&self, resource: &[u8], topic: Topic, kind: CallerKind) -> Asked {
         static CALLERS: AtomicU64 = AtomicU64::new(0);
         let caller = CALLERS.fetch_add(1, Ordering::Relaxed);
         let (answer, completion) = Promise::new();
-        match self.lock(resource).question(self.handle.config(), timeout) {
+        match self.lock(resource).question(self.handle.config(), topic) {
             Ok(question) => {
                 self.handle.request(Message::Ask { caller, question, answer }, &completion, kind)
             }

@@ -472,9 +472,9 @@ impl Core {
         while let Some(event) = self.driver.engine().poll_event() {
             match event {
                 Event::Acquired { request, grant } => self.acquired(request, grant),
-                Event::Answered { caller, is_locked } => {
+                Event::Answered { caller, result } => {
                     if let Some((_, answer)) = self.questions.remove(&caller) {
-                        answer.complete(is_locked);
+                        answer.complete(result);
                     }
                 }
                 Event::Attempted { request, attempt } => {

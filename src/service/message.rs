@@ -16,7 +16,7 @@ use crate::{
     driver::connect::{ConnectResult, QuorumWait},
     error::{AcquireError, ExtendError},
     redlock::{
-        engine::{Grant, Question, Stamped},
+        engine::{Grant, Occupancy, Question, Stamped},
         kind::LockKind,
         request::Spec,
         util::{LeaseId, RequestId},
@@ -175,8 +175,8 @@ impl Message {
     }
 }
 
-/// The result of a question: whether the resource is locked.
-pub(crate) type Answered = Result<bool, AcquireError>;
+/// The result of a question about a resource.
+pub(crate) type Answered = Result<Occupancy, AcquireError>;
 
 /// The result of an extension: the new end of the lock's validity, or the error.
 pub(crate) type Extended = Result<Time, ExtendError>;

@@ -14,7 +14,7 @@ use crate::{
     error::{AcquireError, CloseError, ConfigError, InvalidRequest},
     lock_request::LockRequest,
     locker::Locker,
-    types::{Resource, Stats},
+    types::{Holder, Resource, Stats},
 };
 
 /// A client that spreads locks over several groups of nodes for higher throughput.
@@ -207,6 +207,35 @@ impl ShardedLocker {
         resource: R,
     ) -> impl Future<Output = Result<bool, AcquireError>> + Send + 'static + use<R> {
         self.group(resource.as_ref()).locker.is_locked_async(resource)
+    }
+
+    /// Returns the holders of `resource` that a quorum of its group lists. The answer is advisory.
+    /// See [`Locker::confirmed_holders`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the same errors as for a `Locker`.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks for as long as for a `Locker`.
+    pub fn confirmed_holders(
+        &self,
+        resource: impl AsRef<[u8]>,
+    ) -> Result<Vec<Holder>, AcquireError> {
+        self.group(resource.as_ref()).locker.confirmed_holders(resource)
+    }
+
+    /// Starts to read the holders of `resource`. See [`Locker::confirmed_holders_async`].
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future cancels the query.
+    pub fn confirmed_holders_async<R: AsRef<[u8]>>(
+        &self,
+        resource: R,
+    ) -> impl Future<Output = Result<Vec<Holder>, AcquireError>> + Send + 'static + use<R> {
+        self.group(resource.as_ref()).locker.confirmed_holders_async(resource)
     }
 
     /// Waits until `resource` is free, without taking the lock.

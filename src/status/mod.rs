@@ -23,7 +23,8 @@ impl Builder {
     ///
     /// Each call opens its own connections. It uses only these settings: the nodes, their
     /// credentials, TLS, the key prefix, the client name and the connect timeout.
-    /// [`Locker::is_locked`](crate::Locker::is_locked) is cheaper if you need only the verdict.
+    /// [`Locker::confirmed_holders`](crate::Locker::confirmed_holders) is cheaper if you need only
+    /// the holders.
     ///
     /// # Errors
     ///

@@ -5,7 +5,7 @@ use std::{cmp::Reverse, time::Duration};
 use crate::{
     driver::inspect::{KeyStatus, holds::Holds, queues::Queue},
     error::NodeError,
-    types::{Holder, KeyState, Waiter},
+    types::{Holder, KeyState, Waiter, holders},
 };
 
 /// The state of a resource on one node. Returned by [`Builder::status`](crate::Builder::status).
@@ -153,21 +153,7 @@ impl NodeStatus {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn holders(nodes: &[Self]) -> Vec<Holder> {
-        let quorum = nodes.len() / 2 + 1;
-        let entries = nodes.iter().flat_map(|node| node.state.holders());
-        let mut entries: Vec<(usize, Holder)> = entries.enumerate().collect();
-        entries.sort_by(|(_, one), (_, other)| {
-            one.token.cmp(&other.token).then(remaining_time(other).cmp(&remaining_time(one)))
-        });
-        let matching = entries.chunk_by(|(_, one), (_, other)| one.token == other.token);
-        let mut holders: Vec<_> = matching
-            .filter_map(|matching| {
-                let index = matching.iter().map(|(index, _)| *index).min()?;
-                Some((index, matching.get(quorum - 1)?.1.clone()))
-            })
-            .collect();
-        holders.sort_by_key(|(index, _)| *index);
-        holders.into_iter().map(|(_, holder)| holder).collect()
+        holders::confirmed(nodes.iter().map(Self::state))
     }
 
     /// Returns how long ago the holder with `token` took the lock, as the median over `nodes`.
@@ -222,11 +208,6 @@ impl NodeStatus {
         let matching = entries.chunk_by(|one, other| one.ticket == other.ticket);
         matching.map(|matching| matching[matching.len() / 2].clone()).collect()
     }
-}
-
-/// Returns the holder's remaining time, or `Duration::MAX` if its key never expires.
-pub(super) fn remaining_time(holder: &Holder) -> Duration {
-    holder.remaining.unwrap_or(Duration::MAX)
 }
 
 /// Returns the lock token and remaining time of an exclusively held key. The time is

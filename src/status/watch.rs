@@ -5,10 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    node::{NodeStatus, remaining_time},
-    parse_resource,
-};
+use super::{node::NodeStatus, parse_resource};
 use crate::{
     config::Builder,
     driver::inspect::{
@@ -16,7 +13,7 @@ use crate::{
         queues::Queue,
     },
     error::ConfigError,
-    types::KeyState,
+    types::{KeyState, holders::remaining_time},
 };
 
 /// A subscription to the state of a resource on all nodes. Returned by [`Builder::watch`].

@@ -40,7 +40,8 @@ use crate::{
 /// working but new ones fail.
 ///
 /// Operations that open their own connections, such as [`Builder::status`](crate::Builder::status),
-/// cannot reach these nodes.
+/// cannot reach these nodes. They store no label with an exclusive lock, so test the labels from
+/// [`confirmed_holders`](crate::Locker::confirmed_holders) on real servers.
 ///
 /// # Examples
 ///

@@ -5,6 +5,7 @@
 
 pub(crate) mod drift;
 pub(crate) mod fencing;
+pub(crate) mod holders;
 pub(crate) mod key_state;
 pub(crate) mod lock_state;
 pub(crate) mod node_report;

@@ -14,7 +14,7 @@ use crate::{
         quorum::Verdict,
         rules::QuarantinePolicy,
         util::{LeaseId, NodeId, NodeSet},
-        wire::{handshake::NodeCapabilities, key_query::is_oversized},
+        wire::{KeyStart, handshake::NodeCapabilities, key_query::is_oversized},
     },
     types::{KeyState, Time},
 };
@@ -313,7 +313,8 @@ impl Engine {
                 }
             }
             Output::RecalledByTry(key) => self.cache.record_try(now, &key),
-            Output::KeyState { read, state } => self.handle_key_state(now, node, read, *state),
+            Output::KeyState { read, start } => self.handle_key_state(now, node, read, *start),
+            Output::KeyTtl { read, ttl } => self.inquiries.record_ttl(node, read, ttl),
             Output::Message(message) => self.handle_message(now, node, &message),
             Output::Queue { caller: Caller::Waiter(query), answer } => {
                 self.handle_answer(now, node, query, answer);
@@ -343,8 +344,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Passes the `state` of a key on `node` to the holder or the inquiry that has read it.
-    fn handle_key_state(&mut self, now: Time, node: NodeId, read: InquiryRead, state: KeyState) {
+    /// Passes the state of a key on `node` to the holder or the inquiry that has read it.
+    fn handle_key_state(&mut self, now: Time, node: NodeId, read: InquiryRead, start: KeyStart) {
+        let state = start.into_state(self.inquiries.ttl(node, read));
         let Some((key, holder)) = self.inquiries.take_holder_read(read.inquiry) else {
             return self.inquiring().handle_key_state(now, node, read, state);
         };

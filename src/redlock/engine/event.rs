@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::Stamped;
+use super::{Occupancy, Stamped};
 use crate::{
     error::{AcquireError, Attempt, ExtendError, LostReason, ReleaseError},
     redlock::{
@@ -24,7 +24,7 @@ pub enum Event {
     /// The result of [`ask`](super::Inquiring::ask).
     Answered {
         caller: u64,
-        is_locked: Result<bool, AcquireError>,
+        result: Result<Occupancy, AcquireError>,
     },
     /// An attempt failed and the request will retry. Sent only after
     /// [`report_attempts`](super::Engine::report_attempts).

@@ -1,4 +1,4 @@
-//! Answers whether a resource is locked, without taking the lock or joining its queue.
+//! Answers whether a resource is locked and by whom, without taking the lock or joining its queue.
 //!
 //! All questions about one key share an *inquiry*, which reads the nodes in *rounds*. Only a round
 //! that starts after a question can answer it. While a caller waits for the key to become free, a
@@ -21,23 +21,42 @@ use super::{
 use crate::{
     error::{AcquireError, Attempt, Ending, NodeError, Vote},
     redlock::{
-        connection::session::{InquiryRead, Session},
+        connection::session::{InquiryRead, ReadScope, Session},
         quarantines::Quarantines,
         quorum::Quorum,
         util::{InquiryId, InquiryTag, LeaseId, NodeId, NodeSet, Slab, Timers},
+        wire::notification::RemainingTtl,
     },
-    types::{KeyState, LockState, Time, Ttl, node_timeout::widen},
+    types::{Holder, KeyState, LockState, Time, Ttl, holders, node_timeout::widen},
 };
 
-/// A caller's question whether a key is locked.
+/// A caller's question about a key.
 #[derive(Clone, Debug)]
 pub struct Question {
     pub key: Box<[u8]>,
-    /// How long to wait for the key to become free, or `None` to report the first verdict.
-    pub timeout: Option<Duration>,
+    pub topic: Topic,
     pub node_timeout: Duration,
     /// The TTL to assume for a lock that a restarted node may have lost.
     pub ttl: Ttl,
+}
+
+/// The subject of a [`Question`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Topic {
+    /// Whether the key is locked now.
+    Verdict,
+    /// The holders that a quorum lists now.
+    Holders,
+    /// The moment at which the key becomes free, if that is within `timeout`.
+    Release { timeout: Duration },
+}
+
+/// The answer to a [`Question`].
+#[derive(Clone, Debug, Default)]
+pub struct Occupancy {
+    pub is_locked: bool,
+    /// Empty unless the topic is [`Topic::Holders`].
+    pub holders: Vec<Holder>,
 }
 
 /// A holder's read of one of its keys, which makes `node` report that key's next change.
@@ -80,6 +99,7 @@ struct Inquiry {
 
 #[derive(Debug)]
 struct Caller {
+    topic: Topic,
     deadline: Option<Time>,
     /// `true` until a round starts.
     is_new: bool,
@@ -87,7 +107,10 @@ struct Caller {
 
 #[derive(Debug)]
 struct Round {
+    scope: ReadScope,
     states: Vec<KeyState>,
+    /// The key's TTL on each node, which arrives before its value.
+    ttls: Vec<RemainingTtl>,
     unsent: NodeSet,
     unanswered: NodeSet,
 }
@@ -113,7 +136,7 @@ impl Inquiries {
     ) -> bool {
         let (id, inquiry) = self.open.allocate();
         *inquiry = Inquiry { key: key.into(), holder: Some(holder), ..Inquiry::default() };
-        let read = InquiryRead { inquiry: id, round: 0, tracks: true };
+        let read = InquiryRead { inquiry: id, round: 0, scope: ReadScope::Tracking };
         let is_sent = session.query_state(now, key, read, now.after(holder.timeout));
         if !is_sent {
             self.open.free(id);
@@ -133,6 +156,28 @@ impl Inquiries {
         let key = std::mem::take(&mut inquiry.key);
         self.open.free(id);
         Some((key, holder))
+    }
+
+    /// Records the `ttl` that `node` has reported for `read`, unless that round has ended.
+    pub(super) fn record_ttl(&mut self, node: NodeId, read: InquiryRead, ttl: RemainingTtl) {
+        if let Some(round) = self.round_of(read) {
+            round.ttls[node.index()] = ttl;
+        }
+    }
+
+    /// Returns the TTL that `node` has reported for `read`.
+    pub(super) fn ttl(&mut self, node: NodeId, read: InquiryRead) -> RemainingTtl {
+        match self.round_of(read) {
+            Some(round) => round.ttls[node.index()],
+            None => RemainingTtl::Unknown,
+        }
+    }
+
+    /// Returns the round that `read` belongs to, if it is in progress.
+    fn round_of(&mut self, read: InquiryRead) -> Option<&mut Round> {
+        let inquiry = self.open.get_mut(read.inquiry)?;
+        let is_current = inquiry.number == read.round && read.scope != ReadScope::Tracking;
+        if is_current { inquiry.round.as_mut() } else { None }
     }
 
     /// Returns the inquiry about `key`, or all inquiries if it is `None`.
@@ -178,10 +223,22 @@ impl Inquiry {
     fn start_round(&mut self, now: Time, nodes: NodeSet) {
         self.callers.values_mut().for_each(|caller| caller.is_new = false);
         let states = nodes.map(|_| KeyState::Unknown(NodeError::Timeout)).collect();
-        self.round = Some(Round { states, unsent: nodes, unanswered: nodes });
+        let ttls = nodes.map(|_| RemainingTtl::Unknown).collect();
+        let lists_holders = self.callers.values().any(|caller| caller.topic == Topic::Holders);
+        let scope = if lists_holders { ReadScope::ValueAndTtl } else { ReadScope::Value };
+        self.round = Some(Round { scope, states, ttls, unsent: nodes, unanswered: nodes });
         self.number = self.number.wrapping_add(1);
         self.started = now;
         self.next_round = now.after(POLL_INTERVAL);
+    }
+}
+
+impl Round {
+    /// Returns `true` if the round lists holders, and a reply that is on its way could confirm one.
+    /// Readers and permits can each be on a different quorum.
+    fn may_confirm_more(&self) -> bool {
+        let pending = self.unanswered.without(self.unsent).count();
+        self.scope == ReadScope::ValueAndTtl && holders::is_undecided(&self.states, pending)
     }
 }
 
@@ -217,8 +274,11 @@ impl Inquiring<'_> {
             id
         });
         let inquiry = &mut open[id];
-        let deadline = question.timeout.map(|timeout| now.after(timeout));
-        inquiry.callers.insert(caller, Caller { deadline, is_new: true });
+        let deadline = match question.topic {
+            Topic::Release { timeout } => Some(now.after(timeout)),
+            Topic::Verdict | Topic::Holders => None,
+        };
+        inquiry.callers.insert(caller, Caller { topic: question.topic, deadline, is_new: true });
         inquiry.deadline = Time::earliest(inquiry.deadline, deadline);
         inquiry.next_round = now;
         self.advance(now, id);
@@ -236,7 +296,7 @@ impl Inquiring<'_> {
     pub(super) fn close(&mut self) {
         for inquiry in self.inquiries.open.iter_mut() {
             let callers = std::mem::take(&mut inquiry.callers).into_keys();
-            let closed = |caller| Event::Answered { caller, is_locked: Err(AcquireError::Closed) };
+            let closed = |caller| Event::Answered { caller, result: Err(AcquireError::Closed) };
             self.events.extend(callers.map(closed));
         }
     }
@@ -255,7 +315,7 @@ impl Inquiring<'_> {
         let session = &mut self.sessions[node.index()];
         let overdue = now.after(self.settings.connect_timeout.max(inquiry.node_timeout));
         let is_free = matches!(state, KeyState::Free);
-        if read.tracks {
+        if read.scope == ReadScope::Tracking {
             inquiry.subscribing.remove(node);
             if is_free {
                 session.untrack(now, &inquiry.key, overdue);
@@ -270,11 +330,12 @@ impl Inquiring<'_> {
         }
         // A server remembers a tracked name until that key changes, so only a present key is tracked.
         let is_present = !is_free && !matches!(state, KeyState::Unknown(_));
+        let tracking_read = InquiryRead { scope: ReadScope::Tracking, ..read };
         if is_present
             && inquiry.deadline.is_some()
             && session.can_report_waiters()
             && !(inquiry.tracking | inquiry.subscribing).contains(node)
-            && session.query_state(now, &inquiry.key, InquiryRead { tracks: true, ..read }, overdue)
+            && session.query_state(now, &inquiry.key, tracking_read, overdue)
         {
             inquiry.tracking.insert(node);
             inquiry.subscribing.insert(node);
@@ -328,7 +389,7 @@ impl Inquiring<'_> {
         let inquiry = &mut self.inquiries.open[id];
         let round = inquiry.round.as_mut().expect("a round is in progress");
         let patience = self.settings.connect_timeout.max(inquiry.node_timeout);
-        let read = InquiryRead { inquiry: id, round: inquiry.number, tracks: false };
+        let read = InquiryRead { inquiry: id, round: inquiry.number, scope: round.scope };
         for node in round.unsent {
             let session = &mut self.sessions[node.index()];
             round.states[node.index()] = KeyState::Unknown(
@@ -349,6 +410,7 @@ impl Inquiring<'_> {
         let end = match verdict {
             _ if round.unanswered.is_empty() => now,
             _ if round.states.iter().filter(is_hopeless).count() > self.quorum.spare() => now,
+            LockState::Held if round.may_confirm_more() => soonest,
             LockState::Held | LockState::Free => now,
             LockState::Split => soonest,
             // No validity is running out, so slow or reconnecting nodes get more time.
@@ -370,6 +432,12 @@ impl Inquiring<'_> {
             KeyState::Unknown(error) => Vote::Failed(error),
             _ => Vote::Refused,
         };
+        let holders = match &inquiry.round {
+            Some(round) if round.scope == ReadScope::ValueAndTtl => {
+                holders::confirmed(round.states.iter())
+            }
+            _ => Vec::new(),
+        };
         let outage = match inquiry.round.take() {
             Some(round) if verdict == LockState::Unknown => Some(Box::new(Attempt {
                 elapsed: now.since(inquiry.started),
@@ -382,11 +450,14 @@ impl Inquiring<'_> {
             })),
             _ => None,
         };
-        inquiry.callers.retain(|&caller, Caller { deadline, is_new }| {
-            let is_locked = match (&outage, *deadline) {
+        inquiry.callers.retain(|&caller, Caller { topic, deadline, is_new }| {
+            let result = match (&outage, *deadline) {
                 _ if *is_new => return true,
-                _ if verdict == LockState::Free => Ok(false),
-                (None, None) => Ok(true),
+                _ if verdict == LockState::Free => Ok(Occupancy::default()),
+                (None, None) if *topic == Topic::Holders => {
+                    Ok(Occupancy { is_locked: true, holders: holders.clone() })
+                }
+                (None, None) => Ok(Occupancy { is_locked: true, holders: Vec::new() }),
                 (Some(votes), _)
                     if deadline.is_none() || votes.permanently_failed() > self.quorum.spare() =>
                 {
@@ -395,7 +466,7 @@ impl Inquiring<'_> {
                 (_, Some(deadline)) if now < deadline => return true,
                 _ => Err(AcquireError::DeadlineExceeded(outage.clone())),
             };
-            self.events.push_back(Event::Answered { caller, is_locked });
+            self.events.push_back(Event::Answered { caller, result });
             false
         });
         inquiry.deadline = inquiry.callers.values().filter_map(|caller| caller.deadline).min();

@@ -72,7 +72,7 @@ use self::{
 pub use self::{
     event::{Event, Grant},
     flush::ReleaseWait,
-    inquiry::{Inquiring, Question},
+    inquiry::{Inquiring, Occupancy, Question, Topic},
     sessions::Sessions,
     shorten::Stamped,
 };

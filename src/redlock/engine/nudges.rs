@@ -31,7 +31,9 @@ impl Engine {
             Purpose::Command(command) if matches!(command.verb, Verb::Extend | Verb::Repair) => {
                 self.is_only_kept_alive(command.lease)
             }
-            Purpose::Inquiry(read) => !self.inquiries.is_awaited(read.inquiry),
+            Purpose::Inquiry(read) | Purpose::InquiryTtl(read) => {
+                !self.inquiries.is_awaited(read.inquiry)
+            }
             Purpose::Role | Purpose::Watch | Purpose::EmptyQueue => true,
             // These only prepare the command that follows them.
             Purpose::ScriptLoad | Purpose::Tracking => true,

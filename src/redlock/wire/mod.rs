@@ -21,6 +21,7 @@ pub mod resp;
 pub mod server_error;
 pub mod snapshot;
 
+pub use self::queries::key_query::KeyStart;
 pub(crate) use self::queries::{
     atomicity_query, key_query, key_search, node_query, pubsub_query, queue_query,
 };

@@ -41,6 +41,7 @@ mod fallback;
 mod faults;
 mod grants;
 mod groups;
+mod holders;
 mod in_process;
 mod inquiry;
 mod monitor;

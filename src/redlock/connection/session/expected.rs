@@ -13,6 +13,7 @@ use crate::{
         kind::{LockKind, Verb},
         util::{InquiryId, LeaseId, RequestId},
         wire::{
+            KeyStart,
             acl::{self, Permission},
             ballot::{Ballot, ballot},
             clock,
@@ -27,7 +28,7 @@ use crate::{
             snapshot::{self, Snapshot},
         },
     },
-    types::{KeyState, Time},
+    types::Time,
 };
 
 /// Identifies a lock command that awaits its reply, so that the reply is applied to the right lock
@@ -70,6 +71,8 @@ pub enum Purpose {
     Watch,
     /// A read for callers that ask whether a key is locked.
     Inquiry(InquiryRead),
+    /// `PTTL` directly before the read of an inquiry that lists a key's holders.
+    InquiryTtl(InquiryRead),
     /// A write whose outcome does not matter: of a contention marker or a hold record.
     Marker,
     /// The creation of an empty wait queue for a watch.
@@ -107,8 +110,17 @@ pub struct WaitQuery {
 pub struct InquiryRead {
     pub inquiry: InquiryId,
     pub round: u32,
-    /// `true` if the read belongs to no round, and only makes the node report the key's next change.
-    pub tracks: bool,
+    pub scope: ReadScope,
+}
+
+/// The extent of one read for an inquiry.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum ReadScope {
+    Value,
+    /// The TTL dates the key's holders, and shows which entries of a holder list have expired.
+    ValueAndTtl,
+    /// The read belongs to no round, and only makes the node report the key's next change.
+    Tracking,
 }
 
 /// The part of the engine that wants the reply to a call of the wait queue script.
@@ -202,7 +214,10 @@ impl Expected {
                 Output::Occupants { lease, occupants: occupants::parse_queue(reply)? }
             }
             Purpose::Inquiry(read) => {
-                Output::KeyState { read, state: key_query::parse_start(reply)?.into() }
+                Output::KeyState { read, start: key_query::parse_start(reply)?.into() }
+            }
+            Purpose::InquiryTtl(read) => {
+                Output::KeyTtl { read, ttl: notification::parse_pttl(reply)? }
             }
             Purpose::Watch => Output::Snapshot(snapshot::parse(reply)?),
             Purpose::Queue => {
@@ -244,7 +259,9 @@ pub enum Output {
     /// A notification that a tracked key has changed. `None` means that any key may have changed.
     Invalidated(Option<Box<[u8]>>),
     /// The reply to a read for an inquiry.
-    KeyState { read: InquiryRead, state: Box<KeyState> },
+    KeyState { read: InquiryRead, start: Box<KeyStart> },
+    /// The reply to `PTTL` for an inquiry.
+    KeyTtl { read: InquiryRead, ttl: RemainingTtl },
     /// The server's time in Unix microseconds, or `None` for an error.
     Clock(Option<u64>),
     /// The server has rejected a call of `lua/align.lua`.

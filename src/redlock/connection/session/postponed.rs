@@ -16,7 +16,10 @@ impl Session {
     /// The queries of waiters and watches fail, because they rely on the order of their replies and
     /// are repeated anyway.
     pub(super) fn postpone(&mut self, entry: Expected) -> bool {
-        let is_awaited = matches!(entry.purpose, Purpose::Command(_) | Purpose::Inquiry(_));
+        let is_awaited = matches!(
+            entry.purpose,
+            Purpose::Command(_) | Purpose::Inquiry(_) | Purpose::InquiryTtl(_)
+        );
         let purpose = if is_awaited { entry.purpose } else { Purpose::Discarded };
         self.current.postponed.push_back(Expected { purpose, ..entry });
         is_awaited

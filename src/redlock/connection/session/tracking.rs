@@ -2,7 +2,7 @@
 //!
 //! `CLIENT TRACKING` is off until the first query, because it costs the server work.
 
-use super::{InquiryRead, Purpose, Session, WaitQuery};
+use super::{InquiryRead, Purpose, ReadScope, Session, WaitQuery};
 use crate::{
     redlock::wire::{
         command::Invocation,
@@ -61,8 +61,14 @@ impl Session {
         if !self.begin_optional_command(now) {
             return false;
         }
-        if read.tracks {
-            self.track_next(deadline);
+        match read.scope {
+            ReadScope::Value => {}
+            ReadScope::ValueAndTtl => {
+                self.expect(Purpose::InquiryTtl(read), Invocation::Digest, deadline, |out| {
+                    notification::encode_pttl(out, key);
+                });
+            }
+            ReadScope::Tracking => self.track_next(deadline),
         }
         self.expect(Purpose::Inquiry(read), Invocation::Digest, deadline, |out| {
             occupants::encode(out, key);

@@ -239,7 +239,7 @@ pub const FEATURES: &[Feature] = &[
         name: "waiter listing",
         scope: Scope::All,
         needs: &[P::Getrange],
-        without: "`quorlock status` cannot list the node's waiters. `is_locked` and `wait_until_free` cannot read it.",
+        without: "`quorlock status` cannot list the node's waiters. `is_locked`, `confirmed_holders` and `wait_until_free` cannot read it.",
     },
     Feature {
         name: "lock listing",

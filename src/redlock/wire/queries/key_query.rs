@@ -11,6 +11,7 @@ use crate::{
         kind::stamp::strip_stamp,
         wire::{
             cluster::router_error,
+            notification::RemainingTtl,
             resp::{
                 decode::{Reply, ReplyKind},
                 encode::command,
@@ -42,6 +43,22 @@ pub(crate) enum Value {
     NotAString,
 }
 
+impl Value {
+    /// Returns the state of a key with this value that expires after `remaining`, or never.
+    fn into_state(self, remaining: Option<Duration>) -> KeyState {
+        match self {
+            Self::None => KeyState::Free,
+            Self::List(list) => list.state(remaining),
+            Self::Token(value) => {
+                let (token, label) = split_label(&value);
+                let token = token.escape_ascii().to_string().into();
+                KeyState::Held { token, label: label.map(|label| ascii(label).into()), remaining }
+            }
+            Self::NotAString => KeyState::NotALock,
+        }
+    }
+}
+
 /// Parses the reply to `GET`.
 pub(crate) fn parse_value(reply: Reply<'_>) -> Result<Value, NodeError> {
     match reply.kind() {
@@ -59,16 +76,32 @@ pub(crate) fn parse_value(reply: Reply<'_>) -> Result<Value, NodeError> {
     }
 }
 
-/// Parses the reply to `GETRANGE` from the start of a lock's key. The state has no expiry times.
-pub(crate) fn parse_start(reply: Reply<'_>) -> Result<KeyState, ProtocolError> {
+/// The start of a lock's key on one node, or the reason why the node did not return it.
+#[derive(Debug)]
+pub struct KeyStart(Result<Value, NodeError>);
+
+impl KeyStart {
+    /// Returns the state of the key. If its `ttl` is unknown, the state has no expiry times, and
+    /// includes the expired entries of a holder list.
+    pub(crate) fn into_state(self, ttl: RemainingTtl) -> KeyState {
+        match (self.0, ttl) {
+            (Err(error), _) => KeyState::Unknown(error),
+            (Ok(_), RemainingTtl::Gone) => KeyState::Free,
+            (Ok(value), RemainingTtl::ExpiresIn(remaining)) => value.into_state(Some(remaining)),
+            (Ok(value), RemainingTtl::NoExpiry | RemainingTtl::Unknown) => value.into_state(None),
+        }
+    }
+}
+
+/// Parses the reply to `GETRANGE` from the start of a lock's key.
+pub(crate) fn parse_start(reply: Reply<'_>) -> Result<KeyStart, ProtocolError> {
     match (parse_value(reply), reply.kind()) {
-        (_, ReplyKind::Bulk([])) => Ok(KeyState::Free),
-        (Ok(value), _) => Ok(state(value, -1)),
+        (_, ReplyKind::Bulk([])) => Ok(KeyStart(Ok(Value::None))),
+        (Ok(value), _) => Ok(KeyStart(Ok(value))),
         (Err(_), ReplyKind::Error(text) | ReplyKind::BulkError(text)) => {
             let routed = router_error::parse(text).map(|(_, error)| error);
-            Ok(KeyState::Unknown(
-                routed.unwrap_or_else(|| ServerError::classify(text).to_node_error(text)),
-            ))
+            let error = routed.unwrap_or_else(|| ServerError::classify(text).to_node_error(text));
+            Ok(KeyStart(Err(error)))
         }
         (Err(_), _) => Err(ProtocolError::UnexpectedReply),
     }
@@ -155,16 +188,7 @@ fn state(value: Value, pttl: i64) -> KeyState {
             Err(_) => return KeyState::Free,
         },
     };
-    match value {
-        Value::None => KeyState::Free,
-        Value::List(list) => list.state(remaining),
-        Value::Token(value) => {
-            let (token, label) = split_label(&value);
-            let token = token.escape_ascii().to_string().into();
-            KeyState::Held { token, label: label.map(|label| ascii(label).into()), remaining }
-        }
-        Value::NotAString => KeyState::NotALock,
-    }
+    value.into_state(remaining)
 }
 
 /// Splits a key's value into a lock token and an optional label. A value that does not start with a
