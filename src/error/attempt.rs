@@ -30,6 +30,8 @@ pub struct Attempt {
 pub(crate) enum Ending {
     /// The votes show the outcome.
     Voted,
+    /// The nodes have refused, and a guard of the same locker holds one of the resources.
+    HeldHere,
     /// None of this many permits was free. A quorum may still have listed the client as a candidate.
     NoPermit(u8),
     /// None of this many slots was free.
@@ -167,12 +169,13 @@ impl Attempt {
 
     /// Returns `true` if the lock has as many holders as it admits.
     pub(crate) fn has_met_limit(&self) -> bool {
-        !matches!(self.ending, Ending::Voted | Ending::CutShort | Ending::Quarantined { .. })
+        matches!(self.ending, Ending::NoPermit(_) | Ending::NoSlot(_) | Ending::TooManyReaders(_))
     }
 
     /// Describes what other clients were doing if the attempt [is contended](Self::is_contended).
     pub(crate) fn contention(&self) -> String {
         match self.ending {
+            Ending::HeldHere => format!("{ALREADY_LOCKED} by this locker, and {NOT_REENTRANT}"),
             Ending::NoPermit(limit) => {
                 format!("all permits are taken or requested by others (the limit is {limit})")
             }
@@ -193,6 +196,11 @@ impl Attempt {
             _ if self.is_contended() => "",
             _ => "; for slow or distant nodes, raise node_timeout",
         }
+    }
+
+    /// Returns a copy whose `Display` output omits the elapsed time.
+    pub(super) fn without_elapsed(&self) -> Self {
+        Self { elapsed: Duration::ZERO, ..self.clone() }
     }
 
     fn count(&self, predicate: impl Fn(&Vote) -> bool) -> usize {
@@ -296,6 +304,9 @@ impl fmt::Display for Vote {
 
 /// The usual cause of contention.
 pub(super) const ALREADY_LOCKED: &str = "the resource is already locked";
+
+/// The hint for a caller that may be waiting for its own guard.
+pub(super) const NOT_REENTRANT: &str = "locks are not reentrant";
 
 /// Strips the suffix ` (master HOST:PORT)` from the display name of a Sentinel node.
 fn without_master(name: &str) -> &str {

@@ -3,7 +3,7 @@
 use std::{error::Error, fmt, io, sync::Arc, time::Duration};
 
 use super::{
-    attempt::{ALREADY_LOCKED, Attempt, Vote},
+    attempt::{ALREADY_LOCKED, Attempt, NOT_REENTRANT, Vote},
     config::ConfigError,
     node::NodeError,
     request::InvalidRequest,
@@ -106,7 +106,9 @@ impl fmt::Display for AcquireError {
         match self {
             Self::Closed => f.write_str("the locker is closed"),
             Self::Contended(attempt) => write!(f, "contended: {}: {attempt}", attempt.contention()),
-            Self::DeadlineExceeded(None) => write!(f, "timed out: {ALREADY_LOCKED}"),
+            Self::DeadlineExceeded(None) => {
+                write!(f, "timed out: {ALREADY_LOCKED}, possibly by this locker ({NOT_REENTRANT})")
+            }
             Self::DeadlineExceeded(Some(attempt)) => {
                 let cause = match attempt {
                     _ if attempt.is_contended() => &attempt.contention(),
@@ -114,7 +116,9 @@ impl fmt::Display for AcquireError {
                     _ if attempt.granted() >= attempt.quorum() => TOO_LATE,
                     _ => "no quorum",
                 };
-                write!(f, "timed out: {cause}: {attempt}{}", attempt.timeout_hint())
+                // The duration of one attempt would be mistaken for that of the wait.
+                let votes = attempt.without_elapsed();
+                write!(f, "timed out: {cause}: {votes}{}", attempt.timeout_hint())
             }
             Self::Expired(attempt) => write!(f, "expired: {TOO_LATE}: {attempt}"),
             Self::InvalidRequest(invalid) => invalid.fmt(f),

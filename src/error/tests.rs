@@ -36,20 +36,21 @@ fn display_is_one_line_with_vote_counts() {
                     10.0.0.3:6379: LOADING Redis is loading; \
                     for slow or distant nodes, raise node_timeout";
     let refusals = "2 of 5 nodes granted, 3 refused (need 3) in 4.1ms";
+    let untimed = |votes: &str| votes.replace(" in 4.1ms", "");
     let second = Duration::from_secs(1);
     let locked = "the resource is already locked";
     let no_quorum = ExtendError::NoQuorum { attempt: failed(), validity: second };
     let cases: [(Box<dyn std::error::Error>, String); 16] = [
         (AcquireError::Closed.into(), "the locker is closed".into()),
         (AcquireError::Contended(contended()).into(), format!("contended: {locked}: {refusals}")),
-        (AcquireError::DeadlineExceeded(None).into(), format!("timed out: {locked}")),
+        (AcquireError::DeadlineExceeded(None).into(), format!("timed out: {locked}, possibly by this locker (locks are not reentrant)")),
         (
             AcquireError::DeadlineExceeded(Some(contended())).into(),
-            format!("timed out: {locked}: {refusals}"),
+            format!("timed out: {locked}: {}", untimed(refusals)),
         ),
         (
             AcquireError::DeadlineExceeded(Some(failed())).into(),
-            format!("timed out: no quorum: {failures}"),
+            format!("timed out: no quorum: {}", untimed(failures)),
         ),
         (
             CloseError::Unconfirmed { releases: 1 }.into(),

@@ -366,6 +366,7 @@ impl Engine {
             *cause = attempt.map(|attempt| Box::new(Attempt { number, ..attempt.clone() }));
         }
         self.explain_quarantine(now, id, &mut error);
+        self.explain_own_lock(now, id, &mut error);
         self.stats.timed_out += u64::from(matches!(error, AcquireError::DeadlineExceeded(_)));
         self.output.emit(Event::NotAcquired { request: id, error });
         self.end_request(now, id, None);

@@ -2,8 +2,9 @@
 //! token, or through a second guard that adopts the token. An adoption in progress counts as a
 //! guard, because its votes may predate the change.
 //!
-//! Few lockers do either, so the index by token is brought up to date only for a search. A grant
-//! just marks its slab slot, and the end of a guard leaves a stale entry until that slot is reused.
+//! The index that finds a guard by its token also finds it by its keys, to explain a refusal.
+//! Searches are rarer than grants, so only a search brings the index up to date. A grant just marks
+//! its slab slot, and the end of a guard leaves stale entries, which a later search removes.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -14,23 +15,23 @@ use crate::{
     error::LostReason,
     redlock::{
         kind::Sharing,
-        lease::{Ownership, Phase},
-        util::{BySlot, LeaseId, names},
+        lease::{Lease, Ownership, Phase},
+        util::{BySlot, LeaseId, RequestId, names},
     },
     types::{Time, Token, valid_until},
 };
 
-/// An index of the guards' slab slots by token.
+/// An index of the guards' slab slots by token and by key.
 #[derive(Debug, Default)]
 pub(super) struct Guards {
-    /// Pairs of a token's hash and a slot.
+    /// Pairs of the hash of a token or key, and a slot.
     index: BTreeSet<(u64, u32)>,
-    /// The hash under which each slot is in `index`.
-    hashes: BySlot<Option<u64>>,
+    /// The hashes under which each slot is in `index`.
+    hashes: BySlot<SmallVec<[u64; 2]>>,
     /// The slots that no search has covered yet. They need no marks, so a locker that never
     /// searches stores nothing for each lock.
     unseen: Range<u32>,
-    /// The lower slots that have had a grant since the last search.
+    /// The lower slots whose entries the next search must renew.
     outdated: Vec<u32>,
     /// `true` for the slots in `outdated`.
     is_outdated: BySlot<bool>,
@@ -39,15 +40,52 @@ pub(super) struct Guards {
     has_duplicates: bool,
 }
 
+impl Guards {
+    /// Makes the next search renew the entries of `slot`.
+    #[inline]
+    fn outdate(&mut self, slot: u32) {
+        if slot >= self.unseen.start {
+            self.unseen.end = self.unseen.end.max(slot + 1);
+        } else if !std::mem::replace(self.is_outdated.at(slot), true) {
+            self.outdated.push(slot);
+        }
+    }
+
+    /// Iterates over the slots that may have a guard with the token or key `name`.
+    fn slots(&self, name: &[u8]) -> impl Iterator<Item = u32> + use<'_> {
+        let hash = names::hash(name);
+        self.index.range((hash, 0)..=(hash, u32::MAX)).map(|(_, slot)| *slot)
+    }
+}
+
 impl Engine {
     /// Records the new guard of `id`.
     #[inline]
     pub(super) fn add_guard(&mut self, id: LeaseId) {
-        if id.slot() >= self.guards.unseen.start {
-            self.guards.unseen.end = self.guards.unseen.end.max(id.slot() + 1);
-        } else if !std::mem::replace(self.guards.is_outdated.at(id.slot()), true) {
-            self.guards.outdated.push(id.slot());
+        self.guards.outdate(id.slot());
+    }
+
+    /// Returns `true` if a valid guard of this locker holds one of the keys of `request`.
+    pub(super) fn has_guard_for(&mut self, now: Time, request: RequestId) -> bool {
+        self.update_guard_index();
+        let mut ended = SmallVec::<[u32; 4]>::new();
+        let mut holds = |slot, key: &[u8]| {
+            let Some((id, _)) = self.guard_in(slot) else {
+                ended.push(slot);
+                return false;
+            };
+            let lease = self.lease_behind(id);
+            let is_valid = lease.phase().is_held() && now < lease.valid_until();
+            is_valid && lease.keys().any(|own| own == key)
+        };
+        let mut keys = self.requests[request].keys();
+        let is_found = keys.any(|key| self.guards.slots(key).any(|slot| holds(slot, key)));
+        drop(keys);
+        // Otherwise every refusal would visit all former readers of the key.
+        for slot in ended {
+            self.guards.outdate(slot);
         }
+        is_found
     }
 
     /// Records that `id` is about to adopt `token`, which another guard may still have.
@@ -104,7 +142,7 @@ impl Engine {
     #[cold]
     pub(super) fn end_guards(&mut self, now: Time, owner: Ownership<'_>, except: Option<LeaseId>) {
         for id in self.guards_with(owner.token) {
-            let lease = &self.leases[self.groups.host_of(id).unwrap_or(id)];
+            let lease = self.lease_behind(id);
             if Some(id) == except || !lease.is_released_by(owner, &self.settings.key_prefix) {
                 continue;
             }
@@ -158,22 +196,31 @@ impl Engine {
     }
 
     fn guards_with(&mut self, token: Token) -> SmallVec<[LeaseId; 2]> {
+        self.update_guard_index();
+        let guards = self.guards.slots(token.as_bytes()).filter_map(|slot| self.guard_in(slot));
+        guards.filter(|(_, own)| *own == token).map(|(id, _)| id).collect()
+    }
+
+    fn update_guard_index(&mut self) {
         self.guards.outdated.extend(&mut self.guards.unseen);
         while let Some(slot) = self.guards.outdated.pop() {
             *self.guards.is_outdated.at(slot) = false;
-            if let Some(hash) = self.guards.hashes.at(slot).take() {
+            for hash in std::mem::take(self.guards.hashes.at(slot)) {
                 self.guards.index.remove(&(hash, slot));
             }
-            if let Some((_, token)) = self.guard_in(slot) {
-                let hash = names::hash(token.as_bytes());
-                *self.guards.hashes.at(slot) = Some(hash);
-                self.guards.index.insert((hash, slot));
+            if let Some((id, token)) = self.guard_in(slot) {
+                let mut hashes: SmallVec<_> =
+                    self.lease_behind(id).keys().map(names::hash).collect();
+                hashes.push(names::hash(token.as_bytes()));
+                self.guards.index.extend(hashes.iter().map(|hash| (*hash, slot)));
+                *self.guards.hashes.at(slot) = hashes;
             }
         }
-        let hash = names::hash(token.as_bytes());
-        let entries = self.guards.index.range((hash, 0)..=(hash, u32::MAX));
-        let guards = entries.filter_map(|(_, slot)| self.guard_in(*slot));
-        guards.filter(|(_, own)| *own == token).map(|(id, _)| id).collect()
+    }
+
+    /// Returns the lease of the guard `id`, or its host's if it is a member without one.
+    fn lease_behind(&self, id: LeaseId) -> &Lease {
+        &self.leases[self.groups.host_of(id).unwrap_or(id)]
     }
 
     /// Returns the ID and the token of the lock in `slot`, if a guard holds or adopts it.

@@ -30,6 +30,7 @@ impl Engine {
         let id = self.first_waiter(kind, resource)?;
         let mut error = self.timeout_error(now, id);
         self.explain_quarantine(now, id, &mut error);
+        self.explain_own_lock(now, id, &mut error);
         Some(error)
     }
 
@@ -51,6 +52,21 @@ impl Engine {
         if let Some((cause, ttl)) = causes.max_by_key(|(_, ttl)| *ttl) {
             let millis = u32::try_from(ttl.millis()).unwrap_or(u32::MAX);
             attempt.ending = self.quarantines.ending(cause, millis);
+        }
+    }
+
+    /// Notes in the `error` of request `id` that this locker holds a resource that was refused.
+    ///
+    /// The holder may be another task, so this changes only the message.
+    pub(super) fn explain_own_lock(&mut self, now: Time, id: RequestId, error: &mut AcquireError) {
+        let (AcquireError::Contended(attempt) | AcquireError::DeadlineExceeded(Some(attempt))) =
+            error
+        else {
+            return;
+        };
+        if attempt.ending == Ending::Voted && attempt.is_contended() && self.has_guard_for(now, id)
+        {
+            attempt.ending = Ending::HeldHere;
         }
     }
 

@@ -21,6 +21,7 @@ mod lock_kinds;
 mod locker;
 mod min_hold;
 mod mock_cluster;
+mod nested;
 mod other_data;
 mod outages;
 mod own_tokens;
