@@ -1,5 +1,6 @@
 //! Leader election among three processes. When the leader is killed, another candidate takes over
-//! as soon as the lock expires.
+//! as soon as the lock expires. Each candidate's label is its address, so that others can find the
+//! leader.
 //!
 //! The example starts three local servers. Run it with
 //! `cargo run --features testing --example leader_election`.
@@ -13,21 +14,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{Builder, ConfigError, KeyState, testing::Servers};
+use quorlock::{AcquireError, Builder, Locker, testing::Servers};
 
 const TTL: Duration = Duration::from_millis(500);
+/// The time for which each leader may work before it is killed.
+const TERM: Duration = Duration::from_millis(100);
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = env::args().skip(1);
-    if let Some(name) = arguments.next() {
-        return campaign(name, arguments);
+    if let Some(address) = arguments.next() {
+        return campaign(address, arguments);
     }
     let servers = Servers::start(3)?;
     let nodes = servers.patient_urls();
+    let observer = Locker::connect(&nodes)?;
     let mut candidates = HashMap::new();
-    for name in ["ann", "bob", "cyd"] {
-        let process = Command::new(env::current_exe()?).arg(name).args(&nodes).spawn()?;
-        candidates.insert(name.to_owned(), Candidate(process));
+    for address in ["web-1:8080", "web-2:8080", "web-3:8080"] {
+        let process = Command::new(env::current_exe()?).arg(address).args(&nodes).spawn()?;
+        candidates.insert(address.to_owned(), Candidate(process));
     }
     let mut died = Instant::now();
     while !candidates.is_empty() {
@@ -36,11 +40,15 @@ fn main() -> Result<(), Box<dyn Error>> {
                 return Err(format!("a candidate exited unexpectedly: {status}").into());
             }
         }
-        let leader = leader(&nodes)?.and_then(|leader| candidates.remove_entry(&leader));
-        if let Some((name, process)) = leader {
-            println!("killing {name}, the leader after {:.1?}", died.elapsed());
-            drop(process);
-            died = Instant::now();
+        if let Some(address) = leader(&observer)? {
+            // A killed leader stays listed until its lock expires.
+            if let Some(process) = candidates.remove(&address) {
+                println!("found the leader at {address} after {:.1?}", died.elapsed());
+                thread::sleep(TERM);
+                println!("killing {address}");
+                drop(process);
+                died = Instant::now();
+            }
         }
         thread::sleep(Duration::from_millis(10));
     }
@@ -48,27 +56,23 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Campaigns for leadership in a loop, as each instance of a service would.
-fn campaign(name: String, nodes: impl Iterator<Item = String>) -> Result<(), Box<dyn Error>> {
-    let locker = Builder::new().nodes(nodes).label(&name).connect()?;
+fn campaign(address: String, nodes: impl Iterator<Item = String>) -> Result<(), Box<dyn Error>> {
+    let locker = Builder::new().nodes(nodes).label(&address).connect()?;
     let leader = locker.lock("scheduler").ttl(TTL).campaign()?;
     loop {
         let term = leader.elected(Duration::MAX)?;
-        println!("{name} leads with fencing token {}", term.fencing_token());
+        println!("{address} leads with fencing token {}", term.fencing_token());
         // A real service would do the leader's work here, until the lost signal fires.
-        println!("{name} lost leadership: {}", term.lost_signal().wait());
+        println!("{address} lost leadership: {}", term.lost_signal().wait());
     }
 }
 
-/// Returns the current leader's name: the label that a majority of the nodes report. Any client can
-/// query this.
-fn leader(nodes: &[String]) -> Result<Option<String>, ConfigError> {
-    let mut votes = HashMap::new();
-    for node in Builder::new().nodes(nodes).status("scheduler")? {
-        if let KeyState::Held { label: Some(label), .. } = node.state() {
-            *votes.entry(label.to_string()).or_insert(0) += 1;
-        }
+/// Returns the current leader's address. Any client can query this.
+fn leader(locker: &Locker) -> Result<Option<String>, AcquireError> {
+    match locker.confirmed_holders("scheduler")?.pop() {
+        Some(holder) => Ok(holder.label.map(String::from)),
+        None => Ok(None),
     }
-    Ok(votes.into_iter().find(|(_, votes)| *votes > nodes.len() / 2).map(|(label, _)| label))
 }
 
 struct Candidate(Child);
