@@ -3,8 +3,9 @@
 //! quorlock implements the [Redlock algorithm]. To acquire a lock, it writes
 //! `SET key token NX PX ttl` to all N servers, called *nodes*, before it reads any reply. The
 //! attempt succeeds as soon as a *quorum* of N/2+1 nodes has granted the lock, and fails as soon as
-//! a quorum is impossible. If a quorum grants the lock, a dead, silent or slow node affects neither
-//! the outcome nor the latency. With N = 1, this is the plain single-instance lock.
+//! a quorum is impossible. A dead, silent or slow minority does not change the outcome, and delays
+//! only contended attempts and [`Fencing::Confirmed`]. With N = 1, this is the plain
+//! single-instance lock.
 //!
 //! A lock expires after its *TTL*, 10 s by default. **Work that can take longer needs
 //! [`KeepAlive`]**, which extends the lock while you hold it.
@@ -56,8 +57,10 @@
 //!   writes with a [`FencingToken`].
 //! - Servers expire keys by their wall clock. Setting a server's clock forward frees its locks
 //!   early.
-//! - A restarted server may have lost its keys and can then grant the same locks again. See
-//!   [`RestartGuard`].
+//! - A restarted server may have lost its keys and can then grant the same locks again. So may a
+//!   replica after a failover. See [`RestartGuard`].
+//! - A full server can evict a held lock, and a flush deletes it. Caches and managed services often
+//!   evict by default, so set `maxmemory-policy noeviction`.
 //!
 //! Within these limits, a lock is safe if clock rates differ by no more than the [drift
 //! allowance](Drift), the nodes are independent masters, and all clients use the same nodes.
