@@ -18,7 +18,16 @@ pub fn enter_namespace(arguments: &[String]) -> Result<()> {
     if !run("ip", &["link", "show", "up"])?.trim().is_empty() {
         return Err(format!("{IN_NAMESPACE} is set, but the network namespace is not new").into());
     }
-    run("ip", &["link", "set", "lo", "up"]).map(drop)
+    run("ip", &["link", "set", "lo", "up"])?;
+    choose_cubic()
+}
+
+/// Makes loopback connections use CUBIC, Linux's usual congestion control. A host's BBR would hide
+/// the cost of a burst of losses. This is set on the route, because a namespace's default must be
+/// one of the host's `tcp_allowed_congestion_control`.
+fn choose_cubic() -> Result<()> {
+    let route = ["local", "127.0.0.1", "dev", "lo", "table", "local", "congctl", "cubic"];
+    run("ip", &[&["route", "replace"][..], &route].concat()).map(drop)
 }
 
 /// Starts to drop `permille` of every thousand IP packets. [`enter_namespace`] must have succeeded.

@@ -64,7 +64,8 @@ impl Report {
         let mut section = Section::new("service", "A tokio service");
         section.paragraph(
             "Requests reach two tokio workers at random times. Each locks a new name for 2 ms and \
-             awaits the release. Packet loss affects every node. The contenders take turns:",
+             awaits the release. Packet loss affects every node, and TCP then uses CUBIC. The \
+             contenders take turns:",
         );
         section.paragraph(format!(
             "- **floor** uses no library, and gives each request its own tokio sockets.\n\
