@@ -439,27 +439,24 @@ impl Builder {
     /// Sets how many times in a row a lock may be handed directly to the next waiter on the same
     /// [`Locker`](crate::Locker).
     ///
-    /// A handoff needs no round trip, because the keys on the nodes do not change. The next guard
-    /// gets at least seven eighths of the validity that it requested, or at least half if it uses
-    /// [keep-alive](crate::KeepAlive). If less validity remains, or a node failure has put the lock
-    /// in doubt, the waiter acquires it from the nodes instead. Permits and slots are handed over
-    /// too, but not adopted locks or locks whose [token](crate::LockGuard::token) was read. Readers
+    /// A handoff needs no round trip, but passes over the waiters in other processes. Permits and
+    /// slots are handed over too, each with its own count. Readers
     /// [share an entry](crate::manual::lock_types#many-readers) instead.
     ///
-    /// The next request must have the same fencing mode and number of permits. A lock is not handed
-    /// over after a failed extension, or while a minimum hold time remains. Each permit or slot has
-    /// its own count of handoffs.
+    /// The next guard gets at least seven eighths of the validity that it requested, or half with
+    /// [keep-alive](crate::KeepAlive). The lock goes back to the nodes instead if:
     ///
-    /// A handoff passes over the waiters in other processes. After this many handoffs, the lock
-    /// therefore goes back to the nodes, where the [wait queue](Self::wait_queue) serves the oldest
-    /// waiter. It also goes back once it has been held for 50 round trips and at least 0.1 s, or
-    /// for one TTL. If the nodes [report](Self::tracking) that no other process waits, handoffs of
-    /// an exclusive lock continue beyond the limit, until one does or for 50 ms.
+    /// - less validity remains, an extension has failed, or a node failure has put it in doubt;
+    /// - it was adopted, its [token](crate::LockGuard::token) was read, or a minimum hold remains;
+    /// - the next request has another fencing mode or number of permits;
+    /// - it has been held for one TTL, or for 50 round trips and at least 0.1 s;
+    /// - its 8 reserved [fencing tokens](crate::LockRequest::fencing) are used up.
     ///
-    /// Each guard that requests a [fencing token](crate::LockRequest::fencing) gets a distinct one.
-    /// Acquiring from the nodes reserves up to 8 fencing tokens, one per holder, so the ninth
-    /// consecutive guard has to acquire the lock from the nodes again. If the nodes lose the lock
-    /// early, a reserved token can be lower than one that another client has got since.
+    /// While the nodes [report](Self::tracking) that no other process waits, handoffs of an exclusive
+    /// lock continue beyond the limit, for up to 50 ms.
+    ///
+    /// Each guard gets a distinct fencing token. If the nodes lose the lock early, that token can be
+    /// lower than one that another client has got since.
     ///
     /// The default is 7. With 0, every guard acquires its lock from the nodes, including each reader.
     #[doc(alias("handoff", "fairness"))]
