@@ -5,6 +5,9 @@
 //! other keys. It never overtakes a command on one of its own keys, or a command of any other type.
 //!
 //! Each member keeps its entry in the queue of expected replies, and gets its own result.
+//!
+//! These commands are never batched: a release after a failed attempt, with a minimum hold or
+//! without a script, and an extension that shortens its lock.
 
 use std::{mem, ops::Range, time::Duration};
 
