@@ -434,9 +434,19 @@ impl Request {
     /// margin before the deadline shrinks to twice the duration of the previous attempt, but at
     /// least `LAST_ATTEMPT_MIN`.
     pub fn latest_retry(&self, now: Time) -> Option<Time> {
+        self.latest_retry_after(now, self.elapsed)
+    }
+
+    /// Returns `true` if no retry could follow an attempt that starts at `now` and takes `length`.
+    pub fn is_last_attempt(&self, now: Time, length: Duration) -> bool {
+        self.latest_retry_after(now.after(length), length).is_none()
+    }
+
+    /// Returns the [latest retry](Self::latest_retry) after an attempt that took `elapsed`.
+    fn latest_retry_after(&self, now: Time, elapsed: Duration) -> Option<Time> {
         let deadline = self.spec.deadline?;
         let node_timeout = self.spec.node_timeout;
-        let short = (self.elapsed * 2).max(LAST_ATTEMPT_MIN).min(node_timeout);
+        let short = (elapsed * 2).max(LAST_ATTEMPT_MIN).min(node_timeout);
         let starts = [node_timeout, short].map(|length| deadline.before(length));
         starts.into_iter().find(|start| now < *start)
     }

@@ -194,12 +194,18 @@ impl Waiting<'_> {
         self.occupy(now, id, kept);
     }
 
-    /// Ends the turn of request `id` if it was relayed, after its acquire has been sent.
+    /// Leaves the queues in the same write as the acquire of request `id`, if its entries must not
+    /// outlast that. If the attempt fails in time for a retry, the request joins again with the same
+    /// ticket.
     ///
-    /// Its claim was a copy too, so leaving the line removes that with all others. If the attempt
-    /// fails, the request joins again with the same ticket.
+    /// - The claim of a relayed turn was a copy too, so leaving the line removes it with all others.
+    /// - After its last attempt, a waiter cannot answer a call. If requests time out more often than
+    ///   once per round trip, one such waiter would always be first, and the lock would stay idle.
     pub(crate) fn attempt_sent(&mut self, now: Time, id: RequestId) {
-        if self.waiter(id).has_relayed_turn() {
+        let (request, waiter) = self.parts(id);
+        // Leaving too early costs a join, but leaving too late blocks the queue.
+        let longest = waiter.history.round_trip * 2;
+        if waiter.has_relayed_turn() || request.is_last_attempt(now, longest) {
             self.occupy(now, id, KeySet::default());
         }
     }

@@ -149,7 +149,9 @@ impl World {
         let (now, ttl, host) = (self.time(), self.ttl(), &self.plan.processes[p]);
         let timeout = match patience {
             Patience::Patient => Some(PATIENCE),
-            Patience::Impatient { timeout, .. } | Patience::Unfit { timeout } => Some(timeout),
+            Patience::Impatient { timeout, .. }
+            | Patience::Once { timeout }
+            | Patience::Unfit { timeout } => Some(timeout),
             Patience::Trying { .. } => None,
         };
         let half_trip = Duration::from_nanos(*host.delays.iter().min().unwrap());
@@ -202,11 +204,13 @@ impl World {
     fn failed(&mut self, c: usize, error: &AcquireError) {
         self.trace(|| format!("c{c} fails: {error}"));
         self.observe_failed_try(c);
+        self.oracle.outages += u64::from(error.is_unavailable());
         let caller = &mut self.callers[c];
         caller.failures += 1;
         let is_timeout = matches!(error, AcquireError::DeadlineExceeded(_));
         match caller.habit.patience {
             Patience::Impatient { gap, .. } if is_timeout => self.retry(c, gap),
+            Patience::Once { .. } if is_timeout => self.end_round(c),
             Patience::Trying { gap } if caller.failures < self.plan.tries_max => self.retry(c, gap),
             Patience::Trying { .. } | Patience::Unfit { .. } => self.end_round(c),
             _ => self.violated(Check::Termination, format!("c{c} fails: {error}")),

@@ -13,6 +13,7 @@
 mod caller;
 mod node;
 mod oracle;
+mod overload;
 mod plan;
 pub mod pools;
 mod process;

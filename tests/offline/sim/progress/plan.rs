@@ -70,6 +70,8 @@ pub enum Patience {
     Patient,
     /// Waits for `timeout`, and asks again after `gap`.
     Impatient { timeout: u64, gap: u64 },
+    /// Waits for `timeout`, and then gives up the iteration.
+    Once { timeout: u64 },
     /// Makes single attempts, `gap` apart, and gives up the iteration after [`Plan::tries_max`].
     Trying { gap: u64 },
     /// Waits for `timeout`, and needs more validity than its round trip leaves.

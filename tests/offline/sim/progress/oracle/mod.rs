@@ -62,6 +62,8 @@ pub struct Oracle {
     /// The grants whose token has a date.
     dated: u64,
     pub script_calls: u64,
+    /// The failures that were reported as unavailable nodes.
+    pub outages: u64,
     pub longest_wait: u64,
     pub rates: Rates,
     /// The longest round trip of the schedule, which is the unit of most bounds.

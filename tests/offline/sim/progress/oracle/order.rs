@@ -100,9 +100,7 @@ impl World {
             (self.callers[c].habit, self.callers[c].wait.map_or(0, |it| it.since));
         let has_timeouts = |p: usize| {
             let mut callers = self.plan.callers.iter().filter(|it| it.process == p);
-            callers.any(|it| {
-                matches!(it.patience, Patience::Impatient { .. } | Patience::Unfit { .. })
-            })
+            callers.any(|it| !matches!(it.patience, Patience::Patient | Patience::Trying { .. }))
         };
         // The waiter joins late after each request ahead of it on its own locker, and a request on
         // any locker can inherit the older rank of one that has timed out.
