@@ -14,7 +14,7 @@ use crate::{
     Result,
     event::Event::{self, Calm, Failover, Hold, Stall},
     generator::workload::{
-        Lock::{self, Batch, Fenced, Multi, Permits, Plain, Readers, Slots},
+        Lock::{self, Batch, Fenced, Multi, Order, Permits, Plain, Readers, Slots},
         Workload,
     },
     nodes::Nodes::{self, Cluster, Endpoint, Single, Three},
@@ -99,7 +99,7 @@ impl Cell {
     /// samples for a short window, and few enough for servers that share two cores.
     pub fn workload(&self) -> Workload {
         let (places, hold) = match self.lock {
-            Plain | Fenced | Multi | Batch => (1, 0.005),
+            Plain | Fenced | Multi | Batch | Order => (1, 0.005),
             Readers => (u32::MAX, 0.05),
             Permits => (32, 0.1),
             Slots => (16, 0.05),
@@ -114,6 +114,7 @@ impl Cell {
             hold: phase(if self.names == New { 0.02 } else { hold }),
             spread: 0.5,
             writer_pause: if self.lock == Readers { phase(0.3) } else { Duration::ZERO },
+            timeout: None,
         }
     }
 

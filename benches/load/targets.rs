@@ -28,6 +28,9 @@ pub const TARGETS: &[Target] = &[
     ("target-permits-zones", |row| use_across_zones(Lock::Permits, row)),
     ("target-slots-zones", |row| use_across_zones(Lock::Slots, row)),
     ("target-slots-refusal", refused_try),
+    ("target-order-timeouts", |row| rate_with_timeouts(Lock::Order, 1, row)),
+    ("target-slots-timeouts", |row| rate_with_timeouts(Lock::Slots, 2, row)),
+    ("target-plain-timeouts", |row| rate_with_timeouts(Lock::Plain, 1, row)),
     ("target-multi-size", resources),
 ];
 
@@ -46,6 +49,7 @@ const READERS: Workload = Workload {
     hold: Duration::from_millis(100),
     spread: 0.5,
     writer_pause: Duration::ZERO,
+    timeout: None,
 };
 const FULL_SEMAPHORE: Workload = Workload {
     lock: Lock::Permits,
@@ -144,6 +148,24 @@ fn use_across_zones(lock: Lock, row: &mut Row) -> Result<()> {
     release.drain(Duration::ZERO)?;
     let (wait, wait_before) = (current.times("waits")?.p99(), release.times("waits")?.p99());
     row.at_most("p99 wait in s", wait.as_secs_f64(), 1.5 * wait_before.as_secs_f64());
+    Ok(())
+}
+
+/// Checks the rate of 60 callers whose requests mostly time out, over that of patient ones. More
+/// than one request times out in each round trip.
+fn rate_with_timeouts(lock: Lock, places: u32, row: &mut Row) -> Result<()> {
+    let patient = Workload { lock, places, lockers: 60, tasks: 60, ..with_fixed_hold(30) };
+    let nodes = Deployment::in_zones(ROUND_TRIP)?;
+    let rate = |timeout| {
+        let workload = Workload { timeout, ..patient };
+        let mut generator = Generator::start(Version::Current, workload, &nodes)?;
+        generator.saturate(workload.tasks)?;
+        sleep(phase(2.0));
+        generator.rate(phase(4.0))
+    };
+    let short = rate(Some(Duration::from_millis(700)))?;
+    let long = rate(None)?;
+    row.at_least("rate with short/long timeouts", short / long, 0.5);
     Ok(())
 }
 

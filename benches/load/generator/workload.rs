@@ -1,6 +1,11 @@
 //! The description of a generator's callers, and the requests that they make.
 
-use std::{fmt, str::FromStr, time::Duration};
+use std::{
+    fmt,
+    str::FromStr,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
 
 use quorlock::{Fencing, LockRequest, Locker};
 
@@ -17,10 +22,12 @@ pub enum Lock {
     Multi,
     /// `lock_all` of [`RESOURCES_BATCH`] resources.
     Batch,
+    /// `lock_all` of a new resource and the named one, so that no two requests share a local queue.
+    Order,
 }
 
 impl Lock {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Plain,
         Self::Fenced,
         Self::Readers,
@@ -28,6 +35,7 @@ impl Lock {
         Self::Slots,
         Self::Multi,
         Self::Batch,
+        Self::Order,
     ];
 }
 
@@ -35,6 +43,9 @@ impl Lock {
 const RESOURCES: u32 = 4;
 /// A size at which waiters overload the nodes if they join the queue of every resource.
 const RESOURCES_BATCH: u32 = 200;
+
+/// The number in the name of the next order's own resource.
+static NEXT_ORDER: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone, Copy)]
 pub struct Workload {
@@ -51,19 +62,26 @@ pub struct Workload {
     pub spread: f64,
     /// The pause before each request of a writer with its own locker, or zero for no writer.
     pub writer_pause: Duration,
+    /// The timeout of a caller's request, or `None` for the default.
+    pub timeout: Option<Duration>,
 }
 
 impl Workload {
     /// Returns a caller's request for the name with this number.
     pub fn request(&self, locker: &Locker, number: u64) -> LockRequest<'static, Locker> {
         let name = self.name(number);
-        match self.lock {
+        let request = match self.lock {
             Lock::Plain | Lock::Multi | Lock::Batch => self.exclusive_request(locker, number),
             Lock::Fenced => locker.lock(name).fencing(Fencing::Confirmed),
             Lock::Readers => locker.lock(name).shared(),
             Lock::Permits => locker.semaphore(name, self.places),
             Lock::Slots => locker.slots(name, self.places),
-        }
+            Lock::Order => {
+                let own = format!("order-{:08}", NEXT_ORDER.fetch_add(1, Relaxed));
+                locker.lock_all([own, name])
+            }
+        };
+        if let Some(timeout) = self.timeout { request.timeout(timeout) } else { request }
     }
 
     /// Returns a request that excludes all callers from the name with this number.
@@ -91,7 +109,11 @@ impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { lock, places, lockers, tasks, has_new_names, spread, .. } = self;
         let (hold, pause) = (self.hold.as_millis(), self.writer_pause.as_millis());
-        write!(f, "{lock:?} {places} {lockers} {tasks} {has_new_names} {hold} {spread} {pause}")
+        write!(f, "{lock:?} {places} {lockers} {tasks} {has_new_names} {hold} {spread} {pause}")?;
+        if let Some(timeout) = self.timeout {
+            write!(f, " {}", timeout.as_millis())?;
+        }
+        Ok(())
     }
 }
 
@@ -112,6 +134,7 @@ impl FromStr for Workload {
             hold: Duration::from_millis(next()?.parse()?),
             spread: next()?.parse()?,
             writer_pause: Duration::from_millis(next()?.parse()?),
+            timeout: fields.next().map(str::parse).transpose()?.map(Duration::from_millis),
         })
     }
 }
