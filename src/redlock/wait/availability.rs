@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 
 use crate::{
     redlock::{
+        kind::Sharing,
         quorum::Quorum,
         wire::queue::{CALL, Place, State},
     },
@@ -26,6 +27,10 @@ pub(super) enum Tracking {
     Unavailable,
     /// The node could track the key, but has not been asked since its last change.
     Off,
+    /// The node has reported a change at `at`, which [may be an extension](NodeReport::is_standby).
+    Ended {
+        at: Time,
+    },
     /// The `PTTL` that starts the tracking is unanswered.
     Requested,
     On,
@@ -79,6 +84,19 @@ impl NodeReport {
         }
     }
 
+    /// Returns `true` if a change of the key at `now` is probably an extension, which needs no join.
+    ///
+    /// The waiter then only reads the TTL. That cannot tell an extension from a new holder, so the
+    /// waiter must be one that no holder admits, and that is told when it comes first. A key that
+    /// changes often still causes joins, which hold back newcomers and update the position.
+    pub(super) fn is_standby(&self, now: Time, sharing: Sharing) -> bool {
+        let Status::Taken { place, at } = self.status else {
+            return false;
+        };
+        let is_quiet = place.state == State::Held && now.since(at) >= QUIET_MIN;
+        is_quiet && place.is_subscribed && sharing == Sharing::None
+    }
+
     /// Returns when the waiter must start to track the key, if it does not yet.
     ///
     /// Every waiter tracks the key eventually, because the waiters ahead may be paused, and a
@@ -89,6 +107,9 @@ impl NodeReport {
                 Some(at.after(backup_delay(place) + BACKUP_STEP * place.is_managed.into()))
             }
             (Status::Taken { at, .. }, Tracking::Off) => Some(at),
+            (Status::Taken { place, .. }, Tracking::Ended { at }) => {
+                Some(at.after(backup_delay(place)))
+            }
             _ => None,
         }
     }
@@ -217,6 +238,9 @@ impl Availability {
 
 /// Added to a reported TTL, because a key still exists during the millisecond in which it expires.
 const EXPIRY_SLACK: Duration = Duration::from_millis(1);
+
+/// How long a key must have stayed the same for its next change to be taken for an extension.
+const QUIET_MIN: Duration = Duration::from_millis(250);
 
 /// The delay for each waiter ahead before a waiter checks that the queue still moves. A queue of
 /// any length then causes only a few dozen such checks per second.

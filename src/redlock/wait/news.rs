@@ -30,6 +30,7 @@ impl Waiting<'_> {
         let is_tracked = self.sessions[node.index()].sends_notifications()
             && ttl != RemainingTtl::Unknown
             && !self.waiter(id).distrusts_tracking();
+        let sharing = self.requests[id].kind().sharing();
         let waiter = self.waiter(id);
         let is_polling = waiter.is_polling();
         let round_trip = waiter.history.round_trip;
@@ -43,7 +44,7 @@ impl Waiting<'_> {
             };
             match is_polling {
                 true => self.poll_answered(now, node, query, ttl),
-                false => report.compare_ttl(now, ttl, round_trip),
+                false => report.compare_ttl(now, ttl, round_trip, sharing),
             }
             self.plan(now, id);
         }
@@ -53,6 +54,7 @@ impl Waiting<'_> {
     /// `None`.
     pub(crate) fn invalidated(&mut self, now: Time, node: NodeId, key: Option<&[u8]>) {
         for (id, index) in self.listeners(key) {
+            let sharing = self.requests[id].kind().sharing();
             let Some(results) = self.waiter(id).results() else {
                 continue;
             };
@@ -61,7 +63,11 @@ impl Waiting<'_> {
             let is_news =
                 |report: &&mut NodeReport| report.tracking == Tracking::On || key.is_none();
             if let Some(report) = results.report(index, node).filter(is_news) {
-                report.invalidate(now);
+                if key.is_some() && report.is_standby(now, sharing) {
+                    report.tracking = Tracking::Ended { at: now };
+                } else {
+                    report.invalidate(now);
+                }
                 self.plan(now, id);
             }
         }

@@ -129,6 +129,9 @@ impl Waiting<'_> {
 
     /// Makes the nodes track the keys of request `id` on which they do not yet.
     pub(super) fn watch(&mut self, now: Time, id: RequestId) {
+        let results = self.waiter(id).results().expect("the waiter is listening");
+        let has_changed = results.reports().any(|it| matches!(it.tracking, Tracking::Ended { .. }));
+        self.stats.looks += u64::from(has_changed);
         for node in self.nodes() {
             for query in self.queries(id) {
                 let report = self.waiter(id).queried_report(query, node);
@@ -303,11 +306,23 @@ impl Waiter {
 impl NodeReport {
     /// Compares `ttl`, which was read when tracking of the key began, with the node's earlier
     /// report. No notification covers the time between the two, so a difference marks the key as
-    /// changed.
-    pub(super) fn compare_ttl(&mut self, now: Time, ttl: RemainingTtl, round_trip: Duration) {
+    /// changed. A [standby](Self::is_standby) goes on waiting if the key still has a holder.
+    pub(super) fn compare_ttl(
+        &mut self,
+        now: Time,
+        ttl: RemainingTtl,
+        round_trip: Duration,
+        sharing: Sharing,
+    ) {
         let Status::Taken { place, at } = self.status else {
             return;
         };
+        if let RemainingTtl::ExpiresIn(ttl) = ttl {
+            if ttl > RESERVATION_MAX && self.is_standby(now, sharing) {
+                self.status = Status::Taken { place: Place { ttl: Some(ttl), ..place }, at: now };
+                return;
+            }
+        }
         let expiry = place.ttl.map(|ttl| at.after(ttl));
         let is_same = match (place.state, ttl) {
             (queue::State::Held, RemainingTtl::ExpiresIn(ttl)) => {
@@ -352,6 +367,9 @@ pub(crate) fn fresh_for(spec: &Spec<'_>, settings: &Settings) -> Duration {
 /// The longest time for which an offer can be granted. A waiter that is paused within this time
 /// costs a whole TTL, like a holder that has crashed.
 const FRESH_MAX: Duration = Duration::from_millis(500);
+
+/// The longest TTL of a key that has a reservation and no holder (`BLOCK` in the queue script).
+const RESERVATION_MAX: Duration = Duration::from_millis(750);
 
 /// The number of waiters that poll as fast as a moving queue could reach them.
 const NEAR_FRONT: u32 = 8;

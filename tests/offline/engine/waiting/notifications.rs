@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use quorlock::internal::{
     engine::{Event, Reporting},
+    kind::LockKind,
     queue::{Call, Operation, Ticket},
+    request::Spec,
 };
 use test_support::world::{KEY, RECHECK, Rival, World, is_join, kept, ms, secs, watched};
 
@@ -51,12 +53,60 @@ fn waiter_rarely_checks_a_long_held_lock() {
     });
 }
 
+/// Returns the number of joins that node 0 has run since the last call.
+fn take_joins(world: &mut World) -> usize {
+    world.nodes[0].take_log().iter().filter(|it| is_join(it)).count()
+}
+
 #[test]
-fn extension_costs_a_queued_waiter_one_check() {
+fn extension_costs_a_queued_waiter_no_script() {
     let mut world = world_with(3, true);
     wait_for(&mut world, secs(3));
-    assert_eq!(keep(&mut world, secs(3), 100), 3 * 100, "a join, and two to track the key");
-    assert_eq!((attempts(&world), world.engine.counts().looks), (1, 101));
+    world.take_logs();
+    let commands = keep(&mut world, secs(3), 100);
+    let rechecks = take_joins(&mut world);
+    assert_eq!(rechecks, 5, "the intervals are 5, 10, 20, 30 and 30 s");
+    assert_eq!(commands, 2 * 100 + rechecks, "two to track the key");
+    assert_eq!((attempts(&world), world.engine.counts().looks), (1, 106));
+}
+
+/// Such a key may have a new holder each time, which only a join can hold back.
+#[test]
+fn key_that_changes_often_costs_a_join_each_time() {
+    let mut world = world_with(3, true);
+    wait_for(&mut world, secs(3));
+    world.take_logs();
+    for _ in 0..10 {
+        world.live(ms(100));
+        world.extended_until(world.now.after(secs(3)));
+    }
+    until_tracked(&mut world);
+    assert_eq!(take_joins(&mut world), 10);
+}
+
+/// The key of a called waiter has a short TTL, and the call may not have been published.
+#[test]
+fn reservation_is_not_taken_for_an_extension() {
+    let mut world = World::new(1);
+    wait_for(&mut world, secs(600));
+    world.live(secs(1));
+    world.nodes[0].pubsub.is_denied = true;
+    world.release_as_other(0);
+    world.nodes[0].pubsub.is_denied = false;
+    world.live(ms(1));
+    world.granted();
+}
+
+/// A reader may have taken the lock after a release that did not serve the queue.
+#[test]
+fn reader_joins_after_each_change() {
+    let mut world = World::new(3);
+    world.taken_until(world.now.after(secs(3)));
+    world.acquire(Spec { kind: LockKind::Shared, max_holders: 2, ..patient(&world) });
+    until_tracked(&mut world);
+    world.take_logs();
+    keep(&mut world, secs(3), 3);
+    assert_eq!(take_joins(&mut world), 3);
 }
 
 /// A notification does not distinguish an extension from a release, so a racing waiter tries.
@@ -174,7 +224,8 @@ fn waiter_notices_a_release_after_many_extensions() {
             keep(&mut world, secs(3), 10);
             world.live(since);
             (0..3).for_each(|node| world.delete(node, "r"));
-            world.live(Duration::ZERO);
+            // A queued waiter may read the TTL before it joins. Each step needs its own instant.
+            world.live(Duration::from_micros(1));
             assert!(
                 matches!(world.events[..], [Event::Acquired { .. }]),
                 "released after {since:?}"

@@ -46,7 +46,8 @@ fn waiter_keeps_tracking_a_holder_that_only_some_queues_know() {
     }
     assert_eq!(commands_in(&mut world, secs(1)), 3, "a join, and two to track the key");
     (0..3).for_each(|node| world.delete(node, "r"));
-    world.live(Duration::ZERO);
+    // The waiter reads the TTL and then joins. Each step needs its own instant.
+    world.live(Duration::from_micros(1));
     world.granted();
 }
 

@@ -28,7 +28,14 @@ fn waiters_for(world: &World, slot: &str) -> usize {
     queue.map_or(0, |(queue, _)| queue.entries.len())
 }
 
-/// An extension looks like a release to the first waiter. If the waiter left the other slot's
+/// Extends the lock on `slot` once, so that the waiter does not take its next change for another
+/// extension.
+fn disturb(world: &mut World, slot: &str) {
+    take(world, slot);
+    world.live(ms(1));
+}
+
+/// Frequent extensions look like releases to the first waiter. If the waiter left the other slot's
 /// queue to try that one, a release of the other slot would call a later waiter.
 #[test]
 fn extension_of_one_slot_keeps_the_waiter_queued_for_the_other() {
@@ -36,6 +43,9 @@ fn extension_of_one_slot_keeps_the_waiter_queued_for_the_other() {
     for (waited, has_pubsub) in [(secs(1), true), (secs(1), false), (ms(20), true)] {
         let mut world = waiting_for_a_slot(secs(3600), has_pubsub);
         world.live(waited);
+        if waited == secs(1) {
+            disturb(&mut world, SLOTS[1]);
+        }
 
         world.nodes[0].log.clear();
         take(&mut world, SLOTS[1]);
@@ -68,11 +78,13 @@ fn last_attempts_keep_the_waiter_queued_for_every_slot() {
     }
 }
 
-/// Each extension causes a failed attempt. Counting those as lost races would cause a backoff.
+/// Each of these frequent extensions causes a failed attempt. Counting those as lost races would
+/// cause a backoff.
 #[test]
 fn extensions_do_not_delay_the_claim_of_a_released_slot() {
     let mut world = waiting_for_a_slot(secs(3600), true);
     world.live(secs(1));
+    disturb(&mut world, SLOTS[1]);
     let attempts = world.engine.counts().attempts;
     for _ in 0..10 {
         take(&mut world, SLOTS[1]);
