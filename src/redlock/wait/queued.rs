@@ -246,7 +246,10 @@ impl Waiting<'_> {
                 place.position == 0 || report.last_place().is_none_or(|it| it.is_subscribed);
             let place = Place { is_subscribed, has_offer: is_stored, ..place };
             report.status = Status::Taken { place, at: now };
-            let needs_new_offer = *has_offer && place.position == 0 && (is_old || !is_stored);
+            // Behind a holder that has not come through the queue, each join of a later waiter
+            // repeats the notice, although the turn is no nearer.
+            let is_stale = is_old && place.is_managed;
+            let needs_new_offer = *has_offer && place.position == 0 && (is_stale || !is_stored);
             waiter.keep_entry(now, place);
             if place.asks_to_rejoin() || needs_new_offer {
                 self.refresh_by(id, now);

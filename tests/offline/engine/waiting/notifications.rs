@@ -109,6 +109,20 @@ fn reader_joins_after_each_change() {
     assert_eq!(take_joins(&mut world), 3);
 }
 
+/// Each join notifies the first waiter, because the holder has not come through the queue.
+#[test]
+fn later_waiters_cost_the_first_no_join() {
+    let mut world = World::new(1);
+    wait_for(&mut world, secs(600));
+    world.take_logs();
+    for locker in 1..=10 {
+        world.live(ms(300));
+        world.join_as(Rival { ticket: Ticket::new(u64::MAX, locker, 0), ..Rival::younger() }, 0);
+    }
+    world.live(ms(1));
+    assert_eq!(take_joins(&mut world), 0);
+}
+
 /// A notification does not distinguish an extension from a release, so a racing waiter tries.
 #[test]
 fn extension_costs_a_racing_waiter_one_attempt() {
