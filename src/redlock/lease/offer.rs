@@ -46,6 +46,11 @@ impl Lease {
         self.offered = Some(Box::new(Offered { ticket, offering, acknowledged }));
     }
 
+    /// Makes `request` responsible for an offer that no quorum has granted.
+    pub fn pass_offer(&mut self, request: RequestId) {
+        self.phase = Phase::Offered { request };
+    }
+
     /// Returns `true` if the token was offered to the wait queue, in whatever phase the lease is
     /// now.
     pub fn is_offer(&self) -> bool {
