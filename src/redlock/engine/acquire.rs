@@ -98,6 +98,9 @@ impl Engine {
         if self.requests[id].is_over(now) {
             return self.time_out(now, id);
         }
+        if self.requests[id].spec().deadline.is_some() {
+            self.waiting().drop_placeholder(now, id);
+        }
         self.withdraw_offer(now, id, self.nodes().collect());
         self.survey_slots(now, id);
         let slot = self.waiting().attempt_started(now, id);
@@ -375,8 +378,11 @@ impl Engine {
     /// Removes a request from the queues of waiters for its lock, and frees the request. If the
     /// request succeeded, `granted` is the lease that it acquired.
     pub(super) fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
-        self.waiting().request_ended(now, id, granted);
-        if let Some(offer) = self.requests[id].replace_offer(None) {
+        let heir = self.waiting().request_ended(now, id, granted);
+        let offer = self.requests[id].replace_offer(None);
+        if let Some(heir) = heir {
+            self.pass_placeholder(heir, offer);
+        } else if let Some(offer) = offer {
             self.abandon_attempt(now, offer);
         }
         self.request_timers.reset(id.slot());

@@ -61,7 +61,7 @@ impl Offers {
 impl Engine {
     /// Sends a check for the waiting request `id`, and offers a token if it can.
     pub(super) fn check(&mut self, now: Time, id: RequestId, step: Step) {
-        if self.has_outdated_offer(now, id) {
+        if self.waiting().drop_placeholder(now, id) || self.has_outdated_offer(now, id) {
             self.withdraw_offer(now, id, self.nodes().collect());
         }
         let offering = self.requests[id].offer().and_then(|offer| self.leases[offer].offering());
@@ -116,6 +116,16 @@ impl Engine {
         if self.output.includes_attempts && !was_queued && self.waiters.has_joined(id) {
             self.output.emit(Event::Queued { request: id });
         }
+    }
+
+    /// Records that request `heir` has taken over a placeholder, in which the nodes may store
+    /// `offer`. That token is never used, but the heir must release it.
+    pub(super) fn pass_placeholder(&mut self, heir: RequestId, offer: Option<LeaseId>) {
+        if let Some(offer) = offer {
+            self.leases[offer].pass_offer(heir);
+        }
+        self.requests[heir].replace_offer(offer);
+        self.report_joining(heir, false);
     }
 
     /// Starts the next round of the request's offer, or creates the offer.
@@ -322,6 +332,9 @@ impl Engine {
         let Phase::Offered { request: by } = lease.phase() else {
             return;
         };
+        if self.waiters.has_placeholder(by) {
+            return self.check(now, by, Step::Offer);
+        }
         if !counts {
             // The node has written the token, but its grant does not count. Release the token and
             // stop offering.

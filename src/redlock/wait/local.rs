@@ -135,15 +135,21 @@ impl Waiting<'_> {
 
     /// Removes a finished request from all queues, and starts the requests that become active.
     /// `granted` identifies the lock that the request acquired, if any.
-    pub(crate) fn request_ended(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
+    ///
+    /// Returns the request that keeps its entries as a placeholder, if any.
+    pub(crate) fn request_ended(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        granted: Option<LeaseId>,
+    ) -> Option<RequestId> {
         let lease = granted.map(|lease| &self.leases[lease]);
         let held = lease.filter(|lease| lease.is_supervised() && lease.kind().is_exclusive());
         if let Some((id, lease)) = granted.zip(held) {
             self.waiters.keys.add_holder(id, lease);
         }
-        if self.requests[id].spec().deadline.is_none() {
-            return;
-        }
+        // A request without a deadline has no waiter.
+        self.requests[id].spec().deadline?;
         let Waiter { state, presence, position, timers, .. } =
             self.waiters.by_request.at(id.slot());
         let position = *position;
@@ -158,6 +164,8 @@ impl Waiting<'_> {
                 self.stats.queue_waits.add(now.since(joined_at));
             }
         }
+        let is_pooled = lease.is_some_and(|it| it.is_handed_off() && it.pool().is_some());
+        let placeholder = if is_pooled { self.take_placeholder(now, id) } else { None };
         self.occupy(now, id, KeySet::default());
         let request = &self.requests[id];
         self.waiters.stop_listening(id, request);
@@ -166,7 +174,6 @@ impl Waiting<'_> {
         let was_busy = request.obstacle().is_contention()
             || queue.obstacle_since(request.requested_at()).is_some_and(Obstacle::is_contention);
         // A permit or slot that was handed off shows that the requests behind it must queue too.
-        let is_pooled = lease.is_some_and(|it| it.is_handed_off() && it.pool().is_some());
         if is_pooled || matches!(request.obstacle(), Obstacle::Holder(_)) {
             queue.record_contention(now);
         } else if lease.is_some() && !was_busy {
@@ -184,6 +191,10 @@ impl Waiting<'_> {
         }
         let exit = if lease.is_some() { Exit::WithLock } else { Exit::WithoutLock };
         self.advance_queue(now, id, exit);
+        let placeholder = placeholder?;
+        let heir = placeholder.heir;
+        self.adopt_placeholder(now, placeholder);
+        Some(heir)
     }
 
     /// Starts the requests that become active because request `left` has left the local queue.

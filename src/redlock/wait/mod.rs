@@ -27,6 +27,7 @@ mod congestion;
 mod key_set;
 mod local;
 mod news;
+mod placeholder;
 mod plan;
 mod polling;
 mod presence;
@@ -134,6 +135,11 @@ impl Waiters {
     /// Returns `true` if request `id` has ever joined a wait queue on the nodes.
     pub(super) fn has_joined(&mut self, id: RequestId) -> bool {
         self.by_request.at(id.slot()).presence.joined_at.is_some()
+    }
+
+    /// Returns `true` if the entries of request `id` have the ticket of an earlier request.
+    pub(super) fn has_placeholder(&mut self, id: RequestId) -> bool {
+        self.by_request.at(id.slot()).presence.is_placeholder
     }
 
     /// Returns `true` if request `id` is in the state [`State::Queued`].

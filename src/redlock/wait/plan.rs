@@ -109,6 +109,7 @@ impl Waiting<'_> {
             Timer::Start => self.start(now, id),
             Timer::Deadline => Step::Attempt,
             Timer::Chance | Timer::Poll if waiter.is_polling() => Step::Attempt,
+            Timer::Chance if waiter.presence.is_placeholder => Step::Check,
             Timer::Chance if can_offer => Step::Offer,
             Timer::Chance => match waiter.availability(request, quorum) {
                 Some(it) if it.is_open || it.is_next && waiter.may_guess(request) => Step::Attempt,

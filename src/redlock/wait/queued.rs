@@ -251,7 +251,8 @@ impl Waiting<'_> {
             let is_stale = is_old && place.is_managed;
             let needs_new_offer = *has_offer && place.position == 0 && (is_stale || !is_stored);
             waiter.keep_entry(now, place);
-            if place.asks_to_rejoin() || needs_new_offer {
+            let needs_own_entry = waiter.presence.is_placeholder && place.position == 0;
+            if place.asks_to_rejoin() || needs_new_offer || needs_own_entry {
                 self.refresh_by(id, now);
             }
         }

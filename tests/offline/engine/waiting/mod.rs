@@ -9,6 +9,7 @@ mod multi_resource;
 mod notifications;
 mod offers;
 mod pacing;
+mod placeholder;
 mod queue;
 mod retry;
 mod slots;

@@ -78,15 +78,15 @@ fn read_lock_drains() {
     assert_drains(Lock::on(Shared, 0), CALLERS, 0.5);
 }
 
-/// With each handoff, one waiter leaves the nodes' queues and the next joins them.
+/// A handoff costs calls only if the locker's entry is first in a queue, or a reply is outstanding.
 #[test]
 fn semaphore_drains() {
-    assert_drains(Lock::on(Permit, 0), 10, 5.5);
+    assert_drains(Lock::on(Permit, 0), 10, 4.5);
 }
 
 #[test]
 fn slots_drain() {
-    assert_drains(Lock::over(AnySlot, 0..10), 10, 11.5);
+    assert_drains(Lock::over(AnySlot, 0..10), 10, 8.5);
 }
 
 /// No handoff helps here, and a waiter that joined the queue of each slot would make 31 calls.
