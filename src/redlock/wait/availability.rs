@@ -8,7 +8,10 @@ use crate::{
     redlock::{
         kind::Sharing,
         quorum::Quorum,
-        wire::queue::{CALL, Place, State},
+        wire::{
+            notification::RemainingTtl,
+            queue::{CALL, Place, State},
+        },
     },
     types::Time,
 };
@@ -97,6 +100,50 @@ impl NodeReport {
         is_quiet && place.is_subscribed && sharing == Sharing::None
     }
 
+    /// Compares `ttl`, which was read when tracking of the key began, with the node's earlier
+    /// report. No notification covers the time between the two, so a difference marks the key as
+    /// changed. A [standby](Self::is_standby) goes on waiting if the key still has a holder.
+    pub(super) fn compare_ttl(
+        &mut self,
+        now: Time,
+        ttl: RemainingTtl,
+        round_trip: Duration,
+        sharing: Sharing,
+    ) {
+        let Status::Taken { place, at } = self.status else {
+            return;
+        };
+        if let RemainingTtl::ExpiresIn(ttl) = ttl {
+            if ttl > RESERVATION_MAX && self.is_standby(now, sharing) {
+                self.status = Status::Taken { place: Place { ttl: Some(ttl), ..place }, at: now };
+                return;
+            }
+        }
+        let expiry = place.ttl.map(|ttl| at.after(ttl));
+        let is_same = match (place.state, ttl) {
+            (State::Held, RemainingTtl::ExpiresIn(ttl)) => {
+                is_near(expiry, Some(now.after(ttl)), round_trip)
+            }
+            (State::Held | State::Listed, RemainingTtl::Gone) => false,
+            // Without a called waiter, the key was absent already, to leave a turn to older clients.
+            (State::Reserved, RemainingTtl::Gone) => !place.is_managed,
+            _ => true,
+        };
+        if !is_same {
+            self.status = Status::Changed { place, at };
+        }
+    }
+
+    /// Returns `true` if the node owes the waiter no reply, and will tell it when it comes first.
+    pub(super) fn is_parked(&self) -> bool {
+        let is_behind = match self.status {
+            Status::Taken { place, .. } => place.position > 0 && place.is_subscribed,
+            Status::Relayed | Status::Disconnected | Status::Quarantined { .. } => true,
+            Status::Unknown | Status::Asked | Status::Open | Status::Changed { .. } => false,
+        };
+        is_behind && self.tracking != Tracking::Requested
+    }
+
     /// Returns when the waiter must start to track the key, if it does not yet.
     ///
     /// Every waiter tracks the key eventually, because the waiters ahead may be paused, and a
@@ -160,6 +207,14 @@ fn will_be_called(place: Place) -> bool {
 /// Returns how long a waiter relies on the waiters ahead of it to keep the queue moving.
 pub(super) fn backup_delay(place: Place) -> Duration {
     BACKUP_STEP * place.position.into()
+}
+
+/// Returns `true` if two reported expiry times can be the same, given that a report can be late by
+/// `delay`. `None` is a key without an expiry.
+pub(super) fn is_near(one: Option<Time>, other: Option<Time>, delay: Duration) -> bool {
+    one.zip(other).map_or(one == other, |(one, other)| {
+        one.since(other).max(other.since(one)) <= EXPIRY_PRECISION + delay
+    })
 }
 
 /// Whether and when a quorum of nodes may grant one key.
@@ -238,6 +293,12 @@ impl Availability {
 
 /// Added to a reported TTL, because a key still exists during the millisecond in which it expires.
 const EXPIRY_SLACK: Duration = Duration::from_millis(1);
+
+/// The tolerance for comparing expiry times, which servers report in whole milliseconds.
+const EXPIRY_PRECISION: Duration = Duration::from_millis(2);
+
+/// The longest TTL of a key that has a reservation and no holder (`BLOCK` in the queue script).
+const RESERVATION_MAX: Duration = Duration::from_millis(750);
 
 /// How long a key must have stayed the same for its next change to be taken for an extension.
 const QUIET_MIN: Duration = Duration::from_millis(250);

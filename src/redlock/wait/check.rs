@@ -1,13 +1,13 @@
 //! Begins and sends a check, and records the replies in the ways that all listening states share.
 
-use std::time::Duration;
-
 use super::{
     Step, Waiting,
-    availability::{NodeReport, Status, Tracking},
+    availability::{NodeReport, Status, Tracking, is_near},
     check_results::CheckResults,
+    entries::overdue,
+    history::RECHECK_GROWTH,
     key_set::KeySet,
-    presence::{OfferMode, QueuePresence, Relay, overdue},
+    presence::{OfferMode, QueuePresence, Relay},
     queued::Queued,
     timer::Timer,
     waiter::State,
@@ -78,7 +78,8 @@ impl Waiting<'_> {
         let state = match method {
             Method::Poll => State::Polling(results),
             Method::Queue => {
-                State::Queued(Queued::new(results, offers_as.is_some(), &waiter.state))
+                let previous = if let State::Queued(it) = &waiter.state { Some(it) } else { None };
+                State::Queued(Queued::new(results, offers_as.is_some(), previous))
             }
         };
         waiter.enter(state);
@@ -303,18 +304,3 @@ impl Waiting<'_> {
         true
     }
 }
-
-/// Returns `true` if two reported expiry times can be the same, given that a report can be late by
-/// `delay`. `None` is a key without an expiry.
-pub(super) fn is_near(one: Option<Time>, other: Option<Time>, delay: Duration) -> bool {
-    one.zip(other).map_or(one == other, |(one, other)| {
-        one.since(other).max(other.since(one)) <= EXPIRY_PRECISION + delay
-    })
-}
-
-/// The tolerance for comparing expiry times, which servers report in whole milliseconds.
-const EXPIRY_PRECISION: Duration = Duration::from_millis(2);
-
-/// The longest interval between a waiter's checks, as a multiple of the initial interval. The
-/// interval doubles up to this limit while the lock stays taken.
-pub(super) const RECHECK_GROWTH: u32 = 6;

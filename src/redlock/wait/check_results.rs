@@ -4,8 +4,8 @@ use smallvec::SmallVec;
 
 use super::{
     availability::{Availability, NodeReport, Status, Tracking},
+    history::RetryHistory,
     key_set::KeySet,
-    waiter::RetryHistory,
 };
 use crate::{
     redlock::{

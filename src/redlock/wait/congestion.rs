@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use super::{
     Waiting,
-    check::RECHECK_GROWTH,
+    history::{PATIENCE_MIN, RECHECK_GROWTH},
     queued::Queued,
-    waiter::{PATIENCE_MIN, RetryHistory, State, Waiter},
+    waiter::{State, Waiter},
 };
 use crate::{
     redlock::{
@@ -19,41 +19,8 @@ use crate::{
         util::RequestId,
         wire::queue::{self, Place},
     },
-    types::{Time, node_timeout::NEARBY_TIMEOUT_MAX},
+    types::Time,
 };
-
-#[derive(Debug, Default)]
-pub(super) struct Congestion {
-    /// The lowest distance of the nodes since the request began to wait. A connection's own estimate
-    /// rises with a lasting overload.
-    distance: Option<Duration>,
-    /// The pause after the latest check, before jitter.
-    pause: Duration,
-}
-
-impl RetryHistory {
-    /// Adapts the pause to the latest round trip, up to `limit`, and returns it.
-    fn adapt_pause(&mut self, limit: Duration) -> Duration {
-        let Congestion { distance, pause } = self.congestion;
-        let delay = self.round_trip.saturating_sub(distance.unwrap_or(self.round_trip) * 2);
-        // A short delay may be jitter, so it is tolerated unless lost races show that many clients
-        // compete. A delay above the default timeout for nearby nodes is never tolerated, whatever
-        // this locker's own timeout, because it fails the attempts of clients with default
-        // settings.
-        let tolerance = if self.misses > 0 { PATIENCE_MIN } else { NEARBY_TIMEOUT_MAX };
-        let wanted = match delay > tolerance {
-            // One slow reply may be due to a stall, which is over.
-            true if pause.is_zero() => PATIENCE_MIN,
-            true => pause.max(delay) * 4,
-            // A reply may be quicker only because the waiters pause, so shrink the pause gradually.
-            false if delay > PATIENCE_MIN => pause,
-            false if pause > PATIENCE_MIN => pause / 2,
-            false => Duration::ZERO,
-        };
-        self.congestion.pause = wanted.min(limit);
-        self.congestion.pause
-    }
-}
 
 impl Waiting<'_> {
     /// Updates the distance with which request `id` compares its checks.

@@ -19,32 +19,38 @@
 //! A server forgets a tracked key only when that key is written. If a client is killed or a node
 //! runs out of memory during a wait, the name stays in the tracking table until its next use.
 
-mod attempts;
+// The state of a waiter. These modules know nothing of `Waiting` or the steps.
 mod availability;
-mod check;
 mod check_results;
-mod congestion;
+mod history;
 mod key_set;
+mod presence;
+mod queued;
+mod timer;
+mod waiter;
+
+// The steps that act on that state.
+mod attempts;
+mod check;
+mod congestion;
+mod entries;
+mod joins;
 mod local;
 mod news;
 mod placeholder;
 mod plan;
 mod polling;
-mod presence;
-mod queued;
 mod reservation;
 mod succession;
 mod ticket;
-mod timer;
-mod waiter;
 
 use std::{collections::BTreeMap, time::Duration};
 
 use smallvec::SmallVec;
 
 pub(super) use self::{
-    presence::{entry as queue_entry, overdue},
-    queued::fresh_for,
+    entries::{entry as queue_entry, overdue},
+    joins::fresh_for,
 };
 use self::{
     timer::Timer,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::{
     Waiting,
-    availability::{NodeReport, Status, Tracking},
+    availability::NodeReport,
     key_set::KeySet,
     presence::QueuePresence,
     timer::TimerTable,
@@ -102,17 +102,5 @@ impl Waiting<'_> {
             self.ticket(now, id, usable);
         }
         true
-    }
-}
-
-impl NodeReport {
-    /// Returns `true` if the node owes the waiter no reply, and will tell it when it comes first.
-    fn is_parked(&self) -> bool {
-        let is_behind = match self.status {
-            Status::Taken { place, .. } => place.position > 0 && place.is_subscribed,
-            Status::Relayed | Status::Disconnected | Status::Quarantined { .. } => true,
-            Status::Unknown | Status::Asked | Status::Open | Status::Changed { .. } => false,
-        };
-        is_behind && self.tracking != Tracking::Requested
     }
 }

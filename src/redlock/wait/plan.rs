@@ -5,9 +5,8 @@ use std::time::Duration;
 use super::{
     Step, Waiting,
     availability::{Availability, NodeReport},
-    polling,
+    joins, polling,
     presence::Relay,
-    queued,
     reservation::SMALL_MAX,
     timer::Timer,
     waiter::{State, Waiter},
@@ -53,7 +52,7 @@ impl Waiting<'_> {
             Some(due) if is_polling => polling::max_jitter(history, ttl, due > now),
             // A called waiter has a reservation, so it can afford a delay. Any other queued waiter
             // must take the lock before a client outside the queue does.
-            _ if availability.is_open => queued::max_jitter(history, ttl),
+            _ if availability.is_open => joins::max_jitter(history, ttl),
             _ => Duration::ZERO,
         };
         match availability.due.map(|due| (due, self.random.delay(Duration::ZERO, jitter))) {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Waiting, availability::Status, waiter::RetryHistory};
+use super::{Waiting, availability::Status, history::RetryHistory};
 use crate::{
     redlock::{
         connection::session::WaitQuery,

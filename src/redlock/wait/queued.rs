@@ -1,28 +1,14 @@
-//! A waiter in the nodes' wait queues: its joins, and the replies and notices that it receives.
+//! The state of a waiter in the nodes' wait queues.
 
 use std::time::Duration;
 
 use super::{
-    Waiting,
-    availability::{BACKUP_STEP, NodeReport, Status, Tracking, backup_delay},
-    check::is_near,
+    availability::{NodeReport, Tracking},
     check_results::CheckResults,
-    presence::{OfferMode, Relay, entry, overdue},
-    timer::Timer,
-    waiter::{RetryHistory, State, Waiter},
+    history::RetryHistory,
 };
 use crate::{
-    redlock::{
-        connection::session::{Caller, WaitQuery},
-        kind::Sharing,
-        request::{Request, Spec},
-        settings::Settings,
-        util::{NodeId, RequestId},
-        wire::{
-            notification::RemainingTtl,
-            queue::{self, Answer, CALL, Call, Notice, Offer, Operation, Place, Ticket},
-        },
-    },
+    redlock::wire::queue::{self, CALL, Place},
     types::Time,
 };
 
@@ -30,16 +16,15 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Queued {
     pub(super) results: CheckResults,
-    has_offer: bool,
+    pub(super) has_offer: bool,
     /// `true` if a reply to the previous check [needs a tracked join](needs_tracked_join).
-    tracks_at_once: bool,
+    pub(super) tracks_at_once: bool,
     /// The position at the previous check, and the polling interval that was chosen for it.
     progress: Option<(u16, Duration)>,
 }
 
 impl Queued {
-    pub(super) fn new(results: CheckResults, has_offer: bool, previous: &State) -> Self {
-        let previous = if let State::Queued(previous) = previous { Some(previous) } else { None };
+    pub(super) fn new(results: CheckResults, has_offer: bool, previous: Option<&Self>) -> Self {
         let mut places =
             previous.iter().flat_map(|it| it.results.reports()).filter_map(NodeReport::last_place);
         let tracks_at_once = places.any(needs_tracked_join);
@@ -54,7 +39,13 @@ impl Queued {
     ///
     /// A waiter that has only key tracking hears of every handoff. Far from the front, it reacts at
     /// the same rate.
-    fn adjust_polling(&mut self, now: Time, place: Place, history: &RetryHistory, delay: Duration) {
+    pub(super) fn adjust_polling(
+        &mut self,
+        now: Time,
+        place: Place,
+        history: &RetryHistory,
+        delay: Duration,
+    ) {
         let is_far_back = u32::from(place.position) >= NEAR_FRONT
             && !place.is_subscribed
             && self.results.reports().any(|report| report.tracking != Tracking::Unavailable);
@@ -79,301 +70,14 @@ impl Queued {
     }
 }
 
-impl Waiting<'_> {
-    /// Sends `query` to `node` as a join, or only serves the queue if the waiter has no ticket.
-    pub(crate) fn send_join(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        query: WaitQuery,
-        offer: Option<Offer>,
-    ) {
-        let id = query.request;
-        let index = usize::from(query.key_index);
-        let request = &self.requests[id];
-        let waiter = self.waiters.by_request.at(id.slot());
-        let session = &mut self.sessions[node.index()];
-        let ticket = waiter.presence.ticket;
-        let mut entry = entry(now, request, self.settings);
-        entry.max_holders = match waiter.presence.relay {
-            Relay::Active => u32::from(query.key_index) + 1,
-            _ => waiter.presence.limit_on(now, node, entry.max_holders),
-        };
-        let call = Call {
-            key: request.keys().nth(index).expect("a query is for one of the request's keys"),
-            ticket: ticket.unwrap_or(Ticket::NONE),
-            operation: match ticket {
-                Some(_) => Operation::Join(entry, offer),
-                None => Operation::Leave,
-            },
-        };
-        let overdue = overdue(now, request, self.settings);
-        if !session.call_queue(now, call, Caller::Waiter(query), overdue) {
-            waiter.presence.reject(now, node);
-            return self.refresh_by(id, now);
-        }
-        let can_track =
-            ticket.is_some() && session.supports_tracking() && !waiter.distrusts_tracking();
-        let tracks_at_once =
-            matches!(waiter.state, State::Queued(Queued { tracks_at_once: true, .. }));
-        let report = waiter.queried_report(query, node);
-        report.status = Status::Asked;
-        if report.tracking != Tracking::On && can_track {
-            report.tracking = Tracking::Off;
-            // A waiter with a subscription is usually called before tracking would help.
-            if tracks_at_once || !session.is_subscribed() {
-                self.query_ttl(now, node, query);
-            }
-        }
-    }
-
-    /// Makes the nodes track the keys of request `id` on which they do not yet.
-    pub(super) fn watch(&mut self, now: Time, id: RequestId) {
-        let results = self.waiter(id).results().expect("the waiter is listening");
-        let has_changed = results.reports().any(|it| matches!(it.tracking, Tracking::Ended { .. }));
-        self.stats.looks += u64::from(has_changed);
-        for node in self.nodes() {
-            for query in self.queries(id) {
-                let report = self.waiter(id).queried_report(query, node);
-                let Some(place) = report.place() else {
-                    continue;
-                };
-                if report.watch_at().is_none() {
-                    continue;
-                }
-                if needs_tracked_join(place) {
-                    self.refresh_by(id, now);
-                } else {
-                    self.query_ttl(now, node, query);
-                }
-            }
-        }
-        self.plan(now, id);
-    }
-
-    /// Handles the reply of `node` to a call of the queue script.
-    pub(crate) fn answer_received(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        query: WaitQuery,
-        answer: Answer,
-    ) {
-        if !self.is_current(query) {
-            return;
-        }
-        let id = query.request;
-        let waiter = self.waiter(id);
-        let status = match answer {
-            Answer::Notice { notice: Notice::Place(place), .. } if place.is_turn() => {
-                if matches!(waiter.state, State::Queued(Queued { has_offer: true, .. })) {
-                    waiter.presence.offer_mode = OfferMode::Failed;
-                }
-                Status::Open
-            }
-            Answer::Notice { notice: Notice::Place(place), .. } => {
-                if waiter.presence.relay == Relay::Active
-                    && !(place.is_relayed && place.is_subscribed)
-                {
-                    waiter.timers.advance(Timer::Refresh, now);
-                }
-                waiter.keep_entry(now, place);
-                Status::Taken { place, at: now }
-            }
-            Answer::Notice { notice: Notice::Grant(_), .. } => Status::Open,
-            Answer::Notice { .. } => Status::Unknown,
-            Answer::NoScript => unreachable!("the engine repeats the call"),
-            Answer::Failed => {
-                waiter.presence.reject(now, node);
-                self.review_access(now, id);
-                Status::Unknown
-            }
-        };
-        let has_quorum = self.record_reply(now, node, query, status);
-        let delay = if has_quorum { self.backoff(id) } else { Duration::ZERO };
-        let waiter = self.waiters.by_request.at(id.slot());
-        match &mut waiter.state {
-            State::Queued(_) if waiter.presence.ticket.is_none() => self.clock_received(now, id),
-            State::Queued(queued) if has_quorum => {
-                if let Some(place) = queued.results.best_place(self.quorum) {
-                    queued.adjust_polling(now, place, &waiter.history, delay);
-                }
-            }
-            _ => {}
-        }
-        self.plan(now, id);
-    }
-
-    /// Handles a `place` that `node` has published for the waiter with `ticket`. Returns `false` if
-    /// no such waiter has an entry for `key`.
-    pub(crate) fn place_received(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        key: &[u8],
-        ticket: Ticket,
-        place: Place,
-    ) -> bool {
-        let mut listeners = self.listeners(Some(key)).into_iter();
-        let found =
-            listeners.find(|(id, index)| self.waiter(*id).presence.has_entry(ticket, *index));
-        let Some((id, index)) = found else {
-            return false;
-        };
-        let fresh_for = fresh_for(self.requests[id].spec(), self.settings);
-        let can_offer = self.can_offer(id);
-        let waiter = self.waiters.by_request.at(id.slot());
-        let patience = waiter.patience();
-        let State::Queued(Queued { results, has_offer, .. }) = &mut waiter.state else {
-            return true;
-        };
-        results.quiet_until = now;
-        let is_old = now.since(results.sent_at) > fresh_for / 2;
-        // The reply that is on its way is newer than the notice.
-        let Some(report) =
-            results.report(index, node).filter(|report| report.status != Status::Asked)
-        else {
-            return true;
-        };
-        if place.is_turn() {
-            report.status = Status::Open;
-            waiter.presence.set_offer_mode(OfferMode::Allowed);
-            // An offer needs no quorum of calls, because each node answers it separately.
-            self.refresh_by(id, if can_offer { now } else { now.after(patience) });
-        } else {
-            let is_stored = report.last_place().is_none_or(|place| place.has_offer);
-            let is_subscribed =
-                place.position == 0 || report.last_place().is_none_or(|it| it.is_subscribed);
-            let place = Place { is_subscribed, has_offer: is_stored, ..place };
-            report.status = Status::Taken { place, at: now };
-            // Behind a holder that has not come through the queue, each join of a later waiter
-            // repeats the notice, although the turn is no nearer.
-            let is_stale = is_old && place.is_managed;
-            let needs_new_offer = *has_offer && place.position == 0 && (is_stale || !is_stored);
-            waiter.keep_entry(now, place);
-            let needs_own_entry = waiter.presence.is_placeholder && place.position == 0;
-            if place.asks_to_rejoin() || needs_new_offer || needs_own_entry {
-                self.refresh_by(id, now);
-            }
-        }
-        self.plan(now, id);
-        true
-    }
-
-    /// Records that `node` has granted the offer of request `id`, which still lacks a quorum.
-    pub(crate) fn offer_granted(&mut self, now: Time, id: RequestId, node: NodeId) {
-        let needed = self.quorum.needed();
-        let (request, waiter) = self.parts(id);
-        if let Some(results) = waiter.results() {
-            results.set_all(node, Status::Open);
-            results.quiet_until = now;
-            // Until a quorum has replied, the known round trip may be that of a nearby minority.
-            let patience = match results.replies < needed {
-                true => waiter.patience().max(request.spec().node_timeout),
-                false => waiter.yield_after(request),
-            };
-            waiter.timers.advance(Timer::Yield, now.after(patience));
-            self.plan(now, id);
-        }
-    }
-}
-
-impl Waiter {
-    /// Returns how long the waiter keeps a minority of grants.
-    ///
-    /// A reader's entry is in no other reader's way, and many readers can make one node lag behind
-    /// another. Giving up early would only add to that load.
-    pub(super) fn yield_after(&self, request: &Request) -> Duration {
-        match request.kind().sharing() {
-            Sharing::Readers => self.patience().max(request.spec().node_timeout),
-            Sharing::None | Sharing::Permits => self.patience(),
-        }
-    }
-
-    /// Schedules the join that `place` calls for, which later news must not postpone.
-    ///
-    /// An entry at the front of the queue, behind a list of holders, lapses without one. A relayed
-    /// waiter must join all its queues before it has to watch their locks.
-    fn keep_entry(&mut self, now: Time, place: Place) {
-        if self.presence.relay == Relay::Active {
-            self.timers.advance(Timer::Refresh, now.after(backup_delay(place) + BACKUP_STEP));
-        }
-        let is_owed = place.state == queue::State::Listed && place.position == 0;
-        if is_owed {
-            if let Some(results) = self.state.results() {
-                self.timers.advance(Timer::Refresh, results.sent_at.after(CALL));
-            }
-        }
-    }
-}
-
-impl NodeReport {
-    /// Compares `ttl`, which was read when tracking of the key began, with the node's earlier
-    /// report. No notification covers the time between the two, so a difference marks the key as
-    /// changed. A [standby](Self::is_standby) goes on waiting if the key still has a holder.
-    pub(super) fn compare_ttl(
-        &mut self,
-        now: Time,
-        ttl: RemainingTtl,
-        round_trip: Duration,
-        sharing: Sharing,
-    ) {
-        let Status::Taken { place, at } = self.status else {
-            return;
-        };
-        if let RemainingTtl::ExpiresIn(ttl) = ttl {
-            if ttl > RESERVATION_MAX && self.is_standby(now, sharing) {
-                self.status = Status::Taken { place: Place { ttl: Some(ttl), ..place }, at: now };
-                return;
-            }
-        }
-        let expiry = place.ttl.map(|ttl| at.after(ttl));
-        let is_same = match (place.state, ttl) {
-            (queue::State::Held, RemainingTtl::ExpiresIn(ttl)) => {
-                is_near(expiry, Some(now.after(ttl)), round_trip)
-            }
-            (queue::State::Held | queue::State::Listed, RemainingTtl::Gone) => false,
-            // Without a called waiter, the key was absent already, to leave a turn to older clients.
-            (queue::State::Reserved, RemainingTtl::Gone) => !place.is_managed,
-            _ => true,
-        };
-        if !is_same {
-            self.status = Status::Changed { place, at };
-        }
-    }
-}
-
 /// Returns `true` if a waiter at `place` must start to track the key in the same write as a join.
 ///
 /// A TTL that is read later does not show that a holder has left a list, or that a reservation has
 /// passed to the next waiter. Only a subscribed waiter is told of the latter.
-fn needs_tracked_join(place: Place) -> bool {
+pub(super) fn needs_tracked_join(place: Place) -> bool {
     place.state == queue::State::Listed
         || place.state == queue::State::Reserved && !place.is_subscribed
 }
-
-/// Returns the longest random delay before a called waiter's attempt. It must respond before its
-/// call lapses.
-pub(super) fn max_jitter(history: &RetryHistory, ttl: Duration) -> Duration {
-    match history.misses {
-        0 | 1 => Duration::ZERO,
-        misses => (history.jitter_unit() * (1 << misses.min(10))).min(CALL / 3).min(ttl / 8),
-    }
-}
-
-/// Returns for how long after receiving it a node may grant an offer for a request with `spec`. The
-/// lock's validity is shorter by up to that time.
-pub(crate) fn fresh_for(spec: &Spec<'_>, settings: &Settings) -> Duration {
-    let slack = spec.ttl.validity(settings.drift).saturating_sub(spec.min_validity);
-    (spec.ttl.duration() / 8).min(slack / 2).min(FRESH_MAX)
-}
-
-/// The longest time for which an offer can be granted. A waiter that is paused within this time
-/// costs a whole TTL, like a holder that has crashed.
-const FRESH_MAX: Duration = Duration::from_millis(500);
-
-/// The longest TTL of a key that has a reservation and no holder (`BLOCK` in the queue script).
-const RESERVATION_MAX: Duration = Duration::from_millis(750);
 
 /// The number of waiters that poll as fast as a moving queue could reach them.
 const NEAR_FRONT: u32 = 8;

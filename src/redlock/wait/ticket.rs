@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use super::{Waiting, availability::Status, presence::overdue, waiter::State};
+use super::{Waiting, availability::Status, entries::overdue, waiter::State};
 use crate::{
     redlock::{
         util::{NodeId, NodeSet, RequestId},

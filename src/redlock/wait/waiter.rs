@@ -5,18 +5,15 @@ use std::time::Duration;
 use super::{
     availability::NodeReport,
     check_results::CheckResults,
-    congestion::Congestion,
+    history::{PATIENCE_MIN, RetryHistory},
     presence::QueuePresence,
     queued::Queued,
     timer::{Timer, TimerTable},
 };
-use crate::{
-    redlock::{
-        connection::session::WaitQuery,
-        keys::Position,
-        util::{NodeId, NodeSet},
-    },
-    types::Time,
+use crate::redlock::{
+    connection::session::WaitQuery,
+    keys::Position,
+    util::{NodeId, NodeSet},
 };
 
 /// One request that has a deadline.
@@ -87,25 +84,6 @@ pub(super) enum Cause {
     Offer,
 }
 
-/// The history that keeps a waiter from asking the nodes too often or too rarely.
-#[derive(Debug, Default)]
-pub(super) struct RetryHistory {
-    /// How long a quorum of nodes takes to reply.
-    pub(super) round_trip: Duration,
-    pub(super) congestion: Congestion,
-    /// The number of checks so far. It identifies the replies to the latest one.
-    pub(super) checks: u32,
-    /// The current interval of [`Timer::Recheck`].
-    pub(super) recheck: Duration,
-    /// The number of attempts on a lock that seemed free that have failed in a row, and when the
-    /// last one did.
-    pub(super) misses: u32,
-    pub(super) missed_at: Time,
-    /// The lock's expiry as last seen, and the number of checks that have found it unchanged.
-    pub(super) expiry: Option<Time>,
-    pub(super) futile_checks: u32,
-}
-
 impl Waiter {
     /// Changes the state, and stops the timers of the previous one.
     pub(super) fn enter(&mut self, state: State) {
@@ -144,13 +122,6 @@ impl Waiter {
     }
 }
 
-impl RetryHistory {
-    /// Returns the time by which the random delay before an attempt is scaled.
-    pub(super) fn jitter_unit(&self) -> Duration {
-        self.round_trip.clamp(JITTER_MIN, JITTER_MAX)
-    }
-}
-
 impl State {
     pub(super) fn results(&mut self) -> Option<&mut CheckResults> {
         match self {
@@ -160,12 +131,5 @@ impl State {
     }
 }
 
-/// The delay that a busy machine can add to a reply even if all nodes are healthy.
-pub(super) const PATIENCE_MIN: Duration = Duration::from_millis(10);
-
 /// The number of checks that may find the same holder with the same expiry before the waiter polls.
 const FUTILE_CHECKS_MAX: u32 = 16;
-
-/// The bounds of the round-trip time that scales the random delay before an attempt.
-const JITTER_MIN: Duration = Duration::from_micros(100);
-const JITTER_MAX: Duration = Duration::from_millis(10);

@@ -79,6 +79,30 @@ fn process_control_knows_no_locks_and_has_no_import_cycle() {
         }
     }
     assert!(imports.iter().any(|(_, target)| target.starts_with("bin/quorlock/job/")));
+    assert_no_cycle(imports);
+}
+
+/// The steps extend a type from `mod.rs`, so the imports of that file are left out.
+#[test]
+fn waiting_has_no_import_cycle() {
+    let uses = dependencies::dependencies(&files::sources(&Path::new(ROOT).join("src")));
+    let mut imports = Vec::new();
+    for dependency in &uses {
+        let file = &dependency.file;
+        let is_part = file.starts_with("redlock/wait/") && !file.ends_with("mod.rs");
+        if let Some(target) = &dependency.defined_in {
+            if is_part && target != file {
+                imports.push((file, target));
+            }
+        }
+    }
+    assert!(imports.iter().any(|(_, target)| *target == "redlock/wait/waiter.rs"));
+    assert_no_cycle(imports);
+}
+
+/// Asserts that `imports`, each a file and one that it uses, contain no cycle.
+#[track_caller]
+fn assert_no_cycle(mut imports: Vec<(&String, &String)>) {
     // An import of a file that imports nothing is not part of a cycle.
     while let Some(leaf) =
         imports.iter().position(|(_, target)| imports.iter().all(|(file, _)| file != target))
