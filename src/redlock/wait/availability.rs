@@ -6,7 +6,6 @@ use smallvec::SmallVec;
 
 use crate::{
     redlock::{
-        kind::Sharing,
         quorum::Quorum,
         wire::{
             notification::RemainingTtl,
@@ -60,6 +59,18 @@ pub(super) enum Status {
     Disconnected,
 }
 
+/// When a waiter may answer a change of its key without a join.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Standby {
+    /// A new holder could admit the waiter.
+    Never,
+    /// The first waiter must join behind a holder that has bypassed the queue. That join sets the
+    /// contention marker, without which an older client would keep retaking the lock.
+    UnlessOvertaken,
+    /// A recent join has set the marker, if it is needed.
+    Always,
+}
+
 impl NodeReport {
     /// Returns the waiter's place, if the node has reported that the lock is not available.
     pub(super) fn place(&self) -> Option<Place> {
@@ -92,12 +103,17 @@ impl NodeReport {
     /// The waiter then only reads the TTL. That cannot tell an extension from a new holder, so the
     /// waiter must be one that no holder admits, and that is told when it comes first. A key that
     /// changes often still causes joins, which hold back newcomers and update the position.
-    pub(super) fn is_standby(&self, now: Time, sharing: Sharing) -> bool {
+    pub(super) fn is_standby(&self, now: Time, standby: Standby) -> bool {
         let Status::Taken { place, at } = self.status else {
             return false;
         };
         let is_quiet = place.state == State::Held && now.since(at) >= QUIET_MIN;
-        is_quiet && place.is_subscribed && sharing == Sharing::None
+        let may_skip_join = match standby {
+            Standby::Never => false,
+            Standby::UnlessOvertaken => place.is_managed || place.position > 0,
+            Standby::Always => true,
+        };
+        is_quiet && place.is_subscribed && may_skip_join
     }
 
     /// Compares `ttl`, which was read when tracking of the key began, with the node's earlier
@@ -108,13 +124,13 @@ impl NodeReport {
         now: Time,
         ttl: RemainingTtl,
         round_trip: Duration,
-        sharing: Sharing,
+        standby: Standby,
     ) {
         let Status::Taken { place, at } = self.status else {
             return;
         };
         if let RemainingTtl::ExpiresIn(ttl) = ttl {
-            if ttl > RESERVATION_MAX && self.is_standby(now, sharing) {
+            if ttl > RESERVATION_MAX && self.is_standby(now, standby) {
                 self.status = Status::Taken { place: Place { ttl: Some(ttl), ..place }, at: now };
                 return;
             }

@@ -1,12 +1,15 @@
 //! Updates listening waiters from key tracking and from changes to the connections.
 
+use std::time::Duration;
+
 use super::{
     Waiting,
-    availability::{NodeReport, Status, Tracking},
+    availability::{NodeReport, Standby, Status, Tracking},
 };
 use crate::{
     redlock::{
         connection::session::WaitQuery,
+        kind::Sharing,
         util::{LeaseId, NodeId, RequestId},
         wire::notification::RemainingTtl,
     },
@@ -30,7 +33,7 @@ impl Waiting<'_> {
         let is_tracked = self.sessions[node.index()].sends_notifications()
             && ttl != RemainingTtl::Unknown
             && !self.waiter(id).distrusts_tracking();
-        let sharing = self.requests[id].kind().sharing();
+        let standby = self.standby(now, id);
         let waiter = self.waiter(id);
         let is_polling = waiter.is_polling();
         let round_trip = waiter.history.round_trip;
@@ -44,7 +47,7 @@ impl Waiting<'_> {
             };
             match is_polling {
                 true => self.poll_answered(now, node, query, ttl),
-                false => report.compare_ttl(now, ttl, round_trip, sharing),
+                false => report.compare_ttl(now, ttl, round_trip, standby),
             }
             self.plan(now, id);
         }
@@ -54,7 +57,7 @@ impl Waiting<'_> {
     /// `None`.
     pub(crate) fn invalidated(&mut self, now: Time, node: NodeId, key: Option<&[u8]>) {
         for (id, index) in self.listeners(key) {
-            let sharing = self.requests[id].kind().sharing();
+            let standby = self.standby(now, id);
             let Some(results) = self.waiter(id).results() else {
                 continue;
             };
@@ -63,13 +66,27 @@ impl Waiting<'_> {
             let is_news =
                 |report: &&mut NodeReport| report.tracking == Tracking::On || key.is_none();
             if let Some(report) = results.report(index, node).filter(is_news) {
-                if key.is_some() && report.is_standby(now, sharing) {
+                if key.is_some() && report.is_standby(now, standby) {
                     report.tracking = Tracking::Ended { at: now };
                 } else {
                     report.invalidate(now);
                 }
                 self.plan(now, id);
             }
+        }
+    }
+
+    fn standby(&mut self, now: Time, id: RequestId) -> Standby {
+        let (request, waiter) = self.parts(id);
+        let joined_at = waiter.presence.joined_at.unwrap_or(now);
+        let is_marked = waiter.results().is_some_and(|results| {
+            results.sent_at.since(joined_at) >= MARKING_WAIT
+                && now.since(results.sent_at) < MARKER_LIFE
+        });
+        match request.kind().sharing() {
+            Sharing::Readers | Sharing::Permits => Standby::Never,
+            Sharing::None if is_marked => Standby::Always,
+            Sharing::None => Standby::UnlessOvertaken,
         }
     }
 
@@ -144,3 +161,9 @@ impl Waiting<'_> {
         }
     }
 }
+
+/// The wait after which a join is sure to set the contention marker. The script requires 50 ms.
+const MARKING_WAIT: Duration = Duration::from_millis(100);
+
+/// How long a waiter relies on the contention marker, which lasts for 10 s.
+const MARKER_LIFE: Duration = Duration::from_secs(7);

@@ -59,15 +59,31 @@ fn take_joins(world: &mut World) -> usize {
 }
 
 #[test]
-fn extension_costs_a_queued_waiter_no_script() {
+fn most_extensions_cost_a_queued_waiter_no_script() {
     let mut world = world_with(3, true);
     wait_for(&mut world, secs(3));
     world.take_logs();
     let commands = keep(&mut world, secs(3), 100);
-    let rechecks = take_joins(&mut world);
-    assert_eq!(rechecks, 5, "the intervals are 5, 10, 20, 30 and 30 s");
-    assert_eq!(commands, 2 * 100 + rechecks, "two to track the key");
-    assert_eq!((attempts(&world), world.engine.counts().looks), (1, 106));
+    let joins = take_joins(&mut world);
+    assert_eq!(joins, 16, "the first waiter keeps the contention marker set");
+    assert_eq!(commands, 2 * 100 + joins, "two to track the key");
+    assert_eq!(attempts(&world), 1);
+}
+
+/// A client from before the wait queue leaves a turn only if it finds the contention marker.
+#[test]
+fn first_waiter_keeps_the_marker_set_while_a_holder_retakes_the_lock() {
+    let mut world = World::new(1);
+    wait_for(&mut world, secs(3));
+    let mut unmarked = 0;
+    for _ in 0..20 {
+        world.live(ms(400));
+        world.extended_until(world.now.after(secs(3)));
+        world.live(ms(1));
+        let until = world.nodes[0].queue_markers.get(KEY);
+        unmarked += usize::from(until.is_none_or(|until| *until < world.now));
+    }
+    assert_eq!(unmarked, 0);
 }
 
 /// Such a key may have a new holder each time, which only a join can hold back.
