@@ -56,6 +56,6 @@ local FRONT_BYTES = 640
 -- When their length falls below REFILL_BELOW, REFILL_LEN entries return from the tail.
 local REFILL_BELOW = 256
 local REFILL_LEN = 4
--- Their length from which the surplus moves to the tail. Earlier releases fill the string almost that far.
+-- The string's length from which the surplus moves to the tail. Earlier releases fill the string almost that far.
 local SPILL_BYTES = 5760
 local TAIL_LEN_MAX = 50000

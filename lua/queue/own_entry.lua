@@ -20,6 +20,7 @@ end
 local function update_entry(call)
   local QUEUE_BYTES_MAX = 262144
   local OFFER_BYTES_MAX = 12288
+  local PULL_BYTES_MAX = 4096
   local queue, tail, own, value = call.queue, call.queue.tail, call.own, call.lock.value
   local ticket, mode, token, is_new = call.ticket, call.mode, call.token, call.is_new
   if value and token ~= '-' and is_new ~= '1' and find(value, token, 1, true) then
@@ -61,10 +62,14 @@ local function update_entry(call)
   local is_notified = entry.channel and (find(queue.text, ' pull ', 1, true) or from) >= from
 
   local belongs_in_tail = queue.is_long and (ahead ~= 0 or from == to and tail.starts_at(from))
-  if belongs_in_tail and ahead and tail.add(entry) then
+  -- Later waiters find one without a subscription only in the string, so it stays there while there is room.
+  local may_be_hidden = entry.channel or #queue.text > PULL_BYTES_MAX
+  if belongs_in_tail and ahead and may_be_hidden and tail.add(entry) then
     splice(queue, from, to, '')
   else
-    entry.state = belongs_in_tail and 'waits' or 'movable'
+    -- A tail relies on the waiters of the movable entries to refill the string.
+    local can_refill = ahead or tonumber(redis.pcall('ZLEXCOUNT', queue.tail_key, '-', '+'))
+    entry.state = can_refill and not belongs_in_tail and 'movable' or 'waits'
     -- An offer this far back would be stale before its turn, and makes every call slower.
     entry.offer = from <= OFFER_BYTES_MAX and entry.offer or '-'
     splice(queue, from, to, format_entry(entry))

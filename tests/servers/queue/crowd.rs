@@ -1,7 +1,15 @@
 //! Queues that are longer than the front in their string.
 
+use std::{
+    io::{Read, Write},
+    os::unix::net::UnixStream,
+};
+
 use quorlock::{
-    internal::{queue::Ticket, script::Script},
+    internal::{
+        queue::{CHANNEL_PREFIX, Ticket},
+        script::Script,
+    },
     testing::{Answer, Server},
 };
 use test_support::{
@@ -37,28 +45,28 @@ fn held() -> Server {
     server
 }
 
-/// Lets a waiter with the given `rank` join the queue of "r", and returns its position.
+/// Lets a waiter without a subscription join the queue of "r", and returns its position.
 fn join(server: &Server, rank: u64) -> u64 {
-    let (digest, ticket) =
-        (Script::Queue.digest().escape_ascii().to_string(), Ticket::new(rank, 1, 0).to_string());
-    let call = [
-        "EVALSHA",
-        &digest,
-        "2",
-        "r",
-        "r:wait-queue",
-        "join",
-        &ticket,
-        "",
-        "x1",
-        "pull",
-        "600000",
-        "",
-        "-",
-    ];
-    let reply = server.command(&call).unwrap();
+    join_with(server, rank, "pull")[2].parse().unwrap()
+}
+
+/// Lets a waiter with the given `rank` and `wake` join, and returns the words of the reply.
+fn join_with(server: &Server, rank: u64, wake: &str) -> Vec<String> {
+    let digest = Script::Queue.digest().escape_ascii().to_string();
+    let ticket = Ticket::new(rank, 1, 0).to_string();
+    let keys = ["EVALSHA", &digest, "2", "r", "r:wait-queue"];
+    let arguments = ["join", &ticket, "", "x1", wake, "600000", "", "-"];
+    let reply = server.command(&[&keys[..], &arguments].concat()).unwrap();
     let Answer::Text(notice) = &reply else { panic!("{reply:?}") };
-    notice.split(' ').nth(2).unwrap().parse().unwrap()
+    notice.split(' ').map(String::from).collect()
+}
+
+/// Subscribes to the channel of the locker whose waiters [`join_with`] queues.
+fn subscribe(server: &Server) -> UnixStream {
+    let mut stream = UnixStream::connect(server.socket_path()).unwrap();
+    write!(stream, "SUBSCRIBE {CHANNEL_PREFIX}{:018}\r\n", 1).unwrap();
+    stream.read_exact(&mut [0]).unwrap();
+    stream
 }
 
 fn number(server: &Server, command: &[&str]) -> i64 {
@@ -85,24 +93,50 @@ fn string_stays_short_in_any_order_of_arrival() {
 
 /// Each grant rewrites the string, and a replica receives all of it.
 #[test]
-fn waiters_that_arrive_in_order_keep_the_string_below_a_kilobyte() {
+fn subscribed_waiters_that_arrive_in_order_keep_the_string_below_a_kilobyte() {
     let server = held();
-    (0..100).for_each(|rank| assert_eq!(join(&server, rank), rank));
+    let _subscriber = subscribe(&server);
+    (0..100).for_each(|rank| assert_eq!(join_with(&server, rank, "push")[2], rank.to_string()));
     assert!(number(&server, &["STRLEN", "r:wait-queue"]) < 1000);
+}
+
+/// The release of a waiter without a subscription may be unable to notify the next one.
+#[test]
+fn waiter_behind_one_without_a_subscription_expects_no_notice() {
+    let server = held();
+    let _subscriber = subscribe(&server);
+    (0..20).for_each(|rank| assert_eq!(join_with(&server, rank, "push")[4], "2"));
+    join(&server, 20);
+    assert_eq!(join_with(&server, 21, "push")[4], "0");
+}
+
+/// The releases of those users would never bring the waiter back from a tail.
+#[test]
+fn waiter_behind_users_without_the_sorted_set_commands_stays_in_the_string() {
+    let server = held();
+    if lacks(&server, ACL) {
+        return;
+    }
+    let _subscriber = subscribe(&server);
+    server.command(&["ACL", "SETUSER", "default", "-@sortedset"]).unwrap();
+    (0..20).for_each(|rank| _ = join_with(&server, rank, "push"));
+    server.command(&["ACL", "SETUSER", "default", "+@sortedset"]).unwrap();
+    join_with(&server, 20, "push");
+    assert_eq!((number(&server, &["EXISTS", TAIL]), listed(&server)), (0, 21));
 }
 
 #[test]
 fn waiter_beyond_the_limit_is_told_that_it_is_last() {
     let server = held();
-    (0..9).for_each(|rank| _ = join(&server, rank));
-    let fill = "for rank = ARGV[1], math.min(ARGV[1] + 999, 50006) do \
+    (0..55).for_each(|rank| _ = join(&server, rank));
+    let fill = "for rank = ARGV[1], math.min(ARGV[1] + 999, 50052) do \
         redis.call('ZADD', KEYS[1], 0, string.format('\\n%016d%024d x1 pull movable 1 0 - ', rank, 0)) end";
-    for first in (9..50_006).step_by(1000) {
+    for first in (55..50_052).step_by(1000) {
         server.command(&["EVAL", fill, "1", TAIL, &first.to_string()]).unwrap();
     }
     let positions = [60_000, 60_001, 60_002, 5].map(|rank| join(&server, rank));
-    assert_eq!(positions, [50_007, 50_008, 50_009, 5]);
-    assert_eq!(listed(&server), 50_009);
+    assert_eq!(positions, [50_053, 50_054, 50_055, 5]);
+    assert_eq!(listed(&server), 50_055);
 }
 
 #[test]

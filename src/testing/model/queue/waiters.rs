@@ -95,7 +95,7 @@ impl Queue {
     /// Moves the string's surplus to the tail, apart from the entry of `ticket`.
     pub(super) fn spill(&mut self, ticket: Ticket) {
         let Some(start) = self.movable_offsets().next() else { return };
-        if self.movable_offsets().all(|at| at < start + SPILL_BYTES) {
+        if !self.is_longer(self.entries.len(), SPILL_BYTES) {
             return;
         }
         let mut at = 0;
