@@ -96,9 +96,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     let mut words: SmallVec<[&[u8]; WORDS]> = match by {
         Invocation::DelEx => return command(out, &[b"DELEX", key, b"IFEQ", value]),
         Invocation::DelIfEq => return command(out, &[b"DELIFEQ", key, value]),
-        Invocation::Serving => {
-            return encode_serving_release(out, kind, key, args.token, args.run_id);
-        }
+        Invocation::Serving => return encode_serving(out, args),
         Invocation::Digest => SmallVec::from_slice(&[&b"EVALSHA"[..], &script.digest()[..]]),
         Invocation::Source => SmallVec::from_slice(&[&b"EVAL"[..], script.source().as_bytes()]),
     };
@@ -149,6 +147,10 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             run_with(&[value, ttl.as_bytes(), count.as_bytes(), counter_ttl.as_bytes()]);
         }
     }
+}
+
+fn encode_serving(out: &mut impl BufMut, args: CommandArgs<'_>) {
+    encode_serving_release(out, args.kind, args.key, args.token, args.run_id);
 }
 
 /// Calls `run` with the arguments of a release: the token, any minimum hold and any shared entry.

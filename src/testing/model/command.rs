@@ -172,6 +172,25 @@ impl Command {
         })
     }
 
+    /// Parses a call of `serve.lua` with `count` keys.
+    fn parse_serving(by_source: bool, count: &[u8], keys: &[&[u8]], args: &[&[u8]]) -> Self {
+        let release = match (keys, args) {
+            (_, [_, _, b"listed"]) => Script::ReleaseListed,
+            (_, [_, _, b"all"]) => Script::ReleaseAll,
+            (_, [_, _, b"any"]) => Script::ReleaseAny,
+            ([key], _) => {
+                let claim = KeyAndToken::new(key, args[0]);
+                return Self::Release { claim, stay_ms: None, serves: true, by_source };
+            }
+            _ => return Self::Batch(batch::members(keys, args)),
+        };
+        let args = [&[count], keys, &args[..1]].concat();
+        let Self::ScriptCall(call) = Self::parse_script(release, by_source, &args) else {
+            unreachable!("these scripts are parsed as a `Call`");
+        };
+        Self::ScriptCall(Call { serves: true, ..call })
+    }
+
     /// Parses the key count, keys and arguments of a script call.
     fn parse_script(script: Script, by_source: bool, args: &[&[u8]]) -> Self {
         let [count, rest @ ..] = args else { panic!("a script call should have a key count") };
@@ -180,24 +199,8 @@ impl Command {
         if script == Script::Queue {
             return Self::Queue(Box::new(QueueCall::parse(keys, rest, by_source)));
         }
-        if let (Script::Batch, [token, _, form @ (b"listed" | b"all" | b"any")]) = (script, rest) {
-            let release = match *form {
-                b"listed" => Script::ReleaseListed,
-                b"all" => Script::ReleaseAll,
-                _ => Script::ReleaseAny,
-            };
-            let args = [&[*count], keys, &[*token]].concat();
-            let Self::ScriptCall(call) = Self::parse_script(release, by_source, &args) else {
-                unreachable!("these scripts are parsed as a `Call`");
-            };
-            return Self::ScriptCall(Call { serves: true, ..call });
-        }
-        if let (Script::Batch, [key]) = (script, keys) {
-            let claim = KeyAndToken::new(key, rest[0]);
-            return Self::Release { claim, stay_ms: None, serves: true, by_source };
-        }
         if script == Script::Batch {
-            return Self::Batch(batch::members(keys, rest));
+            return Self::parse_serving(by_source, count, keys, rest);
         }
         let is_fenced = match script {
             Script::Acquire | Script::Repair => rest.len() > 2,

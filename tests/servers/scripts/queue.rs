@@ -336,7 +336,10 @@ impl Pair {
         let (source, ticket) = (Script::Queue.source(), ticket.to_string());
         let mut words = vec!["EVAL", source, "4", LOCK, QUEUE, MARKER, COUNTER];
         words.extend(["join", &ticket, "", mode, &wake, "5000", ""]);
-        words.extend(terms.map_or(vec!["-"], |terms| vec![token, terms, "1"]));
+        match terms {
+            Some(terms) => words.extend([token, terms, "1"]),
+            None => words.push("-"),
+        }
         self.run("reply", &words, Limit::None)
     }
 
