@@ -185,12 +185,14 @@ impl Pair {
         let edits = [
             ("redis.call('TIME')", time),
             ("redis.call('PTTL', KEYS[1])", left.to_string()),
+            ("redis.call('PTTL', key or KEYS[1])", left.to_string()),
+            ("redis.call('PTTL',key or KEYS[1])", left.to_string()),
             ("redis.pcall('PTTL', key)", format!("({{{lefts}}})[key]")),
             (
                 "function update_key(key,old,new,ttl)",
                 format!("function update_key(key,old,new,ttl) ttl=('%.0f'):format(ttl+{SPARE_MS})"),
             ),
-            ("stop), key_ttl)", format!("stop), '{}')", left + SPARE_MS)),
+            ("(others, key_ttl)", format!("(others, '{}')", left + SPARE_MS)),
             ("ends - now + 1", format!("ends - now + 1 + {SPARE_MS}")),
         ];
         // Some scripts are sent without needless spaces.
