@@ -20,7 +20,7 @@ end
 local function update_entry(call)
   local QUEUE_BYTES_MAX = 262144
   local OFFER_BYTES_MAX = 12288
-  local PULL_BYTES_MAX = 4096
+  local SEARCHED_BYTES_MAX = 4096
   local queue, tail, own, value = call.queue, call.queue.tail, call.own, call.lock.value
   local ticket, mode, token, is_new = call.ticket, call.mode, call.token, call.is_new
   if value and token ~= '-' and is_new ~= '1' and find(value, token, 1, true) then
@@ -62,8 +62,10 @@ local function update_entry(call)
   local is_notified = entry.channel and (find(queue.text, ' pull ', 1, true) or from) >= from
 
   local belongs_in_tail = queue.is_long and (ahead ~= 0 or from == to and tail.starts_at(from))
-  -- Later waiters find one without a subscription only in the string, so it stays there while there is room.
-  local may_be_hidden = entry.channel or #queue.text > PULL_BYTES_MAX
+  -- Other calls search only the string for a waiter without a subscription or with a choice of slots, so those stay
+  -- there while there is room.
+  local is_searched_for = not entry.channel or entry.kind == 'x' and entry.limit > 1
+  local may_be_hidden = not is_searched_for or #queue.text > SEARCHED_BYTES_MAX
   if belongs_in_tail and ahead and may_be_hidden and tail.add(entry) then
     splice(queue, from, to, '')
   else

@@ -190,6 +190,20 @@ fn waiter_behind_dead_ones_is_called_before_a_later_waiter_for_one_slot() {
     }
 }
 
+/// The other waiters for the last slot fill the front of its queue.
+#[test]
+fn waiter_behind_many_waiters_for_the_last_slot_is_called_for_another() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.set_subscribed(1, true);
+    (0..SLOTS).for_each(|slot| pair.write(&key(slot), Some((HOLDER, 2_000))));
+    let ticket = |index| Ticket::new(START_MICROS + index, 1, 0);
+    (0..9).for_each(|index| pair.call(SLOTS - 1, ticket(index), Some(("join", 1))));
+    pair.call(SLOTS - 1, ticket(9), Some(("join", SLOTS)));
+    pair.run(&[Script::Batch.source(), "1", &key(0), HOLDER]);
+    let (queue, _) = stored(&pair.server, &queue_key(0)).expect("the waiter has a copy");
+    assert!(queue.contains(&format!("{} x4 push called", ticket(9))), "{queue}");
+}
+
 const SLOTS: u64 = 4;
 const WAITERS: u64 = 10;
 const START_MICROS: u64 = 1_750_000_000_123_000;

@@ -248,7 +248,7 @@ impl<'a> Run<'a> {
             queue.spill(ticket);
         }
         let ahead = queue.count_before(ticket);
-        let is_crowded = queue.is_longer(queue.entries.len(), PULL_BYTES_MAX);
+        let is_crowded = queue.is_longer(queue.entries.len(), SEARCHED_BYTES_MAX);
         let found = queue.locate(ticket);
         let (index, old) = match found {
             Ok(index) => (index, Some(queue.entries.remove(index))),
@@ -291,7 +291,8 @@ impl<'a> Run<'a> {
         self.is_notified = before.iter().chain([&entry]).all(|it| it.channel.is_some());
         let belongs_in_tail =
             is_long && (ahead > 0 || found.is_err() && self.queue.tail_starts_at(index));
-        if belongs_in_tail && (entry.channel.is_some() || is_crowded) {
+        let is_searched_for = entry.channel.is_none() || entry.mode.slots().is_some();
+        if belongs_in_tail && (!is_searched_for || is_crowded) {
             self.queue.tail.insert(ahead, entry.clone());
         } else {
             entry.is_movable = !belongs_in_tail;
@@ -662,7 +663,7 @@ const ASKED_MAX: usize = 32;
 const GAP: u64 = 50;
 const MARKER_TTL: Duration = Duration::from_secs(10);
 const OFFER_BYTES_MAX: usize = 12_288;
-const PULL_BYTES_MAX: usize = 4096;
+const SEARCHED_BYTES_MAX: usize = 4096;
 const QUEUE_BYTES_MAX: usize = 262_144;
 const TAIL_LEN_MAX: usize = 50_000;
 const POSITION_MAX: usize = 128;
