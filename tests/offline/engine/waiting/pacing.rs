@@ -161,7 +161,6 @@ fn waiter_sends_nothing_more_while_slow_nodes_owe_replies() {
     assert_eq!(world.engine.counts().queued, 1);
 }
 
-/// Each extension looks like a lost race, which lengthens the waiter's random delay.
 /// The refusal may arrive during its attempt or after that has timed out.
 #[test]
 fn late_refusal_keeps_the_connection_while_a_crowd_joins() {
@@ -176,6 +175,7 @@ fn late_refusal_keeps_the_connection_while_a_crowd_joins() {
     }
 }
 
+/// Each extension looks like a lost race, which lengthens the waiter's random delay.
 #[test]
 fn racing_waiter_delays_its_attempt_by_at_most_an_eighth_of_the_ttl() {
     let (lock_ttl, round_trip) = (ms(400), ms(10));

@@ -126,7 +126,8 @@ fn refuse_late() -> Result<(), String> {
     let now = world.clients[0].time(world.now);
     world.clients[0].engine.detach(now, hold.lease);
     world.submit_during_stall(Lock::on(0), 200 * MS);
-    world.submit_during_stall(Lock::on(0), 7 * SECOND);
+    // The reply is overdue after two node timeouts, which is 10 s.
+    world.submit_during_stall(Lock::on(0), 12 * SECOND);
     require(world.links.len() == 1, "a reconnect to a node that is busy with a crowd")
 }
 
