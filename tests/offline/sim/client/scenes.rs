@@ -126,8 +126,12 @@ fn refuse_late() -> Result<(), String> {
     let now = world.clients[0].time(world.now);
     world.clients[0].engine.detach(now, hold.lease);
     world.submit_during_stall(Lock::on(0), 200 * MS);
-    // The reply is overdue after two node timeouts, which is 10 s.
-    world.submit_during_stall(Lock::on(0), 12 * SECOND);
+    // With the short node timeout, this reply is overdue after the connect timeout.
+    world.stall(1500 * MS);
+    let resource = Lock::on(0).names();
+    let spec = world.spec(Lock::on(0), &resource, Ttl::round_up(TTL), Supervision::Holder);
+    world.submit(0, Lock::on(0), Spec { node_timeout: NODE_TIMEOUT, ..spec });
+    world.pass(1510 * MS);
     require(world.links.len() == 1, "a reconnect to a node that is busy with a crowd")
 }
 
