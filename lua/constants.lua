@@ -50,12 +50,13 @@ local RENEW_WITHIN = 500
 -- How long the lock is left free for a client that does not know the queue.
 local GAP = 50
 
--- The sizes of a wait queue. Each grant rewrites and replicates its string, so that is kept short.
+-- The sizes of a wait queue. Each grant rewrites and replicates its string. A shorter one would hide waiters from
+-- format 3 and from users without the sorted-set commands, who see only the string.
 -- The length of the movable entries in the string from which new ones go to the tail.
-local FRONT_BYTES = 640
+local FRONT_BYTES = 4608
 -- When their length falls below REFILL_BELOW, REFILL_LEN entries return from the tail.
-local REFILL_BELOW = 256
-local REFILL_LEN = 4
--- The string's length from which the surplus moves to the tail. Earlier releases fill the string almost that far.
+local REFILL_BELOW = 1152
+local REFILL_LEN = 16
+-- Their length from which the surplus moves to the tail.
 local SPILL_BYTES = 5760
 local TAIL_LEN_MAX = 50000

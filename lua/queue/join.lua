@@ -47,7 +47,7 @@ local function join_at_back(keys, args, stored, millis)
 
   -- The entry goes to the end of a short string, or behind the first entry of a tail that is not needed for a refill.
   local tail_key, ahead = keys[2] .. ':tail', 0
-  if #text > FRONT_BYTES or redis.pcall('ZLEXCOUNT', tail_key, '-', '+') ~= 0 then
+  if #text > FRONT_BYTES or redis.pcall('PTTL', tail_key) ~= -2 then
     ahead = tonumber(redis.pcall('ZLEXCOUNT', tail_key, '[\n0', '(\n' .. ticket)) or 0
     if ahead == 0 or ahead >= TAIL_LEN_MAX or not find(text, ' movable ', front + REFILL_BELOW, true)
       or redis.pcall('ZLEXCOUNT', tail_key, '[\n' .. ticket, '(\n' .. ticket .. '~') ~= 0 then

@@ -20,7 +20,6 @@ end
 local function update_entry(call)
   local QUEUE_BYTES_MAX = 262144
   local OFFER_BYTES_MAX = 12288
-  local SEARCHED_BYTES_MAX = 4096
   local queue, tail, own, value = call.queue, call.queue.tail, call.own, call.lock.value
   local ticket, mode, token, is_new = call.ticket, call.mode, call.token, call.is_new
   if value and token ~= '-' and is_new ~= '1' and find(value, token, 1, true) then
@@ -62,16 +61,10 @@ local function update_entry(call)
   local is_notified = entry.channel and (find(queue.text, ' pull ', 1, true) or from) >= from
 
   local belongs_in_tail = queue.is_long and (ahead ~= 0 or from == to and tail.starts_at(from))
-  -- Other calls search only the string for a waiter without a subscription or with a choice of slots, so those stay
-  -- there while there is room.
-  local is_searched_for = not entry.channel or entry.kind == 'x' and entry.limit > 1
-  local may_be_hidden = not is_searched_for or #queue.text > SEARCHED_BYTES_MAX
-  if belongs_in_tail and ahead and may_be_hidden and tail.add(entry) then
+  if belongs_in_tail and ahead and tail.add(entry) then
     splice(queue, from, to, '')
   else
-    -- A tail relies on the waiters of the movable entries to refill the string.
-    local can_refill = ahead or tonumber(redis.pcall('ZLEXCOUNT', queue.tail_key, '-', '+'))
-    entry.state = can_refill and not belongs_in_tail and 'movable' or 'waits'
+    entry.state = belongs_in_tail and 'waits' or 'movable'
     -- An offer this far back would be stale before its turn, and makes every call slower.
     entry.offer = from <= OFFER_BYTES_MAX and entry.offer or '-'
     splice(queue, from, to, format_entry(entry))

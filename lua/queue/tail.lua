@@ -43,7 +43,7 @@ local function open_tail(queue)
   -- order cause a surplus.
   function tail.spill(ticket)
     local start = #queue.text > SPILL_BYTES and find(queue.text, ' movable ', queue.at, true)
-    if start and find(queue.text, ' movable ', start + FRONT_BYTES, true) then
+    if start and find(queue.text, ' movable ', start + SPILL_BYTES, true) then
       local kept = string.gsub(sub(queue.text, start + FRONT_BYTES), '\n[^\n]*', function(line)
         local entry = parse_entry(line, 1)
         if entry and entry.state == 'movable' and entry.ticket ~= ticket then

@@ -81,8 +81,8 @@ fn mixed_queue_with_a_tail_is_served_in_arrival_order() {
                         .ok_or(format!("{index} is not listed"))
                 });
             }
-            // Format 3 lists all of its own waiters, and the others in the string. Those are at least four.
-            let expected = if release.format == 3 { 47 + 4..89 } else { 89..90 };
+            // Format 3 lists all of its own waiters, and the front of the others.
+            let expected = if release.format == 3 { 47 + 32..89 } else { 89..90 };
             let count = listed(&mut old_observer);
             assert!(expected.contains(&count), "{release} lists {count}");
             probes[0].release();

@@ -91,13 +91,13 @@ fn string_stays_short_in_any_order_of_arrival() {
     }
 }
 
-/// Each grant rewrites the string, and a replica receives all of it.
+/// Format 3, and users without the sorted-set commands, list only the waiters in the string.
 #[test]
-fn subscribed_waiters_that_arrive_in_order_keep_the_string_below_a_kilobyte() {
+fn first_32_waiters_stay_in_the_string() {
     let server = held();
     let _subscriber = subscribe(&server);
-    (0..100).for_each(|rank| assert_eq!(join_with(&server, rank, "push")[2], rank.to_string()));
-    assert!(number(&server, &["STRLEN", "r:wait-queue"]) < 1000);
+    (0..32).for_each(|rank| assert_eq!(join_with(&server, rank, "push")[2], rank.to_string()));
+    assert_eq!(number(&server, &["EXISTS", TAIL]), 0);
 }
 
 /// The release of a waiter without a subscription may be unable to notify the next one.
@@ -120,6 +120,7 @@ fn waiter_behind_users_without_the_sorted_set_commands_stays_in_the_string() {
     let _subscriber = subscribe(&server);
     server.command(&["ACL", "SETUSER", "default", "-@sortedset"]).unwrap();
     (0..20).for_each(|rank| _ = join_with(&server, rank, "push"));
+    assert_eq!(server.command(&["ACL", "LOG"]).unwrap(), Answer::Array(Vec::new()));
     server.command(&["ACL", "SETUSER", "default", "+@sortedset"]).unwrap();
     join_with(&server, 20, "push");
     assert_eq!((number(&server, &["EXISTS", TAIL]), listed(&server)), (0, 21));
@@ -128,15 +129,15 @@ fn waiter_behind_users_without_the_sorted_set_commands_stays_in_the_string() {
 #[test]
 fn waiter_beyond_the_limit_is_told_that_it_is_last() {
     let server = held();
-    (0..55).for_each(|rank| _ = join(&server, rank));
-    let fill = "for rank = ARGV[1], math.min(ARGV[1] + 999, 50052) do \
+    (0..33).for_each(|rank| _ = join(&server, rank));
+    let fill = "for rank = ARGV[1], math.min(ARGV[1] + 999, 50030) do \
         redis.call('ZADD', KEYS[1], 0, string.format('\\n%016d%024d x1 pull movable 1 0 - ', rank, 0)) end";
-    for first in (55..50_052).step_by(1000) {
+    for first in (33..50_030).step_by(1000) {
         server.command(&["EVAL", fill, "1", TAIL, &first.to_string()]).unwrap();
     }
     let positions = [60_000, 60_001, 60_002, 5].map(|rank| join(&server, rank));
-    assert_eq!(positions, [50_053, 50_054, 50_055, 5]);
-    assert_eq!(listed(&server), 50_055);
+    assert_eq!(positions, [50_031, 50_032, 50_033, 5]);
+    assert_eq!(listed(&server), 50_033);
 }
 
 #[test]

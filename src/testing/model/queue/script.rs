@@ -248,7 +248,6 @@ impl<'a> Run<'a> {
             queue.spill(ticket);
         }
         let ahead = queue.count_before(ticket);
-        let is_crowded = queue.is_longer(queue.entries.len(), SEARCHED_BYTES_MAX);
         let found = queue.locate(ticket);
         let (index, old) = match found {
             Ok(index) => (index, Some(queue.entries.remove(index))),
@@ -289,13 +288,9 @@ impl<'a> Run<'a> {
         }
         let before = &self.queue.entries[..index];
         self.is_notified = before.iter().chain([&entry]).all(|it| it.channel.is_some());
-        let belongs_in_tail =
-            is_long && (ahead > 0 || found.is_err() && self.queue.tail_starts_at(index));
-        let is_searched_for = entry.channel.is_none() || entry.mode.slots().is_some();
-        if belongs_in_tail && (!is_searched_for || is_crowded) {
+        if is_long && (ahead > 0 || found.is_err() && self.queue.tail_starts_at(index)) {
             self.queue.tail.insert(ahead, entry.clone());
         } else {
-            entry.is_movable = !belongs_in_tail;
             if entry.offer.is_some() && self.queue.is_longer(index, OFFER_BYTES_MAX - 1) {
                 entry.offer = None;
             }
@@ -663,7 +658,6 @@ const ASKED_MAX: usize = 32;
 const GAP: u64 = 50;
 const MARKER_TTL: Duration = Duration::from_secs(10);
 const OFFER_BYTES_MAX: usize = 12_288;
-const SEARCHED_BYTES_MAX: usize = 4096;
 const QUEUE_BYTES_MAX: usize = 262_144;
 const TAIL_LEN_MAX: usize = 50_000;
 const POSITION_MAX: usize = 128;

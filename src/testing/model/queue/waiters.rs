@@ -95,7 +95,7 @@ impl Queue {
     /// Moves the string's surplus to the tail, apart from the entry of `ticket`.
     pub(super) fn spill(&mut self, ticket: Ticket) {
         let Some(start) = self.movable_offsets().next() else { return };
-        if !self.is_longer(self.entries.len(), SPILL_BYTES) {
+        if self.movable_offsets().all(|at| at < start + SPILL_BYTES) {
             return;
         }
         let mut at = 0;
@@ -169,9 +169,9 @@ impl fmt::Display for QueuedWaiter {
     }
 }
 
-pub(super) const FRONT_BYTES: usize = 640;
-const REFILL_BELOW: usize = 256;
-const REFILL_LEN: usize = 4;
+pub(super) const FRONT_BYTES: usize = 4608;
+const REFILL_BELOW: usize = 1152;
+const REFILL_LEN: usize = 16;
 const SPILL_BYTES: usize = 5760;
 
 /// An upper bound on the stored length of an entry without its label.
