@@ -52,7 +52,7 @@ matrix: setup-tests
 fuzz:
 	SECONDS_EACH=$(or $(SECONDS),60) TARGET="$(TARGET)" RECORD="$(RECORD)" scripts/fuzz.sh
 
-# Runs the benchmarks, and writes BENCHMARKS.md and the README's figures. It takes about 17 minutes on an idle machine,
+# Runs the benchmarks, and writes BENCHMARKS.md and the README's figures. It takes about 20 minutes on an idle machine,
 # without building. `make bench MODE=quick` only shows that everything runs, and changes neither page.
 bench: setup
 	scripts/bench.sh $(MODE)

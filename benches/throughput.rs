@@ -42,8 +42,8 @@ fn main() -> Result<()> {
          loop. Each figure is the median of {slices} alternating runs of {} ms, including the \
          ratio of a run's rate to the baseline's. CPU times are per pair and server. They are \
          lowest with many callers, whose commands wake a server together. Other lock kinds, lower \
-         rates and separate lockers cost more, and a contended lock can cost a hundred times as \
-         much. `make load` measures those cases.",
+         rates and separate lockers cost more, which `make load` measures. For contended locks, \
+         see [Server cost of waiting](#server-cost-of-waiting).",
         SLICE.as_millis()
     ));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;

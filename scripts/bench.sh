@@ -3,7 +3,7 @@
 #
 #   scripts/bench.sh [quick|build] [NAME]...
 #
-# A full run needs an idle machine. It takes about 17 minutes, without building. `quick` only shows that
+# A full run needs an idle machine. It takes about 20 minutes, without building. `quick` only shows that
 # everything runs, and leaves its pages in target/bench/quick. `build` only builds and installs.
 #
 # With names, only those benchmarks run, and the others keep their results. A failed benchmark does not stop the others.
@@ -18,6 +18,7 @@ benchmarks="service|--test|
 peers|--test|
 latency|--test|
 contention|seconds=0.6|
+cost|seconds=0.3|
 throughput|--test|
 engine|$criterion 0.05 --measurement-time 0.1|$criterion 0.5 --measurement-time 1
 resp|$criterion 0.05 --measurement-time 0.1|$criterion 0.2 --measurement-time 0.5"
@@ -59,7 +60,7 @@ peers_package=(--manifest-path benches/peers/Cargo.toml --target-dir target/pack
 for name in "${names[@]}"; do
     echo "== building $name" >&2
     case $name in
-    service) build service "${peers_package[@]}" --bin service ;;
+    service | cost) build "$name" "${peers_package[@]}" --bin "$name" ;;
     peers)
         scripts/peers.sh
         require node-redlock target/peers/node/node_modules/redlock

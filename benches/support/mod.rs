@@ -6,6 +6,7 @@ pub mod arguments;
 pub mod baseline;
 pub mod contenders;
 pub mod estimates;
+pub mod pauses;
 pub mod pipelined;
 pub mod report;
 pub mod samples;

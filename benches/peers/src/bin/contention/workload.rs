@@ -1,10 +1,6 @@
 //! The measurement of the contenders in one cell, with a thread for each worker.
 
-use std::{
-    ops::Range,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{ops::Range, thread, time::Instant};
 
 use quorlock::testing::random::Random;
 
@@ -14,7 +10,7 @@ use crate::{
     contender::{Contender, Deployment},
     exclusion::Exclusion,
     locks::Lock,
-    support::samples::Samples,
+    support::{pauses::exponential, samples::Samples},
     zipf::Zipf,
 };
 
@@ -129,13 +125,10 @@ fn work(
     }
 }
 
-fn exponential(mean: Duration, random: &mut Random) -> Duration {
-    const STEPS: u64 = 1 << 53;
-    mean.mul_f64((STEPS as f64 / random.between(1, STEPS) as f64).ln())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::locks::Release;
 

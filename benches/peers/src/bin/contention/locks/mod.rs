@@ -24,6 +24,6 @@ pub trait Lock: Send {
 }
 
 /// Returns the name in Redis of the lock with the index `key`.
-fn resource(key: usize) -> String {
+pub fn resource(key: usize) -> String {
     format!("contended-{key}")
 }
