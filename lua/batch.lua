@@ -1,4 +1,4 @@
--- Extends or releases several exclusive locks, and serves the wait queues of the released ones.
+-- Extends or releases several exclusive locks. serve.lua then serves the wait queues of the released ones.
 --
 -- KEYS: the locks to extend, then those to release. All are different.
 -- ARGV: a token for each lock, a TTL for each lock to extend, and the server's run.
@@ -7,7 +7,9 @@
 --   If a queue could not be served, the reply always has the second form, followed by a space and the error.
 --
 -- serve.lua runs a batch for a call that has several keys and no form.
--- luacheck: read globals extend_key queue_failure serve_all
+-- luacheck: read globals extend_key
+
+-- Returns the index of the first lock to release, and the marks unless all locks are done.
 local function run_batch(keys, args) -- luacheck: ignore 211
   local locks = #keys
   local extensions = #args - locks - 1
@@ -40,8 +42,7 @@ local function run_batch(keys, args) -- luacheck: ignore 211
     if extensions < locks then
       redis.call('DEL', unpack(keys, extensions + 1))
     end
-    serve_all(keys, extensions + 1, args[#args])
-    return queue_failure and 'batch ' .. string.rep('1', locks) .. ' ' .. queue_failure or 6
+    return extensions + 1
   end
   for i = 1, locks do
     if i > extensions and not marks[i] then
@@ -49,6 +50,5 @@ local function run_batch(keys, args) -- luacheck: ignore 211
     end
     marks[i] = marks[i] or '1'
   end
-  serve_all(keys, extensions + 1, args[#args], marks)
-  return 'batch ' .. table.concat(marks) .. (queue_failure and ' ' .. queue_failure or '')
+  return extensions + 1, marks
 end

@@ -49,6 +49,8 @@ local BLOCK = 750
 local RENEW_WITHIN = 500
 -- How long the lock is left free for a client that does not know the queue.
 local GAP = 50
+-- How long a contention marker lasts that the queue has set.
+local MARKER_TTL = 10000
 
 -- The sizes of a wait queue. Each grant rewrites and replicates its string. A shorter one would hide waiters from
 -- format 3 and from users without the sorted-set commands, who see only the string.

@@ -9,12 +9,17 @@
 --   know the queue waits for the lock, and "batch 1 ERROR" if the queue could not be served.
 --
 -- The queues' keys are derived instead of declared, so that a release succeeds even if they are not accessible.
--- luacheck: read globals cut_entry hand_off queue_failure read_clock release_entry release_keys run_batch
--- luacheck: read globals serve serve_all
+-- luacheck: read globals cut_entry hand_off queue_failure read_clock release_entry release_keys run_batch serve
 local token, run, form = ARGV[1], ARGV[2] or '', ARGV[3]
+local is_batch = KEYS[2] and form ~= 'all' and form ~= 'any'
+-- The locks from KEYS[first] on are released, except those that the `marks` of a batch show as failed.
+local reply, first, marks = 1, 1, nil
 
--- Most locks are exclusive and have no waiter.
-if not KEYS[2] and not form then
+if is_batch then
+  -- include batch
+  first, marks = run_batch(KEYS, ARGV)
+  reply, run = marks and 'batch ' .. table.concat(marks) or 6, ARGV[#ARGV]
+elseif not form then
   local value = redis.call('GET', KEYS[1])
   if value ~= token and not (value and string.sub(value, 1, AFTER_TOKEN) == token .. ' ') then
     return value and -1 or 0
@@ -23,10 +28,28 @@ if not KEYS[2] and not form then
   if redis.pcall('EXISTS', KEYS[1] .. ':wait-queue', KEYS[1] .. ':somebody-waits') == 0 then
     return 1
   end
+elseif form == 'all' then
+  -- include parts/release_keys
+  reply = release_keys(token)
+elseif form == 'any' then
+  local function release_any()
+    -- include release_any
+  end
+  reply = release_any()
 end
 
+-- Most locks have no waiter, and defining the queue's functions is costly.
+if KEYS[2] then
+  local queues = {}
+  for i = first, #KEYS do
+    queues[#queues + 1] = KEYS[i] .. ':wait-queue'
+  end
+  if not queues[1] or redis.pcall('EXISTS', unpack(queues)) == 0 then
+    return reply
+  end
+end
 -- include queue/serving
-local reply = 1
+
 if form == 'listed' then
   -- include parts/release_entry
   local key = KEYS[1]
@@ -42,23 +65,16 @@ if form == 'listed' then
     return 1
   end
   reply = release_entry(value, token)
-elseif form == 'all' then
-  -- include parts/release_keys
-  reply = release_keys(token)
-elseif form == 'any' then
-  local function release_any()
-    -- include release_any
-  end
-  reply = release_any()
-elseif KEYS[2] then
-  -- include batch
-  return run_batch(KEYS, ARGV)
 end
 
 local is_wanted = false
-if KEYS[2] then
-  serve_all(KEYS, 1, run)
-else
-  is_wanted = not serve(KEYS[1], run) and redis.pcall('GET', KEYS[1] .. ':somebody-waits') == '1'
+for i = first, #KEYS do
+  if not marks or marks[i] == '1' then
+    local has_queue = serve(KEYS[i], run)
+    is_wanted = not has_queue and not KEYS[2] and redis.pcall('GET', KEYS[1] .. ':somebody-waits') == '1'
+  end
+end
+if is_batch and queue_failure then
+  return (marks and reply or 'batch ' .. string.rep('1', #KEYS)) .. ' ' .. queue_failure
 end
 return reply ~= 1 and reply or is_wanted and 5 or queue_failure and 'batch 1 ' .. queue_failure or 1

@@ -2,7 +2,7 @@
 --
 -- Lua creates every function of a script on each call, and that costs as much as running a command. This part is
 -- therefore small, and the costly ones are included where they are needed.
--- luacheck: read globals count run_of run_steps update_pools
+-- luacheck: read globals run_steps update_pools
 local find, match, sub = string.find, string.match, string.sub
 
 -- The token of the queue's reservation in a holder list.
@@ -63,18 +63,7 @@ local function read_reserved_list(value, now)
   end
 end
 
--- Adds `block` to the fencing counter of the lock in `keys`, and returns the result. Returns nothing or raises an error
--- if it cannot.
-local function advance_counter(keys, run, block, counter_ttl)
-  -- A cluster call does not declare the counter, because the caller's ACL may not cover it.
-  local key = keys[1]
-  local stem = keys[2] == key .. ':wait-queue' and key or not find(key, '}', 1, true) and '{' .. key .. '}'
-  -- include parts/expiry
-  -- include parts/run
-  -- include parts/count
-  run = run_of(run)
-  return stem and run and count({stem .. ':fencing-counter'}, 1, counter_ttl, run, tonumber(block), 0)
-end
+-- include queue/grant
 
 -- Runs any call by the general rules, and returns its notice or an error reply. `keys` and `args` are those of
 -- queue.lua, `stored` is the value of the queue's key, and `now` is the server's time in milliseconds.

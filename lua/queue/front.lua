@@ -7,8 +7,8 @@
 --   lapsed                the number of waiters that were dropped because they did not respond
 --   is_changed            true if that first waiter needs a notice
 --   has_granted, has_called
--- luacheck: read globals HEADINGS count_holders find format_entry grant is_connected next_line parse_entry prune
--- luacheck: read globals record_choice sub
+-- luacheck: read globals HEADINGS add_holder count_holders find format_entry grant is_connected next_line
+-- luacheck: read globals parse_entry prune record_choice sub
 
 -- The notice that makes a waiter refresh its entry at once.
 local REJOIN = 'reserved 0 0 0'
@@ -57,7 +57,7 @@ end
 local function serve(call, entry, is_own)
   -- The `seen` time of a waiter whose caller could not publish. The next client that can will tell it.
   local UNTOLD = 0
-  local queue, front = call.queue, call.front
+  local queue, lock, front = call.queue, call.lock, call.front
   if not is_own and entry.state == 'called' then
     if entry.seen == UNTOLD and is_connected(entry.ticket, entry.channel) then
       entry.seen, entry.offer = call.now, '-'
@@ -67,11 +67,14 @@ local function serve(call, entry, is_own)
   end
   front.is_changed = front.is_changed or not is_own
   local is_reachable = is_own or is_connected(entry.ticket, entry.channel)
-  local notice, token
-  if is_reachable then
-    notice, token = grant(call.keys, call.run, call.lock, entry, is_own and call.own.offer or entry.offer, call.now)
+  local notice, token, ttl, text
+  -- Only the acquire scripts honour an older client's reservation.
+  if is_reachable and lock.wish == 0 then
+    local offer = is_own and call.own.offer or entry.offer
+    notice, token, ttl, text = grant(call.keys, call.run, entry, offer, lock.text, lock.is_listed, call.now)
   end
   if notice then
+    add_holder(lock, entry.kind, text, ttl, call.now)
     call.is_managed, front.is_changed, front.has_granted = true, true, true
     queue.gap, queue.ticket, queue.token = 0, entry.ticket, token
   end

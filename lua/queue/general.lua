@@ -17,7 +17,6 @@
 -- luacheck: read globals sub update_entry
 -- include queue/entries
 -- include queue/holders
--- include queue/grant
 -- include queue/tail
 -- include queue/choices
 -- include queue/own_entry
@@ -93,7 +92,7 @@ local function mark(call)
   local is_overtaken = call.lock.is_held and not call.is_managed and first
     and call.now - sub(first.ticket, 1, TICKET_MILLIS_END) > GAP
   if is_overtaken and call.marker == false then
-    redis.call('SET', call.keys[3], 'queue', 'PX', '10000')
+    redis.call('SET', call.keys[3], 'queue', 'PX', 'MARKER_TTL')
   elseif call.marker == 'queue' and not is_overtaken then
     redis.call('DEL', call.keys[3])
   end

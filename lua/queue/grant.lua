@@ -1,13 +1,30 @@
--- Gives a lock to an offered token, as a delayed acquire would. Needs queue/holders.
--- luacheck: read globals HEADINGS advance_counter find match sub
+-- Turns a waiter's offer into a grant, as a delayed acquire would.
+-- luacheck: read globals count find match run_of sub
 
--- Grants `lock` to `offer`, which belongs to `entry`. The caller must store the lock. Returns the notice and the token,
--- or nothing if the offer cannot be used. The waiter is then called, and its own acquire reports any lasting cause.
-local function grant(keys, run, lock, entry, offer, now)
+-- Adds `block` to the fencing counter of the lock in `keys`, and returns the result. Returns nothing or raises an error
+-- if it cannot.
+local function advance_counter(keys, run, block, counter_ttl)
+  -- A cluster call does not declare the counter, because the caller's ACL may not cover it.
+  local key = keys[1]
+  local stem = keys[2] == key .. ':wait-queue' and key or not find(key, '}', 1, true) and '{' .. key .. '}'
+  -- include parts/expiry
+  -- include parts/run
+  -- include parts/count
+  run = run_of(run)
+  return stem and run and count({stem .. ':fencing-counter'}, 1, counter_ttl, run, tonumber(block), 0)
+end
+
+-- Uses `offer`, which belongs to `entry`. `list` is the text of the lock's holder list or '', and `has_rivals` is true
+-- if that has other entries.
+--
+-- Returns the notice, the token, its TTL, and the text that the caller must store: the value of an exclusive lock, or
+-- a line for the list. Returns nothing if the offer cannot be used. The waiter is then called, and its own acquire
+-- reports any lasting cause.
+local function grant(keys, run, entry, offer, list, has_rivals, now)
   local token, round, ttl, fresh, block, counter_ttl = match(offer, '^(%x+),(%d+),(%d+),(%d+),(%d+),(%d+)$')
   local is_fresh = token and math.abs(now - entry.seen) <= tonumber(fresh)
-  -- A repair may have listed the token already, and only the acquire scripts honour an older client's reservation.
-  if not is_fresh or find(lock.text, token, 1, true) or lock.wish > 0 then
+  -- A repair may have listed the token already.
+  if not is_fresh or find(list, token, 1, true) then
     return
   end
   local is_ok, number = true, '0'
@@ -20,16 +37,13 @@ local function grant(keys, run, lock, entry, offer, now)
   local notice = 'grant ' .. token .. ' ' .. round .. ' ' .. number
   local holder = entry.label == '' and token or token .. ' ' .. entry.label
   if entry.kind == 'x' then
-    lock.is_held, lock.holder, lock.ttl = true, holder, ttl
-    return notice, token
+    return notice, token, ttl, holder
   end
   local since = now
   if entry.kind == 'p' then
     since = math.min(now, tonumber(sub(entry.ticket, 1, TICKET_MILLIS_END)))
     holder = holder .. ' limit ' .. entry.limit
-    notice = lock.is_listed and notice .. ' among' or notice
+    notice = has_rivals and notice .. ' among' or notice
   end
-  lock[#lock + 1] = string.format('\n%s %.0f %.0f %s', entry.kind, now + ttl, since, holder)
-  lock.is_listed, lock.heading, lock.ends = true, HEADINGS[entry.kind], math.max(lock.ends, now + ttl)
-  return notice, token
+  return notice, token, ttl, string.format('\n%s %.0f %.0f ', entry.kind, now + ttl, since) .. holder
 end

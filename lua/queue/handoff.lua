@@ -1,13 +1,13 @@
 -- The short path for a lock that has room for exactly its first waiter. Needs queue/common.
--- luacheck: read globals advance_counter find is_connected match publish read_reserved_list sub
+-- luacheck: read globals find grant is_connected match publish read_reserved_list sub
 
 -- Grants the lock to the first waiter's offer, informs the second waiter, and returns true. Writes and returns nothing
 -- if the queue needs any other change. `value` and `lock_ttl` describe the lock's key, and need not be stored yet.
 local function hand_off(keys, run, stored, now, value, lock_ttl)
   -- The state of both waiters must be "movable" or "waits".
-  local ticket, kind, limit, seen, due, token, round, ttl, fresh, block, counter_ttl, label, at = match(stored,
-    '^queue:1 0 %S+ %S+\n(%d+) ([xrp])(%d+) %l+ [mw]%l+ (%d+) (%d+) (%x+),(%d+),(%d+),(%d+),(%d+),(%d+) ([^\n]*)()')
-  if not ticket or due ~= '0' and tonumber(due) < now or math.abs(now - sub(seen, -13)) > tonumber(fresh) then
+  local ticket, kind, limit, seen, due, offer, label, at =
+    match(stored, '^queue:1 0 %S+ %S+\n(%d+) ([xrp])(%d+) %l+ [mw]%l+ (%d+) (%d+) (%x%S+) ([^\n]*)()')
+  if not ticket or due ~= '0' and tonumber(due) < now then
     return
   end
   local second, second_kind, second_limit, wake, second_seen, due_at, second_due =
@@ -17,7 +17,7 @@ local function hand_off(keys, run, stored, now, value, lock_ttl)
   end
 
   -- The lock must have room for the first waiter, and then none for the second.
-  local holders, holders_at
+  local holders, holders_at = 0, nil
   if kind == 'x' then
     if value or limit ~= '1' then
       return
@@ -25,7 +25,7 @@ local function hand_off(keys, run, stored, now, value, lock_ttl)
   else
     local listed_kind
     listed_kind, holders, holders_at = read_reserved_list(value or '', now)
-    if listed_kind ~= kind or holders >= tonumber(limit) or lock_ttl <= 0 or find(value, token, 1, true)
+    if listed_kind ~= kind or holders >= tonumber(limit) or lock_ttl <= 0
       or second_kind == kind and holders + 1 < tonumber(second_limit) then
       return
     end
@@ -52,29 +52,22 @@ local function hand_off(keys, run, stored, now, value, lock_ttl)
   if second and not is_connected(second, second_channel) or not is_connected(ticket, channel) then
     return
   end
-  local is_ok, number = true, '0'
-  if block ~= '0' then
-    is_ok, number = pcall(advance_counter, keys, run, block, counter_ttl)
-  end
-  if not is_ok or not number then
+  local entry = {ticket = ticket, kind = kind, limit = limit, seen = tonumber(sub(seen, -13)), label = label}
+  local notice, token, ttl, holder = grant(keys, run, entry, offer, value or '', holders > 0, now)
+  if not notice then
     return
   end
 
-  local rest, holder = sub(stored, at), label == '' and token or token .. ' ' .. label
-  local notice, place = ' grant ' .. token .. ' ' .. round .. ' ' .. number, ' held 0 ' .. ttl
-  if holders then
-    local since = now
-    if kind == 'p' then
-      since, holder = math.min(now, tonumber(sub(ticket, 1, TICKET_MILLIS_END))), holder .. ' limit ' .. limit
-      notice = holders > 0 and notice .. ' among' or notice
-    end
-    local others = value
+  local rest, place
+  if kind == 'x' then
+    rest, place = sub(stored, at), ' held 0 ' .. ttl
+  else
     if second then
       rest = sub(stored, at, due_at - 1) .. string.format('%.0f', now + BLOCK) .. sub(stored, due_at + 1)
+      holder = value .. holder
     else
-      others = match(value, '^[^\n]*') .. sub(value, holders_at)
+      rest, holder = '', match(value, '^[^\n]*') .. sub(value, holders_at) .. holder
     end
-    holder = others .. string.format('\n%s %.0f %.0f ', kind, now + ttl, since) .. holder
     ttl, place = string.format('%.0f', math.max(holders > 0 and lock_ttl or 0, ttl + 1)), ' listed 0 CALL'
   end
   if refill and tonumber(redis.pcall('ZREMRANGEBYLEX', tail_key, '-', '[' .. refill[#refill])) then
@@ -83,7 +76,7 @@ local function hand_off(keys, run, stored, now, value, lock_ttl)
   queue_ttl = second and string.format('%d', queue_ttl) or 'CALL'
   redis.call('SET', keys[2], 'queue:1 0 ' .. ticket .. ' ' .. token .. rest, 'PX', queue_ttl)
   redis.call('SET', keys[1], holder, 'PX', ttl)
-  publish(ticket, channel, ticket .. notice .. '\n' .. keys[1])
+  publish(ticket, channel, ticket .. ' ' .. notice .. '\n' .. keys[1])
   if second then
     publish(second, second_channel, second .. place .. ' FLAG_MANAGED\n' .. keys[1])
   end

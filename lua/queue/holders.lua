@@ -60,6 +60,16 @@ local function count_holders(lock)
   return lock.count + #lock
 end
 
+-- Adds a holder of `kind` to `lock`, with the `text` and `ttl` of its grant.
+local function add_holder(lock, kind, text, ttl, now)
+  if kind == 'x' then
+    lock.is_held, lock.holder, lock.ttl = true, text, ttl
+  else
+    lock[#lock + 1] = text
+    lock.is_listed, lock.heading, lock.ends = true, HEADINGS[kind], math.max(lock.ends, now + ttl)
+  end
+end
+
 -- Writes `lock`. The key of a list expires with the last holder or, if there is none, with the last reservation.
 local function store_lock(lock, now)
   if lock.holder then

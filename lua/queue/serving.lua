@@ -32,18 +32,3 @@ local function serve(key, run)
   queue_failure = queue_failure or type(reply) == 'table' and reply.err or not is_ok and tostring(reply)
   return stored
 end
-
--- Serves the queues of the locks from keys[first] on, except those that the `marks` of a batch show as failed.
-local function serve_all(keys, first, run, marks)
-  local queues = {}
-  for i = first, #keys do
-    queues[#queues + 1] = keys[i] .. ':wait-queue'
-  end
-  if queues[1] and redis.pcall('EXISTS', unpack(queues)) ~= 0 then
-    for i = first, #keys do
-      if not marks or marks[i] == '1' then
-        serve(keys[i], run)
-      end
-    end
-  end
-end
