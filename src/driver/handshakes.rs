@@ -58,10 +58,6 @@ impl TlsHandshakes {
         self.all.push(TlsHandshake { address, target, transport, started_at: now, is_late: false });
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
-    }
-
     /// Iterates over the mio tokens of the handshakes, oldest first.
     pub(super) fn tokens(&self) -> impl Iterator<Item = Token> {
         self.all.iter().map(|handshake| handshake.transport.socket.token())

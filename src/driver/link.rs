@@ -53,6 +53,8 @@ pub(super) struct Link {
     pub(super) handshakes: TlsHandshakes,
     /// When the client needs the connection at the latest, as of the start of the current attempt.
     needed_by: Time,
+    /// When the first attempt since the last connection started, unless the link is connected.
+    down_since: Option<Time>,
     /// How long the TLS handshake of the open connection took, if it outlived its attempt.
     pub(super) tls_delay: Option<Duration>,
     pub(super) password_file: Option<PasswordFile>,
@@ -116,6 +118,7 @@ impl Link {
             tls,
             handshakes: TlsHandshakes::new(connect_timeout),
             needed_by: Time::NEVER,
+            down_since: None,
             tls_delay: None,
             was_read: password_file.is_none(),
             password_file,
@@ -152,16 +155,18 @@ impl Link {
     pub(super) fn restart_backoff(&mut self) {
         self.is_unreachable = false;
         if let Some(master_state) = &self.master_state {
-            master_state.refresh(Urgency::High);
+            master_state.refresh(Urgency::High, Time::NEVER);
         }
     }
 
-    /// Records the start of a connection attempt. `needed_by` returns when the client needs the
-    /// connection at the latest.
-    pub(super) fn begin_attempt(&mut self, needed_by: impl FnOnce() -> Time) {
-        if !self.handshakes.is_empty() {
-            self.needed_by = needed_by();
-        }
+    /// Records the start of a connection attempt at `now`. `needed_by` takes the start of the first
+    /// attempt since the last connection, and returns when the client needs the next one at the latest.
+    pub(super) fn begin_attempt(&mut self, now: Time, needed_by: impl FnOnce(Time) -> Time) {
+        self.needed_by = match self.down_since {
+            Some(since) if self.tls.is_some() || self.master_state.is_some() => needed_by(since),
+            _ => Time::NEVER,
+        };
+        self.down_since.get_or_insert(now);
     }
 
     /// Returns `true` if a connection attempt should wait for the password and certificate files to
@@ -200,7 +205,7 @@ impl Link {
         let Some(master_state) = &self.master_state else {
             return Ok(Some(false));
         };
-        let Some(master) = master_state.refresh(urgency) else {
+        let Some(master) = master_state.refresh(urgency, self.needed_by) else {
             return Ok(None);
         };
         let is_same = self.address == master.address;
@@ -369,6 +374,7 @@ impl Link {
             self.handshakes.start(clock::now(), self.address.clone(), target, transport, registry);
             self.state = State::Handshaking { is_resumed: false };
         } else {
+            self.down_since = None;
             self.state = State::Open(transport);
         }
         true
@@ -404,6 +410,7 @@ impl Link {
         self.handshakes.close_all(registry);
         self.tls_delay = handshake.delay(clock::now());
         self.record_reached(handshake.target);
+        self.down_since = None;
         let before = mem::replace(&mut self.state, State::Open(handshake.transport));
         if let State::Connecting(race) = before {
             race.close(registry);

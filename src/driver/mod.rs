@@ -355,7 +355,9 @@ impl Driver {
         while let Some(node) = self.engine.sessions_mut().poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),
-                None => self.network.open(node, |now| self.engine.needed_by(now, node)),
+                None => {
+                    self.network.open(node, |now, since| self.engine.needed_by(now, node, since))
+                }
             }
         }
         if self.clusters.is_empty() {

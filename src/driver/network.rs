@@ -181,6 +181,8 @@ impl Network {
     /// Polls the sockets, blocking for at most `timeout`. [`next`](Self::next) returns the
     /// resulting events.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) {
+        // No further event will report the TLS handshakes that are already queued.
+        let timeout = if self.handshakes.is_empty() { timeout } else { Some(Duration::ZERO) };
         self.handshake_budget = 1;
         self.counts.polls += 1;
         self.counts.sleeps += u64::from(timeout != Some(Duration::ZERO));
@@ -302,14 +304,15 @@ impl Network {
     /// Starts to connect to `node`, whose connection must be closed. First reads its password and
     /// certificate files if [`Link::wants_files`] requires that.
     ///
-    /// `needed_by` takes the current time, and returns when a lock or request needs the connection.
-    pub(super) fn open(&mut self, node: NodeId, needed_by: impl FnOnce(Time) -> Time) {
+    /// `needed_by` takes the current time and the time since which the link has been down. It
+    /// returns when the engine needs the connection.
+    pub(super) fn open(&mut self, node: NodeId, needed_by: impl FnOnce(Time, Time) -> Time) {
         let link = &mut self.links[node.index()];
-        link.begin_attempt(|| {
-            let now = clock::now();
+        let now = clock::now();
+        link.begin_attempt(now, |since| {
             let wait_ends_at =
                 if now < self.wait_ends_at { self.wait_ends_at } else { Time::NEVER };
-            needed_by(now).min(wait_ends_at)
+            needed_by(now, since).min(wait_ends_at)
         });
         if !link.wants_files() {
             return self.continue_connect(node);

@@ -37,9 +37,17 @@ struct Shared {
     /// Wakes the monitor thread, which queries the sentinels.
     monitor: OnceLock<Arc<Waker>>,
     /// Set if the monitor thread should query the sentinels immediately.
-    refresh_request: Mutex<Option<Urgency>>,
+    refresh_request: Mutex<Option<Refresh>>,
     census: Mutex<Census>,
     census_updated: Condvar,
+}
+
+/// A request for an immediate query of the sentinels.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refresh {
+    pub(super) urgency: Urgency,
+    /// When the client needs the master at the latest.
+    pub(super) needed_by: Time,
 }
 
 /// What is currently known about a Sentinel node's master.
@@ -99,7 +107,7 @@ impl MasterState {
 
     /// Makes the monitor thread query the sentinels immediately. This method does not wait for the
     /// result. It returns the current master, if the sentinels have confirmed it recently enough.
-    pub(in crate::driver) fn refresh(&self, urgency: Urgency) -> Option<Master> {
+    pub(in crate::driver) fn refresh(&self, urgency: Urgency, needed_by: Time) -> Option<Master> {
         let mut status = self.0.status();
         let (master, why) = match &*status {
             MasterStatus::Master(master) if master.is_trusted() => (Some(master.clone()), None),
@@ -112,7 +120,9 @@ impl MasterState {
         }
         drop(status);
         let mut request = self.0.refresh_request();
-        *request = Some(urgency).max(*request);
+        let merged = request.get_or_insert(Refresh { urgency, needed_by });
+        merged.urgency = merged.urgency.max(urgency);
+        merged.needed_by = merged.needed_by.min(needed_by);
         drop(request);
         self.0.wake_monitor();
         master
@@ -171,7 +181,7 @@ impl MasterPublisher {
     }
 
     /// Takes the request for an immediate query of the sentinels, if there is one.
-    pub(super) fn take_refresh_request(&self) -> Option<Urgency> {
+    pub(super) fn take_refresh_request(&self) -> Option<Refresh> {
         self.0.upgrade()?.refresh_request().take()
     }
 
@@ -223,7 +233,7 @@ impl Shared {
         self.census.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn refresh_request(&self) -> MutexGuard<'_, Option<Urgency>> {
+    fn refresh_request(&self) -> MutexGuard<'_, Option<Refresh>> {
         self.refresh_request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

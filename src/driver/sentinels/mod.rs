@@ -180,8 +180,13 @@ impl SentinelMonitor {
         while publisher.has_readers() {
             let now = clock::now();
             let request = publisher.take_refresh_request();
-            if request == Some(Urgency::High) {
-                self.urgent_until = now.after(self.timeout.saturating_mul(2));
+            if let Some(request) = request {
+                // The request must outlast a query that is outstanding.
+                let until = now.after(self.timeout.saturating_mul(2));
+                self.network.record_wait(now, request.needed_by.max(until));
+                if request.urgency == Urgency::High {
+                    self.urgent_until = until;
+                }
             }
             self.network.urgency =
                 if now < self.urgent_until { Urgency::High } else { Urgency::Low };
@@ -222,7 +227,7 @@ impl SentinelMonitor {
                 peer.query(now);
             } else {
                 peer.deadline = Some(deadline);
-                self.network.open(peer.node, |_| Time::NEVER);
+                self.network.open(peer.node, |_, _| Time::NEVER);
             }
         }
     }

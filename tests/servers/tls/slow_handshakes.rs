@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorlock::{
-    Builder, Locker,
+    AcquireError, Builder, Locker,
     testing::{Answer, Proxy, Server},
 };
 use test_support::{
@@ -132,6 +132,28 @@ fn silent_port_gets_another_handshake_before_a_caller_gives_up() {
         proxy.script(|number| if number < 3 { Plan::silent() } else { Plan::default() });
         let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(1));
         wait(&builder.connect_lazily().unwrap());
+    }
+}
+
+/// For an idle locker, the fifth handshake would start after 21 s.
+#[test]
+fn silent_port_is_retried_promptly_for_calls_that_do_not_wait() {
+    type Call = fn(&Locker) -> Result<(), AcquireError>;
+    let try_lock: Call = |locker| locker.lock("r").try_acquire().map(drop);
+    let inquire: Call = |locker| locker.is_locked("r").map(drop);
+    let sentinel = Deployment::sentinel(Server::port);
+    let plain = Deployment::plain();
+    let cases = [(Some(&plain), try_lock), (Some(&plain), inquire), (sentinel.as_ref(), try_lock)];
+    for (node, call) in cases {
+        let Some(node) = node else { continue };
+        let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
+        proxy.script(|number| if number < 4 { Plan::silent() } else { Plan::default() });
+        let locker = Builder::new().node(node.url_at(proxy.port())).connect_lazily().unwrap();
+        let started = Instant::now();
+        while let Err(error) = call(&locker) {
+            assert!(started.elapsed() < secs(15), "{} handshakes: {error}", proxy.connections());
+            std::thread::sleep(TIMEOUT);
+        }
     }
 }
 

@@ -45,6 +45,7 @@ impl Session {
         may_batch: bool,
         deadline: Time,
     ) -> Delivery {
+        self.wanted_at = now;
         self.begin_command(now);
         // A stale connection closes once all replies have arrived, so it takes no new commands.
         if !self.is_ready() || self.is_stale() || self.has_denied_permissions() {
@@ -132,7 +133,7 @@ impl Session {
         Ok(end)
     }
 
-    /// Reads the occupants of `key` for `purpose`, which is `Occupants` or `Slot`.
+    /// Reads the occupants of `key` for `purpose`, which is `Occupants`, `Slot` or `Holder`.
     pub fn query_occupants(&mut self, now: Time, purpose: Purpose, key: &[u8], deadline: Time) {
         if self.begin_optional_command(now) {
             let write = |out: &mut BytesMut| occupants::encode(out, key);

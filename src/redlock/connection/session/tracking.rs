@@ -58,6 +58,7 @@ impl Session {
         read: InquiryRead,
         deadline: Time,
     ) -> bool {
+        self.wanted_at = now;
         if !self.begin_optional_command(now) {
             return false;
         }
