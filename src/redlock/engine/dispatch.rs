@@ -21,6 +21,19 @@ pub(super) enum Serving {
     LeftToJoin,
 }
 
+/// The properties of a server that affect the encoding of a command.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Dialect {
+    /// `true` if `SET NX` would replace a key of another type.
+    replaces_other_types: bool,
+    /// The name of a fencing counter and the way to increment it. Both are `false` for a command
+    /// without a counter.
+    tags_counter: bool,
+    lacks_hincrby: bool,
+    /// The node, if a serving release names its run.
+    run_of: Option<NodeId>,
+}
+
 impl Engine {
     /// Sends the command `verb` for the lock with lease `id` to the nodes in `targets`. The command
     /// is encoded only once, unless the servers need different forms of it.
@@ -75,19 +88,21 @@ impl Engine {
         let sessions = &mut self.sessions.all[..];
         for node in targets {
             let session = &mut sessions[node.index()];
-            let checks_key = session.identity().replaces_other_types;
             let serves = freed.contains(node) && session.may_queue();
             let by = if serves && is_deletion && session.can_serve_in_release(now) {
                 Invocation::Serving
             } else {
                 single_invocation(session, command, knows_value)
             };
-            // The name of a fencing counter, and the way to increment it, depend on the server.
-            let counter =
-                has_counter.then(|| (session.identity().is_cluster_mode, session.lacks_hincrby()));
             let names_run = by == Invocation::Serving && !lease.serving_run(session).is_empty();
             let step = lease.first_step(command, session, &mut self.random);
-            let form = (by, step, counter, checks_key, names_run.then_some(node));
+            let dialect = Dialect {
+                replaces_other_types: session.identity().replaces_other_types,
+                tags_counter: has_counter && session.identity().is_cluster_mode,
+                lacks_hincrby: has_counter && session.lacks_hincrby(),
+                run_of: names_run.then_some(node),
+            };
+            let form = (by, step, dialect);
             if encoded.replace(form) != Some(form) {
                 lease.encode(&mut self.scratch, now, command, (by, step), session, &self.settings);
             } else if has_run_id {
