@@ -3,7 +3,8 @@
 //! Only the *active* requests at the front of the queue talk to the nodes. Consecutive requests that
 //! can hold the lock at the same time are active together, up to a *window*. A refusal closes the
 //! window to one request, so a thousand local waiters cost the nodes no more than that. Each grant
-//! widens it again, so it doubles with every round trip while the lock has room and the nodes keep up.
+//! that shows room for more widens it again, so it doubles with every round trip while the lock has
+//! room and the nodes keep up.
 
 use std::{
     cmp::Reverse,
@@ -153,7 +154,7 @@ impl LocalQueue {
         self.window = Some(1);
     }
 
-    /// Records that the nodes have granted a request.
+    /// Records that the nodes have granted a request, and may have room for more.
     pub(crate) fn widen_window(&mut self) {
         self.window = self.window.map(|window| window.saturating_add(1));
     }

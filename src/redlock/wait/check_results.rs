@@ -84,6 +84,10 @@ impl CheckResults {
         self.on(node).for_each(|report| *report = NodeReport { status, ..NodeReport::default() });
     }
 
+    pub(super) fn forget_reports(&mut self) {
+        self.reports.fill(NodeReport::default());
+    }
+
     /// Records that the `unchanged` nodes still track the keys since the previous check.
     pub(super) fn keep_tracking(&mut self, unchanged: NodeSet) {
         self.unchanged = unchanged;

@@ -164,6 +164,7 @@ impl Waiting<'_> {
                 self.stats.queue_waits.add(now.since(joined_at));
             }
         }
+        let found_full = presence.has_found_full;
         let is_pooled = lease.is_some_and(|it| it.is_handed_off() && it.pool().is_some());
         let placeholder = if is_pooled { self.take_placeholder(now, id) } else { None };
         self.occupy(now, id, KeySet::default());
@@ -185,6 +186,8 @@ impl Waiting<'_> {
         match lease {
             Some(lease) if !has_others || lease.is_handed_off() => {}
             Some(lease) if is_slow(lease, self.sessions) => queue.narrow_window(),
+            // One of several holders has left, which makes no room for another request.
+            Some(_) if found_full => {}
             Some(_) => queue.widen_window(),
             None if has_seniority && (was_busy || has_others) => queue.vacate(now, seniority),
             None => {}

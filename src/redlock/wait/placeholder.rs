@@ -39,10 +39,7 @@ impl Waiting<'_> {
     pub(super) fn take_placeholder(&mut self, now: Time, id: RequestId) -> Option<Placeholder> {
         let heir = self.heir(now, id)?;
         let Waiter { state, timers, presence, history, .. } = self.waiter(id);
-        let State::Queued(queued) = state else {
-            return None;
-        };
-        if !presence.has_entries() || !queued.results.reports().all(NodeReport::is_parked) {
+        if !matches!(state, State::Queued(_)) || !presence.has_entries() {
             return None;
         }
         Some(Placeholder {
@@ -84,6 +81,12 @@ impl Waiting<'_> {
         waiter.history.round_trip = round_trip;
         // Replies to the heir's earlier queries must not count as reports on these entries.
         waiter.history.checks += 1;
+        let results = waiter.results().expect("a placeholder is queued");
+        if !results.reports().all(NodeReport::is_parked) {
+            // No reply to the previous request will reach the heir.
+            results.forget_reports();
+            self.refresh_by(heir, now);
+        }
         self.plan(now, heir);
     }
 

@@ -21,6 +21,8 @@ pub(super) struct QueuePresence {
     pub(super) joined_at: Option<Time>,
     /// `true` if the ticket and the entries are those of an earlier request (`placeholder.rs`).
     pub(super) is_placeholder: bool,
+    /// `true` if the request has waited for one of several holders to leave.
+    pub(super) has_found_full: bool,
     pub(super) offer_mode: OfferMode,
     pub(super) relay: Relay,
     /// The number of holders on each node when the request last found a semaphore full, and the

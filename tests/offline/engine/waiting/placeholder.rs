@@ -8,7 +8,7 @@ use quorlock::internal::{
     queue::{Call, Entry, Operation, Ticket},
     request::Spec,
 };
-use test_support::world::{Rival, World, ms, secs};
+use test_support::world::{Rival, World, is_join, ms, secs};
 
 use super::patient;
 
@@ -139,4 +139,51 @@ fn handoff_of_a_slot_sends_nothing() {
     for _ in 0..3 {
         grant = hand_off(&mut world, &grant);
     }
+}
+
+/// Returns the tickets in the first node's queue, and the number of joins that it has run.
+fn tickets_and_joins(world: &mut World) -> (Vec<Ticket>, usize) {
+    let joins = world.nodes[0].take_log().iter().filter(|it| is_join(it)).count();
+    (world.entries(0).into_iter().map(|entry| entry.0).collect(), joins)
+}
+
+/// The reply to one request's join never reaches the next.
+#[test]
+fn placeholder_with_an_unanswered_join_is_replaced_at_once() {
+    let mut world = World::with_settings(World::greetings(3), |it| it.max_handoffs = 2).connected();
+    let grant = world.acquired_by(permit(&world));
+    join(&mut world, Rival::older());
+    let [first, ..] = [(); 4].map(|()| world.acquire(permit(&world)));
+    world.live(ms(10));
+    world.engine.cancel(world.now, first);
+    world.pass(ms(1));
+    world.events.clear();
+    (0..3).for_each(|node| world.serve(node));
+    let (before, _) = tickets_and_joins(&mut world);
+    world.engine.release(world.now, grant.lease, Reporting::Unawaited);
+    world.carry();
+    world.granted();
+    world.live(ms(1));
+    let (after, _) = tickets_and_joins(&mut world);
+    assert_eq!((after.len(), after[0]), (2, Rival::older().ticket));
+    assert!(after[1] > before[1], "{before:?} became {after:?}");
+}
+
+/// A second active request would join, be refused and leave again.
+#[test]
+fn turn_in_the_queue_starts_only_the_next_request() {
+    let mut world = World::new(3);
+    for number in 1..=3 {
+        let token = number.to_string().repeat(40).parse().unwrap();
+        let rival = Rival { ticket: Ticket::new(number, number, 0), token };
+        (0..3).for_each(|node| world.join_for(rival, node, (Sharing::Permits, 2)));
+    }
+    (0..4).for_each(|_| _ = world.acquire(Spec { max_holders: 2, ..permit(&world) }));
+    world.live(ms(10));
+    world.take_logs();
+    (0..3).for_each(|node| world.release_as_other(node));
+    world.live(ms(10));
+    world.granted();
+    let (tickets, joins) = tickets_and_joins(&mut world);
+    assert_eq!((tickets.len(), joins), (1, 1));
 }
