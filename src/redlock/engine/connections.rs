@@ -339,6 +339,9 @@ impl Engine {
                 self.watching().key_changed(now, node, None);
                 self.mark_watchers(None);
             }
+            Output::Holder { query, occupants } => {
+                self.waiting().holder_received(node, query, &occupants);
+            }
             Output::Ttl { query, remaining } => {
                 self.waiting().ttl_received(now, node, query, remaining)
             }

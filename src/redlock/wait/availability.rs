@@ -20,6 +20,8 @@ use crate::{
 pub(super) struct NodeReport {
     pub(super) status: Status,
     pub(super) tracking: Tracking,
+    /// When the node reported a change that a read has yet to confirm as an extension.
+    pub(super) doubted_at: Option<Time>,
 }
 
 /// Whether a node will send an invalidation when a key next changes.
@@ -29,10 +31,6 @@ pub(super) enum Tracking {
     Unavailable,
     /// The node could track the key, but has not been asked since its last change.
     Off,
-    /// The node has reported a change at `at`, which [may be an extension](NodeReport::is_standby).
-    Ended {
-        at: Time,
-    },
     /// The `PTTL` that starts the tracking is unanswered.
     Requested,
     On,
@@ -59,18 +57,6 @@ pub(super) enum Status {
     Disconnected,
 }
 
-/// When a waiter may answer a change of its key without a join.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Standby {
-    /// A new holder could admit the waiter.
-    Never,
-    /// The first waiter must join behind a holder that has bypassed the queue. That join sets the
-    /// contention marker, without which an older client would keep retaking the lock.
-    UnlessOvertaken,
-    /// A recent join has set the marker, if it is needed.
-    Always,
-}
-
 impl NodeReport {
     /// Returns the waiter's place, if the node has reported that the lock is not available.
     pub(super) fn place(&self) -> Option<Place> {
@@ -88,53 +74,33 @@ impl NodeReport {
         }
     }
 
-    /// Records that the key has changed, which also ends its tracking.
-    pub(super) fn invalidate(&mut self, now: Time) {
+    /// Records that the key has changed, which also ends its tracking. If its holder `is_staying`,
+    /// the waiter reads the key before it believes that.
+    pub(super) fn invalidate(&mut self, now: Time, is_staying: bool) {
         if self.tracking == Tracking::On {
             self.tracking = Tracking::Off;
         }
-        if let Some(place) = self.place() {
-            self.status = Status::Changed { place, at: now };
+        match self.place() {
+            Some(place) if is_staying && is_standby(place) => self.doubted_at = Some(now),
+            Some(place) => self.status = Status::Changed { place, at: now },
+            None => {}
         }
-    }
-
-    /// Returns `true` if a change of the key at `now` is probably an extension, which needs no join.
-    ///
-    /// The waiter then only reads the TTL. That cannot tell an extension from a new holder, so the
-    /// waiter must be one that no holder admits, and that is told when it comes first. A key that
-    /// changes often still causes joins, which hold back newcomers and update the position.
-    pub(super) fn is_standby(&self, now: Time, standby: Standby) -> bool {
-        let Status::Taken { place, at } = self.status else {
-            return false;
-        };
-        let is_quiet = place.state == State::Held && now.since(at) >= QUIET_MIN;
-        let may_skip_join = match standby {
-            Standby::Never => false,
-            Standby::UnlessOvertaken => place.is_managed || place.position > 0,
-            Standby::Always => true,
-        };
-        is_quiet && place.is_subscribed && may_skip_join
     }
 
     /// Compares `ttl`, which was read when tracking of the key began, with the node's earlier
     /// report. No notification covers the time between the two, so a difference marks the key as
-    /// changed. A [standby](Self::is_standby) goes on waiting if the key still has a holder.
+    /// changed, unless its holder `is_staying`.
     pub(super) fn compare_ttl(
         &mut self,
         now: Time,
         ttl: RemainingTtl,
         round_trip: Duration,
-        standby: Standby,
+        is_staying: bool,
     ) {
+        let doubted_at = self.doubted_at.take();
         let Status::Taken { place, at } = self.status else {
             return;
         };
-        if let RemainingTtl::ExpiresIn(ttl) = ttl {
-            if ttl > RESERVATION_MAX && self.is_standby(now, standby) {
-                self.status = Status::Taken { place: Place { ttl: Some(ttl), ..place }, at: now };
-                return;
-            }
-        }
         let expiry = place.ttl.map(|ttl| at.after(ttl));
         let is_same = match (place.state, ttl) {
             (State::Held, RemainingTtl::ExpiresIn(ttl)) => {
@@ -145,9 +111,14 @@ impl NodeReport {
             (State::Reserved, RemainingTtl::Gone) => !place.is_managed,
             _ => true,
         };
-        if !is_same {
-            self.status = Status::Changed { place, at };
-        }
+        self.status = match ttl {
+            RemainingTtl::ExpiresIn(ttl) if !is_same && is_staying && is_standby(place) => {
+                Status::Taken { place: Place { ttl: Some(ttl), ..place }, at: now }
+            }
+            // A notification without a new expiry may be spurious, and only checks count those.
+            _ if !is_same || doubted_at.is_some() => Status::Changed { place, at },
+            _ => self.status,
+        };
     }
 
     /// Returns `true` if the node owes the waiter no reply, and will tell it when it comes first.
@@ -165,16 +136,16 @@ impl NodeReport {
     /// Every waiter tracks the key eventually, because the waiters ahead may be paused, and a
     /// holder may not serve the queue or not be allowed to publish.
     pub(super) fn watch_at(&self) -> Option<Time> {
-        match (self.status, self.tracking) {
-            (Status::Taken { place, at }, Tracking::Off) if place.is_subscribed => {
-                Some(at.after(backup_delay(place) + BACKUP_STEP * place.is_managed.into()))
+        let (Status::Taken { place, at }, Tracking::Off) = (self.status, self.tracking) else {
+            return None;
+        };
+        Some(match self.doubted_at {
+            Some(at) => at.after(backup_delay(place)),
+            None if place.is_subscribed => {
+                at.after(backup_delay(place) + BACKUP_STEP * place.is_managed.into())
             }
-            (Status::Taken { at, .. }, Tracking::Off) => Some(at),
-            (Status::Taken { place, .. }, Tracking::Ended { at }) => {
-                Some(at.after(backup_delay(place)))
-            }
-            _ => None,
-        }
+            None => at,
+        })
     }
 
     /// Returns when the node is worth asking again, if that is known.
@@ -213,6 +184,12 @@ impl NodeReport {
             Status::Unknown | Status::Open => false,
         }
     }
+}
+
+/// Returns `true` if `place` stays valid for as long as the lock's holder does. A waiter without a
+/// subscription learns only from a join that those ahead have left.
+pub(super) fn is_standby(place: Place) -> bool {
+    place.state == State::Held && place.is_subscribed
 }
 
 /// Returns `true` if the holder is known to serve the queue, and the node can notify the waiter.
@@ -313,12 +290,6 @@ const EXPIRY_SLACK: Duration = Duration::from_millis(1);
 /// The tolerance for comparing expiry times, which servers report in whole milliseconds.
 const EXPIRY_PRECISION: Duration = Duration::from_millis(2);
 
-/// The longest TTL of a key that has a reservation and no holder (`BLOCK` in the queue script).
-const RESERVATION_MAX: Duration = Duration::from_millis(750);
-
-/// How long a key must have stayed the same for its next change to be taken for an extension.
-const QUIET_MIN: Duration = Duration::from_millis(250);
-
 /// The delay for each waiter ahead before a waiter checks that the queue still moves. A queue of
 /// any length then causes only a few dozen such checks per second.
 pub(super) const BACKUP_STEP: Duration = Duration::from_millis(150);
@@ -334,7 +305,7 @@ mod tests {
     fn held(millis: u64, position: u16, is_tracked: bool) -> NodeReport {
         let place = Place { position, ..Place::held(Some(Duration::from_millis(millis))) };
         let tracking = if is_tracked { Tracking::On } else { Tracking::Unavailable };
-        NodeReport { status: Status::Taken { place, at: at(0) }, tracking }
+        NodeReport { status: Status::Taken { place, at: at(0) }, tracking, doubted_at: None }
     }
 
     fn report(status: Status) -> NodeReport {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     Waiting,
-    availability::{BACKUP_STEP, Status, Tracking, backup_delay},
+    availability::{BACKUP_STEP, Status, Tracking, backup_delay, is_standby},
     entries::{entry, overdue},
     history::RetryHistory,
     presence::{OfferMode, Relay},
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     redlock::{
-        connection::session::{Caller, WaitQuery},
+        connection::session::{Caller, Purpose, WaitQuery},
         kind::Sharing,
         request::{Request, Spec},
         settings::Settings,
@@ -74,9 +74,13 @@ impl Waiting<'_> {
 
     /// Makes the nodes track the keys of request `id` on which they do not yet.
     pub(super) fn watch(&mut self, now: Time, id: RequestId) {
-        let results = self.waiter(id).results().expect("the waiter is listening");
-        let has_changed = results.reports().any(|it| matches!(it.tracking, Tracking::Ended { .. }));
-        self.stats.looks += u64::from(has_changed);
+        let Waiter { state, history, .. } = self.waiters.by_request.at(id.slot());
+        let results = state.results().expect("the waiter is listening");
+        // The read after an extension takes the place of a check.
+        if results.reports().any(|it| it.doubted_at.is_some() && it.watch_at().is_some()) {
+            self.stats.looks += 1;
+            results.recheck_at = results.recheck_at.max(now.after(history.recheck));
+        }
         for node in self.nodes() {
             for query in self.queries(id) {
                 let report = self.waiter(id).queried_report(query, node);
@@ -89,11 +93,25 @@ impl Waiting<'_> {
                 if needs_tracked_join(place) {
                     self.refresh_by(id, now);
                 } else {
+                    self.query_holder(now, node, query, place);
                     self.query_ttl(now, node, query);
                 }
             }
         }
         self.plan(now, id);
+    }
+
+    /// Reads the holder of the key of `query` on `node`, if that can save the waiter at `place` a join.
+    fn query_holder(&mut self, now: Time, node: NodeId, query: WaitQuery, place: Place) {
+        let request = &self.requests[query.request];
+        let holders = &self.waiters.by_request.at(query.request.slot()).holders;
+        if !holders.are_wanted() || !is_standby(place) {
+            return;
+        }
+        let index = query.key_index.into();
+        let key = request.keys().nth(index).expect("a query is for one of the request's keys");
+        let overdue = overdue(now, request, self.settings);
+        self.sessions[node.index()].query_occupants(now, Purpose::Holder(query), key, overdue);
     }
 
     /// Handles the reply of `node` to a call of the queue script.
@@ -108,6 +126,7 @@ impl Waiting<'_> {
             return;
         }
         let id = query.request;
+        let needs_any_key = self.requests[id].needs_any_key();
         let waiter = self.waiter(id);
         let status = match answer {
             Answer::Notice { notice: Notice::Place(place), .. } if place.is_turn() => {
@@ -122,6 +141,8 @@ impl Waiting<'_> {
                 {
                     waiter.timers.advance(Timer::Refresh, now);
                 }
+                waiter.presence.has_found_full |=
+                    place.state == queue::State::Listed || needs_any_key;
                 waiter.keep_entry(now, place);
                 Status::Taken { place, at: now }
             }

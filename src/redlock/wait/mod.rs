@@ -23,6 +23,7 @@
 mod availability;
 mod check_results;
 mod history;
+mod holders;
 mod key_set;
 mod presence;
 mod queued;

@@ -1,17 +1,15 @@
 //! Updates listening waiters from key tracking and from changes to the connections.
 
-use std::time::Duration;
-
 use super::{
     Waiting,
-    availability::{NodeReport, Standby, Status, Tracking},
+    availability::{NodeReport, Status, Tracking},
+    waiter::Waiter,
 };
 use crate::{
     redlock::{
         connection::session::WaitQuery,
-        kind::Sharing,
         util::{LeaseId, NodeId, RequestId},
-        wire::notification::RemainingTtl,
+        wire::{notification::RemainingTtl, occupants::Occupants, queue::MARKER_TTL},
     },
     types::Time,
 };
@@ -33,21 +31,24 @@ impl Waiting<'_> {
         let is_tracked = self.sessions[node.index()].sends_notifications()
             && ttl != RemainingTtl::Unknown
             && !self.waiter(id).distrusts_tracking();
-        let standby = self.standby(now, id);
+        let index = query.key_index.into();
         let waiter = self.waiter(id);
         let is_polling = waiter.is_polling();
+        let is_staying = waiter.holders.is_staying(index, node);
         let round_trip = waiter.history.round_trip;
-        if let Some(report) =
-            waiter.results().and_then(|it| it.report(query.key_index.into(), node))
-        {
+        if let Some(report) = waiter.results().and_then(|it| it.report(index, node)) {
             report.tracking = match report.tracking {
                 _ if !is_tracked => Tracking::Unavailable,
                 Tracking::Requested => Tracking::On,
                 tracking => tracking,
             };
-            match is_polling {
-                true => self.poll_answered(now, node, query, ttl),
-                false => report.compare_ttl(now, ttl, round_trip, standby),
+            if is_polling {
+                self.poll_answered(now, node, query, ttl);
+            } else {
+                report.compare_ttl(now, ttl, round_trip, is_staying);
+                if matches!(report.status, Status::Changed { .. }) {
+                    self.record_change(id);
+                }
             }
             self.plan(now, id);
         }
@@ -57,7 +58,7 @@ impl Waiting<'_> {
     /// `None`.
     pub(crate) fn invalidated(&mut self, now: Time, node: NodeId, key: Option<&[u8]>) {
         for (id, index) in self.listeners(key) {
-            let standby = self.standby(now, id);
+            let is_staying = key.is_some() && self.waiter(id).expects_extension(now, index, node);
             let Some(results) = self.waiter(id).results() else {
                 continue;
             };
@@ -66,28 +67,25 @@ impl Waiting<'_> {
             let is_news =
                 |report: &&mut NodeReport| report.tracking == Tracking::On || key.is_none();
             if let Some(report) = results.report(index, node).filter(is_news) {
-                if key.is_some() && report.is_standby(now, standby) {
-                    report.tracking = Tracking::Ended { at: now };
-                } else {
-                    report.invalidate(now);
-                }
+                report.invalidate(now, is_staying);
+                self.record_change(id);
                 self.plan(now, id);
             }
         }
     }
 
-    fn standby(&mut self, now: Time, id: RequestId) -> Standby {
-        let (request, waiter) = self.parts(id);
-        let joined_at = waiter.presence.joined_at.unwrap_or(now);
-        let is_marked = waiter.results().is_some_and(|results| {
-            results.sent_at.since(joined_at) >= MARKING_WAIT
-                && now.since(results.sent_at) < MARKER_LIFE
-        });
-        match request.kind().sharing() {
-            Sharing::Readers | Sharing::Permits => Standby::Never,
-            Sharing::None if is_marked => Standby::Always,
-            Sharing::None => Standby::UnlessOvertaken,
+    /// Handles the reply of `node` to the read of a key's holder, which precedes a `PTTL` query.
+    pub(crate) fn holder_received(&mut self, node: NodeId, query: WaitQuery, holder: &Occupants) {
+        if self.is_current(query) {
+            self.waiter(query.request).holders.record(query.key_index.into(), node, holder);
         }
+    }
+
+    /// Makes request `id` read the holders of its keys from now on.
+    fn record_change(&mut self, id: RequestId) {
+        let nodes = self.sessions.len();
+        let (request, waiter) = self.parts(id);
+        waiter.holders.record_change(request.keys().count(), nodes);
     }
 
     /// Handles a refusal by `node` to track keys. It may also have dropped the tracked ones.
@@ -98,6 +96,18 @@ impl Waiting<'_> {
             }
             self.plan(now, id);
         }
+    }
+}
+
+impl Waiter {
+    /// Returns `true` if a read can answer a change of the key with the index `key` on `node`.
+    ///
+    /// The waiter still joins whenever the contention marker of its last join has expired, because
+    /// only a join sets that again. This also keeps the queue from expiring.
+    fn expects_extension(&mut self, now: Time, key: usize, node: NodeId) -> bool {
+        let marker_lasts = MARKER_TTL + self.history.round_trip;
+        self.holders.is_staying(key, node)
+            && self.results().is_some_and(|results| now.since(results.sent_at) <= marker_lasts)
     }
 }
 
@@ -161,9 +171,3 @@ impl Waiting<'_> {
         }
     }
 }
-
-/// The wait after which a join is sure to set the contention marker. The script requires 50 ms.
-const MARKING_WAIT: Duration = Duration::from_millis(100);
-
-/// How long a waiter relies on the contention marker, which lasts for 10 s.
-const MARKER_LIFE: Duration = Duration::from_secs(7);

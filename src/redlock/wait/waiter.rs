@@ -6,6 +6,7 @@ use super::{
     availability::NodeReport,
     check_results::CheckResults,
     history::{PATIENCE_MIN, RetryHistory},
+    holders::KnownHolders,
     presence::QueuePresence,
     queued::Queued,
     timer::{Timer, TimerTable},
@@ -25,6 +26,7 @@ pub(super) struct Waiter {
     pub(super) position: Position,
     pub(super) presence: QueuePresence,
     pub(super) history: RetryHistory,
+    pub(super) holders: KnownHolders,
     /// The nodes that failed the latest attempt for a reason other than contention.
     pub(super) failing: NodeSet,
     /// `true` if a node did not answer the latest attempt in time.

@@ -51,6 +51,9 @@ pub const CHANNEL_PREFIX: &str = "quorlock:wake:";
 /// How long a node reserves the lock for a waiter that it has called. `CALL` in the script.
 pub const CALL: Duration = Duration::from_millis(300);
 
+/// How long a contention marker lasts that a waiter has set. `MARKER_TTL` in the script.
+pub const MARKER_TTL: Duration = Duration::from_secs(10);
+
 /// Returns the key of the wait queue for the lock `key`.
 ///
 /// In cluster mode the key gets a hash tag that puts it into the lock's slot. It still starts with
@@ -253,7 +256,8 @@ pub fn shard_channel(locker: u64, number: u16) -> String {
 /// Appends the command that sets the contention marker of the lock `key`, as the queue script would.
 /// See [`encode_set_absent`] for `checks_key`.
 pub fn encode_set_marker(out: &mut impl BufMut, key: &[u8], checks_key: bool) {
-    encode_set_absent(out, &suffixed(key, CONTENTION_SUFFIX), MARKER_VALUE, b"10000", checks_key);
+    let ttl = text(format_args!("{}", MARKER_TTL.as_millis()));
+    encode_set_absent(out, &suffixed(key, CONTENTION_SUFFIX), MARKER_VALUE, &ttl, checks_key);
 }
 
 /// Appends the command that deletes the contention marker of the lock `key` if a wait queue has set

@@ -59,6 +59,8 @@ pub enum Purpose {
     Permission(Permission),
     /// `PTTL` for the key of a lock that a caller is waiting for.
     Ttl(WaitQuery),
+    /// A read of that key's holder.
+    Holder(WaitQuery),
     /// A read of the key that made the node refuse this attempt.
     Occupants(LeaseId),
     /// A read of one of the slots that a request can choose from.
@@ -204,6 +206,7 @@ impl Expected {
             Purpose::Ttl(query) => {
                 Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
+            Purpose::Holder(query) => Output::Holder { query, occupants: occupants::parse(reply)? },
             Purpose::Occupants(lease) => {
                 Output::Occupants { lease, occupants: occupants::parse(reply)? }
             }
@@ -293,6 +296,8 @@ pub enum Output {
     RecalledByTry(Box<[u8]>),
     /// The reply to a `PTTL` query for a lock that a caller is waiting for.
     Ttl { query: WaitQuery, remaining: RemainingTtl },
+    /// The clients that occupy the key of a lock that a caller is waiting for.
+    Holder { query: WaitQuery, occupants: Occupants },
     /// The server has rejected `SUBSCRIBE`.
     SubscriptionRefused,
     /// The reply to a command that configures key tracking.

@@ -9,7 +9,7 @@ use super::{
     waiters::{FRONT_BYTES, Mode, Offer, Queue, QueuedWaiter},
 };
 use crate::{
-    redlock::wire::queue::{CHANNEL_PREFIX, Ticket, shard_channel},
+    redlock::wire::queue::{CHANNEL_PREFIX, MARKER_TTL, Ticket, shard_channel},
     testing::model::{
         bulk,
         command::number,
@@ -656,7 +656,6 @@ const BLOCK: u64 = 750;
 const RENEW_WITHIN: u64 = 500;
 const ASKED_MAX: usize = 32;
 const GAP: u64 = 50;
-const MARKER_TTL: Duration = Duration::from_secs(10);
 const OFFER_BYTES_MAX: usize = 12_288;
 const QUEUE_BYTES_MAX: usize = 262_144;
 const TAIL_LEN_MAX: usize = 50_000;

@@ -60,69 +60,65 @@ fn take_joins(world: &mut World) -> usize {
 
 #[test]
 fn most_extensions_cost_a_queued_waiter_no_script() {
-    let mut world = world_with(3, true);
-    wait_for(&mut world, secs(3));
-    world.take_logs();
-    let commands = keep(&mut world, secs(3), 100);
-    let joins = take_joins(&mut world);
-    assert_eq!(joins, 16, "the first waiter keeps the contention marker set");
-    assert_eq!(commands, 2 * 100 + joins, "two to track the key");
-    assert_eq!(attempts(&world), 1);
+    for kind in [LockKind::Exclusive, LockKind::Shared] {
+        let mut world = World::new(3);
+        world.taken_until(world.now.after(secs(3)));
+        world.acquire(Spec { kind, max_holders: 2, ..patient(&world) });
+        until_tracked(&mut world);
+        world.take_logs();
+        keep(&mut world, secs(3), 2);
+        assert_eq!(take_joins(&mut world), 2, "two reads must find the same holder");
+        let commands = keep(&mut world, secs(3), 98);
+        let joins = take_joins(&mut world);
+        assert_eq!(joins, 9, "one whenever the contention marker has expired");
+        assert_eq!(commands, 3 * 98 + joins, "the holder, and two to track the key");
+        assert_eq!((attempts(&world), world.engine.counts().looks), (1, 101));
+    }
 }
 
 /// A client from before the wait queue leaves a turn only if it finds the contention marker.
 #[test]
-fn first_waiter_keeps_the_marker_set_while_a_holder_retakes_the_lock() {
+fn first_waiter_keeps_the_marker_set_while_a_holder_extends() {
     let mut world = World::new(1);
     wait_for(&mut world, secs(3));
     let mut unmarked = 0;
-    for _ in 0..20 {
+    for _ in 0..200 {
         world.live(ms(400));
         world.extended_until(world.now.after(secs(3)));
         world.live(ms(1));
         let until = world.nodes[0].queue_markers.get(KEY);
         unmarked += usize::from(until.is_none_or(|until| *until < world.now));
     }
-    assert_eq!(unmarked, 0);
+    assert_eq!(unmarked, 1, "the second join does not renew the first marker");
 }
 
-/// Such a key may have a new holder each time, which only a join can hold back.
+/// Only a join can hold a newcomer back, however long the previous holder has stayed.
 #[test]
-fn key_that_changes_often_costs_a_join_each_time() {
-    let mut world = world_with(3, true);
+fn each_new_holder_costs_a_join() {
+    let mut world = World::new(1);
     wait_for(&mut world, secs(3));
+    keep(&mut world, secs(3), 3);
     world.take_logs();
-    for _ in 0..10 {
-        world.live(ms(100));
-        world.extended_until(world.now.after(secs(3)));
+    for holder in 0..3 {
+        world.live(ms(400));
+        world.nodes[0].keys.insert(KEY.to_vec(), (vec![b'a' + holder], world.now.after(secs(3))));
+        world.tell(0, "r");
+        until_tracked(&mut world);
+        assert_eq!(take_joins(&mut world), 1);
     }
-    until_tracked(&mut world);
-    assert_eq!(take_joins(&mut world), 10);
 }
 
-/// The key of a called waiter has a short TTL, and the call may not have been published.
+/// The call may not have been published.
 #[test]
 fn reservation_is_not_taken_for_an_extension() {
     let mut world = World::new(1);
-    wait_for(&mut world, secs(600));
-    world.live(secs(1));
+    wait_for(&mut world, secs(3));
+    keep(&mut world, secs(3), 3);
     world.nodes[0].pubsub.is_denied = true;
     world.release_as_other(0);
     world.nodes[0].pubsub.is_denied = false;
     world.live(ms(1));
     world.granted();
-}
-
-/// A reader may have taken the lock after a release that did not serve the queue.
-#[test]
-fn reader_joins_after_each_change() {
-    let mut world = World::new(3);
-    world.taken_until(world.now.after(secs(3)));
-    world.acquire(Spec { kind: LockKind::Shared, max_holders: 2, ..patient(&world) });
-    until_tracked(&mut world);
-    world.take_logs();
-    keep(&mut world, secs(3), 3);
-    assert_eq!(take_joins(&mut world), 3);
 }
 
 /// Each join notifies the first waiter, because the holder has not come through the queue.

@@ -45,18 +45,17 @@ pub(super) fn grant_on(world: &mut World, nodes: &[usize]) {
     }
 }
 
-/// Makes the waiter send another round of its offer, by notifying it that all keys have changed on
-/// `nodes`.
+/// Makes the waiter send another round of its offer, by notifying it of a change on `nodes`.
 fn refresh(world: &mut World, nodes: &[usize]) {
     // The waiter starts to track the key after its join.
     world.pass(ms(1));
     for node in nodes {
         world.answer(*node);
-        world.feed(*node, b">2\r\n$10\r\ninvalidate\r\n_\r\n");
+        world.tell(*node, "r");
+        world.deliver(*node);
     }
     world.pass(ms(1));
-    let has_join = |inbox: &[u8]| inbox.windows(4).any(|word| word == b"join");
-    assert!(world.nodes.iter().all(|node| has_join(&node.inbox)), "no round was sent");
+    assert!(world.nodes.iter().all(|node| !node.inbox.is_empty()), "no round was sent");
 }
 
 fn valid_until(sent_at: Time) -> Time {

@@ -44,10 +44,9 @@ fn waiter_keeps_tracking_a_holder_that_only_some_queues_know() {
         world.nodes[node].keys.get_mut(KEY).unwrap().1 = world.now.after(secs(60));
         world.tell(node, "r");
     }
-    assert_eq!(commands_in(&mut world, secs(1)), 3, "a join, and two to track the key");
+    assert_eq!(commands_in(&mut world, secs(1)), 4, "a join, the holder, and two to track the key");
     (0..3).for_each(|node| world.delete(node, "r"));
-    // The waiter reads the TTL and then joins. Each step needs its own instant.
-    world.live(Duration::from_micros(1));
+    world.live(Duration::ZERO);
     world.granted();
 }
 

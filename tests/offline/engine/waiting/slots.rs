@@ -28,14 +28,7 @@ fn waiters_for(world: &World, slot: &str) -> usize {
     queue.map_or(0, |(queue, _)| queue.entries.len())
 }
 
-/// Extends the lock on `slot` once, so that the waiter does not take its next change for another
-/// extension.
-fn disturb(world: &mut World, slot: &str) {
-    take(world, slot);
-    world.live(ms(1));
-}
-
-/// Frequent extensions look like releases to the first waiter. If the waiter left the other slot's
+/// An extension looks like a release to the first waiter. If the waiter left the other slot's
 /// queue to try that one, a release of the other slot would call a later waiter.
 #[test]
 fn extension_of_one_slot_keeps_the_waiter_queued_for_the_other() {
@@ -43,9 +36,6 @@ fn extension_of_one_slot_keeps_the_waiter_queued_for_the_other() {
     for (waited, has_pubsub) in [(secs(1), true), (secs(1), false), (ms(20), true)] {
         let mut world = waiting_for_a_slot(secs(3600), has_pubsub);
         world.live(waited);
-        if waited == secs(1) {
-            disturb(&mut world, SLOTS[1]);
-        }
 
         world.nodes[0].log.clear();
         take(&mut world, SLOTS[1]);
@@ -78,16 +68,17 @@ fn last_attempts_keep_the_waiter_queued_for_every_slot() {
     }
 }
 
-/// Each of these frequent extensions causes a failed attempt. Counting those as lost races would
-/// cause a backoff.
+/// Each new holder causes a failed attempt. Counting those as lost races would cause a backoff.
 #[test]
-fn extensions_do_not_delay_the_claim_of_a_released_slot() {
+fn changing_holders_do_not_delay_the_claim_of_a_released_slot() {
     let mut world = waiting_for_a_slot(secs(3600), true);
     world.live(secs(1));
-    disturb(&mut world, SLOTS[1]);
     let attempts = world.engine.counts().attempts;
-    for _ in 0..10 {
+    for holder in 0..10 {
         take(&mut world, SLOTS[1]);
+        for node in &mut world.nodes {
+            node.keys.get_mut(&b"lock:r:1"[..]).unwrap().0 = vec![b'a' + holder];
+        }
         world.live(ms(200));
     }
     assert_eq!(world.engine.counts().attempts, attempts + 10);
@@ -96,6 +87,18 @@ fn extensions_do_not_delay_the_claim_of_a_released_slot() {
     free(&mut world, SLOTS[1]);
     world.live(Duration::from_micros(1));
     world.granted();
+}
+
+#[test]
+fn only_the_first_two_extensions_of_a_slot_cause_an_attempt() {
+    let mut world = waiting_for_a_slot(secs(3600), true);
+    world.live(secs(1));
+    let attempts = world.engine.counts().attempts;
+    for _ in 0..10 {
+        take(&mut world, SLOTS[1]);
+        world.live(ms(200));
+    }
+    assert_eq!(world.engine.counts().attempts, attempts + 2);
 }
 
 /// The nodes drop a paused waiter before it reads its call. An entry from its late claim would keep

@@ -1,0 +1,59 @@
+//! What a waiter knows of the holders of its keys, from which it recognizes an extension.
+//!
+//! A node reports that a key has changed, but not how. A waiter usually joins again to find out. Once
+//! it has seen a holder outlast a change, it only reads the key, and joins if the holder is gone.
+
+use crate::redlock::{
+    kind::Sharing,
+    util::NodeId,
+    wire::occupants::{Occupants, RivalId},
+};
+
+/// The holder of each of a request's keys on each node. It is empty until one of the keys changes.
+#[derive(Debug, Default)]
+pub(super) struct KnownHolders {
+    nodes: usize,
+    by_key_and_node: Vec<Holder>,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Holder {
+    /// The key is unread, or had no exclusive holder at the latest read.
+    Unknown,
+    /// The latest read was the first to find this holder.
+    New(RivalId),
+    /// The two latest reads have found this holder.
+    Staying(RivalId),
+}
+
+impl KnownHolders {
+    /// Records that one of the request's `keys` has changed on one of the `nodes`.
+    pub(super) fn record_change(&mut self, keys: usize, nodes: usize) {
+        self.nodes = nodes;
+        self.by_key_and_node.resize(keys * nodes, Holder::Unknown);
+    }
+
+    /// Returns `true` if the holders are worth reading. Most waits end with the first change.
+    pub(super) fn are_wanted(&self) -> bool {
+        !self.by_key_and_node.is_empty()
+    }
+
+    /// Records the `occupants` that `node` has reported for the request's key with the index `key`.
+    pub(super) fn record(&mut self, key: usize, node: NodeId, occupants: &Occupants) {
+        let known = &mut self.by_key_and_node[key * self.nodes + node.index()];
+        *known = match (occupants.sharing, &occupants.ids[..], *known) {
+            (Sharing::None, &[id], Holder::New(old) | Holder::Staying(old)) if id == old => {
+                Holder::Staying(id)
+            }
+            (Sharing::None, &[id], _) => Holder::New(id),
+            _ => Holder::Unknown,
+        };
+    }
+
+    /// Returns `true` if the two latest reads of the key with the index `key` on `node` have found
+    /// the same exclusive holder.
+    pub(super) fn is_staying(&self, key: usize, node: NodeId) -> bool {
+        let known = self.by_key_and_node.get(key * self.nodes + node.index());
+        matches!(known, Some(Holder::Staying(_)))
+    }
+}
