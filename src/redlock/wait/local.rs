@@ -95,6 +95,7 @@ impl Waiting<'_> {
         let request = &self.requests[id];
         let waiter = self.waiters.by_request.at(id.slot());
         waiter.enter(State::Behind);
+        waiter.presence.has_found_full = false;
         self.waiters.keys.open(request.kind(), request.key()).deactivate(id, waiter.position);
         self.timers.set(id.slot(), request.spec().deadline.expect("a waiter has a deadline"));
         self.waiters.stop_listening(id, request);
@@ -186,8 +187,7 @@ impl Waiting<'_> {
         match lease {
             Some(lease) if !has_others || lease.is_handed_off() => {}
             Some(lease) if is_slow(lease, self.sessions) => queue.narrow_window(),
-            // One of several holders has left, which makes no room for another request.
-            Some(_) if found_full => {}
+            Some(_) if found_full => queue.skip_widening(),
             Some(_) => queue.widen_window(),
             None if has_seniority && (was_busy || has_others) => queue.vacate(now, seniority),
             None => {}

@@ -8,7 +8,8 @@ use quorlock::{
         engine::{Event, Reporting},
         ids::RequestId,
         keep_alive::Supervision,
-        kind::LockKind,
+        kind::{LockKind, Sharing},
+        queue::Ticket,
         request::Spec,
     },
 };
@@ -59,6 +60,26 @@ fn sharers_wait_as_one_and_are_then_granted_together() {
             assert_eq!(batches, expected, "{kind:?}");
         }
     }
+}
+
+/// The first grant does not show that the other holders have left too.
+#[test]
+fn permits_that_become_free_together_are_taken_in_as_many_round_trips() {
+    let mut world = World::new(3);
+    for number in 1..=30 {
+        let token = format!("{number:040}").parse().unwrap();
+        let rival = Rival { ticket: Ticket::new(number, 1, 0), token };
+        (0..3).for_each(|node| world.join_for(rival, node, (Sharing::Permits, 30)));
+    }
+    let spec = Spec { kind: LockKind::Permit, max_holders: 30, ..patient(&world) };
+    world.acquire(spec);
+    world.live(ms(1));
+    (0..29).for_each(|_| _ = world.acquire(spec));
+    world.live(ms(1));
+    (0..3).for_each(|node| world.release_as_other(node));
+    let grants = [(); 14].map(|()| round_trip(&mut world).len());
+    let batches: Vec<_> = grants.into_iter().filter(|count| *count > 0).collect();
+    assert_eq!(batches, [1, 1, 4, 8, 16]);
 }
 
 #[test]
