@@ -72,8 +72,8 @@ impl Locker {
     /// | Reserved for a waiter | The waiter is not listed. |
     /// | Released, but within its [minimum hold](crate::LockGuard::at_least) | The former holder |
     /// | Idle in a [lease cache](crate::Builder::lease_cache) | The former holder, or none if the cache is this locker's |
-    /// | Another library's lock, or any other string | One holder without a label. Its token is the first 32 KiB of the value, escaped. |
-    /// | A key of another type | No holder |
+    /// | Another library's lock, or any other non-empty string | One holder without a label. Its token is the first 32 KiB of the value, escaped. |
+    /// | An empty string, or a key of another type | No holder |
     /// | A full list of readers | All 100 entries. Readers that [share an entry](crate::manual::lock_types#many-readers) are one holder. |
     ///
     /// A token has the same limits as one from [`Builder::status`](crate::Builder::status). It is
