@@ -378,6 +378,9 @@ impl Engine {
     /// Removes a request from the queues of waiters for its lock, and frees the request. If the
     /// request succeeded, `granted` is the lease that it acquired.
     pub(super) fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
+        if granted.is_none() {
+            self.failed_at = now;
+        }
         let heir = self.waiting().request_ended(now, id, granted);
         let offer = self.requests[id].replace_offer(None);
         if let Some(heir) = heir {

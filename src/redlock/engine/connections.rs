@@ -132,12 +132,12 @@ impl Engine {
 
     /// Returns when the connection to `node`, which has been down `since`, is needed at the latest.
     ///
-    /// That is `now` if a caller has wanted the node meanwhile, if a release is pending, or if a lock
-    /// cannot be extended without it. Otherwise it is when a request times out.
+    /// That is `now` if a call has failed meanwhile, if a release is pending, or if a lock cannot be
+    /// extended without it. Otherwise it is when a request times out.
     pub(crate) fn needed_by(&self, now: Time, node: NodeId, since: Time) -> Time {
-        let is_in_use = self.sessions[node].wanted_at > since;
+        let has_failed = self.failed_at.max(self.inquiries.failed_at) > since;
         let is_releasing = self.releases().any(|id| self.pending_nodes(id).contains(node));
-        if is_in_use || is_releasing || self.expiry_without(node) != Time::NEVER {
+        if has_failed || is_releasing || self.expiry_without(node) != Time::NEVER {
             return now;
         }
         let deadlines = self.requests.values().filter_map(|request| request.final_deadline());

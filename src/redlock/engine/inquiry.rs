@@ -75,6 +75,8 @@ pub(super) struct Inquiries {
     open: Slab<Inquiry, InquiryTag>,
     by_key: BTreeMap<Box<[u8]>, InquiryId>,
     timers: Timers,
+    /// When a round last lacked a quorum.
+    pub(super) failed_at: Time,
 }
 
 #[derive(Debug, Default)]
@@ -450,6 +452,9 @@ impl Inquiring<'_> {
             })),
             _ => None,
         };
+        if outage.is_some() {
+            self.inquiries.failed_at = now;
+        }
         inquiry.callers.retain(|&caller, Caller { topic, deadline, is_new }| {
             let result = match (&outage, *deadline) {
                 _ if *is_new => return true,

@@ -108,6 +108,8 @@ pub struct Engine {
     lease_timers: Timers,
     /// The number of given-up leases that still await replies from nodes.
     releasing: usize,
+    /// When a request last failed or was cancelled.
+    failed_at: Time,
     /// The number of held locks that need an extension ahead of schedule, or may need one once a
     /// reply in flight arrives. A repaired or late node can vote only after an extension.
     spreading: usize,
@@ -154,6 +156,7 @@ impl Engine {
             leases: Leases::default(),
             lease_timers: Timers::default(),
             releasing: 0,
+            failed_at: Time::default(),
             spreading: 0,
             longest_lost_ttl: None,
             groups: Groups::new(waiters.locker()),

@@ -45,7 +45,6 @@ impl Session {
         may_batch: bool,
         deadline: Time,
     ) -> Delivery {
-        self.wanted_at = now;
         self.begin_command(now);
         // A stale connection closes once all replies have arrived, so it takes no new commands.
         if !self.is_ready() || self.is_stale() || self.has_denied_permissions() {

@@ -58,7 +58,6 @@ impl Session {
         read: InquiryRead,
         deadline: Time,
     ) -> bool {
-        self.wanted_at = now;
         if !self.begin_optional_command(now) {
             return false;
         }
