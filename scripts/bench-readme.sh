@@ -28,6 +28,9 @@ replace_waits postgres PostgreSQL
 replace_waits one-node 'quorlock, 1 node'
 replace_waits five-nodes quorlock
 replace_waits rslock rslock
+for contender in quorlock rslock; do
+    replace "$contender-server-cpu" 'server CPU per grant (µs)' '50 × 1, one lock, 2 ms' "$contender"
+done
 # The chart's healthy node has the same rate.
 for contender in default rslock; do
     replace "$contender-median" 'acquire (ms)' '1 node, 200/s: median' "$contender"
