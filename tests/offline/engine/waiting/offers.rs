@@ -55,7 +55,8 @@ fn refresh(world: &mut World, nodes: &[usize]) {
         world.deliver(*node);
     }
     world.pass(ms(1));
-    assert!(world.nodes.iter().all(|node| !node.inbox.is_empty()), "no round was sent");
+    let has_join = |inbox: &[u8]| inbox.windows(4).any(|word| word == b"join");
+    assert!(world.nodes.iter().all(|node| has_join(&node.inbox)), "no round was sent");
 }
 
 fn valid_until(sent_at: Time) -> Time {
