@@ -86,12 +86,13 @@ local function reserve(call)
   end
 end
 
--- Sets the marker while an older client keeps retaking the lock. That client pauses if it finds the marker.
+-- Sets the marker while an older client keeps retaking the lock. That client pauses if it finds the marker. The first
+-- waiter renews it, because it does not join again while the marker of its last join lasts.
 local function mark(call)
   local first = call.front.first
   local is_overtaken = call.lock.is_held and not call.is_managed and first
     and call.now - sub(first.ticket, 1, TICKET_MILLIS_END) > GAP
-  if is_overtaken and call.marker == false then
+  if is_overtaken and (call.marker == false or call.marker == 'queue' and first.ticket == call.ticket) then
     redis.call('SET', call.keys[3], 'queue', 'PX', 'MARKER_TTL')
   elseif call.marker == 'queue' and not is_overtaken then
     redis.call('DEL', call.keys[3])

@@ -41,7 +41,7 @@ local function join_at_back(keys, args, stored, millis)
   end
   local marker = keys[3] and redis.pcall('GET', keys[3])
   local is_overtaken = not is_managed and now - sub(first or ticket, 1, TICKET_MILLIS_END) > GAP
-  if is_overtaken and marker == false or not is_overtaken and marker == 'queue' then
+  if is_overtaken and marker == false or marker == 'queue' and not (is_overtaken and first) then
     return
   end
 

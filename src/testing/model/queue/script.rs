@@ -574,7 +574,9 @@ impl<'a> Run<'a> {
         let has_waited = |first: &QueuedWaiter| self.now > first.ticket.micros / 1000 + GAP;
         let is_overtaken =
             self.is_held && !self.is_managed && self.first.as_ref().is_some_and(has_waited);
-        if is_overtaken && self.marker == Marker::Absent {
+        let is_first = self.first.as_ref().is_some_and(|first| first.ticket == self.call.ticket);
+        let is_renewed = self.marker == Marker::Queue && is_first;
+        if is_overtaken && (self.marker == Marker::Absent || is_renewed) {
             self.server.queue_markers.insert(self.call.key.clone(), self.time.after(MARKER_TTL));
         } else if self.marker == Marker::Queue && !is_overtaken {
             self.server.queue_markers.remove(&self.call.key);
