@@ -6,13 +6,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{Fencing, Locker, testing::Servers};
+use quorlock::{Locker, testing::Servers};
 
 use crate::{
     Result,
     contender::Contender,
     exclusion::Exclusion,
-    locks::{Baton, Lock, Quorlock, TIMEOUT},
+    locks::{Baton, Kind, Lock, Quorlock, TIMEOUT},
     network::NODES,
     workload::Tally,
 };
@@ -31,9 +31,10 @@ pub fn measure(contenders: &[Contender], runs: usize) -> Result<Vec<Tally>> {
                 Baton::create(&servers[0], 1)?;
                 run(|| Baton::connect(&servers.tcp_urls()[0]), tally)?;
             } else {
-                let (servers, fencing) = (Servers::start(NODES)?, Fencing::Off);
-                let connect =
-                    || Ok(Quorlock { locker: Locker::connect(servers.tcp_urls())?, fencing });
+                let servers = Servers::start(NODES)?;
+                let connect = || {
+                    Ok(Quorlock { locker: Locker::connect(servers.tcp_urls())?, kind: Kind::PLAIN })
+                };
                 run(connect, tally)?;
             }
         }

@@ -7,7 +7,7 @@ use quorlock::{Fencing, Locker, testing::Servers};
 use crate::{
     Result,
     cell::Cell,
-    locks::{Baton, Etcd, Lock, Postgres, Quorlock, Rslock},
+    locks::{Baton, Etcd, Kind, Lock, Postgres, Quorlock, Rslock},
     network::{NODES, Network},
 };
 
@@ -142,7 +142,7 @@ impl Contender {
                     Self::Confirmed => Fencing::Confirmed,
                     _ => Fencing::Off,
                 };
-                let shared = Quorlock { locker, fencing };
+                let shared = Quorlock { locker, kind: Kind::Exclusive(fencing) };
                 repeat(workers, || Ok(shared.clone()))
             }
         }

@@ -2,25 +2,9 @@
 
 use std::time::Duration;
 
-use crate::node::Layout;
+use quorlock::Fencing;
 
-#[derive(Clone, Copy, Eq, PartialEq)]
-pub enum Kind {
-    Plain,
-    Fenced,
-    Permits(u32),
-    Slots(u32),
-}
-
-impl Kind {
-    /// Returns the number of holders that one name admits.
-    pub fn places(self) -> usize {
-        match self {
-            Self::Plain | Self::Fenced => 1,
-            Self::Permits(count) | Self::Slots(count) => count as usize,
-        }
-    }
-}
+use crate::{locks::Kind, node::Layout};
 
 /// A load, which makes one row of each table.
 #[derive(Clone, Copy)]
@@ -44,7 +28,7 @@ impl Cell {
     pub const ALL: [Self; 7] = [
         Self::LOCK,
         Self::KEYS,
-        Self { name: "fenced", kind: Kind::Fenced, ..Self::LOCK },
+        Self { name: "fenced", kind: Kind::Exclusive(Fencing::OneRoundTrip), ..Self::LOCK },
         Self::FEW_PERMITS,
         Self::MANY_PERMITS,
         Self { name: "slots", kind: Kind::Slots(10), ..Self::FEW_PERMITS },
@@ -54,7 +38,7 @@ impl Cell {
     pub const LOCK: Self = Self {
         name: "lock",
         layout: Layout::Single,
-        kind: Kind::Plain,
+        kind: Kind::PLAIN,
         clients: 50,
         workers: 1,
         keys: 1,
@@ -89,4 +73,12 @@ impl Cell {
         hold: Duration::from_millis(50),
         ..Self::LOCK
     };
+
+    /// Returns the number of holders that one name admits.
+    pub fn places(&self) -> usize {
+        match self.kind {
+            Kind::Exclusive(_) => 1,
+            Kind::Permits(count) | Kind::Slots(count) => count as usize,
+        }
+    }
 }

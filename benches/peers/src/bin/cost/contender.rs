@@ -4,10 +4,9 @@ use quorlock::Locker;
 
 use crate::{
     Result,
-    cell::{Cell, Kind},
-    locks::{Baton, Lock, Rslock},
+    cell::Cell,
+    locks::{Baton, Kind, Lock, Quorlock, Rslock},
     node::{Layout, Node},
-    requester::Requester,
 };
 
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -32,7 +31,7 @@ impl Contender {
 
     /// Returns `true` if the contender has the cell's lock kind and can use its servers.
     pub fn supports(self, cell: &Cell) -> bool {
-        self != Self::Rslock || (cell.kind == Kind::Plain && cell.layout == Layout::Single)
+        self != Self::Rslock || (cell.kind == Kind::PLAIN && cell.layout == Layout::Single)
     }
 
     /// Connects the workers of `cell`. Those of one quorlock client share a `Locker`.
@@ -42,7 +41,7 @@ impl Contender {
         let mut workers: Vec<Box<dyn Lock>> = Vec::new();
         match self {
             Self::Ideal => {
-                for _ in 0..cell.kind.places() {
+                for _ in 0..cell.places() {
                     Baton::create(node.owner(), cell.keys)?;
                 }
                 for _ in 0..count {
@@ -59,7 +58,7 @@ impl Contender {
                     let locker = Locker::connect([&node.url])?;
                     for _ in 0..cell.workers {
                         let locker = locker.clone();
-                        workers.push(Box::new(Requester { locker, kind: cell.kind }));
+                        workers.push(Box::new(Quorlock { locker, kind: cell.kind }));
                     }
                 }
             }

@@ -25,7 +25,6 @@ mod locks;
 mod node;
 mod options;
 mod report;
-mod requester;
 mod standby;
 #[path = "../../../../support/mod.rs"]
 mod support;

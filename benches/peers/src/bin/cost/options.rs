@@ -2,13 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{
-    Result,
-    cell::Cell,
-    contender::Contender,
-    standby,
-    support::arguments::{list, time},
-};
+use crate::{Result, cell::Cell, contender::Contender, standby, support::arguments::Selection};
 
 const STANDBY: &str = "standby";
 
@@ -24,20 +18,8 @@ impl Options {
     pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Self> {
         let mut known = Cell::ALL.map(|cell| (cell.name, cell.name)).to_vec();
         known.push((STANDBY, STANDBY));
-        let mut selected: Vec<_> = known.iter().map(|entry| entry.0).collect();
-        let mut contenders = Contender::ALL.map(|entry| entry.1).to_vec();
-        let mut seconds = None;
-        for argument in arguments {
-            match argument.split_once('=') {
-                Some(("cells", names)) => selected = list(names, &known)?,
-                Some(("contenders", names)) => contenders = list(names, &Contender::ALL)?,
-                Some(("seconds", text)) => seconds = Some(time(text)?),
-                _ => {
-                    let expected = "cells=, contenders= or seconds=";
-                    return Err(format!("unknown argument {argument}; expected {expected}").into());
-                }
-            }
-        }
+        let Selection { cells: selected, contenders, time: seconds } =
+            Selection::parse(arguments, &known, &Contender::ALL)?;
         let mut cells = Vec::new();
         for cell in Cell::ALL {
             if selected.contains(&cell.name) {

@@ -1,8 +1,9 @@
 //! The benchmark's section of the report.
 
 use crate::{
-    cell::{Cell, Kind},
+    cell::Cell,
     contender::Contender,
+    locks::Kind,
     node::{Layout, MASTERS, Usage},
     standby::{Costs, NAMES, STANDBYS, TTL},
     support::{
@@ -102,9 +103,9 @@ fn row(
 /// Returns the title of a cell's row.
 fn describe(cell: &Cell) -> String {
     let locks = match cell.kind {
-        Kind::Plain if cell.keys > 1 => format!("{} locks", cell.keys),
-        Kind::Plain => "one lock".into(),
-        Kind::Fenced => "one fenced lock".into(),
+        Kind::PLAIN if cell.keys > 1 => format!("{} locks", cell.keys),
+        Kind::PLAIN => "one lock".into(),
+        Kind::Exclusive(_) => "one fenced lock".into(),
         Kind::Permits(permits) => format!("{permits} permits"),
         Kind::Slots(slots) => format!("{slots} slots"),
     };

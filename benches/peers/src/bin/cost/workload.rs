@@ -106,7 +106,7 @@ impl<'a> Turn<'a> {
     fn new(cell: &'a Cell) -> Self {
         Self {
             cell,
-            holders: (0..cell.keys).map(|_| Holders::new(cell.kind.places())).collect(),
+            holders: (0..cell.keys).map(|_| Holders::new(cell.places())).collect(),
             grants: AtomicUsize::new(0),
             failed_releases: AtomicUsize::new(0),
             is_over: AtomicBool::new(false),

@@ -8,7 +8,13 @@ mod rslock;
 
 use std::time::Duration;
 
-pub use self::{baton::Baton, etcd::Etcd, postgres::Postgres, quorlock::Quorlock, rslock::Rslock};
+pub use self::{
+    baton::Baton,
+    etcd::Etcd,
+    postgres::Postgres,
+    quorlock::{Kind, Quorlock},
+    rslock::Rslock,
+};
 use crate::Result;
 
 /// The wait after which an acquire fails, and with it the run.

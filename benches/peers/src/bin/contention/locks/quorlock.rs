@@ -5,16 +5,33 @@ use quorlock::{Fencing, Locker};
 use super::{Lock, Release, TIMEOUT, resource};
 use crate::Result;
 
+#[derive(Clone, Copy, Eq, PartialEq)]
+#[allow(dead_code)] // Only the cost benchmark has semaphores.
+pub enum Kind {
+    Exclusive(Fencing),
+    Permits(u32),
+    Slots(u32),
+}
+
 #[derive(Clone)]
 pub struct Quorlock {
     pub locker: Locker,
-    pub fencing: Fencing,
+    pub kind: Kind,
+}
+
+impl Kind {
+    pub const PLAIN: Self = Self::Exclusive(Fencing::Off);
 }
 
 impl Lock for Quorlock {
     fn acquire(&mut self, key: usize) -> Result<Release<'_>> {
-        let resource = resource(key);
-        let guard = self.locker.lock(&resource).timeout(TIMEOUT).fencing(self.fencing).acquire()?;
+        let name = resource(key);
+        let request = match self.kind {
+            Kind::Exclusive(fencing) => self.locker.lock(name).fencing(fencing),
+            Kind::Permits(permits) => self.locker.semaphore(name, permits),
+            Kind::Slots(slots) => self.locker.slots(name, slots),
+        };
+        let guard = request.timeout(TIMEOUT).acquire()?;
         Ok(Box::new(|| Ok(guard.release()?)))
     }
 }
