@@ -34,8 +34,6 @@ pub(crate) struct LocalQueue {
     active: SmallVec<[(Time, RequestId, SharingClass); 2]>,
     /// The number of requests that may be active, if one was refused since the queue was empty.
     window: Option<usize>,
-    /// `true` if the latest grant has left the window as it was.
-    has_skipped_widening: bool,
     /// The latest failed attempt, if it has met the lock's limit on holders.
     pub(crate) limit_met: Option<Box<Attempt>>,
     /// The requests that are not active yet. There are none unless one is active.
@@ -154,20 +152,11 @@ impl LocalQueue {
     /// Records that an attempt of an active request has failed.
     pub(crate) fn close_window(&mut self) {
         self.window = Some(1);
-        self.has_skipped_widening = false;
     }
 
     /// Records that the nodes have granted a request, and may have room for more.
     pub(crate) fn widen_window(&mut self) {
-        // A skipped widening would have admitted a second request, whose grant would count too.
-        let grants = if std::mem::take(&mut self.has_skipped_widening) { 3 } else { 1 };
-        self.window = self.window.map(|window| window.saturating_add(grants));
-    }
-
-    /// Records that the nodes have granted a request because one of several holders has left. That
-    /// makes no room for another request.
-    pub(crate) fn skip_widening(&mut self) {
-        self.has_skipped_widening = true;
+        self.window = self.window.map(|window| window.saturating_add(1));
     }
 
     /// Records that a grant was so slow that more requests would time out.

@@ -187,7 +187,8 @@ impl Waiting<'_> {
         match lease {
             Some(lease) if !has_others || lease.is_handed_off() => {}
             Some(lease) if is_slow(lease, self.sessions) => queue.narrow_window(),
-            Some(_) if found_full => queue.skip_widening(),
+            // One of several holders has left, which makes no room for another request.
+            Some(_) if found_full => {}
             Some(_) => queue.widen_window(),
             None if has_seniority && (was_busy || has_others) => queue.vacate(now, seniority),
             None => {}

@@ -64,7 +64,7 @@ fn sharers_wait_as_one_and_are_then_granted_together() {
 
 /// The first grant does not show that the other holders have left too.
 #[test]
-fn permits_that_become_free_together_are_taken_in_as_many_round_trips() {
+fn permits_that_become_free_together_are_taken_in_doubling_batches() {
     let mut world = World::new(3);
     for number in 1..=30 {
         let token = format!("{number:040}").parse().unwrap();
@@ -79,7 +79,7 @@ fn permits_that_become_free_together_are_taken_in_as_many_round_trips() {
     (0..3).for_each(|node| world.release_as_other(node));
     let grants = [(); 14].map(|()| round_trip(&mut world).len());
     let batches: Vec<_> = grants.into_iter().filter(|count| *count > 0).collect();
-    assert_eq!(batches, [1, 1, 4, 8, 16]);
+    assert_eq!(batches, [1, 1, 2, 4, 8, 14]);
 }
 
 #[test]
