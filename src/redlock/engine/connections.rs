@@ -340,7 +340,7 @@ impl Engine {
                 self.mark_watchers(None);
             }
             Output::Holder { query, occupants } => {
-                self.waiting().holder_received(node, query, &occupants);
+                self.waiting().holder_received(node, query, occupants.as_ref());
             }
             Output::Ttl { query, remaining } => {
                 self.waiting().ttl_received(now, node, query, remaining)

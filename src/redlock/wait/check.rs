@@ -4,7 +4,7 @@ use super::{
     Step, Waiting,
     availability::{NodeReport, Status, Tracking, is_near},
     check_results::CheckResults,
-    entries::overdue,
+    entries::{overdue, queried_key},
     history::RECHECK_GROWTH,
     key_set::KeySet,
     presence::{OfferMode, QueuePresence, Relay},
@@ -233,9 +233,8 @@ impl Waiting<'_> {
         query: WaitQuery,
     ) -> Option<&mut NodeReport> {
         let request = &self.requests[query.request];
-        let index = query.key_index.into();
         let report = self.waiters.by_request.at(query.request.slot()).queried_report(query, node);
-        let key = request.keys().nth(index).expect("a query is for one of the request's keys");
+        let key = queried_key(request, query);
         let starts_tracking = report.tracking != Tracking::On;
         let session = &mut self.sessions[node.index()];
         let overdue = overdue(now, request, self.settings);

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     redlock::{
-        connection::session::Caller,
+        connection::session::{Caller, WaitQuery},
         kind::Sharing,
         request::Request,
         settings::Settings,
@@ -252,3 +252,9 @@ pub(crate) fn entry<'a>(now: Time, request: &Request, settings: &'a Settings) ->
 
 /// The shortest lifetime of a queue that no waiter refreshes.
 const QUEUE_TTL_MIN: Duration = Duration::from_secs(5);
+
+/// Returns the key of `request` that `query` is about.
+pub(super) fn queried_key(request: &Request, query: WaitQuery) -> &[u8] {
+    let key = request.keys().nth(query.key_index.into());
+    key.expect("a query is for one of the request's keys")
+}

@@ -24,6 +24,8 @@ enum Holder {
     New(RivalId),
     /// The two latest reads have found this holder.
     Staying(RivalId),
+    /// The node has refused a read, usually because the user lacks `+getrange`.
+    Unreadable,
 }
 
 impl KnownHolders {
@@ -33,14 +35,20 @@ impl KnownHolders {
         self.by_key_and_node.resize(keys * nodes, Holder::Unknown);
     }
 
-    /// Returns `true` if the holders are worth reading. Most waits end with the first change.
-    pub(super) fn are_wanted(&self) -> bool {
-        !self.by_key_and_node.is_empty()
+    /// Returns `true` if the key with the index `key` is worth reading on `node`. Most waits end
+    /// with the first change.
+    pub(super) fn is_wanted(&self, key: usize, node: NodeId) -> bool {
+        self.get(key, node).is_some_and(|holder| holder != Holder::Unreadable)
     }
 
-    /// Records the `occupants` that `node` has reported for the request's key with the index `key`.
-    pub(super) fn record(&mut self, key: usize, node: NodeId, occupants: &Occupants) {
+    /// Records the `occupants` that `node` has reported for the request's key with the index `key`,
+    /// or `None` if it has replied with an error.
+    pub(super) fn record(&mut self, key: usize, node: NodeId, occupants: Option<&Occupants>) {
         let known = &mut self.by_key_and_node[key * self.nodes + node.index()];
+        let Some(occupants) = occupants else {
+            *known = Holder::Unreadable;
+            return;
+        };
         *known = match (occupants.sharing, &occupants.ids[..], *known) {
             (Sharing::None, &[id], Holder::New(old) | Holder::Staying(old)) if id == old => {
                 Holder::Staying(id)
@@ -53,7 +61,10 @@ impl KnownHolders {
     /// Returns `true` if the two latest reads of the key with the index `key` on `node` have found
     /// the same exclusive holder.
     pub(super) fn is_staying(&self, key: usize, node: NodeId) -> bool {
-        let known = self.by_key_and_node.get(key * self.nodes + node.index());
-        matches!(known, Some(Holder::Staying(_)))
+        matches!(self.get(key, node), Some(Holder::Staying(_)))
+    }
+
+    fn get(&self, key: usize, node: NodeId) -> Option<Holder> {
+        self.by_key_and_node.get(key * self.nodes + node.index()).copied()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     Waiting,
     availability::{BACKUP_STEP, Status, Tracking, backup_delay, is_standby},
-    entries::{entry, overdue},
+    entries::{entry, overdue, queried_key},
     history::RetryHistory,
     presence::{OfferMode, Relay},
     queued::{Queued, needs_tracked_join},
@@ -34,7 +34,6 @@ impl Waiting<'_> {
         offer: Option<Offer>,
     ) {
         let id = query.request;
-        let index = usize::from(query.key_index);
         let request = &self.requests[id];
         let waiter = self.waiters.by_request.at(id.slot());
         let session = &mut self.sessions[node.index()];
@@ -45,7 +44,7 @@ impl Waiting<'_> {
             _ => waiter.presence.limit_on(now, node, entry.max_holders),
         };
         let call = Call {
-            key: request.keys().nth(index).expect("a query is for one of the request's keys"),
+            key: queried_key(request, query),
             ticket: ticket.unwrap_or(Ticket::NONE),
             operation: match ticket {
                 Some(_) => Operation::Join(entry, offer),
@@ -105,11 +104,10 @@ impl Waiting<'_> {
     fn query_holder(&mut self, now: Time, node: NodeId, query: WaitQuery, place: Place) {
         let request = &self.requests[query.request];
         let holders = &self.waiters.by_request.at(query.request.slot()).holders;
-        if !holders.are_wanted() || !is_standby(place) {
+        if !holders.is_wanted(query.key_index.into(), node) || !is_standby(place) {
             return;
         }
-        let index = query.key_index.into();
-        let key = request.keys().nth(index).expect("a query is for one of the request's keys");
+        let key = queried_key(request, query);
         let overdue = overdue(now, request, self.settings);
         self.sessions[node.index()].query_occupants(now, Purpose::Holder(query), key, overdue);
     }

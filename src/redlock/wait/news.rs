@@ -75,7 +75,12 @@ impl Waiting<'_> {
     }
 
     /// Handles the reply of `node` to the read of a key's holder, which precedes a `PTTL` query.
-    pub(crate) fn holder_received(&mut self, node: NodeId, query: WaitQuery, holder: &Occupants) {
+    pub(crate) fn holder_received(
+        &mut self,
+        node: NodeId,
+        query: WaitQuery,
+        holder: Option<&Occupants>,
+    ) {
         if self.is_current(query) {
             self.waiter(query.request).holders.record(query.key_index.into(), node, holder);
         }

@@ -206,7 +206,10 @@ impl Expected {
             Purpose::Ttl(query) => {
                 Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
-            Purpose::Holder(query) => Output::Holder { query, occupants: occupants::parse(reply)? },
+            Purpose::Holder(query) if is_error => Output::Holder { query, occupants: None },
+            Purpose::Holder(query) => {
+                Output::Holder { query, occupants: Some(occupants::parse(reply)?) }
+            }
             Purpose::Occupants(lease) => {
                 Output::Occupants { lease, occupants: occupants::parse(reply)? }
             }
@@ -296,8 +299,9 @@ pub enum Output {
     RecalledByTry(Box<[u8]>),
     /// The reply to a `PTTL` query for a lock that a caller is waiting for.
     Ttl { query: WaitQuery, remaining: RemainingTtl },
-    /// The clients that occupy the key of a lock that a caller is waiting for.
-    Holder { query: WaitQuery, occupants: Occupants },
+    /// The clients that occupy the key of a lock that a caller is waiting for, or `None` after an
+    /// error reply.
+    Holder { query: WaitQuery, occupants: Option<Occupants> },
     /// The server has rejected `SUBSCRIBE`.
     SubscriptionRefused,
     /// The reply to a command that configures key tracking.

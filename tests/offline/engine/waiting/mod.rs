@@ -18,7 +18,7 @@ mod tickets;
 mod withdrawal;
 
 use quorlock::internal::request::Spec;
-use test_support::world::{World, secs, watched};
+use test_support::world::{World, is_join, secs, watched};
 
 /// Returns a connected world whose waiters use the nodes' queues only if `wait_queue` is set.
 fn world_with(nodes: usize, wait_queue: bool) -> World {
@@ -36,4 +36,9 @@ fn in_both_modes(nodes: usize, test: impl Fn(World)) {
 /// Returns a request for "r" that waits for up to an hour.
 fn patient(world: &World) -> Spec<'static> {
     Spec { deadline: Some(world.now.after(secs(3600))), ..watched("r") }
+}
+
+/// Returns the number of joins that node 0 has run since its log was last taken.
+fn take_joins(world: &mut World) -> usize {
+    world.nodes[0].take_log().iter().filter(|it| is_join(it)).count()
 }

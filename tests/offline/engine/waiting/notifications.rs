@@ -1,7 +1,7 @@
 //! Waiters that rely on invalidation notifications: their traffic, and recovery from missed
 //! notifications.
 
-use std::time::Duration;
+use std::{sync::mpsc, time::Duration};
 
 use quorlock::internal::{
     engine::{Event, Reporting},
@@ -11,7 +11,7 @@ use quorlock::internal::{
 };
 use test_support::world::{KEY, RECHECK, Rival, World, is_join, kept, ms, secs, watched};
 
-use super::{in_both_modes, patient, world_with};
+use super::{in_both_modes, patient, take_joins, world_with};
 
 /// Gives the lock to another client for `ttl`, and makes one request wait for it.
 fn wait_for(world: &mut World, ttl: Duration) {
@@ -53,11 +53,6 @@ fn waiter_rarely_checks_a_long_held_lock() {
     });
 }
 
-/// Returns the number of joins that node 0 has run since the last call.
-fn take_joins(world: &mut World) -> usize {
-    world.nodes[0].take_log().iter().filter(|it| is_join(it)).count()
-}
-
 #[test]
 fn most_extensions_cost_a_queued_waiter_no_script() {
     for kind in [LockKind::Exclusive, LockKind::Shared] {
@@ -76,6 +71,25 @@ fn most_extensions_cost_a_queued_waiter_no_script() {
     }
 }
 
+/// Each denial would go to the server's `ACL LOG`.
+#[test]
+fn denied_read_of_the_holder_is_not_repeated() {
+    let mut world = World::new(1);
+    wait_for(&mut world, secs(3));
+    let denial = b"-NOPERM this user has no permissions to run the 'getrange' command\r\n";
+    let (denied, denials) = mpsc::channel();
+    world.nodes[0].instead = Some(Box::new(move |command| {
+        (command[0] == b"GETRANGE").then(|| {
+            denied.send(()).unwrap();
+            denial.to_vec()
+        })
+    }));
+    world.take_logs();
+    keep(&mut world, secs(3), 10);
+    assert_eq!(denials.try_iter().count(), 1);
+    assert_eq!(take_joins(&mut world), 10);
+}
+
 /// A client from before the wait queue leaves a turn only if it finds the contention marker.
 #[test]
 fn first_waiter_keeps_the_marker_set_while_a_holder_extends() {
@@ -89,7 +103,7 @@ fn first_waiter_keeps_the_marker_set_while_a_holder_extends() {
         let until = world.nodes[0].queue_markers.get(KEY);
         unmarked += usize::from(until.is_none_or(|until| *until < world.now));
     }
-    assert_eq!(unmarked, 1, "the second join does not renew the first marker");
+    assert_eq!(unmarked, 0);
 }
 
 /// Only a join can hold a newcomer back, however long the previous holder has stayed.
@@ -207,7 +221,7 @@ fn joins_within(period: Duration, notice: &str) -> usize {
     world.answer(0);
     world.nodes[0].keys.clear();
     world.live(period);
-    world.nodes[0].take_log().iter().filter(|it| is_join(it)).count()
+    take_joins(&mut world)
 }
 
 /// The waiter starts to track the key after 150 ms for the holder and for each waiter ahead.

@@ -8,9 +8,9 @@ use quorlock::internal::{
     queue::{Call, Entry, Operation, Ticket},
     request::Spec,
 };
-use test_support::world::{Rival, World, is_join, ms, secs};
+use test_support::world::{Rival, World, ms, secs};
 
-use super::patient;
+use super::{patient, take_joins};
 
 fn permit(world: &World) -> Spec<'static> {
     Spec { kind: LockKind::Permit, max_holders: 1, ..patient(world) }
@@ -143,7 +143,7 @@ fn handoff_of_a_slot_sends_nothing() {
 
 /// Returns the tickets in the first node's queue, and the number of joins that it has run.
 fn tickets_and_joins(world: &mut World) -> (Vec<Ticket>, usize) {
-    let joins = world.nodes[0].take_log().iter().filter(|it| is_join(it)).count();
+    let joins = take_joins(world);
     (world.entries(0).into_iter().map(|entry| entry.0).collect(), joins)
 }
 
