@@ -6,8 +6,7 @@
 local function join_at_back(keys, args, stored, millis)
   local operation, ticket, _, mode, wake, entry_ttl, label, token, terms, is_new = unpack(args)
   local text, now = stored or 'queue:1 0 - -', tonumber(millis)
-  local is_for_one_lock = mode == 'x1' or mode and sub(mode, 1, 1) ~= 'x'
-  if operation ~= 'join' or not is_for_one_lock or wake == 'pull' or is_new == '0' or type(text) ~= 'string' then
+  if operation ~= 'join' or wake == 'pull' or is_new == '0' or type(text) ~= 'string' then
     return
   end
 
@@ -23,6 +22,17 @@ local function join_at_back(keys, args, stored, millis)
   local first, kind, limit, seen, due = match(text, '^\n(%d+) ([xrp])(%d+) %l+ movable (%d+) (%d+) ', front)
   if last and (not first or ticket <= sub(text, last + 1, last + TICKET_LEN)) then
     return
+  end
+
+  -- A waiter for a choice of slots must join their line behind the two that have copies. See queue/pool.lua.
+  local is_choice = mode ~= 'x1' and sub(mode, 1, 1) == 'x'
+  if is_choice then
+    local stem = keys[2] == keys[1] .. ':wait-queue' and match(keys[1], '^(.*:)' .. sub(mode, 2) - 1 .. '$')
+    local is_far_back = stem and find(text, '^\n%d+ ' .. mode .. ' [^\n]*\n%d+ ' .. mode .. ' ', front)
+    local first_slot = is_far_back and first and redis.pcall('GET', stem .. '0:wait-queue')
+    if type(first_slot) ~= 'string' or not find(first_slot, '\n' .. first, 1, true) then
+      return
+    end
   end
 
   -- The lock must have no room for the first waiter, whose deadline must stay as it is.
@@ -78,5 +88,6 @@ local function join_at_back(keys, args, stored, millis)
     publish(first, first_channel, string.format('%s held 0 %d 0\n', first, lock_ttl) .. keys[1])
   end
   local flags = (is_managed and FLAG_MANAGED or 0) + FLAG_SUBSCRIBED + (terms and FLAG_HAS_OFFER or 0)
+    + (is_choice and FLAG_RELAYED or 0)
   return string.format('%s %d %d %d', state, position + ahead, lock_ttl, flags)
 end

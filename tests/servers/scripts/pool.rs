@@ -59,6 +59,10 @@ impl Pair {
             73..90 => self.call(count - 1, ticket, None),
             _ => self.call(slot, ticket, None),
         }
+        self.compare_keys();
+    }
+
+    fn compare_keys(&mut self) {
         for slot in 0..SLOTS {
             let live = |key: &str| {
                 let (value, until) = self.model.live(self.now, key.as_bytes())?;
@@ -202,6 +206,28 @@ fn waiter_behind_many_waiters_for_the_last_slot_is_called_for_another() {
     pair.run(&[Script::Batch.source(), "1", &key(0), HOLDER]);
     let (queue, _) = stored(&pair.server, &queue_key(0)).expect("the waiter has a copy");
     assert!(queue.contains(&format!("{} x4 push called", ticket(9))), "{queue}");
+}
+
+/// The third waiter takes the script's short path, unless the first slot has lost its copies.
+#[test]
+fn model_matches_the_script_for_joins_at_the_back_of_a_line() {
+    for lost_before in [None, Some(2), Some(40)] {
+        let Some(mut pair) = Pair::start() else { return };
+        pair.set_subscribed(1, true);
+        (0..SLOTS).for_each(|slot| pair.write(&key(slot), Some((HOLDER, 2_000))));
+        for index in 0..42 {
+            if lost_before == Some(index) {
+                pair.write(&queue_key(0), None);
+            }
+            pair.call(SLOTS - 1, Ticket::new(START_MICROS + index, 1, 0), Some(("join", SLOTS)));
+            pair.compare_keys();
+        }
+        // A waiter that has joined all queues is not relayed by another slot's.
+        for index in 42..46 {
+            pair.call(1, Ticket::new(START_MICROS + index, 1, 0), Some(("join", SLOTS)));
+            pair.compare_keys();
+        }
+    }
 }
 
 const SLOTS: u64 = 4;
