@@ -28,6 +28,16 @@ impl Waiter {
         self.presence.relay == Relay::Active
             && matches!(self.state, State::Attempting(Cause::Chance))
     }
+
+    /// Returns `true` if the waiter's next check may join only the line. An attempt before the
+    /// deadline has just read the slots, so the waiter need not watch them for the rest of its time.
+    fn may_be_relayed(&self) -> bool {
+        match self.presence.relay {
+            Relay::Untried => true,
+            Relay::Active => matches!(self.state, State::Attempting(Cause::Schedule)),
+            Relay::Ended => false,
+        }
+    }
 }
 
 impl Waiting<'_> {
@@ -65,10 +75,17 @@ impl Waiting<'_> {
 
     /// Claims the turn of a request whose attempt for `token` is about to be sent to `nodes`, if it
     /// has a ticket.
+    ///
+    /// A request for a choice of slots claims only if it is queued. It would otherwise join the queue
+    /// of each slot that it tries, whereas a check joins one for all slots.
     pub(crate) fn claim(&mut self, now: Time, id: RequestId, token: Token, nodes: NodeSet) {
-        let Some(ticket) = self.waiter(id).presence.ticket else {
+        let (request, waiter) = self.parts(id);
+        let Some(ticket) = waiter.presence.ticket else {
             return;
         };
+        if request.needs_any_key() && !waiter.presence.has_entries() {
+            return;
+        }
         let Some(usable) = self.usable_nodes_or_leave(now, id) else {
             return;
         };
@@ -92,7 +109,8 @@ impl Waiting<'_> {
                 self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
             }
         }
-        if waiter.has_relayed_turn() {
+        // The claim of a relayed waiter only replaces its copy.
+        if waiter.presence.relay == Relay::Active {
             return;
         }
         let kept = match (request.slots().current(), &waiter.state) {
@@ -134,7 +152,7 @@ impl Waiting<'_> {
     ) {
         let request = &self.requests[id];
         let last = if request.needs_any_key() { request.keys().skip(1).last() } else { None };
-        let is_relayed = self.waiters.by_request.at(id.slot()).presence.relay == Relay::Untried
+        let is_relayed = self.waiters.by_request.at(id.slot()).may_be_relayed()
             && last.is_some_and(|key| nodes.all(|it| self.sessions[it.index()].may_relay(key)));
         self.occupy(now, id, if is_relayed { keys.last().into_iter().collect() } else { keys });
         self.waiter(id).presence.relay = if is_relayed { Relay::Active } else { Relay::Ended };

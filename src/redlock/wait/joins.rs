@@ -189,6 +189,10 @@ impl Waiting<'_> {
         let waiter = self.waiters.by_request.at(id.slot());
         let patience = waiter.patience();
         let State::Queued(Queued { results, has_offer, .. }) = &mut waiter.state else {
+            // A join of the line would not report this call, so the next attempt must find it.
+            if place.is_turn() {
+                self.requests[id].slots_mut().start_at(index);
+            }
             return true;
         };
         results.quiet_until = now;

@@ -58,8 +58,8 @@ pub(super) enum OfferMode {
 /// Whether a request for one of several slots has joined only the queue of the last.
 ///
 /// The nodes then copy its entry to the other queues when it nears the front (`lua/queue/pool.lua`).
-/// The waiter does not see those locks expire, so its next check joins all the queues. While the
-/// slots change hands quickly, its turn comes before that check.
+/// The waiter does not see those locks expire, so its next regular check joins all the queues. While
+/// the slots change hands quickly, its turn comes before that check.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Relay {
     #[default]
