@@ -70,6 +70,7 @@ impl Locker {
     /// | --- | --- |
     /// | The nodes that replied disagree, for example while the lock changes hands | Only the holders on a quorum, which may be none |
     /// | Reserved for a waiter | The waiter is not listed. |
+    /// | The name of some [slots](Self::slots) | No holder. Ask for each slot, such as `name:0`. |
     /// | Released, but within its [minimum hold](crate::LockGuard::at_least) | The former holder |
     /// | Idle in a [lease cache](crate::Builder::lease_cache) | The former holder, or none if the cache is this locker's |
     /// | Another library's lock, or any other non-empty string | One holder without a label. Its token is the first 32 KiB of the value, escaped. |
