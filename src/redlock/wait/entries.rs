@@ -29,12 +29,15 @@ impl Waiter {
             && matches!(self.state, State::Attempting(Cause::Chance))
     }
 
-    /// Returns `true` if the waiter's next check may join only the line. An attempt before the
-    /// deadline has just read the slots, so the waiter need not watch them for the rest of its time.
+    /// Returns `true` if the waiter's next check may join only the line. After an attempt before
+    /// the deadline, only the first waiter needs to watch the slots for the rest of its time.
     fn may_be_relayed(&self) -> bool {
         match self.presence.relay {
             Relay::Untried => true,
-            Relay::Active => matches!(self.state, State::Attempting(Cause::Schedule)),
+            Relay::Active => {
+                self.presence.position > 0
+                    && matches!(self.state, State::Attempting(Cause::Schedule))
+            }
             Relay::Ended => false,
         }
     }

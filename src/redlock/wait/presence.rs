@@ -23,6 +23,8 @@ pub(super) struct QueuePresence {
     pub(super) is_placeholder: bool,
     /// `true` if the request has waited for one of several holders to leave.
     pub(super) has_found_full: bool,
+    /// The number of waiters ahead, by the latest report of any node.
+    pub(super) position: u16,
     pub(super) offer_mode: OfferMode,
     pub(super) relay: Relay,
     /// The number of holders on each node when the request last found a semaphore full, and the

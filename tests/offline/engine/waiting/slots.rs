@@ -151,10 +151,14 @@ fn request_any(world: &mut World, timeout: Duration) {
 
 /// Puts another locker's waiter first in the line.
 fn queue_older_waiter(world: &mut World) {
-    let key = format!("lock:{}", slot(MANY - 1)).into_bytes();
     let max_holders = MANY.try_into().unwrap();
     let entry = Entry { sharing: Sharing::None, max_holders, queue_ttl: TTL, label: "" };
-    let operation = Operation::Join(entry, None);
+    world.nodes.iter_mut().for_each(|node| node.subscribe_other(1));
+    call_as_older_waiter(world, Operation::Join(entry, None));
+}
+
+fn call_as_older_waiter(world: &mut World, operation: Operation<'_>) {
+    let key = format!("lock:{}", slot(MANY - 1)).into_bytes();
     for node in &mut world.nodes {
         node.call_as_other(world.now, Call { key: &key, ticket: Ticket::new(1, 1, 0), operation });
     }
@@ -183,11 +187,25 @@ fn next_local_request_joins_only_the_line() {
 #[test]
 fn attempt_before_the_deadline_is_followed_by_a_join_of_only_the_line() {
     let mut world = with_many_taken();
+    queue_older_waiter(&mut world);
     request_any(&mut world, ms(100));
     world.live(ms(10));
     world.take_logs();
     world.live(ms(70));
     assert_eq!(take_joins(&mut world), 1);
+}
+
+/// Its last attempt would come too late, because it leaves the line to the next waiter.
+#[test]
+fn first_waiter_takes_a_slot_that_expires_just_before_its_deadline() {
+    let mut world = with_many_taken();
+    let expiry = world.now.after(ms(70));
+    for node in &mut world.nodes {
+        node.keys.get_mut(&b"lock:r:3"[..]).unwrap().1 = expiry;
+    }
+    request_any(&mut world, ms(100));
+    world.live(ms(75));
+    world.granted();
 }
 
 #[test]
@@ -207,6 +225,7 @@ fn attempt_before_the_deadline_skips_the_slots_reserved_for_an_earlier_waiter() 
 fn call_during_the_attempt_before_the_deadline_is_not_lost() {
     for index in 0..MANY {
         let mut world = with_many_taken();
+        queue_older_waiter(&mut world);
         request_any(&mut world, ms(100));
         world.live(ms(10));
         let before = world.engine.counts().attempts;
@@ -215,6 +234,7 @@ fn call_during_the_attempt_before_the_deadline_is_not_lost() {
             world.pass(ms(1));
         }
         (0..3).for_each(|node| world.serve(node));
+        call_as_older_waiter(&mut world, Operation::Leave);
         free(&mut world, &slot(index));
         world.live(ms(60));
         world.granted();
