@@ -52,7 +52,7 @@ const READERS: Workload = Workload {
     writer_pause: Duration::ZERO,
     timeout: None,
 };
-/// Each locker has one caller of 90, and two or three of 300.
+/// With 300 callers, each locker has a second request that waits behind its first.
 const FULL_SLOTS: Workload = Workload { lock: Lock::Slots, places: 16, lockers: 120, ..READERS };
 const FULL_SEMAPHORE: Workload = Workload {
     lock: Lock::Permits,
