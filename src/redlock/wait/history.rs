@@ -39,10 +39,20 @@ impl RetryHistory {
         self.round_trip.clamp(JITTER_MIN, JITTER_MAX)
     }
 
+    /// Returns `true` if the nodes were busy or stalled at the latest check.
+    pub(super) fn was_delayed(&self) -> bool {
+        self.delay() > NEARBY_TIMEOUT_MAX
+    }
+
+    /// Returns the part of the latest round trip that the nodes' distance does not explain.
+    fn delay(&self) -> Duration {
+        self.round_trip.saturating_sub(self.congestion.distance.unwrap_or(self.round_trip) * 2)
+    }
+
     /// Adapts the pause to the latest round trip, up to `limit`, and returns it.
     pub(super) fn adapt_pause(&mut self, limit: Duration) -> Duration {
-        let Congestion { distance, pause } = self.congestion;
-        let delay = self.round_trip.saturating_sub(distance.unwrap_or(self.round_trip) * 2);
+        let pause = self.congestion.pause;
+        let delay = self.delay();
         // A short delay may be jitter, so it is tolerated unless lost races show that many clients
         // compete. A delay above the default timeout for nearby nodes is never tolerated, whatever
         // this locker's own timeout, because it fails the attempts of clients with default

@@ -63,6 +63,12 @@ impl Waiting<'_> {
         let is_called = !is_polling && results.is_any_open(self.quorum);
         let has_some = is_called && !availability.is_open;
         timers.set(Timer::Renew, has_some.then(|| results.sent_at.after(CALL / 3)));
+        // A slow check makes the waiter keep a minority of grants for longer, which can block an
+        // earlier waiter. Only another check shows that the nodes have caught up.
+        let may_block = timers.is_running(Timer::Yield, now) && history.was_delayed();
+        if may_block {
+            timers.advance(Timer::Renew, results.sent_at.after(history.round_trip * 2));
+        }
         timers.set(Timer::Watch, results.reports().filter_map(NodeReport::watch_at).min());
         // A recheck must not replace a poll, because a TTL does not show room in a holder list.
         timers.set(Timer::Poll, (!availability.is_notified).then_some(results.poll_at));
@@ -71,7 +77,7 @@ impl Waiting<'_> {
         // Slow nodes get no further check before they have answered the last one.
         let earliest = match results.is_in_flight(self.quorum) {
             true => Time::NEVER,
-            false if is_called => now,
+            false if is_called || may_block => now,
             false => results.quiet_until,
         };
         let urgent = timers.get(Timer::Deadline).min(timers.get(Timer::Yield));

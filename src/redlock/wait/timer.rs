@@ -15,7 +15,8 @@ pub(super) enum Timer {
     Reserve,
     /// A node may lack the waiter's entry or offer, or a queue may be usable again.
     Refresh,
-    /// The keys that are reserved for the waiter would lapse without a sign of life.
+    /// The keys that are reserved for the waiter would lapse without a sign of life, or those that are
+    /// granted to it may be kept for too long.
     Renew,
     /// The waiter has not been called in time, and must track the key.
     Watch,

@@ -82,6 +82,31 @@ fn paused_waiter_gives_up_its_minority_after_the_next_check() {
     }
 }
 
+/// The nodes answer one check late, and are idle afterwards. Only node 0 has granted the offer.
+#[test]
+fn minority_is_given_up_soon_after_a_backlog_has_ended() {
+    let kinds = [(LockKind::Exclusive, 1), (LockKind::Shared, 100), (LockKind::Permit, 2)];
+    for (kind, max_holders) in kinds {
+        let mut world = World::new(3);
+        let (_, token) = offer(&mut world, Spec { kind, max_holders, ..watched("r") });
+        let is_granted = |world: &World| {
+            world.holders("r")[0].as_ref().is_some_and(|it| it.contains(token.as_str()))
+        };
+        world.live(secs(1));
+        while world.nodes[0].inbox.is_empty() {
+            world.pass(ms(10));
+        }
+        (0..3).for_each(|node| world.serve(node));
+        world.release_as_other(0);
+        world.pass(ms(200));
+        (0..3).rev().for_each(|node| world.deliver(node));
+        assert!(is_granted(&world), "{kind:?}");
+
+        world.live(ms(300));
+        assert!(!is_granted(&world), "{kind:?}");
+    }
+}
+
 /// Node 2 fails the command that removes the entry, so it grants the token after its release.
 #[test]
 fn grant_for_a_cancelled_request_is_released() {
