@@ -82,7 +82,13 @@ fn lock_that_ends_behind_a_stalled_keep_alive_is_released() {
         let keep_alive = KeepAlive::default().every(secs(1));
         let guard = locker.lock("r").keep_alive(keep_alive).acquire().unwrap();
         guard.watch_deletion();
-        eventually("the lock is extended", || calls(server, "pexpire") > 0);
+        eventually("the lock is watched", || calls(server, "getrange") > 0);
+        reset_calls(slice::from_ref(server));
+        // The read that follows an extension would be a third write if the pause came before it.
+        eventually("the lock is extended and read again", || {
+            let extensions = calls(server, "pexpire");
+            extensions > 0 && calls(server, "getrange") >= extensions
+        });
         reset_calls(slice::from_ref(server));
         server.pause().unwrap();
         std::thread::sleep(ms(1300));
