@@ -28,19 +28,6 @@ impl Waiter {
         self.presence.relay == Relay::Active
             && matches!(self.state, State::Attempting(Cause::Chance))
     }
-
-    /// Returns `true` if the waiter's next check may join only the line. After an attempt before
-    /// the deadline, only the first waiter needs to watch the slots for the rest of its time.
-    fn may_be_relayed(&self) -> bool {
-        match self.presence.relay {
-            Relay::Untried => true,
-            Relay::Active => {
-                self.presence.position > 0
-                    && matches!(self.state, State::Attempting(Cause::Schedule))
-            }
-            Relay::Ended => false,
-        }
-    }
 }
 
 impl Waiting<'_> {
@@ -78,17 +65,10 @@ impl Waiting<'_> {
 
     /// Claims the turn of a request whose attempt for `token` is about to be sent to `nodes`, if it
     /// has a ticket.
-    ///
-    /// A request for a choice of slots claims only if it is queued. It would otherwise join the queue
-    /// of each slot that it tries, whereas a check joins one for all slots.
     pub(crate) fn claim(&mut self, now: Time, id: RequestId, token: Token, nodes: NodeSet) {
-        let (request, waiter) = self.parts(id);
-        let Some(ticket) = waiter.presence.ticket else {
+        let Some(ticket) = self.waiter(id).presence.ticket else {
             return;
         };
-        if request.needs_any_key() && !waiter.presence.has_entries() {
-            return;
-        }
         let Some(usable) = self.usable_nodes_or_leave(now, id) else {
             return;
         };
@@ -112,8 +92,7 @@ impl Waiting<'_> {
                 self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
             }
         }
-        // The claim of a relayed waiter only replaces its copy.
-        if waiter.presence.relay == Relay::Active {
+        if waiter.has_relayed_turn() {
             return;
         }
         let kept = match (request.slots().current(), &waiter.state) {
@@ -155,7 +134,7 @@ impl Waiting<'_> {
     ) {
         let request = &self.requests[id];
         let last = if request.needs_any_key() { request.keys().skip(1).last() } else { None };
-        let is_relayed = self.waiters.by_request.at(id.slot()).may_be_relayed()
+        let is_relayed = self.waiters.by_request.at(id.slot()).presence.relay == Relay::Untried
             && last.is_some_and(|key| nodes.all(|it| self.sessions[it.index()].may_relay(key)));
         self.occupy(now, id, if is_relayed { keys.last().into_iter().collect() } else { keys });
         self.waiter(id).presence.relay = if is_relayed { Relay::Active } else { Relay::Ended };
