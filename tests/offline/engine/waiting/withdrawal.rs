@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::internal::{kind::LockKind, request::Spec};
+use quorlock::internal::{kind::LockKind, request::Spec, token::Token};
 use test_support::world::{KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, spec, watched};
 
 use super::{
@@ -50,60 +50,61 @@ fn minority_is_given_up_without_losing_the_turn() {
     assert!(commands <= 10, "{commands} in two seconds");
 }
 
+const OFFERING_KINDS: [(LockKind, u32); 3] =
+    [(LockKind::Exclusive, 1), (LockKind::Shared, 100), (LockKind::Permit, 2)];
+
+/// Makes the nodes in `up` answer a waiter's check, and node 0 then grant its offer. The replies are
+/// not delivered yet. Returns the offered token.
+fn grant_behind_a_check(world: &mut World, kind: (LockKind, u32), up: &[usize]) -> Token {
+    let (kind, max_holders) = kind;
+    let (_, token) = offer(world, Spec { kind, max_holders, ..watched("r") });
+    world.live(secs(1));
+    while world.nodes[0].inbox.is_empty() {
+        world.pass(ms(10));
+    }
+    up.iter().for_each(|node| world.serve(*node));
+    world.release_as_other(0);
+    token
+}
+
+fn is_on_first_node(world: &World, token: Token) -> bool {
+    world.holders("r")[0].as_ref().is_some_and(|it| it.contains(token.as_str()))
+}
+
 /// The pause inflates the round trip by which the waiter scales its patience. The next check must
 /// correct that, although it omits the granting node and only a bare quorum is up.
 #[test]
 fn paused_waiter_gives_up_its_minority_after_the_next_check() {
-    let kinds = [(LockKind::Exclusive, 1), (LockKind::Shared, 100), (LockKind::Permit, 2)];
-    for (kind, max_holders) in kinds {
+    for kind in OFFERING_KINDS {
         for nodes in [2, 3, 5] {
             let (mut world, up) = (World::new(nodes), Vec::from_iter(0..=nodes / 2));
-            let (_, token) = offer(&mut world, Spec { kind, max_holders, ..watched("r") });
-            let is_granted = |world: &World| {
-                world.holders("r")[0].as_ref().is_some_and(|it| it.contains(token.as_str()))
-            };
-            world.live(secs(1));
-            while world.nodes[0].inbox.is_empty() {
-                world.pass(ms(10));
-            }
-            up.iter().for_each(|node| world.serve(*node));
-            world.release_as_other(0);
+            let token = grant_behind_a_check(&mut world, kind, &up);
             world.now = world.now.after(secs(4));
             up.iter().rev().for_each(|node| world.deliver(*node));
-            assert!(is_granted(&world), "{kind:?} on {nodes} nodes");
+            assert!(is_on_first_node(&world, token), "{kind:?} on {nodes} nodes");
 
             for node in &up[1..] {
                 world.join_as(Rival::older(), *node);
                 world.release_as_other(*node);
             }
             world.live_on(&up, secs(1));
-            assert!(!is_granted(&world), "{kind:?} on {nodes} nodes");
+            assert!(!is_on_first_node(&world, token), "{kind:?} on {nodes} nodes");
         }
     }
 }
 
-/// The nodes answer one check late, and are idle afterwards. Only node 0 has granted the offer.
+/// The nodes answer one check late, and are idle afterwards.
 #[test]
 fn minority_is_given_up_soon_after_a_backlog_has_ended() {
-    let kinds = [(LockKind::Exclusive, 1), (LockKind::Shared, 100), (LockKind::Permit, 2)];
-    for (kind, max_holders) in kinds {
+    for kind in OFFERING_KINDS {
         let mut world = World::new(3);
-        let (_, token) = offer(&mut world, Spec { kind, max_holders, ..watched("r") });
-        let is_granted = |world: &World| {
-            world.holders("r")[0].as_ref().is_some_and(|it| it.contains(token.as_str()))
-        };
-        world.live(secs(1));
-        while world.nodes[0].inbox.is_empty() {
-            world.pass(ms(10));
-        }
-        (0..3).for_each(|node| world.serve(node));
-        world.release_as_other(0);
+        let token = grant_behind_a_check(&mut world, kind, &[0, 1, 2]);
         world.pass(ms(200));
         (0..3).rev().for_each(|node| world.deliver(node));
-        assert!(is_granted(&world), "{kind:?}");
+        assert!(is_on_first_node(&world, token), "{kind:?}");
 
         world.live(ms(300));
-        assert!(!is_granted(&world), "{kind:?}");
+        assert!(!is_on_first_node(&world, token), "{kind:?}");
     }
 }
 
