@@ -24,7 +24,7 @@ enum Holder {
     New(RivalId),
     /// The two latest reads have found this holder.
     Staying(RivalId),
-    /// The node has refused a read, usually because the user lacks `+getrange`.
+    /// The node has denied a read, because the user lacks `+getrange`.
     Unreadable,
 }
 
@@ -42,7 +42,7 @@ impl KnownHolders {
     }
 
     /// Records the `occupants` that `node` has reported for the request's key with the index `key`,
-    /// or `None` if it has replied with an error.
+    /// or `None` if it has denied the read.
     pub(super) fn record(&mut self, key: usize, node: NodeId, occupants: Option<&Occupants>) {
         let known = &mut self.by_key_and_node[key * self.nodes + node.index()];
         let Some(occupants) = occupants else {

@@ -186,6 +186,7 @@ impl Expected {
     /// Interprets the reply to this command. Fails if the command cannot have such a reply.
     pub(super) fn interpret(&self, reply: Reply<'_>) -> Result<Output, ProtocolError> {
         let is_error = matches!(reply.kind(), ReplyKind::Error(_) | ReplyKind::BulkError(_));
+        let is_denied = matches!(reply.kind(), ReplyKind::Error(it) if it.starts_with(b"NOPERM"));
         Ok(match self.purpose {
             Purpose::Command(command) => {
                 let ballot = ballot(command.kind, command.verb, self.by, reply)?;
@@ -206,7 +207,7 @@ impl Expected {
             Purpose::Ttl(query) => {
                 Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
-            Purpose::Holder(query) if is_error => Output::Holder { query, occupants: None },
+            Purpose::Holder(query) if is_denied => Output::Holder { query, occupants: None },
             Purpose::Holder(query) => {
                 Output::Holder { query, occupants: Some(occupants::parse(reply)?) }
             }

@@ -90,6 +90,21 @@ fn denied_read_of_the_holder_is_not_repeated() {
     assert_eq!(take_joins(&mut world), 10);
 }
 
+#[test]
+fn holder_is_read_again_after_a_passing_error() {
+    let mut world = World::new(1);
+    wait_for(&mut world, secs(3));
+    let busy = b"-BUSY Redis is busy running a script\r\n";
+    world.nodes[0].instead =
+        Some(Box::new(|command| (command[0] == b"GETRANGE").then(|| busy.to_vec())));
+    keep(&mut world, secs(3), 1);
+    world.nodes[0].instead = None;
+    keep(&mut world, secs(3), 2);
+    world.take_logs();
+    keep(&mut world, secs(3), 5);
+    assert_eq!(take_joins(&mut world), 0);
+}
+
 /// A client from before the wait queue leaves a turn only if it finds the contention marker.
 #[test]
 fn first_waiter_keeps_the_marker_set_while_a_holder_extends() {
