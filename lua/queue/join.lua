@@ -1,5 +1,5 @@
 -- The short path for a subscribed waiter that joins behind the front of a busy lock. Needs queue/common.
--- luacheck: read globals find is_connected match publish read_reserved_list sub
+-- luacheck: read globals find is_connected is_far_back match publish read_reserved_list sub
 
 -- Adds the caller's entry, and returns its notice. Writes and returns nothing if the call needs any other change.
 -- `millis` is the server's time as a string, because formatting a number is slow.
@@ -24,13 +24,12 @@ local function join_at_back(keys, args, stored, millis)
     return
   end
 
-  -- A waiter for a choice of slots must join their line behind the two that have copies. See queue/pool.lua.
+  -- A waiter for a choice of slots must join their line, and need no copies.
   local is_choice = mode ~= 'x1' and sub(mode, 1, 1) == 'x'
   if is_choice then
+    -- include queue/line
     local stem = keys[2] == keys[1] .. ':wait-queue' and match(keys[1], '^(.*:)' .. sub(mode, 2) - 1 .. '$')
-    local is_far_back = stem and find(text, '^\n%d+ ' .. mode .. ' [^\n]*\n%d+ ' .. mode .. ' ', front)
-    local first_slot = is_far_back and first and redis.pcall('GET', stem .. '0:wait-queue')
-    if type(first_slot) ~= 'string' or not find(first_slot, '\n' .. first, 1, true) then
+    if not stem or not is_far_back(stem, text .. '\n' .. ticket .. ' ' .. mode .. ' ', mode, ticket) then
       return
     end
   end

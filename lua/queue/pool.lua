@@ -9,10 +9,10 @@
 --   outdated         for each K whose line has changed, the number of waiters to copy
 --   has_dropped      true if a copy has been dropped since the slots were read
 -- luacheck: read globals find format_entry locate match parse_entry run_steps splice sub
+-- luacheck: read globals COPIES is_far_back
+-- include queue/line
 
--- The number of waiters that are copied: one to call, and one to notice if the first does not respond.
-local COPIES = 2
--- That number after a copy was dropped, because waiters often fail together.
+-- The number of waiters that are copied after a copy was dropped, because waiters often fail together.
 local COPIES_AFTER_DROP = 32
 -- The reservation of a free slot is renewed if it ends within this time.
 local SLOT_RENEW_WITHIN = 150
@@ -134,18 +134,6 @@ local function update_copies(pool, count, copy_count)
   return copies[1] ~= nil
 end
 
--- Returns true if the caller has joined a line too far back for a copy, and the first waiter there also waits for
--- slot 0. The line is then moved by every slot, and not only by the last.
-local function is_far_back(pool, ticket, mode, entries)
-  local line = redis.call('GET', pool.keys[2]) or ''
-  local copies = first_entries(line, ' ' .. mode .. ' ', COPIES)
-  if #entries > 1 or entries[1].is_dropped or find(table.concat(copies), ticket, 1, true) then
-    return false
-  end
-  local other = redis.pcall('GET', pool.stem .. '0:wait-queue')
-  return type(other) == 'string' and find(other, match(line, '\n%d+') or '?', 1, true)
-end
-
 -- Brings all affected slots up to date after the call with `keys` and `args` has changed `entries`. Returns true if the
 -- caller has joined a line, and will be called for any slot.
 local function update_pools(keys, args, now, entries)
@@ -157,7 +145,8 @@ local function update_pools(keys, args, now, entries)
   local _, ticket, run, mode = unpack(args)
   local pool = {keys = keys, run = run, now = now, stem = stem, outdated = {}}
   local own_count = mode ~= 'x1' and mode == 'x' .. own_slot + 1 and own_slot + 1
-  if own_count and is_far_back(pool, ticket, mode, entries) then
+  local has_only_joined = own_count and #entries == 1 and not entries[1].is_dropped
+  if has_only_joined and is_far_back(stem, redis.call('GET', keys[2]) or '', mode, ticket) then
     return true
   end
   record_changes(pool, tonumber(own_slot), entries)
