@@ -22,6 +22,7 @@ pub const TARGETS: &[Target] = &[
     ("target-readers-resume", |row| rate_after_write(Lock::Readers, row)),
     ("target-permits-resume", |row| rate_after_write(Lock::Permits, row)),
     ("target-permits-scaling", |row| scaling(FULL_SEMAPHORE, 0.95, row)),
+    ("target-slots-scaling", |row| scaling(FULL_SLOTS, 0.9, row)),
     ("target-readers-scaling", |row| scaling(READERS, 2.5, row)),
     ("target-readers-together", readers_together),
     ("target-readers-writer", writer_wait),
@@ -51,6 +52,8 @@ const READERS: Workload = Workload {
     writer_pause: Duration::ZERO,
     timeout: None,
 };
+/// With 300 callers, each locker has a second request that waits behind its first.
+const FULL_SLOTS: Workload = Workload { lock: Lock::Slots, places: 16, lockers: 120, ..READERS };
 const FULL_SEMAPHORE: Workload = Workload {
     lock: Lock::Permits,
     places: 100,

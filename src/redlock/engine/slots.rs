@@ -42,13 +42,17 @@ impl Engine {
         let Some(request) = self.requests.get_mut(id) else {
             return; // The request has ended while the reply was in flight.
         };
-        let has_joined = request.spec().deadline.is_some() && self.waiters.has_joined(id);
         // A pass can end only with an attempt, whose votes explain the failure.
         let Some(attempt) = request.lease() else {
             return;
         };
-        // A queued waiter may be the one for which the slot is reserved.
-        if occupants.ids.is_empty() && (has_joined || !occupants.is_reserved) {
+        // A queued waiter can claim a slot, unless that is reserved for an earlier one.
+        let ticket = request.spec().deadline.and_then(|_| self.waiters.queued_as(id));
+        let is_open = match occupants.reserved_since {
+            Some(since) => ticket.is_some_and(|ticket| ticket.micros / 1000 <= since),
+            None => true,
+        };
+        if occupants.ids.is_empty() && is_open {
             return;
         }
         request.slots_mut().record_taken(slot.into(), disconnected | node.into(), self.quorum);

@@ -28,6 +28,19 @@ impl Waiter {
         self.presence.relay == Relay::Active
             && matches!(self.state, State::Attempting(Cause::Chance))
     }
+
+    /// Returns `true` if the waiter's next check may join only the line. After an attempt before
+    /// the deadline, only the first waiter needs to watch the slots for the rest of its time.
+    fn may_be_relayed(&self) -> bool {
+        match self.presence.relay {
+            Relay::Untried => true,
+            Relay::Active => {
+                self.presence.position > 0
+                    && matches!(self.state, State::Attempting(Cause::Schedule))
+            }
+            Relay::Ended => false,
+        }
+    }
 }
 
 impl Waiting<'_> {
@@ -92,7 +105,8 @@ impl Waiting<'_> {
                 self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
             }
         }
-        if waiter.has_relayed_turn() {
+        // The claim of a relayed waiter only replaces its copy.
+        if waiter.presence.relay == Relay::Active {
             return;
         }
         let kept = match (request.slots().current(), &waiter.state) {
@@ -134,7 +148,7 @@ impl Waiting<'_> {
     ) {
         let request = &self.requests[id];
         let last = if request.needs_any_key() { request.keys().skip(1).last() } else { None };
-        let is_relayed = self.waiters.by_request.at(id.slot()).presence.relay == Relay::Untried
+        let is_relayed = self.waiters.by_request.at(id.slot()).may_be_relayed()
             && last.is_some_and(|key| nodes.all(|it| self.sessions[it.index()].may_relay(key)));
         self.occupy(now, id, if is_relayed { keys.last().into_iter().collect() } else { keys });
         self.waiter(id).presence.relay = if is_relayed { Relay::Active } else { Relay::Ended };

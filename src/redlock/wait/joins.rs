@@ -189,6 +189,10 @@ impl Waiting<'_> {
         let waiter = self.waiters.by_request.at(id.slot());
         let patience = waiter.patience();
         let State::Queued(Queued { results, has_offer, .. }) = &mut waiter.state else {
+            // A join of the line would not report this call, so the next attempt must find it.
+            if place.is_turn() {
+                self.requests[id].slots_mut().start_at(index);
+            }
             return true;
         };
         results.quiet_until = now;
@@ -254,11 +258,12 @@ impl Waiter {
         }
     }
 
-    /// Schedules the join that `place` calls for, which later news must not postpone.
+    /// Records `place` and schedules the join that it calls for, which later news must not postpone.
     ///
     /// An entry at the front of the queue, behind a list of holders, lapses without one. A relayed
     /// waiter must join all its queues before it has to watch their locks.
     fn keep_entry(&mut self, now: Time, place: Place) {
+        self.presence.position = place.position;
         if self.presence.relay == Relay::Active {
             self.timers.advance(Timer::Refresh, now.after(backup_delay(place) + BACKUP_STEP));
         }

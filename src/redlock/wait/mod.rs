@@ -144,6 +144,12 @@ impl Waiters {
         self.by_request.at(id.slot()).presence.joined_at.is_some()
     }
 
+    /// Returns the ticket of request `id` if it may have entries on the nodes.
+    pub(super) fn queued_as(&mut self, id: RequestId) -> Option<Ticket> {
+        let presence = &self.by_request.at(id.slot()).presence;
+        presence.ticket.filter(|_| presence.has_entries())
+    }
+
     /// Returns `true` if the entries of request `id` have the ticket of an earlier request.
     pub(super) fn has_placeholder(&mut self, id: RequestId) -> bool {
         self.by_request.at(id.slot()).presence.is_placeholder

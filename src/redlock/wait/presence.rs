@@ -23,6 +23,8 @@ pub(super) struct QueuePresence {
     pub(super) is_placeholder: bool,
     /// `true` if the request has waited for one of several holders to leave.
     pub(super) has_found_full: bool,
+    /// The number of waiters ahead, by the latest report of any node.
+    pub(super) position: u16,
     pub(super) offer_mode: OfferMode,
     pub(super) relay: Relay,
     /// The number of holders on each node when the request last found a semaphore full, and the
@@ -58,8 +60,8 @@ pub(super) enum OfferMode {
 /// Whether a request for one of several slots has joined only the queue of the last.
 ///
 /// The nodes then copy its entry to the other queues when it nears the front (`lua/queue/pool.lua`).
-/// The waiter does not see those locks expire, so its next check joins all the queues. While the
-/// slots change hands quickly, its turn comes before that check.
+/// The waiter does not see those locks expire, so its next regular check joins all the queues. While
+/// the slots change hands quickly, its turn comes before that check.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(super) enum Relay {
     #[default]

@@ -23,6 +23,8 @@ pub struct Occupants {
     pub is_tentative: bool,
     /// `true` if the key has a reservation for a waiter.
     pub is_reserved: bool,
+    /// When that waiter arrived, in Unix milliseconds. Only a lock's key has this time.
+    pub reserved_since: Option<u64>,
 }
 
 /// The start of a client's token, which identifies that client on all nodes. It is longer than the
@@ -49,7 +51,13 @@ pub fn encode(out: &mut impl BufMut, key: &[u8]) {
 /// Parses the reply to [`encode`] for the key of a wait queue. A waiter counts as a reservation.
 pub fn parse_queue(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     let is_reserved = queue_query::has_waiter(value_of(reply)?);
-    Ok(Occupants { sharing: Sharing::None, ids: SmallVec::new(), is_tentative: false, is_reserved })
+    Ok(Occupants {
+        sharing: Sharing::None,
+        ids: SmallVec::new(),
+        is_tentative: false,
+        is_reserved,
+        reserved_since: None,
+    })
 }
 
 /// Returns the value in the reply to [`encode`], with a placeholder for a key of another type.
@@ -65,7 +73,9 @@ fn value_of(reply: Reply<'_>) -> Result<&[u8], ProtocolError> {
 /// Parses the reply to [`encode`] for the key of a lock.
 pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     let value = value_of(reply)?;
-    let (sharing, holders, waiting) = match HolderList::parse(value).map(|list| list.state(None)) {
+    let list = HolderList::parse(value);
+    let reserved_since = list.as_ref().and_then(HolderList::reserved_since);
+    let (sharing, holders, waiting) = match list.map(|list| list.state(None)) {
         Some(KeyState::Shared { holders, waiting }) => (Sharing::Readers, holders, waiting),
         Some(KeyState::Permits { holders, waiting }) => (Sharing::Permits, holders, waiting),
         _ => {
@@ -75,6 +85,7 @@ pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
                 ids,
                 is_tentative: false,
                 is_reserved: false,
+                reserved_since: None,
             });
         }
     };
@@ -86,5 +97,11 @@ pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     let is_full = u32::try_from(holders.len()).unwrap_or(u32::MAX) >= limit;
     let is_tentative =
         sharing == Sharing::Permits && !is_full && !value.starts_with(b"permits:1\np 0 ");
-    Ok(Occupants { sharing, ids: ids.collect(), is_tentative, is_reserved: !waiting.is_empty() })
+    Ok(Occupants {
+        sharing,
+        ids: ids.collect(),
+        is_tentative,
+        is_reserved: !waiting.is_empty(),
+        reserved_since,
+    })
 }

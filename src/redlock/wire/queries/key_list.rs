@@ -60,6 +60,11 @@ impl HolderList {
         Some(Self { is_shared: value.starts_with(SHARED), entries })
     }
 
+    /// Returns the arrival time of the first waiter that has a reservation.
+    pub(crate) fn reserved_since(&self) -> Option<u64> {
+        self.entries.iter().find(|entry| entry.is_waiter).map(|entry| entry.since)
+    }
+
     /// Returns the time from the arrival to the expiry of each entry, by token. Omits an entry of a
     /// reader group if its readers may have arrived before it.
     pub(crate) fn lifetimes(&self) -> BTreeMap<Box<str>, Duration> {

@@ -2,10 +2,18 @@
 
 use std::time::Duration;
 
-use quorlock::internal::{kind::LockKind, names, request::Spec};
-use test_support::world::{World, ms, secs, watched};
+use quorlock::internal::{
+    kind::{LockKind, Sharing},
+    names,
+    queue::{Call, Entry, Operation, Ticket},
+    request::Spec,
+};
+use test_support::world::{TTL, World, ms, secs, watched};
 
-use super::multi_resource::{free, take};
+use super::{
+    multi_resource::{free, take},
+    take_joins,
+};
 
 const SLOTS: [&str; 2] = ["r:0", "r:1"];
 
@@ -119,4 +127,126 @@ fn claim_of_a_dropped_waiter_leaves_no_entry() {
     world.settle();
     assert_eq!(waiters_for(&world, SLOTS[0]), 0);
     assert_eq!(world.holders(SLOTS[0]), [None, None, None]);
+}
+
+const MANY: usize = 8;
+
+fn slot(index: usize) -> String {
+    format!("r:{index}")
+}
+
+/// Returns a world in which [`MANY`] slots are taken.
+fn with_many_taken() -> World {
+    let mut world = World::new(3);
+    (0..MANY).for_each(|index| take(&mut world, &slot(index)));
+    world
+}
+
+fn request_any(world: &mut World, timeout: Duration) {
+    let mut resource = Vec::new();
+    (0..MANY).for_each(|index| names::push(&mut resource, &[slot(index).as_bytes()]));
+    let deadline = Some(world.now.after(timeout));
+    world.acquire(Spec { kind: LockKind::AnySlot, resource: &resource, deadline, ..watched("r") });
+}
+
+/// Puts another locker's waiter first in the line.
+fn queue_older_waiter(world: &mut World) {
+    let max_holders = MANY.try_into().unwrap();
+    let entry = Entry { sharing: Sharing::None, max_holders, queue_ttl: TTL, label: "" };
+    world.nodes.iter_mut().for_each(|node| node.subscribe_other(1));
+    call_as_older_waiter(world, Operation::Join(entry, None));
+}
+
+fn call_as_older_waiter(world: &mut World, operation: Operation<'_>) {
+    let key = format!("lock:{}", slot(MANY - 1)).into_bytes();
+    for node in &mut world.nodes {
+        node.call_as_other(world.now, Call { key: &key, ticket: Ticket::new(1, 1, 0), operation });
+    }
+}
+
+/// Serves the nodes until they have run the next attempt, whose replies are not delivered yet.
+fn serve_next_attempt(world: &mut World) {
+    let before = world.engine.counts().attempts;
+    while world.engine.counts().attempts == before {
+        world.pass(ms(1));
+        for node in 0..3 {
+            if world.engine.counts().attempts == before {
+                world.answer(node);
+            }
+        }
+    }
+    (0..3).for_each(|node| world.serve(node));
+}
+
+/// Each claim adds an entry to one slot's queue, and each entry would be called for its own slot.
+#[test]
+fn next_local_request_skips_the_slots_reserved_for_an_earlier_waiter() {
+    let mut world = with_many_taken();
+    for _ in 0..2 {
+        request_any(&mut world, secs(3600));
+        world.live(ms(1));
+    }
+    free(&mut world, &slot(0));
+    serve_next_attempt(&mut world);
+    queue_older_waiter(&mut world);
+    (1..MANY).for_each(|index| free(&mut world, &slot(index)));
+    let attempts = world.engine.counts().attempts;
+    world.live(ms(1));
+    world.granted();
+    assert_eq!(world.engine.counts().attempts, attempts + 2, "one before and one with the reads");
+}
+
+#[test]
+fn attempt_before_the_deadline_is_followed_by_a_join_of_only_the_line() {
+    let mut world = with_many_taken();
+    queue_older_waiter(&mut world);
+    request_any(&mut world, ms(100));
+    world.live(ms(10));
+    world.take_logs();
+    world.live(ms(70));
+    assert_eq!(take_joins(&mut world), 1);
+}
+
+/// Its last attempt would come too late, because it leaves the line to the next waiter.
+#[test]
+fn first_waiter_takes_a_slot_that_expires_just_before_its_deadline() {
+    let mut world = with_many_taken();
+    let expiry = world.now.after(ms(70));
+    for node in &mut world.nodes {
+        node.keys.get_mut(&b"lock:r:3"[..]).unwrap().1 = expiry;
+    }
+    request_any(&mut world, ms(100));
+    world.live(ms(75));
+    world.granted();
+}
+
+#[test]
+fn attempt_before_the_deadline_skips_the_slots_reserved_for_an_earlier_waiter() {
+    let mut world = with_many_taken();
+    queue_older_waiter(&mut world);
+    request_any(&mut world, ms(100));
+    world.live(ms(10));
+    (0..MANY - 1).for_each(|index| free(&mut world, &slot(index)));
+    let attempts = world.engine.counts().attempts;
+    world.live(ms(70));
+    assert_eq!(world.engine.counts().attempts, attempts + 2, "one before and one with the reads");
+}
+
+/// The call may be for the slot that the attempt has just found taken.
+#[test]
+fn call_during_the_attempt_before_the_deadline_is_not_lost() {
+    for index in 0..MANY {
+        let mut world = with_many_taken();
+        queue_older_waiter(&mut world);
+        request_any(&mut world, ms(100));
+        world.live(ms(10));
+        let before = world.engine.counts().attempts;
+        serve_next_attempt(&mut world);
+        call_as_older_waiter(&mut world, Operation::Leave);
+        free(&mut world, &slot(index));
+        world.live(ms(60));
+        world.granted();
+        let attempts = world.engine.counts().attempts - before;
+        assert!(attempts <= 3, "slot {index}: {attempts} attempts");
+    }
 }
