@@ -65,6 +65,9 @@ if form == 'listed' then
     return 1
   end
   reply = release_entry(value, token)
+  if reply ~= 1 then
+    return reply
+  end
 end
 
 local is_wanted = false

@@ -49,7 +49,8 @@ impl Call {
     /// Runs the script on `server` and returns the encoded reply.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
         let reply = self.run_script(now, server);
-        if !self.serves {
+        let is_unlisted = self.script == Script::ReleaseListed && reply != number(1);
+        if !self.serves || is_unlisted {
             return reply;
         }
         let served: Vec<_> = self.keys.iter().map(|key| server.serve(now, key)).collect();

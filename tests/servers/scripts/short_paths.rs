@@ -102,6 +102,20 @@ fn serving_release_has_the_effect_of_a_release_if_there_is_no_queue() {
     }
 }
 
+/// A node that lags behind the quorum gets such a release for each grant, and must catch up.
+#[test]
+fn release_of_an_unlisted_token_does_not_serve_the_queue() {
+    let list = format!("shared:1\nr 9999999999999 1 {OTHER}");
+    let queue = format!("queue:1 0 - -\n{:040} x1 pull waits 1 0 - ", 1);
+    for server in servers() {
+        server.command(&["SET", "a", &list, "EX", "60"]).unwrap();
+        server.command(&["SET", "a:wait-queue", &queue, "EX", "60"]).unwrap();
+        let reply = eval(&server, Script::Batch.source(), &["a"], &[TOKEN, "", "listed"]);
+        assert_eq!(reply, Answer::Integer(-1));
+        assert_eq!(calls(&server, "get"), 2, "the lock and its queue");
+    }
+}
+
 #[test]
 fn short_fenced_acquire_has_the_effect_of_the_general_one() {
     let without_hincrby = Script::Acquire.source().replace("'HINCRBY'", "'NO-HINCRBY'");
