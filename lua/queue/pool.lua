@@ -77,7 +77,7 @@ local function first_entries(line, mode, count)
 end
 
 -- Adds `copies` to the entries in `old`, and removes the copies with `mode` whose waiters have left `line`.
--- Returns the new `text`, and whether it `has_new_front` and that entry `is_copy`.
+-- Returns the new `text`, whether it `has_only_copies`, and whether it `has_new_front` and that entry `is_copy`.
 local function with_copies(old, copies, line, mode)
   local queue = {text = old, at = 1}
   if find(old, mode, 1, true) then
@@ -89,6 +89,7 @@ local function with_copies(old, copies, line, mode)
     local from, to = locate(queue, sub(copy, ENTRY_TICKET_START, ENTRY_TICKET_END))
     splice(queue, from, from, from == to and copy or '')
   end
+  queue.has_only_copies = string.gsub(queue.text, '\n%d+' .. mode .. '[^\n]*', '') == ''
   queue.has_new_front = sub(queue.text, 1, ENTRY_TICKET_END) ~= sub(old, 1, ENTRY_TICKET_END)
   queue.is_copy = sub(queue.text, ENTRY_AFTER_TICKET, ENTRY_TICKET_END + #mode) == mode
   return queue
@@ -104,6 +105,7 @@ local function update_copies(pool, count, copy_count)
   local line, mode = values[#keys - 1] or '', ' x' .. count .. ' '
   local copies = first_entries(line, mode, copy_count)
   local ttl = math.max(redis.call('PTTL', keys[#keys - 1]), BLOCK)
+  local line_lifetime = string.format('%d', ttl)
   -- `results` caches `with_copies` by a queue's old entries, which most slots have in common.
   local results, has_called = {}, false
   pool.has_dropped = false
@@ -114,7 +116,8 @@ local function update_copies(pool, count, copy_count)
     local new = results[old] or with_copies(old, copies, line, mode)
     results[old] = new
     if new.text ~= old then
-      local lifetime = string.format('%d', math.max(redis.call('PTTL', key), ttl))
+      -- Copies end with their line, but another waiter may need its queue for longer.
+      local lifetime = new.has_only_copies and line_lifetime or string.format('%d', math.max(redis.call('PTTL', key), ttl))
       redis.call('SET', key, sub(text, 1, at - 1) .. new.text, 'PX', lifetime)
     end
     if new.has_new_front and type(lock) ~= 'table' then

@@ -123,7 +123,8 @@ impl<'a> Pools<'a> {
             let has_new_front = front(&new) != front(&old);
             let is_copy = new.entries.first().is_some_and(|it| it.mode.slots() == Some(count));
             if new != old {
-                let until = self.expiry(slot).max(until);
+                let has_only_copies = new.entries.iter().all(|it| it.mode.slots() == Some(count));
+                let until = if has_only_copies { until } else { self.expiry(slot).max(until) };
                 self.server.queues.insert(self.queue_key(slot), (new, until));
             }
             let lock = self.server.live(self.now, &self.key(slot));
