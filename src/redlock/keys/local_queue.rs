@@ -39,6 +39,8 @@ pub(crate) struct LocalQueue {
     /// The requests that are not active yet. There are none unless one is active.
     behind: BTreeMap<Position, (RequestId, SharingClass)>,
     contended_until: Time,
+    /// `true` if the latest request was for a choice of slots, and found a waiter ahead for each.
+    pub(crate) was_crowded: bool,
     /// The latest obstacle known from a request or a hold that has ended, and when it ended.
     obstacle: (Obstacle, Time),
     /// The seniority of each request that gave up, oldest first, with the time until which another

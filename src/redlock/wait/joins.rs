@@ -264,6 +264,7 @@ impl Waiter {
     /// waiter must join all its queues before it has to watch their locks.
     fn keep_entry(&mut self, now: Time, place: Place) {
         self.presence.position = place.position;
+        self.presence.worst_position = self.presence.worst_position.max(place.position);
         if self.presence.relay == Relay::Active {
             self.timers.advance(Timer::Refresh, now.after(backup_delay(place) + BACKUP_STEP));
         }

@@ -55,8 +55,22 @@ impl Waiting<'_> {
             true if is_contended && self.can_offer(id) && !self.is_held_here(id) => {
                 self.enter_queue(now, id).0
             }
+            true if self.expects_crowd(now, id) => Step::Check,
             true => Step::Attempt,
         }
+    }
+
+    /// Returns `true` if request `id` should join the line for its slots without trying them first.
+    ///
+    /// A short line is no reason to. It may exist only because its waiters queue, and ends as soon
+    /// as they take the free slots directly.
+    fn expects_crowd(&mut self, now: Time, id: RequestId) -> bool {
+        let request = &self.requests[id];
+        let queue = self.waiters.keys.get(request.kind(), request.key());
+        request.needs_any_key()
+            && queue.is_some_and(|queue| queue.was_crowded && queue.is_contended(now))
+            && request.latest_retry(now).is_some()
+            && self.usable_nodes(now, id).is_some()
     }
 
     /// Adds request `id` to the local queue with `rank`, and returns `true` if it is active.
@@ -127,6 +141,10 @@ impl Waiting<'_> {
             return Step::Check;
         }
         let has_ticket = presence.ticket.is_some();
+        if !has_ticket && self.expects_crowd(now, id) {
+            return Step::Check;
+        }
+        let request = &self.requests[id];
         let queue = self.waiters.keys.get(request.kind(), request.key());
         match has_ticket || queue.is_some_and(|queue| queue.is_contended(now)) {
             true => self.enter_queue(now, id).0,
@@ -166,6 +184,7 @@ impl Waiting<'_> {
             }
         }
         let found_full = presence.has_found_full;
+        let worst_position = presence.worst_position;
         let is_pooled = lease.is_some_and(|it| it.is_handed_off() && it.pool().is_some());
         let placeholder = if is_pooled { self.take_placeholder(now, id) } else { None };
         self.occupy(now, id, KeySet::default());
@@ -173,6 +192,7 @@ impl Waiting<'_> {
         self.waiters.stop_listening(id, request);
         let queue = self.waiters.keys.open(request.kind(), request.key());
         queue.leave(id, position);
+        queue.was_crowded = request.needs_any_key() && worst_position >= request.slots().count();
         let was_busy = request.obstacle().is_contention()
             || queue.obstacle_since(request.requested_at()).is_some_and(Obstacle::is_contention);
         // A permit or slot that was handed off shows that the requests behind it must queue too.

@@ -25,6 +25,8 @@ pub(super) struct QueuePresence {
     pub(super) has_found_full: bool,
     /// The number of waiters ahead, by the latest report of any node.
     pub(super) position: u16,
+    /// The highest such number.
+    pub(super) worst_position: u16,
     pub(super) offer_mode: OfferMode,
     pub(super) relay: Relay,
     /// The number of holders on each node when the request last found a semaphore full, and the

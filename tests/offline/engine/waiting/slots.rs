@@ -149,18 +149,19 @@ fn request_any(world: &mut World, timeout: Duration) {
     world.acquire(Spec { kind: LockKind::AnySlot, resource: &resource, deadline, ..watched("r") });
 }
 
-/// Puts another locker's waiter first in the line.
-fn queue_older_waiter(world: &mut World) {
+/// Puts `count` waiters of another locker first in the line.
+fn queue_older_waiters(world: &mut World, count: usize) {
     let max_holders = MANY.try_into().unwrap();
     let entry = Entry { sharing: Sharing::None, max_holders, queue_ttl: TTL, label: "" };
     world.nodes.iter_mut().for_each(|node| node.subscribe_other(1));
-    call_as_older_waiter(world, Operation::Join(entry, None));
+    (0..count).for_each(|rank| call_as_older_waiter(world, rank, Operation::Join(entry, None)));
 }
 
-fn call_as_older_waiter(world: &mut World, operation: Operation<'_>) {
+fn call_as_older_waiter(world: &mut World, rank: usize, operation: Operation<'_>) {
+    let ticket = Ticket::new(1, 1, rank as u64);
     let key = format!("lock:{}", slot(MANY - 1)).into_bytes();
     for node in &mut world.nodes {
-        node.call_as_other(world.now, Call { key: &key, ticket: Ticket::new(1, 1, 0), operation });
+        node.call_as_other(world.now, Call { key: &key, ticket, operation });
     }
 }
 
@@ -188,7 +189,7 @@ fn next_local_request_skips_the_slots_reserved_for_an_earlier_waiter() {
     }
     free(&mut world, &slot(0));
     serve_next_attempt(&mut world);
-    queue_older_waiter(&mut world);
+    queue_older_waiters(&mut world, 1);
     (1..MANY).for_each(|index| free(&mut world, &slot(index)));
     let attempts = world.engine.counts().attempts;
     world.live(ms(1));
@@ -199,7 +200,7 @@ fn next_local_request_skips_the_slots_reserved_for_an_earlier_waiter() {
 #[test]
 fn attempt_before_the_deadline_is_followed_by_a_join_of_only_the_line() {
     let mut world = with_many_taken();
-    queue_older_waiter(&mut world);
+    queue_older_waiters(&mut world, 1);
     request_any(&mut world, ms(100));
     world.live(ms(10));
     world.take_logs();
@@ -223,7 +224,7 @@ fn first_waiter_takes_a_slot_that_expires_just_before_its_deadline() {
 #[test]
 fn attempt_before_the_deadline_skips_the_slots_reserved_for_an_earlier_waiter() {
     let mut world = with_many_taken();
-    queue_older_waiter(&mut world);
+    queue_older_waiters(&mut world, 1);
     request_any(&mut world, ms(100));
     world.live(ms(10));
     (0..MANY - 1).for_each(|index| free(&mut world, &slot(index)));
@@ -237,16 +238,32 @@ fn attempt_before_the_deadline_skips_the_slots_reserved_for_an_earlier_waiter() 
 fn call_during_the_attempt_before_the_deadline_is_not_lost() {
     for index in 0..MANY {
         let mut world = with_many_taken();
-        queue_older_waiter(&mut world);
+        queue_older_waiters(&mut world, 1);
         request_any(&mut world, ms(100));
         world.live(ms(10));
         let before = world.engine.counts().attempts;
         serve_next_attempt(&mut world);
-        call_as_older_waiter(&mut world, Operation::Leave);
+        call_as_older_waiter(&mut world, 0, Operation::Leave);
         free(&mut world, &slot(index));
         world.live(ms(60));
         world.granted();
         let attempts = world.engine.counts().attempts - before;
         assert!(attempts <= 3, "slot {index}: {attempts} attempts");
+    }
+}
+
+#[test]
+fn request_tries_no_slot_soon_after_another_has_found_a_long_line() {
+    for (ahead, pause, expected) in [(MANY, ms(1), 0), (MANY - 1, ms(1), 2), (MANY, secs(2), 2)] {
+        let mut world = with_many_taken();
+        queue_older_waiters(&mut world, ahead);
+        request_any(&mut world, ms(100));
+        world.live(ms(100) + pause);
+        let attempts = world.engine.counts().attempts;
+        world.take_logs();
+        request_any(&mut world, secs(3600));
+        world.live(ms(1));
+        assert_eq!(world.engine.counts().attempts - attempts, expected, "{ahead} ahead, {pause:?}");
+        assert_eq!(take_joins(&mut world), 1);
     }
 }
