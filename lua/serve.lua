@@ -65,9 +65,7 @@ if form == 'listed' then
     return 1
   end
   reply = release_entry(value, token)
-  -- Only the last holder's release makes room for a writer.
-  local is_writer_next = type(stored) == 'string' and string.find(stored, '^queue:1 [^\n]*\n%d+ x')
-  if reply ~= 1 or is_writer_next and string.find(redis.call('GET', key) or '', '\n[rp] ') then
+  if reply ~= 1 then
     return reply
   end
 end

@@ -8,7 +8,6 @@ use super::{
     command::{ID_LEN, KeyAndToken},
     list::{List, millis},
     number,
-    queue::QueueCall,
     scripts::{Answer, Count, Counter, resume_from},
     server::Server,
     signed,
@@ -50,12 +49,8 @@ impl Call {
     /// Runs the script on `server` and returns the encoded reply.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
         let reply = self.run_script(now, server);
-        if !self.serves {
-            return reply;
-        }
-        if self.script == Script::ReleaseListed
-            && (reply != number(1) || self.has_blocked_writer(now, server))
-        {
+        let is_unlisted = self.script == Script::ReleaseListed && reply != number(1);
+        if !self.serves || is_unlisted {
             return reply;
         }
         let served: Vec<_> = self.keys.iter().map(|key| server.serve(now, key)).collect();
@@ -63,15 +58,6 @@ impl Call {
             [code] if reply == number(1) => number(code),
             _ => reply,
         }
-    }
-
-    /// Returns `true` if the lock has holders in a list, and its first waiter is a writer.
-    fn has_blocked_writer(&self, now: Time, server: &Server) -> bool {
-        let queue = server.queues.get(&QueueCall::serving(&self.keys[0]).queue);
-        let is_writer_next = queue.is_some_and(|(queue, until)| {
-            now <= *until && queue.entries.first().is_some_and(|first| first.mode.kind == 'x')
-        });
-        is_writer_next && self.list(now, server).holders() > 0
     }
 
     fn run_script(&self, now: Time, server: &mut Server) -> Vec<u8> {

@@ -102,29 +102,17 @@ fn serving_release_has_the_effect_of_a_release_if_there_is_no_queue() {
     }
 }
 
-/// A node that lags behind the quorum gets a release of an unlisted token for each grant.
+/// A node that lags behind the quorum gets such a release for each grant, and must catch up.
 #[test]
-fn release_from_a_list_serves_the_queue_only_if_it_makes_room() {
-    let line = |token| format!("\nr 9999999999999 1766000000000 {token}");
-    let writer = format!("queue:1 0 - -\n{:040} x1 pull waits 1 0 - ", 1);
-    let reader = writer.replace("x1", "r2");
-    let cases = [
-        (&writer, line(OTHER), -1, false),
-        (&reader, line(OTHER), -1, false),
-        (&writer, line(TOKEN) + &line(OTHER), 1, false),
-        (&reader, line(TOKEN) + &line(OTHER), 1, true),
-        (&writer, line(TOKEN), 1, true),
-        (&writer, line(TOKEN) + &line(OTHER).replace("9999999999999", "1766000000001"), 1, true),
-    ];
+fn release_of_an_unlisted_token_does_not_serve_the_queue() {
+    let list = format!("shared:1\nr 9999999999999 1 {OTHER}");
+    let queue = format!("queue:1 0 - -\n{:040} x1 pull waits 1 0 - ", 1);
     for server in servers() {
-        for (queue, lines, code, is_served) in &cases {
-            server.command(&["SET", "a", &format!("shared:1{lines}"), "EX", "60"]).unwrap();
-            server.command(&["SET", "a:wait-queue", queue, "EX", "60"]).unwrap();
-            let reply = eval(&server, Script::Batch.source(), &["a"], &[TOKEN, "", "listed"]);
-            assert_eq!(reply, Answer::Integer(*code));
-            let is_reserved = state(&server, "a").contains("\\nw ");
-            assert_eq!(is_reserved, *is_served, "{queue} {lines}");
-        }
+        server.command(&["SET", "a", &list, "EX", "60"]).unwrap();
+        server.command(&["SET", "a:wait-queue", &queue, "EX", "60"]).unwrap();
+        let reply = eval(&server, Script::Batch.source(), &["a"], &[TOKEN, "", "listed"]);
+        assert_eq!(reply, Answer::Integer(-1));
+        assert_eq!(calls(&server, "get"), 2, "the lock and its queue");
     }
 }
 
