@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::KeepAlive;
+use quorlock::{KeepAlive, internal::script::Script};
 use test_support::{
     all_have, block_on, calls,
     features::{REDIRECTION, TRACKING, can, lacks},
@@ -51,15 +51,15 @@ fn uncontended_locks_at_most_serve_the_queue(nodes: &Nodes) {
 #[test]
 fn call_that_changes_no_entry_does_not_rewrite_the_queue() {
     let nodes = Nodes::single();
-    let (holder, server) = (Holder::uncontended(&nodes), &nodes.servers()[0]);
+    let _holder = Holder::uncontended(&nodes);
+    let server = &nodes.servers()[0];
     // The ticket lies in the future, so the waiter does not count as overtaken.
     let queue = format!("queue:1 0 - -\n{} x1 pull waits 0 0 - other", "9".repeat(40));
     server.command(&["SET", QUEUE_KEY, &queue, "PX", "600000"]).unwrap();
     reset_calls(nodes.servers());
-    let stranger = "f".repeat(40).parse().unwrap();
-    holder.locker.lock(RESOURCE).shared().release(&stranger).unwrap_err();
-    holder.locker.flush(LIMIT);
-    assert_ne!(calls(server, "pexpire"), 0, "the release has not served the queue");
+    let serve = ["EVAL", Script::Queue.source(), "2", KEY, QUEUE_KEY, "leave", &"0".repeat(40), ""];
+    server.command(&serve).unwrap();
+    assert_ne!(calls(server, "pexpire"), 0, "the call has not served the queue");
     assert_eq!(calls(server, "set"), 0);
     assert_eq!(server.get(QUEUE_KEY).unwrap(), Some(queue));
 }
