@@ -63,8 +63,12 @@ impl Waiting<'_> {
 /// Returns `true` if the acquire of `lease` took half a node timeout longer than its two rounds at
 /// most would on idle nodes.
 pub(super) fn is_slow(lease: &Lease, sessions: &[Session]) -> bool {
-    let distance = sessions.iter().map(Session::distance).max().unwrap_or_default();
-    lease.round_trip() > distance * 2 + lease.node_timeout() / 2
+    lease.round_trip() > farthest(sessions) * 2 + lease.node_timeout() / 2
+}
+
+/// Returns the distance of the farthest node that is ready.
+pub(super) fn farthest(sessions: &[Session]) -> Duration {
+    sessions.iter().map(Session::distance).max().unwrap_or_default()
 }
 
 /// Returns the longest pause of a queued waiter at `place`.

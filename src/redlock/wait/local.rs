@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use super::{
     Step, Waiting,
     availability::NodeReport,
-    congestion::is_slow,
+    congestion::{farthest, is_slow},
     key_set::KeySet,
     timer::Timer,
     waiter::{State, Waiter},
@@ -63,14 +63,20 @@ impl Waiting<'_> {
     /// Returns `true` if request `id` should join the line for its slots without trying them first.
     ///
     /// A short line is no reason to. It may exist only because its waiters queue, and ends as soon
-    /// as they take the free slots directly.
+    /// as they take the free slots directly. A request with little time tries them too, because a
+    /// free slot takes up to four round trips by way of the line.
     fn expects_crowd(&mut self, now: Time, id: RequestId) -> bool {
         let request = &self.requests[id];
+        if !request.needs_any_key() {
+            return false;
+        }
         let queue = self.waiters.keys.get(request.kind(), request.key());
-        request.needs_any_key()
-            && queue.is_some_and(|queue| queue.was_crowded && queue.is_contended(now))
-            && request.latest_retry(now).is_some()
-            && self.usable_nodes(now, id).is_some()
+        if !queue.is_some_and(|queue| queue.was_crowded && queue.is_contended(now)) {
+            return false;
+        }
+        let needed = farthest(self.sessions) * 4 + request.spec().node_timeout;
+        let has_time = request.spec().deadline.is_some_and(|it| now.after(needed) < it);
+        has_time && self.usable_nodes(now, id).is_some()
     }
 
     /// Adds request `id` to the local queue with `rank`, and returns `true` if it is active.

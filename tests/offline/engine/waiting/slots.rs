@@ -267,3 +267,26 @@ fn request_tries_no_slot_soon_after_another_has_found_a_long_line() {
         assert_eq!(take_joins(&mut world), 1);
     }
 }
+
+#[test]
+fn request_with_time_for_only_two_round_trips_tries_a_slot_after_a_long_line() {
+    let round_trip = |world: &mut World| {
+        world.pass(ms(20));
+        (0..3).for_each(|node| world.serve(node));
+        (0..3).for_each(|node| world.deliver(node));
+    };
+    let mut world = World::unconnected(3);
+    world.pass(Duration::ZERO);
+    (0..3).for_each(|_| round_trip(&mut world));
+    (0..MANY).for_each(|index| take(&mut world, &slot(index)));
+    queue_older_waiters(&mut world, MANY);
+    request_any(&mut world, ms(400));
+    (0..25).for_each(|_| round_trip(&mut world));
+    assert_eq!(std::mem::take(&mut world.events).len(), 1, "the request has timed out");
+
+    (0..MANY).for_each(|rank| call_as_older_waiter(&mut world, rank, Operation::Leave));
+    (0..MANY).for_each(|index| free(&mut world, &slot(index)));
+    request_any(&mut world, ms(45));
+    round_trip(&mut world);
+    world.granted();
+}
