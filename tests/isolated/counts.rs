@@ -27,7 +27,7 @@ use test_support::{
     block_on, calls,
     child::{again_under, is_child},
     connected_by, eventually,
-    features::{REDIRECTION, can, own_release},
+    features::own_release,
     patient, patient_shared, unhurried,
     world::{NODE_TIMEOUT, TTL, World, spec, ttl, watched},
 };
@@ -765,26 +765,24 @@ impl<'a> Books<'a> {
     }
 }
 
-/// Each pair sends every server exactly one `SET` and one release, and no other bytes. Only if the
-/// server cannot show that the connection is direct does a second script serve the wait queue.
+/// Each pair sends every server exactly one `SET` and one release, and no other bytes.
 #[test]
 fn commands_and_bytes_of_a_pair() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(3).unwrap();
-    let (set, script, leave) = (102, 133, 241);
+    let (set, script) = (102, 133);
     for wait_queue in [true, false] {
         let locker = connected_by(unhurried().wait_queue(wait_queue), &servers);
         locker.set_nudges(false);
         let pair = || locker.lock("orders/42").try_acquire().unwrap().release().unwrap();
         pair();
-        let (scripts, release) = match own_release(&servers[0]) {
-            _ if wait_queue && can(&servers[0], REDIRECTION) => (1, script),
-            _ if wait_queue => (2, script + leave),
-            None => (1, script),
-            Some("delex") => (1, 87),
-            Some(_) => (1, 79),
+        let release = match own_release(&servers[0]) {
+            _ if wait_queue => script,
+            None => script,
+            Some("delex") => 87,
+            Some(_) => 79,
         };
-        let each = Entry { set: 100, scripts: 100 * scripts, bytes: 100 * (set + release) };
+        let each = Entry { set: 100, scripts: 100, bytes: 100 * (set + release) };
         let cost = Books::new(&locker, &servers).of(|| (0..100).for_each(|_| pair()));
         assert_eq!(cost, [each; 3], "wait_queue({wait_queue})");
     }
@@ -802,8 +800,7 @@ fn commands_of_a_fenced_pair() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(3).unwrap();
     let locker = patient(&servers);
-    let usual = if can(&servers[0], REDIRECTION) { 6 } else { 9 };
-    for (fencing, runs) in [(Fencing::OneRoundTrip, usual), (Fencing::Confirmed, usual + 2)] {
+    for (fencing, runs) in [(Fencing::OneRoundTrip, 6), (Fencing::Confirmed, 8)] {
         let request = || locker.lock("orders/42").fencing(fencing);
         let pair = || request().try_acquire().unwrap().release().unwrap();
         // Each counter starts from its server's clock. Repeat until they all agree.

@@ -15,11 +15,7 @@ use quorlock::{
     testing::{Answer, Network, Server, Servers},
 };
 
-use crate::{
-    eventually,
-    features::{REDIRECTION, can},
-    files, ms, secs,
-};
+use crate::{eventually, files, ms, secs};
 
 /// Returns the value of `key` on each server.
 pub fn values(servers: &[Server], key: &str) -> Vec<Option<String>> {
@@ -154,10 +150,6 @@ pub fn proxies(servers: &[Server]) -> Network {
 
 /// Waits until every node has granted a warm-up lock, then flushes the release.
 pub fn all_vote(locker: LocalLocker, servers: &Servers) -> LocalLocker {
-    if !can(&servers[0], REDIRECTION) {
-        // `releases` would take a nudge for a call of the queue script.
-        locker.set_nudges(false);
-    }
     eventually("every node votes", || {
         let Ok(guard) = locker.lock("warm-up").try_acquire() else {
             return false;
@@ -236,14 +228,8 @@ pub fn handshake_passes(server: &Server) -> u64 {
 
 /// Returns the number of releases and extensions that the server ran for lockers that use the wait
 /// queue, plus one probe per handshake pass.
-///
-/// If the server cannot show that a connection is direct, a call of the queue script follows each
-/// release. Those are not counted. Each reads the time once.
 pub fn releases(server: &Server) -> u64 {
-    match can(server, REDIRECTION) {
-        true => calls(server, "evalsha"),
-        false => calls(server, "evalsha") + calls(server, "eval") - calls(server, "time"),
-    }
+    calls(server, "evalsha")
 }
 
 /// Returns how often a release script deleted a key, plus one probe per handshake pass.

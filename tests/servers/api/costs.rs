@@ -9,7 +9,6 @@ use quorlock::{
 use test_support::{
     NUDGE, block_on, connected, eventually,
     fake::{Act, Fake},
-    features::{REDIRECTION, lacks},
     ms, proxies,
     proxy::{Plan, Proxy},
     secs, size, unhurried,
@@ -74,9 +73,6 @@ fn acquire_sends_one_set_and_release_one_evalsha() {
     let servers = Servers::start(1).unwrap();
     let server = Fake::with_scripts(servers[0].tcp_url(), |_| Act::Forward).unwrap();
     for (wait_queue, script) in [(false, Script::Release), (true, Script::Batch)] {
-        if wait_queue && lacks(&servers[0], REDIRECTION) {
-            return;
-        }
         let proxy = Proxy::start(server.url()).unwrap();
         let locker = unhurried().node(proxy.url()).wait_queue(wait_queue).connect_local().unwrap();
         let mut load = Vec::new();

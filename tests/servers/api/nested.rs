@@ -14,6 +14,12 @@ fn builder(servers: &Servers) -> Builder {
     unhurried().nodes(servers.tcp_urls()).ttl(secs(600))
 }
 
+/// Returns a builder for a test that waits for one resource repeatedly. With the queue, a later wait
+/// joins it at once, and has a refusal only if its last attempt is answered within 10 ms.
+fn unqueued(servers: &Servers) -> Builder {
+    builder(servers).wait_queue(false)
+}
+
 /// Asserts that a try and a wait of `$request` both fail as contended, with `$cause`.
 macro_rules! assert_cause {
     ($request:expr, $cause:expr) => {
@@ -68,7 +74,7 @@ fn any_resource_of_a_multi_resource_lock_counts() {
 #[test]
 fn writer_names_the_readers_of_its_locker_until_the_last_has_left() {
     let servers = Servers::start(3).unwrap();
-    let [locker, other] = [(); 2].map(|()| builder(&servers).connect().unwrap());
+    let [locker, other] = [(); 2].map(|()| unqueued(&servers).connect().unwrap());
     let read = |locker: &Locker| locker.lock("r").shared().acquire().unwrap();
     let _theirs = read(&other);
     // The later readers share an entry.
@@ -83,7 +89,7 @@ fn writer_names_the_readers_of_its_locker_until_the_last_has_left() {
 #[test]
 fn released_or_expired_guard_is_not_blamed() {
     let servers = Servers::start(3).unwrap();
-    let locker = builder(&servers).connect_local().unwrap();
+    let locker = unqueued(&servers).connect_local().unwrap();
     let mut released = locker.lock("released").acquire().unwrap();
     assert_cause!(locker.lock("released"), OWN);
     released.at_least(secs(600)).unwrap();

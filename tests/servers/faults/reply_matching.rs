@@ -14,7 +14,7 @@ use test_support::{
     asked::{EXTEND, EXTEND_IN_FULL, RELEASE, RELEASE_IN_FULL, SET, asked},
     behind_proxies, calls, connected_by, connections_to, deletes, eventually,
     fake::{Act, Command, Fake, is_release},
-    features::{REDIRECTION, can, own_release},
+    features::own_release,
     model::NO_SCRIPT,
     ms, no_quorum,
     proxy::{Cut, Flow, Plan, Proxy},
@@ -61,9 +61,8 @@ fn r1_lost_reply_is_detected_and_never_causes_a_grant() {
             }
             // The reply to the release arrives in place of the reply to the SET.
             Err(error) => assert_eq!(said(&no_quorum(error)), ["timed out after sending"]),
-            Ok(released) if can(&server, REDIRECTION) && !is_nudged => drop(released.unwrap_err()),
-            // Redis 5 gets a separate queue call after the release. Its reply or that to a nudge
-            // exposes the loss at once, so the release is repeated in time.
+            Ok(released) if !is_nudged => drop(released.unwrap_err()),
+            // The reply to a nudge exposes the loss at once, so the release is repeated in time.
             Ok(released) => {
                 released.unwrap();
                 assert_eq!((locker.reply_counts().1, server.get("r").unwrap()), (1, None));
@@ -90,8 +89,7 @@ fn connected_alone(server: &Server) -> LocalLocker {
 /// After an unsolicited reply, the next command uses a new connection.
 #[test]
 fn r1_unsolicited_ok_is_not_matched_to_the_next_command() {
-    // On Redis 5, a release is followed by a queue call whose reply could shift the byte count.
-    let (servers, proxies, locker) = behind_proxies(1, unhurried().wait_queue(false));
+    let (servers, proxies, locker) = behind_proxies(1, unhurried());
     let holder = connected_by(unhurried(), &servers).lock("r").try_acquire().unwrap();
     locker.await_nudges();
     // Inject the reply in the same packet as the reply to a harmless command.

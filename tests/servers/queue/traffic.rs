@@ -9,7 +9,7 @@ use std::{
 use quorlock::{KeepAlive, internal::script::Script};
 use test_support::{
     all_have, block_on, calls,
-    features::{REDIRECTION, TRACKING, can, lacks},
+    features::{TRACKING, lacks},
     ms, reset_calls, secs,
 };
 
@@ -30,7 +30,7 @@ fn lock_commands(nodes: &Nodes) -> Vec<String> {
 }
 
 fn uncontended_locks_at_most_serve_the_queue(nodes: &Nodes) {
-    let is_direct = can(&nodes.servers()[0], REDIRECTION) && !nodes.urls[0].contains("+cluster");
+    let is_cluster = nodes.urls[0].contains("+cluster");
     for (index, kind) in Kind::ALL.into_iter().chain([Kind::Exclusive; 2]).enumerate() {
         let client = Client::connect(nodes.builder(), Api::alternating(index, kind));
         client.acquire(kind).release();
@@ -39,7 +39,7 @@ fn uncontended_locks_at_most_serve_the_queue(nodes: &Nodes) {
         let commands = lock_commands(nodes);
         assert!(commands.len() >= 2, "{kind:?}: {commands:#?}");
         let calls: Vec<_> = commands.iter().filter(|it| it.contains(QUEUE_KEY)).collect();
-        let is_one_script = is_direct
+        let is_one_script = !is_cluster
             && !matches!(kind, Kind::Shared | Kind::Permit(_) | Kind::Multi | Kind::Slot(_));
         let most = if is_one_script { 0 } else { nodes.urls.len() };
         assert!(calls.len() <= most, "{kind:?}: {calls:#?}");
@@ -83,8 +83,7 @@ fn locker_stops_using_the_queue_after_a_second_or_one_free_lock() {
         lock_once();
         let commands = lock_commands(&nodes);
         assert!(commands[0].contains("] \"SET\" "), "{commands:#?}");
-        let expected = if can(&nodes.servers()[0], REDIRECTION) { 2 } else { 3 };
-        assert_eq!(commands.len(), expected, "{commands:#?}");
+        assert_eq!(commands.len(), 2, "{commands:#?}");
     }
 }
 
@@ -93,9 +92,6 @@ fn locker_stops_using_the_queue_after_a_second_or_one_free_lock() {
 fn release_of_the_last_waiter_skips_the_queue_rules() {
     let nodes = Nodes::single();
     let server = &nodes.servers()[0];
-    if lacks(server, REDIRECTION) {
-        return;
-    }
     let holder = Holder::from_queue(&nodes);
     holder.locker.flush(LIMIT);
     let monitor = Monitor::start(server);

@@ -6,9 +6,7 @@ use quorlock::{Builder, Vote, testing::Servers};
 use test_support::{
     all_vote,
     asked::{RELEASE, SET, asked},
-    behind_proxies, calls, connected_by, deletes, eventually,
-    features::{REDIRECTION, can},
-    ms, no_quorum, proxies,
+    behind_proxies, calls, connected_by, deletes, eventually, ms, no_quorum, proxies,
     proxy::{Cut, Flow, Plan, Proxy},
     pttl, releases, reset_calls, said, secs, size, unhurried, values,
 };
@@ -168,8 +166,7 @@ fn t6_rest_of_a_stalled_reply_is_not_matched_to_the_next_command() {
 #[test]
 fn t8_partly_written_command_is_finished_before_the_next() {
     let servers = Servers::start(3).unwrap();
-    // A separate call of the queue script triples the bytes, which must fit into the send buffer.
-    let rounds = if can(&servers[0], REDIRECTION) { 100 } else { 33 };
+    let rounds = 100;
     let builder = Builder::new().node_timeout(secs(30)).connect_timeout(secs(60));
     let locker = all_vote(builder.nodes(servers.unix_urls()).connect_local().unwrap(), &servers);
     reset_calls(&servers);

@@ -12,9 +12,7 @@ use test_support::{
     asked::{RELEASE, SET, asked, command_len},
     behind_proxies, calls,
     child::{black_hole, in_namespace, ip, undo_black_hole},
-    connected_by, connections_to, deletes, eventually,
-    features::{REDIRECTION, can},
-    handshake_passes, info, ms, no_quorum,
+    connected_by, connections_to, deletes, eventually, handshake_passes, info, ms, no_quorum,
     proxy::{Cut, Flow, Plan},
     pttl, releases, reset_calls, said, secs, unhurried, values,
 };
@@ -321,9 +319,8 @@ fn t12_set_that_runs_after_the_client_left_is_released() {
 
 // T13: a release that may overtake its SET.
 
-/// Returns how much one handshake adds to [`releases`]. If that counts `EVAL` too, it includes the
-/// probe with keys in two hash slots. The probe for a missing script fails, and counts only if the
-/// server does not report failures.
+/// Returns how much one handshake adds to [`releases`]. The probe for a missing script fails, and
+/// counts only if the server does not report failures.
 fn probes_among_releases(server: &Server) -> u64 {
     let reports_failures = info(server, "commandstats").contains("failed_calls");
     let mut scripts = 0;
@@ -333,7 +330,7 @@ fn probes_among_releases(server: &Server) -> u64 {
         scripts +=
             u64::from(!reports_failures || exists == Answer::Array(vec![Answer::Integer(1)]));
     }
-    handshake_passes(server) * (scripts + if can(server, REDIRECTION) { 1 } else { 2 })
+    handshake_passes(server) * (scripts + 1)
 }
 
 /// The network delivers the SET and its release long after the client closed the connection. A copy
