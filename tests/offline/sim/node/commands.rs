@@ -46,6 +46,9 @@ impl World {
                 let (reply, said) = self.run_on_lock(l, sent, &release);
                 match (said, &call.keys[..]) {
                     (Said::Deleted(_), [key]) => self.serve_queue(l, sent, key),
+                    _ if call.script == Script::ReleaseListed && reply != b":1\r\n" => {
+                        self.links[l].say(&reply, said)
+                    }
                     (_, keys) => {
                         for key in keys {
                             self.call_queue(l, &QueueCall::serving(key));
