@@ -281,9 +281,11 @@ impl Engine {
                 self.sessions[node].update_marker(now, key, message.notice);
                 let lease = self.offer_lease(&token).map(|id| &self.leases[id]);
                 let releasing = lease.filter(|it| matches!(it.phase(), Phase::Releasing(_)));
-                // A notice that precedes the release's reply on one connection shows that the grant
-                // ran first. A second release would only add to the work of a lagging node.
-                let is_in_order = !self.sessions[node].is_cluster();
+                // A notice that precedes the reply to the `leave` on one connection shows that the
+                // grant ran before the release. A second release would only add to the work of a
+                // lagging node. After a failed `leave`, the release itself can grant the token.
+                let session = &self.sessions[node];
+                let is_in_order = !session.is_cluster() && session.is_leaving(ticket);
                 if is_in_order && releasing.is_some_and(|lease| lease.is_freeing(node, key)) {
                     return;
                 }

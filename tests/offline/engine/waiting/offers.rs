@@ -15,7 +15,7 @@ use quorlock::{
         token::Token,
     },
 };
-use test_support::world::{Rival, TTL, World, kept, ms, queue_call, secs, spec, ttl, watched};
+use test_support::world::{KEY, Rival, TTL, World, kept, ms, queue_call, secs, spec, ttl, watched};
 
 use super::patient;
 use crate::engine::fencing::set_to;
@@ -170,6 +170,22 @@ fn grant_that_precedes_the_release_costs_no_second_release() {
     world.carry();
     world.feed(2, &notice);
     assert_eq!(world.engine.releasing(), 1);
+    world.settle();
+    assert_eq!(world.held_by(token), [0; 0]);
+}
+
+/// Node 2 has the token from a repair, and fails the command that removes the stored offer.
+#[test]
+fn token_that_its_own_release_has_granted_is_released_again() {
+    let (mut world, token) = offered();
+    grant_on(&mut world, &[0, 1]);
+    let lease = world.granted().lease;
+    let repaired = world.nodes[0].keys[KEY].clone();
+    world.nodes[2].keys.insert(KEY.into(), repaired);
+    world.nodes[2].instead =
+        Some(Box::new(|command| queue_call(command).map(|_| b"-ERR no\r\n".into())));
+    world.engine.release(world.now, lease, Reporting::Unawaited);
+    world.carry();
     world.settle();
     assert_eq!(world.held_by(token), [0; 0]);
 }
