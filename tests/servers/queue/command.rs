@@ -275,8 +275,9 @@ fn live_waiter_notices_the_expiry_of_a_dead_holder_behind_killed_waiters(nodes: 
     let builder = nodes.builder().ttl(secs(3)).node_timeout(secs(1));
     let keep_alive = Some(KeepAlive::default());
     let (holder, (processes, live)) = Holder::ahead_of(nodes, builder, keep_alive, || {
-        let processes = ["first", "second"].map(|label| Process::queued(nodes, label, &[]));
-        (processes, Waiters::queued(nodes, &[Kind::Exclusive]))
+        // A late node may grant a process a minority, which stays for its TTL once it is killed.
+        let queue = |label| Process::queued(nodes, label, &["--ttl", "3s"]);
+        (["first", "second"].map(queue), Waiters::queued(nodes, &[Kind::Exclusive]))
     });
     holder.guard.into_token();
     kill(nodes, processes.into());
