@@ -18,6 +18,15 @@ const SERVICE: &str = "echo $$ >pid; while [ -e service ]; do sleep 0.1; done";
 /// Calls `end` with quorlock's PID just after `su` has returned, with and without `/proc`. Asserts
 /// that quorlock exits and that the service survives.
 fn assert_service_survives(end: impl Fn(&Scratch, Pid)) {
+    assert_service_survives_after(let_return, end);
+}
+
+fn let_return(scratch: &Scratch) {
+    fs::write(scratch.path("return"), "").expect("a file");
+}
+
+/// Like [`assert_service_survives`], but `finish` makes the command of `su` exit.
+fn assert_service_survives_after(finish: impl Fn(&Scratch), end: impl Fn(&Scratch, Pid)) {
     for (wrapper, scratch) in [("", Some(Scratch::new("left"))), ("hidden", prepare_with_ps())] {
         let Some(scratch) = scratch.filter(prepare) else { continue };
         if Command::new("script").arg("--version").output().is_err() {
@@ -42,7 +51,7 @@ fn assert_service_survives(end: impl Fn(&Scratch, Pid)) {
         let [quorlock, command, service] =
             ["quorlock-pid", "script-pid", "pid"].map(|name| scratch.pid(name));
         wait_until_session_is_known(quorlock);
-        fs::write(scratch.path("return"), "").expect("a file");
+        finish(&scratch);
         scratch.line("returned");
         eventually("the end of the session", || !awaits_exit(quorlock) && is_asleep(quorlock));
         end(&scratch, quorlock);
@@ -62,6 +71,28 @@ fn service_survives_a_signal_for_quorlock() {
 #[test]
 fn service_survives_a_signal_for_the_group() {
     assert_service_survives(|_, quorlock| kill_process_group(quorlock, Signal::TERM).unwrap());
+}
+
+/// On a busy machine, a scan can find the command of `su` before `su` has reaped it.
+#[test]
+fn service_survives_if_su_is_slow_to_reap() {
+    let only_child = |pid: Pid| {
+        let path = format!("/proc/{0}/task/{0}/children", pid.as_raw_nonzero());
+        Pid::from_raw(fs::read_to_string(path).unwrap().trim().parse().unwrap()).unwrap()
+    };
+    let finish_late = |scratch: &Scratch| {
+        let su = only_child(scratch.pid("script-pid"));
+        let leader = only_child(su);
+        kill_process(su, Signal::STOP).unwrap();
+        eventually("su has stopped", || state(su) == Some('T'));
+        let_return(scratch);
+        eventually("the leader has exited", || state(leader) == Some('Z'));
+        std::thread::sleep(Duration::from_millis(1500)); // Longer than the interval of the scans.
+        kill_process(su, Signal::CONT).unwrap();
+    };
+    assert_service_survives_after(finish_late, |_, quorlock| {
+        kill_process_group(quorlock, Signal::TERM).unwrap();
+    });
 }
 
 #[test]

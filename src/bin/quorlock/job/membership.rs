@@ -137,8 +137,8 @@ impl Membership {
         let mut selection = Selection { members: Vec::new(), daemons: Vec::new() };
         // No root is its own ancestor, so this visits each process at most once.
         while let Some((process, ancestry)) = queue.pop_front() {
-            if ancestry.parent.is_some_and(|parent| awaits_session(parent, process)) {
-                self.sessions.record(process, Some(process.parent) == self.command);
+            if let Some(parent) = ancestry.parent.filter(|it| awaits_session(it, process)) {
+                self.sessions.record(process, parent, Some(process.parent) == self.command);
             }
             if is_watchdog(process) {
                 continue;

@@ -63,16 +63,18 @@ impl Sessions {
         self.states.get(&session_or_group(process)).is_some_and(|state| *state != State::Ended)
     }
 
-    /// Records the session of `leader`, which a scan has found as the child of a user-switching
-    /// program. `is_of_command` is `true` if that program is the job's command.
-    pub(super) fn record(&mut self, leader: &Process, is_of_command: bool) {
+    /// Records the session of `leader`, which a scan has found as the child of the user-switching
+    /// `program`. `is_of_command` is `true` if that program is the job's command.
+    pub(super) fn record(&mut self, leader: &Process, program: &Process, is_of_command: bool) {
         let id = raw(leader.pid);
+        // A program that is not asleep may only be late in reaping the leader.
+        let is_left_unreaped = leader.is_zombie() && !program.is_busy() && !program.is_stopped();
         let state = match self.states.get(&id) {
             Some(State::Kept) => return,
             // After a signal from any sender, `su` leaves its command unreaped for two seconds.
             _ if leader.is_zombie() && self.is_ending => State::Kept,
             // The program's exit follows the leader's, and may show that a signal has ended the job.
-            _ if leader.is_zombie() || is_of_command => State::Unwatched,
+            _ if is_left_unreaped || is_of_command => State::Unwatched,
             Some(_) => return,
             None => self.watch(leader.pid),
         };
