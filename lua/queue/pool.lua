@@ -117,7 +117,8 @@ local function update_copies(pool, count, copy_count)
     results[old] = new
     if new.text ~= old then
       -- Copies end with their line, but another waiter may need its queue for longer.
-      local lifetime = new.has_only_copies and line_lifetime or string.format('%d', math.max(redis.call('PTTL', key), ttl))
+      local lifetime = new.has_only_copies and line_lifetime
+        or string.format('%d', math.max(redis.call('PTTL', key), ttl))
       redis.call('SET', key, sub(text, 1, at - 1) .. new.text, 'PX', lifetime)
     end
     if new.has_new_front and type(lock) ~= 'table' then
