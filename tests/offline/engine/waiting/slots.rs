@@ -165,6 +165,15 @@ fn call_as_older_waiter(world: &mut World, rank: usize, operation: Operation<'_>
     }
 }
 
+/// Returns a world with a request that is second in the line, 90 ms before its deadline.
+fn second_in_line() -> World {
+    let mut world = with_many_taken();
+    queue_older_waiters(&mut world, 1);
+    request_any(&mut world, ms(100));
+    world.live(ms(10));
+    world
+}
+
 /// Serves the nodes until they have run the next attempt, whose replies are not delivered yet.
 fn serve_next_attempt(world: &mut World) {
     let before = world.engine.counts().attempts;
@@ -199,10 +208,7 @@ fn next_local_request_skips_the_slots_reserved_for_an_earlier_waiter() {
 
 #[test]
 fn attempt_before_the_deadline_is_followed_by_a_join_of_only_the_line() {
-    let mut world = with_many_taken();
-    queue_older_waiters(&mut world, 1);
-    request_any(&mut world, ms(100));
-    world.live(ms(10));
+    let mut world = second_in_line();
     world.take_logs();
     world.live(ms(70));
     assert_eq!(take_joins(&mut world), 1);
@@ -223,10 +229,7 @@ fn first_waiter_takes_a_slot_that_expires_just_before_its_deadline() {
 
 #[test]
 fn attempt_before_the_deadline_skips_the_slots_reserved_for_an_earlier_waiter() {
-    let mut world = with_many_taken();
-    queue_older_waiters(&mut world, 1);
-    request_any(&mut world, ms(100));
-    world.live(ms(10));
+    let mut world = second_in_line();
     (0..MANY - 1).for_each(|index| free(&mut world, &slot(index)));
     let attempts = world.engine.counts().attempts;
     world.live(ms(70));
@@ -237,10 +240,7 @@ fn attempt_before_the_deadline_skips_the_slots_reserved_for_an_earlier_waiter() 
 #[test]
 fn call_during_the_attempt_before_the_deadline_is_not_lost() {
     for index in 0..MANY {
-        let mut world = with_many_taken();
-        queue_older_waiters(&mut world, 1);
-        request_any(&mut world, ms(100));
-        world.live(ms(10));
+        let mut world = second_in_line();
         let before = world.engine.counts().attempts;
         serve_next_attempt(&mut world);
         call_as_older_waiter(&mut world, 0, Operation::Leave);
