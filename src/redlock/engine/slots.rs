@@ -9,7 +9,7 @@ use crate::{
         connection::session::Purpose,
         util::{NodeId, RequestId},
         wait::overdue,
-        wire::occupants::Occupants,
+        wire::occupants::{Occupants, Reservation},
     },
     types::Time,
 };
@@ -48,9 +48,9 @@ impl Engine {
         };
         // A queued waiter can claim a slot, unless that is reserved for an earlier one.
         let ticket = request.spec().deadline.and_then(|_| self.waiters.queued_as(id));
-        let is_open = match occupants.reserved_since {
-            Some(since) => ticket.is_some_and(|ticket| ticket.micros / 1000 <= since),
-            None => true,
+        let is_open = match occupants.reservation {
+            Reservation::Since(since) => ticket.is_some_and(|ticket| ticket.micros / 1000 <= since),
+            Reservation::Absent | Reservation::Queued => true,
         };
         if occupants.ids.is_empty() && is_open {
             return;

@@ -10,7 +10,7 @@ use crate::{
         request::Request,
         rules::tie::{self, Retries, Rivals, Role},
         util::{NodeId, NodeSet},
-        wire::occupants::{Occupants, RivalId},
+        wire::occupants::{Occupants, Reservation, RivalId},
     },
     types::Time,
 };
@@ -210,7 +210,7 @@ impl Lease {
         let ids = occupants.ids.iter().copied();
         let can_share = !self.kind().is_exclusive() && occupants.sharing == self.kind().sharing();
         let Tie { rivals, queued, retries, .. } = &mut self.delays.force().tie;
-        let has_waiter = occupants.is_reserved && !queued.contains(node);
+        let has_waiter = occupants.reservation != Reservation::Absent && !queued.contains(node);
         if can_share || occupants.sharing == Sharing::Permits {
             let blocks = if can_share { self.kind.is_filled_by(ids.len()) } else { ids.len() > 0 };
             // Permits that outlast the quick retries count as held.

@@ -21,10 +21,17 @@ pub struct Occupants {
     pub ids: SmallVec<[RivalId; 2]>,
     /// `true` if the key lists permits that may all be withdrawn, even if a quorum lists them.
     pub is_tentative: bool,
-    /// `true` if the key has a reservation for a waiter.
-    pub is_reserved: bool,
-    /// When that waiter arrived, in Unix milliseconds. Only a lock's key has this time.
-    pub reserved_since: Option<u64>,
+    pub reservation: Reservation,
+}
+
+/// Whether a key shows that a waiter is next.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Reservation {
+    Absent,
+    /// A wait queue has a waiter.
+    Queued,
+    /// A lock is reserved for a waiter that arrived at this time, in Unix milliseconds.
+    Since(u64),
 }
 
 /// The start of a client's token, which identifies that client on all nodes. It is longer than the
@@ -48,16 +55,11 @@ pub fn encode(out: &mut impl BufMut, key: &[u8]) {
     command(out, &[b"GETRANGE", key, b"0", b"32767"]);
 }
 
-/// Parses the reply to [`encode`] for the key of a wait queue. A waiter counts as a reservation.
+/// Parses the reply to [`encode`] for the key of a wait queue.
 pub fn parse_queue(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
-    let is_reserved = queue_query::has_waiter(value_of(reply)?);
-    Ok(Occupants {
-        sharing: Sharing::None,
-        ids: SmallVec::new(),
-        is_tentative: false,
-        is_reserved,
-        reserved_since: None,
-    })
+    let has_waiter = queue_query::has_waiter(value_of(reply)?);
+    let reservation = if has_waiter { Reservation::Queued } else { Reservation::Absent };
+    Ok(Occupants { sharing: Sharing::None, ids: SmallVec::new(), is_tentative: false, reservation })
 }
 
 /// Returns the value in the reply to [`encode`], with a placeholder for a key of another type.
@@ -75,18 +77,13 @@ pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     let value = value_of(reply)?;
     let list = HolderList::parse(value);
     let reserved_since = list.as_ref().and_then(HolderList::reserved_since);
-    let (sharing, holders, waiting) = match list.map(|list| list.state(None)) {
-        Some(KeyState::Shared { holders, waiting }) => (Sharing::Readers, holders, waiting),
-        Some(KeyState::Permits { holders, waiting }) => (Sharing::Permits, holders, waiting),
+    let reservation = reserved_since.map_or(Reservation::Absent, Reservation::Since);
+    let (sharing, holders) = match list.map(|list| list.state(None)) {
+        Some(KeyState::Shared { holders, .. }) => (Sharing::Readers, holders),
+        Some(KeyState::Permits { holders, .. }) => (Sharing::Permits, holders),
         _ => {
             let ids = value.first().map(|_| RivalId::of(value)).into_iter().collect();
-            return Ok(Occupants {
-                sharing: Sharing::None,
-                ids,
-                is_tentative: false,
-                is_reserved: false,
-                reserved_since: None,
-            });
+            return Ok(Occupants { sharing: Sharing::None, ids, is_tentative: false, reservation });
         }
     };
     let ids = holders.iter().map(|holder| RivalId::of(holder.token.as_bytes()));
@@ -97,11 +94,5 @@ pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     let is_full = u32::try_from(holders.len()).unwrap_or(u32::MAX) >= limit;
     let is_tentative =
         sharing == Sharing::Permits && !is_full && !value.starts_with(b"permits:1\np 0 ");
-    Ok(Occupants {
-        sharing,
-        ids: ids.collect(),
-        is_tentative,
-        is_reserved: !waiting.is_empty(),
-        reserved_since,
-    })
+    Ok(Occupants { sharing, ids: ids.collect(), is_tentative, reservation })
 }
