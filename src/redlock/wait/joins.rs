@@ -141,7 +141,8 @@ impl Waiting<'_> {
                 }
                 waiter.presence.has_found_full |=
                     place.state == queue::State::Listed || needs_any_key;
-                waiter.keep_entry(now, place);
+                waiter.record_place(now, place);
+                waiter.keep_entry(place);
                 Status::Taken { place, at: now }
             }
             Answer::Notice { notice: Notice::Grant(_), .. } => Status::Open,
@@ -197,6 +198,7 @@ impl Waiting<'_> {
         };
         results.quiet_until = now;
         let is_old = now.since(results.sent_at) > fresh_for / 2;
+        let offer_ends = results.sent_at.after(fresh_for);
         // The reply that is on its way is newer than the notice.
         let Some(report) =
             results.report(index, node).filter(|report| report.status != Status::Asked)
@@ -216,12 +218,18 @@ impl Waiting<'_> {
             report.status = Status::Taken { place, at: now };
             // Behind a holder that has not come through the queue, each join of a later waiter
             // repeats the notice, although the turn is no nearer.
-            let is_stale = is_old && place.is_managed;
-            let needs_new_offer = *has_offer && place.position == 0 && (is_stale || !is_stored);
-            waiter.keep_entry(now, place);
+            let may_expire = is_old && place.is_managed;
+            let is_next_offer = *has_offer && place.position == 0;
             let needs_own_entry = waiter.presence.is_placeholder && place.position == 0;
-            if place.asks_to_rejoin() || needs_new_offer || needs_own_entry {
+            waiter.record_place(now, place);
+            if place.asks_to_rejoin() || is_next_offer && !is_stored || needs_own_entry {
                 self.refresh_by(id, now);
+            } else if is_next_offer && may_expire {
+                // A busy lock is granted before a join could arrive, so the offer is used up first.
+                // The notice has given the entry and its reservation at least that long.
+                self.refresh_by(id, offer_ends);
+            } else {
+                waiter.keep_entry(place);
             }
         }
         self.plan(now, id);
@@ -258,16 +266,18 @@ impl Waiter {
         }
     }
 
-    /// Records `place` and schedules the join that it calls for, which later news must not postpone.
-    ///
-    /// An entry at the front of the queue, behind a list of holders, lapses without one. A relayed
-    /// waiter must join all its queues before it has to watch their locks.
-    fn keep_entry(&mut self, now: Time, place: Place) {
+    /// Records `place`. A relayed waiter must join all its queues before it has to watch their locks.
+    fn record_place(&mut self, now: Time, place: Place) {
         self.presence.position = place.position;
         self.presence.worst_position = self.presence.worst_position.max(place.position);
         if self.presence.relay == Relay::Active {
             self.timers.advance(Timer::Refresh, now.after(backup_delay(place) + BACKUP_STEP));
         }
+    }
+
+    /// Schedules the join without which an entry lapses if it is first behind a list of holders.
+    /// Later news does not postpone that join.
+    fn keep_entry(&mut self, place: Place) {
         let is_owed = place.state == queue::State::Listed && place.position == 0;
         if is_owed {
             if let Some(results) = self.state.results() {

@@ -15,7 +15,9 @@ use quorlock::{
         token::Token,
     },
 };
-use test_support::world::{KEY, Rival, TTL, World, kept, ms, queue_call, secs, spec, ttl, watched};
+use test_support::world::{
+    KEY, Rival, TTL, World, is_join, kept, ms, queue_call, secs, spec, ttl, watched,
+};
 
 use super::patient;
 use crate::engine::fencing::set_to;
@@ -144,6 +146,26 @@ fn stale_offer_is_renewed_before_it_is_granted() {
     assert_eq!(world.held_by(token), [0; 0]);
     world.live(Duration::ZERO);
     assert_eq!(world.granted().valid_until, valid_until(world.now));
+}
+
+/// An older waiter is granted the lock when the offer is 350 ms old, which makes the offer next.
+#[test]
+fn next_offer_is_renewed_only_as_it_expires() {
+    for kind in [LockKind::Exclusive, LockKind::Shared, LockKind::Permit] {
+        for (hold, expected_joins) in [(140, 0), (400, 1)] {
+            let mut world = World::new(3);
+            let (_, token) = offer(&mut world, Spec { kind, max_holders: 1, ..watched("r") });
+            world.live(ms(350));
+            (0..3).for_each(|node| world.join_for(Rival::older(), node, (kind.sharing(), 1)));
+            world.take_logs();
+            grant_on(&mut world, &[0, 1, 2]);
+            world.live(ms(hold));
+            let joins = world.nodes[0].take_log().into_iter().filter(is_join).count();
+            assert_eq!(joins, expected_joins, "{kind:?} after {hold} ms");
+            grant_on(&mut world, &[0, 1, 2]);
+            assert_eq!(world.granted().token, token, "{kind:?} after {hold} ms");
+        }
+    }
 }
 
 #[test]
