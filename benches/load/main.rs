@@ -35,8 +35,9 @@ use crate::{
     cells::Cell, generator::Result, steal::Ticks, support::is_test, table::Row, targets::Target,
 };
 
-/// The time within which optional samples are taken. It leaves a margin to ten minutes.
-const BUDGET: Duration = Duration::from_secs(570);
+/// The time within which optional samples are taken. It must exceed the time of the required ones,
+/// which is about 620 s, or no result is ever measured further.
+const BUDGET: Duration = Duration::from_secs(750);
 /// The time that is reserved for repeating a target. The longest one takes this long.
 const TARGET_TIME: Duration = Duration::from_secs(24);
 
