@@ -218,15 +218,16 @@ impl Waiting<'_> {
             report.status = Status::Taken { place, at: now };
             // Behind a holder that has not come through the queue, each join of a later waiter
             // repeats the notice, although the turn is no nearer.
-            let may_expire = is_old && place.is_managed;
+            let may_expire = *has_offer && is_old && place.is_managed;
             let is_next_offer = *has_offer && place.position == 0;
             let needs_own_entry = waiter.presence.is_placeholder && place.position == 0;
             waiter.record_place(now, place);
             if place.asks_to_rejoin() || is_next_offer && !is_stored || needs_own_entry {
                 self.refresh_by(id, now);
-            } else if is_next_offer && may_expire {
-                // A busy lock is granted before a join could arrive, so the offer is used up first.
-                // The notice has given the entry and its reservation at least that long.
+            } else if may_expire && waiter.presence.is_first_within(now, fresh_for) {
+                // A call costs the nodes more than a renewal, and a fast queue reaches its first
+                // waiter before a renewal could. The offer is used up first. The notice has given a
+                // first waiter's entry and reservation at least that long.
                 self.refresh_by(id, offer_ends);
             } else {
                 waiter.keep_entry(place);

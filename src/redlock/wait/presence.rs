@@ -82,6 +82,13 @@ impl QueuePresence {
         self.ticket == Some(ticket) && (self.relay == Relay::Active || self.keys.contains(index))
     }
 
+    /// Returns `true` if the request is first, or will be within `time` at its average speed so far.
+    pub(super) fn is_first_within(&self, now: Time, time: Duration) -> bool {
+        let waited = now.since(self.joined_at.unwrap_or(now));
+        let advanced = self.worst_position - self.position;
+        waited * self.position.into() <= time * advanced.into()
+    }
+
     /// Avoids the queue of `node` for a while, because the queue script has failed there.
     pub(super) fn reject(&mut self, now: Time, node: NodeId) {
         if self.rejected_by.is_empty() {

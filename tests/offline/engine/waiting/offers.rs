@@ -9,6 +9,7 @@ use quorlock::{
         ids::RequestId,
         kind::LockKind,
         lease::Ownership,
+        queue::{Call, Operation, Ticket},
         request::Spec,
         script::Script,
         time::Time,
@@ -164,6 +165,36 @@ fn next_offer_is_renewed_only_as_it_expires() {
             assert_eq!(joins, expected_joins, "{kind:?} after {hold} ms");
             grant_on(&mut world, &[0, 1, 2]);
             assert_eq!(world.granted().token, token, "{kind:?} after {hold} ms");
+        }
+    }
+}
+
+/// The waiter joins behind 20 others. After all offers have expired, some of those leave and the
+/// next one is called, which tells the waiter its position.
+#[test]
+fn expired_offer_is_renewed_before_its_turn_only_in_a_fast_queue() {
+    for kind in [LockKind::Exclusive, LockKind::Shared, LockKind::Permit] {
+        for (departures, expected_joins) in [(0, 0), (8, 0), (12, 1)] {
+            let mut world = World::new(3);
+            world.taken_until(world.now.after(secs(600)));
+            let rival = |serial| Rival { ticket: Ticket::new(1, 1, serial), ..Rival::older() };
+            for serial in 0..20 {
+                (0..3).for_each(|node| world.join_as(rival(serial), node));
+            }
+            offer(&mut world, Spec { kind, max_holders: 1, ..watched("r") });
+            world.live(ms(600));
+            for serial in 0..departures {
+                let ticket = rival(serial).ticket;
+                for node in &mut world.nodes {
+                    let call = Call { key: KEY, ticket, operation: Operation::Leave };
+                    node.call_as_other(world.now, call);
+                }
+            }
+            world.take_logs();
+            grant_on(&mut world, &[0, 1, 2]);
+            world.live(ms(10));
+            let joins = world.nodes[0].take_log().into_iter().filter(is_join).count();
+            assert_eq!(joins, expected_joins, "{kind:?} after {departures} departures");
         }
     }
 }
