@@ -12,10 +12,17 @@ use std::{
 use quorlock::{
     AcquireError, Attempt, Builder, LocalLocker, Locker, Stats,
     internal::resp::encode::command,
-    testing::{Answer, Network, Server, Servers},
+    testing::{Answer, Network, Server, ServerBuilder, Servers},
 };
 
 use crate::{eventually, files, ms, secs};
+
+/// Returns a builder for a server that keeps every acknowledged write when it is killed.
+///
+/// With `appendfsync everysec`, a server delays writing its file while a sync is in progress.
+pub fn durable() -> ServerBuilder {
+    Server::builder().persistent(true).config("appendfsync", "no")
+}
 
 /// Returns the value of `key` on each server.
 pub fn values(servers: &[Server], key: &str) -> Vec<Option<String>> {

@@ -10,7 +10,7 @@ use quorlock::{
     testing::{Data, Server, Servers},
 };
 use test_support::{
-    calls, eventually,
+    calls, durable, eventually,
     fake::{Act, Command, Fake},
     features::{ACL, lacks},
     info, secs,
@@ -218,7 +218,7 @@ fn inspect_and_status_report_the_master() {
 /// The first client that sees a new server run records it in the marker for later clients.
 #[test]
 fn failover_marker_is_shared_by_all_clients() {
-    let mut server = Server::builder().persistent(true).start().unwrap();
+    let mut server = durable().start().unwrap();
     let sentinels = Sentinels::start(&server, &[Word::Names(server.port())]);
     let away = |guard| {
         let locker = builder(&sentinels).restart_guard(guard).connect_local().unwrap();

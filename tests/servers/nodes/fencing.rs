@@ -6,7 +6,7 @@ use quorlock::{
     testing::{Answer, Data, Server, Servers},
 };
 use test_support::{
-    calls, connected, connected_by, eventually,
+    calls, connected, connected_by, durable, eventually,
     fake::{Act, Fake},
     features::{REDIRECTION, lacks},
     ms, on_all, patient_shared, pttl, secs, unhurried, values,
@@ -85,7 +85,7 @@ fn lost_counter_restarts_from_the_server_clock() {
 /// already has.
 #[test]
 fn server_restarted_between_rounds_does_not_confirm() {
-    let mut server = Server::builder().persistent(true).start().unwrap();
+    let mut server = durable().start().unwrap();
     let locker = unhurried().nodes([server.tcp_url()]).connect_local().unwrap();
     let guard = locker.lock("r").ttl(secs(60)).fencing(Fencing::Confirmed).try_acquire().unwrap();
     let count = guard.fencing_token().unwrap().to_string();
@@ -115,7 +115,7 @@ fn dedicated_connection_needs_no_info_call_per_token() {
 /// The proxy keeps the client's connection open, which hides the restart.
 #[test]
 fn restart_behind_a_multiplexing_proxy_repeats_no_token() {
-    let mut server = Server::builder().persistent(true).start().unwrap();
+    let mut server = durable().start().unwrap();
     let proxy = Fake::start(server.tcp_url(), |command| match &**command {
         [_, question, ..] if question == b"GETREDIR" => Act::Reply(b"-ERR unsupported\r\n".into()),
         _ => Act::Share,

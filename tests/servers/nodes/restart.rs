@@ -8,10 +8,10 @@ use std::{
 use quorlock::{
     AcquireError, Attempt, Builder, InvalidRequest, KeepAlive, LocalGuard, LocalLocker, NodeError,
     RestartGuard, Vote,
-    testing::{Data, Server, Servers},
+    testing::{Data, Servers},
 };
 use test_support::{
-    all_have, connected_by, eventually,
+    all_have, connected_by, durable, eventually,
     extending::{disconnection, extend_despite},
     features::{ACL, lacks},
     ms, patient_shared, secs, unhurried, values,
@@ -108,7 +108,7 @@ fn new_nodes_vote_immediately_unless_the_guard_is_always() {
 /// Covers fault C2.
 #[test]
 fn trust_persisted_skips_the_quarantine_for_persistent_nodes() {
-    let mut servers = Servers::start_each(3, Server::builder().persistent(true)).unwrap();
+    let mut servers = Servers::start_each(3, durable()).unwrap();
     let (ours, theirs) = (
         locker(&servers, RestartGuard::TrustPersisted, LONG),
         locker(&servers, RestartGuard::TrustPersisted, LONG),
@@ -156,7 +156,7 @@ fn wiped_nodes_allow_a_second_holder_unless_down_for_the_longest_ttl() {
 /// A quarantine blocks only new locks.
 #[test]
 fn quarantined_node_still_extends_and_releases() {
-    let mut servers = Servers::start_each(3, Server::builder().persistent(true)).unwrap();
+    let mut servers = Servers::start_each(3, durable()).unwrap();
     let locker = locker(&servers, RestartGuard::AfterChange, LONG);
     let held = locker.lock("r").ttl(LONG).try_acquire().unwrap();
     locker.flush(secs(60));

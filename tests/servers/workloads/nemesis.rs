@@ -5,9 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::testing::{Data, Network, Server, Servers};
+use quorlock::testing::{Data, Network, Servers};
 use test_support::{
-    proxies,
+    durable, proxies,
     proxy::{Plan, Proxy},
     random::Random,
 };
@@ -66,9 +66,7 @@ impl Nemesis {
         faults: &'static [Fault],
         start: impl Fn(usize, &str) -> Process + 'static,
     ) -> Self {
-        // Written data survives a process kill without `fsync`, so skip it for speed.
-        let builder = Server::builder().persistent(true).config("appendfsync", "no");
-        let servers = Servers::start_each(SERVERS, builder).unwrap();
+        let servers = Servers::start_each(SERVERS, durable()).unwrap();
         let proxies = proxies(&servers);
         let mut nemesis = Self {
             servers,

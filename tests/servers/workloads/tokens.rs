@@ -14,7 +14,7 @@ use quorlock::{
     Builder, Fencing, LocalGuard, LocalLocker, RestartGuard,
     testing::{Answer, Data, Network, Server, Servers},
 };
-use test_support::{proxies, proxy::Proxy, random::Random};
+use test_support::{durable, proxies, proxy::Proxy, random::Random};
 
 use super::{fresh_seed, ms, secs};
 
@@ -46,8 +46,7 @@ struct Scene {
 
 impl Scene {
     fn new() -> Self {
-        let builder = Server::builder().persistent(true).config("appendfsync", "no");
-        let servers = Servers::start_each(3, builder).unwrap();
+        let servers = Servers::start_each(3, durable()).unwrap();
         let proxies = proxies(&servers);
         // Disable the quarantine, so that nodes vote right after losing data.
         let builder = Builder::new().nodes(proxies.iter().map(Proxy::url));
