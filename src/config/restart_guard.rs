@@ -62,7 +62,7 @@ pub enum RestartGuard {
     /// standalone nodes with an append-only file. Those are trusted to keep their locks across a
     /// restart.
     ///
-    /// Locks normally survive a killed server process with any `appendfsync` setting. They survive
-    /// a machine failure only with `appendfsync always`.
+    /// This is safe only with `appendfsync always`. Otherwise a machine failure can lose locks.
+    /// With `everysec`, so can a killed server process, which delays its writes during a sync.
     TrustPersisted,
 }
