@@ -107,7 +107,8 @@ impl World {
         for holder in self.nodes[n].holders(self.now) {
             let t = self.oracle.find(holder.token);
             let token = &self.oracle.tokens[t];
-            if !token.orphan && (token.late | token.kept) & (1 << n) == 0 {
+            let is_orphan = token.orphan || token.parts_orphaned & (1 << holder.key) != 0;
+            if !is_orphan && (token.late | token.kept) & (1 << n) == 0 {
                 self.violated(Check::Leftover, format!("t{t} is not released on n{n}"));
             }
         }

@@ -135,6 +135,10 @@ pub struct Token {
     pub results_to_separation: u32,
     /// The resources that were released separately, as a bit set.
     pub parts_released: u8,
+    /// Those that each client has released, and those whose client has crashed since. The token's
+    /// next owner does not know them.
+    pub parts_released_by: [u8; CLIENTS_MAX],
+    pub parts_orphaned: u8,
     /// Whether an outside client has deleted one of its keys.
     pub deleted: bool,
     /// The number of callers that have held it. `since` is the time of the first grant.
@@ -232,6 +236,8 @@ impl Token {
         let adopted = Self { client, adopted: true, ..Self::default() };
         let adopted =
             Self { admitted: self.admitted, parts_released: self.parts_released, ..adopted };
+        let Self { parts_released_by, parts_orphaned, .. } = *self;
+        let adopted = Self { parts_released_by, parts_orphaned, ..adopted };
         *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
     }
 
@@ -334,8 +340,10 @@ impl Oracle {
     }
 
     pub fn orphan(&mut self, client: usize) {
-        let of_client = self.tokens.iter_mut().filter(|token| token.client == client);
-        of_client.for_each(|token| token.orphan = true);
+        for token in &mut self.tokens {
+            token.orphan |= token.client == client;
+            token.parts_orphaned |= token.parts_released_by[client];
+        }
     }
 }
 
