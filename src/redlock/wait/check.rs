@@ -5,7 +5,6 @@ use super::{
     availability::{NodeReport, Status, Tracking, is_near},
     check_results::CheckResults,
     entries::{overdue, queried_key},
-    history::RECHECK_GROWTH,
     key_set::KeySet,
     presence::{OfferMode, QueuePresence, Relay},
     queued::Queued,
@@ -116,12 +115,11 @@ impl Waiting<'_> {
         let timeout = request.spec().node_timeout;
         // If a queued waiter has to poll, the replies move this poll to an earlier time.
         let poll = if matches!(method, Method::Poll) { delay } else { delay.max(timeout) };
-        let recheck = &mut waiter.history.recheck;
-        let shortest = self.settings.recheck;
-        if recheck.is_zero() || waiter.timers.is_due(Timer::Recheck, now) {
-            *recheck = (*recheck * 2).clamp(shortest, shortest * RECHECK_GROWTH);
+        if waiter.history.recheck.is_zero() || waiter.timers.is_due(Timer::Recheck, now) {
+            waiter.history.lengthen_recheck(self.settings.recheck);
         }
-        let recheck_at = now.after(self.random.delay(*recheck * 7 / 8, *recheck));
+        let recheck = waiter.history.recheck;
+        let recheck_at = now.after(self.random.delay(recheck * 7 / 8, recheck));
         let mut results =
             CheckResults::new(now, keys, self.sessions.len(), now.after(poll), recheck_at);
         if let Some(previous) = waiter.state.results() {

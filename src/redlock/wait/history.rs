@@ -34,6 +34,11 @@ pub(super) struct Congestion {
 }
 
 impl RetryHistory {
+    /// Doubles the interval between rechecks up to its limit, or starts it at `shortest`.
+    pub(super) fn lengthen_recheck(&mut self, shortest: Duration) {
+        self.recheck = (self.recheck * 2).clamp(shortest, shortest * RECHECK_GROWTH);
+    }
+
     /// Returns the time by which the random delay before an attempt is scaled.
     pub(super) fn jitter_unit(&self) -> Duration {
         self.round_trip.clamp(JITTER_MIN, JITTER_MAX)

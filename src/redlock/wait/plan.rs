@@ -12,7 +12,9 @@ use super::{
     waiter::{State, Waiter},
 };
 use crate::{
-    redlock::{quorum::Quorum, request::Request, util::RequestId, wire::queue::CALL},
+    redlock::{
+        kind::Sharing, quorum::Quorum, request::Request, util::RequestId, wire::queue::CALL,
+    },
     types::Time,
 };
 
@@ -98,7 +100,9 @@ impl Waiting<'_> {
         }
         let can_offer = self.can_offer(id);
         let quorum = self.quorum;
+        let recheck = self.settings.recheck;
         let (request, waiter) = self.parts(id);
+        let is_listed = request.kind().sharing() != Sharing::None;
         let timer = match waiter.state {
             State::Behind if request.spec().deadline.is_some_and(|it| now < it) => {
                 return Step::Wait;
@@ -120,6 +124,11 @@ impl Waiting<'_> {
                 Some(it) if it.is_open || it.is_next && waiter.may_guess(request) => Step::Attempt,
                 _ => Step::Check,
             },
+            // A TTL does not show that a holder list has gained room since the last attempt.
+            Timer::Recheck if waiter.is_polling() && is_listed => {
+                waiter.history.lengthen_recheck(recheck);
+                Step::Attempt
+            }
             Timer::Yield => Step::Yield,
             Timer::Watch if !waiter.is_polling() => {
                 self.watch(now, id);

@@ -12,11 +12,11 @@ use quorlock::{
         script::Script,
     },
 };
-use test_support::world::{KEY, Rival, World, ms, queue_call, secs, watched};
+use test_support::world::{KEY, RECHECK, Rival, World, ms, queue_call, secs, watched};
 
 use super::{
     offers::{grant_on, offer},
-    patient,
+    patient, world_with,
 };
 
 fn listed(kind: LockKind) -> Spec<'static> {
@@ -67,6 +67,36 @@ fn list_holders(world: &mut World, node: usize, holders: &str) {
     let line = |holder| format!("\np {ends} 0 {} limit 3", String::from(holder).repeat(40));
     let list = holders.chars().fold("permits:1".into(), |list: String, it| list + &line(it));
     world.nodes[node].keys.insert(KEY.into(), (list.into(), until));
+}
+
+/// The lock gains room without a notification, as it can between an attempt and the read of its TTL.
+#[test]
+fn polling_waiter_finds_room_in_a_list_with_its_recheck() {
+    for kind in [LockKind::Shared, LockKind::Permit] {
+        let mut world = world_with(3, false);
+        let until = world.now.after(secs(60));
+        world.taken_until(until);
+        world.acquire(Spec { deadline: patient(&world).deadline, ..listed(kind) });
+        world.live(RECHECK / 2);
+        assert!(world.events.is_empty(), "{kind:?}: {:?}", world.events);
+        let heading = if kind == LockKind::Shared { "shared:1\nr" } else { "permits:1\np" };
+        let list = format!("{heading} {} 0 {}", until.as_nanos() / 1_000_000 - 1, "c".repeat(40));
+        for node in &mut world.nodes {
+            node.keys.insert(KEY.into(), (list.clone().into(), until));
+        }
+        world.live(RECHECK / 2);
+        assert_eq!(world.granted().kind, kind);
+    }
+}
+
+#[test]
+fn polling_waiter_tries_a_full_list_at_doubling_intervals() {
+    let mut world = world_with(3, false);
+    (0..3).for_each(|node| list_holders(&mut world, node, "cde"));
+    let deadline = patient(&world).deadline;
+    world.acquire(Spec { deadline, max_holders: 3, ..listed(LockKind::Permit) });
+    world.live(RECHECK * (1 + 2 + 4));
+    assert_eq!(world.engine.stats().attempts, 4);
 }
 
 /// Lets time pass, with a round trip in each millisecond.
