@@ -90,7 +90,6 @@ impl World {
         let one = Lock::on(hold.lock.first());
         trace!(self, "c{c} gives up {one:?} of t{}", hold.token);
         hold.lock.keys &= !one.keys;
-        self.oracle.tokens[hold.token].parts_released |= one.keys;
         self.oracle.tokens[hold.token].parts_released_by[c] |= one.keys;
         let (lease, token) = (hold.lease, hold.own_token);
         let (now, node_timeout) = (self.clients[c].time(self.now), self.plan.node_timeout);

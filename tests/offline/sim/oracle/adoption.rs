@@ -24,7 +24,7 @@ impl World {
 
     /// Returns `true` if `command` of client `c` dates from before it passed token `t` on.
     pub(super) fn is_from_previous_owner(&self, c: usize, t: usize, command: Command) -> bool {
-        let parts = self.oracle.tokens[t].parts_released;
+        let parts = self.oracle.tokens[t].parts_released();
         let is_part = matches!(command, Command::Run { key, .. } if parts & (1 << key) != 0);
         let is_adopted_by_other = self.oracle.tokens[t].adopter.is_some_and(|it| it != c);
         (is_adopted_by_other || self.has_passed_on(c, t)) && (is_part || !is_release(command))

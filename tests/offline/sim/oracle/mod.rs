@@ -133,11 +133,9 @@ pub struct Token {
     pub adopter: Option<usize>,
     /// The number of results of requested extensions until the token has its own entry, or 0.
     pub results_to_separation: u32,
-    /// The resources that were released separately, as a bit set.
-    pub parts_released: u8,
-    /// Those that each client has released, and those whose client has crashed since. The token's
-    /// next owner does not know them.
+    /// The resources that each client has released separately, as bit sets.
     pub parts_released_by: [u8; CLIENTS_MAX],
+    /// Those whose client has crashed since. The token's next owner does not know them.
     pub parts_orphaned: u8,
     /// Whether an outside client has deleted one of its keys.
     pub deleted: bool,
@@ -230,14 +228,17 @@ pub struct Token {
 }
 
 impl Token {
+    /// Returns the resources that any client has released separately, as a bit set.
+    pub fn parts_released(&self) -> u8 {
+        self.parts_released_by.iter().fold(0, |all, parts| all | parts)
+    }
+
     /// Passes the token to `client`, which knows nothing of what the previous owner has read.
     pub fn pass_to(&mut self, client: usize) {
         let Self { id, orphan, deleted, written, granted, late, let_go, kept, .. } = *self;
         let adopted = Self { client, adopted: true, ..Self::default() };
-        let adopted =
-            Self { admitted: self.admitted, parts_released: self.parts_released, ..adopted };
-        let Self { parts_released_by, parts_orphaned, .. } = *self;
-        let adopted = Self { parts_released_by, parts_orphaned, ..adopted };
+        let Self { admitted, parts_released_by, parts_orphaned, .. } = *self;
+        let adopted = Self { admitted, parts_released_by, parts_orphaned, ..adopted };
         *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
     }
 

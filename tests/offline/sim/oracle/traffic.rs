@@ -64,7 +64,7 @@ impl World {
                 self.check_extension(l, t, by_source || was_queued || is_commit);
             }
             // This releases one resource of a multi-resource lock, and the rest stays held.
-            Command::Run { key, .. } if token.parts_released & (1 << key) != 0 => {}
+            Command::Run { key, .. } if token.parts_released() & (1 << key) != 0 => {}
             _ if self.clients[c].holds.iter().any(|hold| hold.token == t) => {}
             _ => {
                 token.release_written |= bit;
