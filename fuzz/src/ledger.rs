@@ -1,13 +1,18 @@
 //! The engine target's oracle: a record of the commands and replies for each lock token on each
 //! node. Everything that an engine reports is checked against it.
 
-use std::{cell::RefCell, collections::HashMap, rc::Rc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{HashMap, HashSet},
+    rc::Rc,
+    time::Duration,
+};
 
 use quorlock::{
     Attempt, Fencing, Vote,
     internal::{
         command::ExtendStep,
-        queue::{Answer, Notice, Ticket},
+        queue::{Answer, Notice, Place, Ticket},
         time::Time,
         token::Token,
     },
@@ -41,6 +46,8 @@ pub struct Ledger {
     pub offers: Vec<OfferRound>,
     /// When a node last refused an acquire.
     pub refused_at: Option<Time>,
+    /// Each lock's key with each node that has reported a holder or an earlier waiter in its queue.
+    refused_joins: HashSet<(Vec<u8>, usize)>,
     /// The fencing tokens issued so far, shared by all clients.
     fencing_history: Rc<RefCell<FencingHistory>>,
 }
@@ -143,6 +150,7 @@ impl Ledger {
             by_key: HashMap::new(),
             offers: Vec::new(),
             refused_at: None,
+            refused_joins: HashSet::new(),
             fencing_history,
         }
     }
@@ -440,15 +448,29 @@ impl Ledger {
         claim.on.iter_mut().for_each(|on| on.has_repaired_denial &= first <= on.joined_at);
     }
 
+    /// Records that `node` has reported a waiter's `place` in the queue of the lock `key`.
+    pub fn place_reported(&mut self, node: usize, key: &[u8], place: Place) {
+        if !place.is_turn() {
+            self.refused_joins.insert((key.into(), node));
+        }
+    }
+
     /// Asserts that the grants and refusals in `attempt` match the replies to some attempt on
-    /// `resource`.
+    /// `resource`, or the places that its queues have reported.
     pub fn assert_voted(&self, resource: &[u8], attempt: &Attempt) {
-        let is_decided = |vote: &Vote| matches!(vote, Vote::Granted | Vote::Refused);
         let mut of_resource = self.by_key.iter().filter(|(key, _)| key.key.ends_with(resource));
         let voted = of_resource.any(|(_, claim)| {
             attempt.votes().enumerate().all(|(node, (_, vote))| claim.has_voted(node, vote))
         });
-        assert!(voted || !attempt.votes().any(|(_, vote)| is_decided(vote)), "{attempt}");
+        let has_refused_join = |node| {
+            self.refused_joins.iter().any(|(key, on)| *on == node && key.ends_with(resource))
+        };
+        let queued = attempt.votes().enumerate().all(|(node, (_, vote))| match vote {
+            Vote::Granted => false,
+            Vote::Refused => has_refused_join(node),
+            _ => true,
+        });
+        assert!(voted || queued, "{attempt}");
     }
 
     /// Asserts that a quorum of nodes has denied holding the lock or disputed its fencing token.

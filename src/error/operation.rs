@@ -32,8 +32,8 @@ pub enum AcquireError {
     /// and [`is_unavailable`](Self::is_unavailable) returns `true`.
     ///
     /// Contains the latest votes that show the cause. The value is `None` if the lock was busy but
-    /// no attempt of this request was refused, for example because the request was queued behind
-    /// others on the same locker.
+    /// no node has refused this request, for example because it was queued behind others on the
+    /// same locker.
     #[doc(alias("Timeout", "TimedOut"))]
     DeadlineExceeded(Option<Box<Attempt>>),
     /// A quorum granted the lock too late, or the caller [took it](crate::Acquire#late-polling) too

@@ -55,6 +55,8 @@
 //!   it the lock as part of the previous holder's release.
 //! - **Called waiter**: a waiter whose turn has come, and for which a node briefly reserves the lock.
 //! - **Claim**: the command by which a waiter takes its turn if no offer was used.
+//! - **Throttled request**: a waiter that stays out of the wait queues because the nodes are
+//!   overloaded.
 //! - **Inquiry**: the reads that find out whether a key is locked, without taking the lock or
 //!   joining its queue. All callers that query one key share an inquiry.
 //!

@@ -103,7 +103,7 @@ pub struct Request {
     /// are unanswered.
     is_deferred: bool,
     obstacle: Obstacle,
-    /// The duration of the latest failed attempt.
+    /// The expected duration of the next attempt, which is usually that of the latest failed one.
     elapsed: Duration,
     interrupted: Option<Interruption>,
     /// How often an adoption has asked again for a late entry, in all of its attempts.
@@ -340,6 +340,11 @@ impl Request {
     pub fn end_attempt(&mut self, elapsed: Duration) {
         self.lease = None;
         self.elapsed = elapsed;
+    }
+
+    /// Records that the request's next step will take about `round_trip`.
+    pub fn expect_round_trip(&mut self, round_trip: Duration) {
+        self.elapsed = round_trip;
     }
 
     /// Records that a connection has closed during the current attempt, and is being reopened.

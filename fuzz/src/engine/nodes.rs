@@ -4,7 +4,7 @@ use std::{io, time::Duration};
 
 use quorlock::{
     NodeError,
-    internal::queue::{Answer, Granted, Notice},
+    internal::queue::{Answer, Granted, Message, Notice},
 };
 
 use super::{
@@ -147,7 +147,13 @@ impl World {
                     let Meaning::Queued(Answer::Notice { notice, .. }) = meaning else {
                         return;
                     };
+                    if let (Notice::Place(place), Command::Queue(call)) = (notice, &sent.asked) {
+                        ledger.place_reported(node, &call.key, place);
+                    }
                     (notice, Some(sent))
+                }
+                Input::Message(Message { notice: Notice::Place(place), key, .. }) => {
+                    return ledger.place_reported(node, &key, place);
                 }
                 Input::Message(message) if message.is_trusted => (message.notice, None),
                 Input::Message(_) => return,

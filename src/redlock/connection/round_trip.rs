@@ -18,6 +18,8 @@ pub(crate) struct RoundTripTimer {
     /// The command being timed: its end offset in the outgoing stream, and its send time.
     timed: Option<(u64, Time)>,
     latest: Option<u64>,
+    /// The round trip before `latest`.
+    previous: Option<u64>,
     /// Whether `latest` is the round trip of a command, and `take_sample` has yet to return it.
     has_sample: bool,
     shortest: u64,
@@ -82,6 +84,16 @@ impl RoundTripTimer {
         self.latest.is_some().then_some(self.shortest)
     }
 
+    /// Returns how long a command that is sent at `now` will probably take.
+    ///
+    /// That is the shorter of the latest two round trips, because a single long one shows only a
+    /// stall that is over. It is at least the age of the command being timed.
+    pub(crate) fn current(&self, now: Time) -> Duration {
+        let answered = self.latest.into_iter().chain(self.previous).min().unwrap_or(0);
+        let unanswered = self.timed.map_or(0, |(_, sent)| now.nanos_since(sent));
+        Duration::from_nanos(answered.max(unanswered))
+    }
+
     /// Returns the latest round-trip time.
     pub(crate) fn latest(&self) -> Option<Duration> {
         self.latest.map(Duration::from_nanos)
@@ -112,7 +124,7 @@ impl RoundTripTimer {
         if sample < self.shortest || now >= self.expires_at {
             self.replace_estimate(now, sample);
         }
-        self.latest = Some(sample);
+        self.previous = self.latest.replace(sample);
         self.has_sample = true;
     }
 

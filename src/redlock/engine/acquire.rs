@@ -71,18 +71,64 @@ impl Engine {
         self.take_step(now, id, step);
     }
 
+    /// Resumes a throttled request, if replies are timely or the locker's budget has room for one.
+    #[inline]
+    pub(super) fn resume_throttled(&mut self, now: Time) {
+        if self.waiters.resume_at().is_some() {
+            self.resume_first_throttled(now);
+        }
+    }
+
+    #[cold]
+    fn resume_first_throttled(&mut self, now: Time) {
+        self.step(now, |engine| {
+            if let Some((id, step)) = engine.waiting().resume_throttled(now) {
+                engine.take_admitted_step(now, id, step);
+            }
+        });
+    }
+
+    /// Handles the read of the wait queue for the throttled request `id`, which may have ended.
+    pub(super) fn handle_rivals(&mut self, now: Time, id: RequestId, has_waiter: bool) {
+        if self.requests.get(id).is_some() {
+            let step = self.waiting().queue_read(id, has_waiter);
+            self.take_admitted_step(now, id, step);
+        }
+    }
+
+    /// Takes `step` for request `id`, unless the locker's budget throttles it.
     pub(super) fn take_step(&mut self, now: Time, id: RequestId, step: Step) {
+        if self.grant_locally(now, id, step) {
+            return;
+        }
+        let may_throttle = step.asks_nodes() && self.waiters.may_throttle(now);
+        if !may_throttle || self.waiting().admit(now, id) {
+            self.run_step(now, id, step);
+        }
+    }
+
+    /// Takes `step` for request `id`, whatever the locker's budget.
+    pub(super) fn take_admitted_step(&mut self, now: Time, id: RequestId, step: Step) {
+        if !self.grant_locally(now, id, step) {
+            self.run_step(now, id, step);
+        }
+    }
+
+    /// Prepares request `id` for `step`. Returns `true` if that would ask the nodes, and the
+    /// request has got a lock of this locker instead.
+    #[inline]
+    fn grant_locally(&mut self, now: Time, id: RequestId, step: Step) -> bool {
         // A request can start before the nodes are connected and their distance is known.
         let distance = self.sessions.distance();
-        let asks_nodes = !matches!(step, Step::Wait | Step::TimeOut);
         let request = &mut self.requests[id];
         request.adapt_node_timeout(distance);
-        if asks_nodes && request.terms().is_some() && self.try_join(now, id) {
-            return;
-        }
-        if !self.watches.is_empty() && asks_nodes && self.take_idle(now, id) {
-            return;
-        }
+        step.asks_nodes()
+            && (request.terms().is_some() && self.try_join(now, id)
+                || !self.watches.is_empty() && self.take_idle(now, id))
+    }
+
+    #[inline]
+    fn run_step(&mut self, now: Time, id: RequestId, step: Step) {
         match step {
             Step::Wait => {}
             Step::Attempt => self.attempt_or_defer(now, id),

@@ -274,6 +274,7 @@ impl Engine {
         if self.sessions[node].begin_input(now) {
             while let Some(command) = self.sessions[node].take_grant(now, &mut bytes) {
                 self.step(now, |engine| engine.handle_grant(now, node, command));
+                self.resume_throttled(now);
             }
             if bytes.is_empty() {
                 return Ok(());
@@ -286,7 +287,11 @@ impl Engine {
     fn decode_replies(&mut self, now: Time, node: NodeId, bytes: &[u8]) -> Result<(), NodeError> {
         self.sessions[node].feed(bytes)?;
         while let Some(output) = self.sessions[node].next(now)? {
+            let is_awaited = output.is_awaited_reply();
             self.step(now, |engine| engine.handle_output(now, node, output))?;
+            if is_awaited {
+                self.resume_throttled(now);
+            }
         }
         Ok(())
     }
@@ -333,6 +338,7 @@ impl Engine {
             Output::Slot { request, slot, occupants } => {
                 self.handle_slot(node, request, slot, &occupants);
             }
+            Output::Rivals { request, has_waiter } => self.handle_rivals(now, request, has_waiter),
             Output::Wanted(key) => self.waiters.key_is_wanted(now, &key),
             Output::Tracking { is_refused: true } => {
                 self.waiting().tracking_refused(now, node);

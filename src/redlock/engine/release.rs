@@ -43,7 +43,8 @@ impl Engine {
             if let Some(too_early) = self.requests[request].take_lease() {
                 self.release_for_retry(now, too_early, request, joined);
             }
-            self.take_step(now, request, step);
+            // The release relies on this step to serve the queue.
+            self.take_admitted_step(now, request, step);
         }
     }
 

@@ -12,8 +12,9 @@ use crate::{
     redlock::{
         kind::LockKind,
         quorum::Verdict,
-        request::Request,
+        request::{Obstacle, Request},
         util::{NodeId, RequestId},
+        wait::Refusals,
     },
     types::Time,
 };
@@ -133,6 +134,11 @@ impl Engine {
     fn timeout_error(&mut self, now: Time, id: RequestId) -> AcquireError {
         let mut states = self.node_states(now, &self.requests[id]);
         if !states.lacks_quorum() {
+            if let Some(refusals) = self.waiting().refusals(id) {
+                let attempt = self.refused_joins(id, states, refusals);
+                self.waiting().share_limit(id, &attempt);
+                return AcquireError::DeadlineExceeded(Some(Box::new(attempt)));
+            }
             self.waiting().share_obstacle(id);
             let request = &self.requests[id];
             if let Some(error) = request.timeout_error() {
@@ -152,6 +158,38 @@ impl Engine {
             }
         }
         AcquireError::DeadlineExceeded(Some(Box::new(states)))
+    }
+
+    /// Returns the record of the attempt that request `id` has saved itself by leaving the queues.
+    /// It consists of the nodes' `states`, and the `refusals` of its joins.
+    fn refused_joins(&mut self, id: RequestId, states: Attempt, refusals: Refusals) -> Attempt {
+        let elapsed = self.waiters.round_trip(id);
+        let request = &self.requests[id];
+        // Only the reply to an acquire shows that readers are too many, or another client's limit.
+        let earlier = match request.obstacle() {
+            Obstacle::Holder(Some(attempt)) => Some(&**attempt),
+            _ => self.waiters.limit_met(request),
+        };
+        let ending = match (request.kind(), earlier) {
+            (LockKind::Permit, _) => {
+                u8::try_from(request.spec().max_holders).map_or(Ending::Voted, Ending::NoPermit)
+            }
+            (LockKind::AnySlot, _) => Ending::NoSlot(1),
+            (LockKind::Shared, Some(earlier)) if refusals.is_listed => earlier.ending,
+            _ => Ending::Voted,
+        };
+        let vote = |(node, state): (NodeId, &Vote)| match state {
+            Vote::Pending if refusals.nodes.contains(node) => Vote::Refused,
+            state => state.clone(),
+        };
+        Attempt {
+            elapsed,
+            ending,
+            number: states.number.max(1),
+            permit_mismatch: earlier.and_then(|attempt| attempt.permit_mismatch),
+            votes: self.nodes().zip(states.votes.iter()).map(vote).collect(),
+            ..states
+        }
     }
 
     /// Returns a record with an error for each node that could not vote on `request` now. The other

@@ -19,6 +19,7 @@ impl Engine {
         earliest = earliest.min(self.request_timers.next().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.watches.next_due().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.inquiries.next_due().unwrap_or(Time::NEVER));
+        earliest = earliest.min(self.waiters.resume_at().unwrap_or(Time::NEVER));
         for session in &self.sessions.all {
             earliest = earliest.min(session.timeout()).min(session.nudge_at());
         }
@@ -42,6 +43,8 @@ impl Engine {
             } else if let Some(slot) = self.request_timers.pop_due(now) {
                 let id = self.requests.id_at(slot).expect("a request's timer ends with it");
                 self.step(now, |engine| engine.request_timeout(now, id));
+            } else if self.waiters.resume_at().is_some_and(|due| due <= now) {
+                self.resume_throttled(now);
             } else if let Some(id) = self.inquiries.pop_due(now) {
                 self.inquiring().advance(now, id);
             } else if !self.drain_backlog(now) {

@@ -4,7 +4,7 @@
 //! can hold the lock at the same time are active together, up to a *window*. A refusal closes the
 //! window to one request, so a thousand local waiters cost the nodes no more than that. Each grant
 //! that shows room for more widens it again, so it doubles with every round trip while the lock has
-//! room and the nodes keep up.
+//! room.
 
 use std::{
     cmp::Reverse,
@@ -39,8 +39,6 @@ pub(crate) struct LocalQueue {
     /// The requests that are not active yet. There are none unless one is active.
     behind: BTreeMap<Position, (RequestId, SharingClass)>,
     contended_until: Time,
-    /// `true` if the latest request was for a choice of slots, and found a waiter ahead for each.
-    pub(crate) was_crowded: bool,
     /// The latest obstacle known from a request or a hold that has ended, and when it ended.
     obstacle: (Obstacle, Time),
     /// The seniority of each request that gave up, oldest first, with the time until which another
@@ -159,11 +157,6 @@ impl LocalQueue {
     /// Records that the nodes have granted a request, and may have room for more.
     pub(crate) fn widen_window(&mut self) {
         self.window = self.window.map(|window| window.saturating_add(1));
-    }
-
-    /// Records that a grant was so slow that more requests would time out.
-    pub(crate) fn narrow_window(&mut self) {
-        self.window = self.window.map(|window| window.saturating_sub(1).max(1));
     }
 
     /// Returns `true` if the active request `id` must not wait at the nodes, because an earlier

@@ -62,13 +62,15 @@ impl Waiting<'_> {
             && (!request.kind().has_many_keys() || is_large(request) && attempt.is_contended())
             && attempt.granted() == 0
             && !queue.is_some_and(|queue| queue.is_surplus(id))
-            && !self.is_held_here(id);
+            && !self.is_held_here(id)
+            && !self.lacks_budget(now, id);
         if joins { self.usable_nodes(now, id).unwrap_or_default() } else { NodeSet::default() }
     }
 
     /// Records the failed `attempt` of a request that goes on waiting, and returns its next step.
     pub(crate) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
         self.record_failing_nodes(id, attempt);
+        self.share_limit(id, attempt);
         let is_held_here = self.is_held_here(id);
         let request = &self.requests[id];
         let waiter = self.waiters.by_request.at(id.slot());
@@ -90,7 +92,6 @@ impl Waiting<'_> {
         history.round_trip = attempt.elapsed;
         let queue = self.waiters.keys.open(request.kind(), request.key());
         queue.close_window();
-        queue.limit_met = attempt.has_met_limit().then(|| Box::new(attempt.clone()));
         if !is_held_here {
             queue.retaken_since = None;
         }

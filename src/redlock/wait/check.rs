@@ -58,7 +58,7 @@ impl Waiting<'_> {
             Step::Yield => self.waiter(id).presence.set_offer_mode(OfferMode::Withheld),
             _ => {}
         }
-        self.record_distance(id);
+        self.record_distance(now, id);
         let usable = self.usable_nodes_or_leave(now, id);
         let method = if usable.is_some() { Method::Queue } else { Method::Poll };
         let ticket = usable.and_then(|usable| self.ticket(now, id, usable));

@@ -3,6 +3,9 @@
 //! A crowd that polls, or that reacts to every change of a key, can send more than the nodes can
 //! answer. Each waiter therefore backs off exponentially while replies take much longer than the
 //! distance of the nodes explains. A notice from a node ends the pause.
+//!
+//! This limits the waiters that are already there, which may never give up. The locker's
+//! [budget](super::budget) limits new ones.
 
 use std::time::Duration;
 
@@ -14,8 +17,6 @@ use super::{
 };
 use crate::{
     redlock::{
-        connection::session::Session,
-        lease::Lease,
         util::RequestId,
         wire::queue::{self, Place},
     },
@@ -24,7 +25,8 @@ use crate::{
 
 impl Waiting<'_> {
     /// Updates the distance with which request `id` compares its checks.
-    pub(super) fn record_distance(&mut self, id: RequestId) {
+    pub(super) fn record_distance(&mut self, now: Time, id: RequestId) {
+        self.sessions.iter_mut().for_each(|session| session.remember_distance(now));
         let ready = self.sessions.iter().filter(|session| session.is_ready());
         if ready.clone().count() >= self.quorum.needed().into() {
             let farthest = ready.map(|session| session.distance()).max();
@@ -58,17 +60,6 @@ impl Waiting<'_> {
             results.quiet_until = now.after(self.random.delay(pause, pause * 2).min(limit));
         }
     }
-}
-
-/// Returns `true` if the acquire of `lease` took half a node timeout longer than its two rounds at
-/// most would on idle nodes.
-pub(super) fn is_slow(lease: &Lease, sessions: &[Session]) -> bool {
-    lease.round_trip() > farthest(sessions) * 2 + lease.node_timeout() / 2
-}
-
-/// Returns the distance of the farthest node that is ready.
-pub(super) fn farthest(sessions: &[Session]) -> Duration {
-    sessions.iter().map(Session::distance).max().unwrap_or_default()
 }
 
 /// Returns the longest pause of a queued waiter at `place`.

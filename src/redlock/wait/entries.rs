@@ -28,19 +28,6 @@ impl Waiter {
         self.presence.relay == Relay::Active
             && matches!(self.state, State::Attempting(Cause::Chance))
     }
-
-    /// Returns `true` if the waiter's next check may join only the line. After an attempt before
-    /// the deadline, only the first waiter needs to watch the slots for the rest of its time.
-    fn may_be_relayed(&self) -> bool {
-        match self.presence.relay {
-            Relay::Untried => true,
-            Relay::Active => {
-                self.presence.position > 0
-                    && matches!(self.state, State::Attempting(Cause::Schedule))
-            }
-            Relay::Ended => false,
-        }
-    }
 }
 
 impl Waiting<'_> {
@@ -148,7 +135,7 @@ impl Waiting<'_> {
     ) {
         let request = &self.requests[id];
         let last = if request.needs_any_key() { request.keys().skip(1).last() } else { None };
-        let is_relayed = self.waiters.by_request.at(id.slot()).may_be_relayed()
+        let is_relayed = self.waiters.by_request.at(id.slot()).presence.relay == Relay::Untried
             && last.is_some_and(|key| nodes.all(|it| self.sessions[it.index()].may_relay(key)));
         self.occupy(now, id, if is_relayed { keys.last().into_iter().collect() } else { keys });
         self.waiter(id).presence.relay = if is_relayed { Relay::Active } else { Relay::Ended };

@@ -7,7 +7,6 @@ use smallvec::SmallVec;
 use super::{
     Step, Waiting,
     availability::NodeReport,
-    congestion::{farthest, is_slow},
     key_set::KeySet,
     timer::Timer,
     waiter::{State, Waiter},
@@ -55,28 +54,8 @@ impl Waiting<'_> {
             true if is_contended && self.can_offer(id) && !self.is_held_here(id) => {
                 self.enter_queue(now, id).0
             }
-            true if self.expects_crowd(now, id) => Step::Check,
             true => Step::Attempt,
         }
-    }
-
-    /// Returns `true` if request `id` should join the line for its slots without trying them first.
-    ///
-    /// A short line is no reason to. It may exist only because its waiters queue, and ends as soon
-    /// as they take the free slots directly. A request with little time tries them too, because a
-    /// free slot takes up to four round trips by way of the line.
-    fn expects_crowd(&mut self, now: Time, id: RequestId) -> bool {
-        let request = &self.requests[id];
-        if !request.needs_any_key() {
-            return false;
-        }
-        let queue = self.waiters.keys.get(request.kind(), request.key());
-        if !queue.is_some_and(|queue| queue.was_crowded && queue.is_contended(now)) {
-            return false;
-        }
-        let needed = farthest(self.sessions) * 4 + request.spec().node_timeout;
-        let has_time = request.spec().deadline.is_some_and(|it| now.after(needed) < it);
-        has_time && self.usable_nodes(now, id).is_some()
     }
 
     /// Adds request `id` to the local queue with `rank`, and returns `true` if it is active.
@@ -147,10 +126,6 @@ impl Waiting<'_> {
             return Step::Check;
         }
         let has_ticket = presence.ticket.is_some();
-        if !has_ticket && self.expects_crowd(now, id) {
-            return Step::Check;
-        }
-        let request = &self.requests[id];
         let queue = self.waiters.keys.get(request.kind(), request.key());
         match has_ticket || queue.is_some_and(|queue| queue.is_contended(now)) {
             true => self.enter_queue(now, id).0,
@@ -190,7 +165,6 @@ impl Waiting<'_> {
             }
         }
         let found_full = presence.has_found_full;
-        let worst_position = presence.worst_position;
         let is_pooled = lease.is_some_and(|it| it.is_handed_off() && it.pool().is_some());
         let placeholder = if is_pooled { self.take_placeholder(now, id) } else { None };
         self.occupy(now, id, KeySet::default());
@@ -198,9 +172,12 @@ impl Waiting<'_> {
         self.waiters.stop_listening(id, request);
         let queue = self.waiters.keys.open(request.kind(), request.key());
         queue.leave(id, position);
-        queue.was_crowded = request.needs_any_key() && worst_position >= request.slots().count();
         let was_busy = request.obstacle().is_contention()
             || queue.obstacle_since(request.requested_at()).is_some_and(Obstacle::is_contention);
+        self.waiters.budget.remove(position);
+        if lease.is_none() && !request.is_try() {
+            self.waiters.budget.record_give_up(now);
+        }
         // A permit or slot that was handed off shows that the requests behind it must queue too.
         if is_pooled || matches!(request.obstacle(), Obstacle::Holder(_)) {
             queue.record_contention(now);
@@ -212,7 +189,6 @@ impl Waiting<'_> {
         let has_others = queue.head().is_some() || queue.has_inactive();
         match lease {
             Some(lease) if !has_others || lease.is_handed_off() => {}
-            Some(lease) if is_slow(lease, self.sessions) => queue.narrow_window(),
             // One of several holders has left, which makes no room for another request.
             Some(_) if found_full => {}
             Some(_) => queue.widen_window(),
@@ -381,7 +357,7 @@ impl Waiting<'_> {
             }
             let active = queue.active().collect::<SmallVec<[_; 2]>>();
             for id in active.into_iter().filter(|id| Some(*id) != successor) {
-                if matches!(self.waiter(id).state, State::Resting) {
+                if matches!(self.waiter(id).state, State::Resting | State::Throttled) {
                     self.wake(now, id);
                 }
             }

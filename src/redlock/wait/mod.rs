@@ -16,11 +16,15 @@
 //!
 //! A waiter that cannot use the queue checks with `PTTL`, and races for the lock.
 //!
+//! Two rules bound the cost of waiters that give up: [`deadline`] keeps a timeout cheap, and
+//! [`budget`] limits new joins while the nodes are overloaded.
+//!
 //! A server forgets a tracked key only when that key is written. If a client is killed or a node
 //! runs out of memory during a wait, the name stays in the tracking table until its next use.
 
 // The state of a waiter. These modules know nothing of `Waiting` or the steps.
 mod availability;
+mod budget;
 mod check_results;
 mod history;
 mod holders;
@@ -34,6 +38,7 @@ mod waiter;
 mod attempts;
 mod check;
 mod congestion;
+mod deadline;
 mod entries;
 mod joins;
 mod local;
@@ -43,19 +48,22 @@ mod plan;
 mod polling;
 mod reservation;
 mod succession;
+mod throttle;
 mod ticket;
 
 use std::{collections::BTreeMap, time::Duration};
 
 use smallvec::SmallVec;
 
-pub(super) use self::{
-    entries::{entry as queue_entry, overdue},
-    joins::fresh_for,
-};
 use self::{
+    budget::JoinBudget,
     timer::Timer,
     waiter::{State, Waiter},
+};
+pub(super) use self::{
+    deadline::Refusals,
+    entries::{entry as queue_entry, overdue},
+    joins::fresh_for,
 };
 use super::{
     connection::session::Session,
@@ -90,6 +98,7 @@ pub(super) struct Waiters {
     locker: u64,
     /// The number of places in local queues that have been assigned.
     serial: u64,
+    budget: JoinBudget,
 }
 
 /// Some waiters, each with the index of one of its keys.
@@ -104,6 +113,7 @@ impl Waiters {
             listeners: BTreeMap::new(),
             locker: id % Ticket::LOCKERS,
             serial: 0,
+            budget: JoinBudget::default(),
         }
     }
 
@@ -219,9 +229,14 @@ pub(super) enum Step {
     Offer,
     /// Give up a minority of granted nodes, and check without offering a token.
     Yield,
-    /// Fail the request, because its deadline passed while other requests were ahead of it in the
-    /// local queue.
+    /// Fail the request, because its deadline has passed and it makes no further attempt.
     TimeOut,
+}
+
+impl Step {
+    pub(super) fn asks_nodes(self) -> bool {
+        !matches!(self, Self::Wait | Self::TimeOut)
+    }
 }
 
 impl Waiting<'_> {
@@ -246,6 +261,15 @@ impl Waiting<'_> {
 
     fn nodes(&self) -> impl Iterator<Item = NodeId> + Clone + use<> {
         NodeId::all(u8::try_from(self.sessions.len()).unwrap_or(u8::MAX))
+    }
+
+    /// Returns the shortest `time` that a quorum of connected nodes does not exceed, or zero if too
+    /// few are connected.
+    fn quorum_time(&self, time: impl Fn(&Session) -> Duration) -> Duration {
+        let ready = self.sessions.iter().filter(|session| session.is_ready());
+        let mut times: SmallVec<[_; 7]> = ready.map(time).collect();
+        times.sort_unstable();
+        times.get(usize::from(self.quorum.needed()) - 1).copied().unwrap_or_default()
     }
 
     fn waiter(&mut self, id: RequestId) -> &mut Waiter {

@@ -35,11 +35,16 @@ impl Waiting<'_> {
     }
 
     fn update_timers(&mut self, now: Time, id: RequestId) {
-        let request = &self.requests[id];
-        let waiter = self.waiters.by_request.at(id.slot());
+        let (request, waiter) = self.parts(id);
         if !request.is_idle() {
             return;
         }
+        if let (State::Leaving(_), Some(deadline)) = (&waiter.state, request.spec().deadline) {
+            return self.timers.set(id.slot(), deadline);
+        }
+        let last_moment = self.next_last_moment(now, id);
+        let request = &self.requests[id];
+        let waiter = self.waiters.by_request.at(id.slot());
         let Some(availability) = waiter.availability(request, self.quorum) else {
             return;
         };
@@ -75,7 +80,7 @@ impl Waiting<'_> {
         // A recheck must not replace a poll, because a TTL does not show room in a holder list.
         timers.set(Timer::Poll, (!availability.is_notified).then_some(results.poll_at));
         timers.set(Timer::Recheck, availability.is_notified.then_some(results.recheck_at));
-        timers.set(Timer::Deadline, request.latest_retry(now).or_else(|| request.spec().deadline));
+        timers.set(Timer::Deadline, last_moment);
         // Slow nodes get no further check before they have answered the last one.
         let earliest = match results.is_in_flight(self.quorum) {
             true => Time::NEVER,
@@ -107,16 +112,20 @@ impl Waiting<'_> {
             State::Behind if request.spec().deadline.is_some_and(|it| now < it) => {
                 return Step::Wait;
             }
-            State::Behind => return Step::TimeOut,
-            // The last attempt is made in time, however long the nodes take to answer a check.
-            _ if request.latest_retry(now).is_none() => return Step::Attempt,
+            State::Behind | State::Leaving(_) => return Step::TimeOut,
+            State::Throttled if request.spec().deadline.is_some_and(|it| it <= now) => {
+                return Step::TimeOut;
+            }
+            State::Throttled => return self.step_after_throttle(now, id),
+            // The last step is taken in time, however long the nodes take to answer a check.
+            _ if request.latest_retry(now).is_none() => Timer::Deadline,
             State::Resting if waiter.timers.is_due(Timer::Start, now) => Timer::Start,
             State::Away | State::Resting | State::Attempting(_) => Timer::Deadline,
             _ => waiter.timers.first_due(now).unwrap_or(Timer::Refresh),
         };
         match timer {
             Timer::Start => self.start(now, id),
-            Timer::Deadline => Step::Attempt,
+            Timer::Deadline => self.last_step(now, id),
             Timer::Chance | Timer::Poll if waiter.is_polling() => Step::Attempt,
             Timer::Chance if waiter.presence.is_placeholder => Step::Check,
             Timer::Chance if can_offer => Step::Offer,

@@ -24,7 +24,7 @@ pub(super) enum Timer {
     Poll,
     /// A notification may have been lost.
     Recheck,
-    /// The request must make the attempt whose votes explain a timeout, or else time out.
+    /// The request has reached one of its last moments (`deadline.rs`), or must time out.
     Deadline,
 }
 

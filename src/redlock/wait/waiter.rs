@@ -54,7 +54,9 @@ pub(super) struct Waiter {
 /// ```
 ///
 /// A refused request that is not the first in its local queue returns to `Behind`. A request starts
-/// as `Queued` if the previous one for its key met contention within the last second.
+/// as `Queued` if the previous one for its key met contention within the last second. During an
+/// overload, it can be `Throttled` before it joins. `Leaving` replaces a queued waiter's last
+/// attempt.
 #[derive(Debug, Default)]
 pub(super) enum State {
     /// The request is delayed, and stays out of the local queue so that it blocks no other.
@@ -64,12 +66,17 @@ pub(super) enum State {
     Behind,
     /// The request is about to start, or waits for a holder on this locker. It ignores the nodes.
     Resting,
+    /// The request's lock is busy, and it waits for the locker's budget. It ignores the nodes.
+    Throttled,
     /// The nodes are voting on an acquire, or have granted the offer.
     Attempting(Cause),
     /// The request is in the nodes' wait queues, or joins them as soon as it has a ticket.
     Queued(Queued),
     /// The request cannot use those queues, and watches the key in order to race for it.
     Polling(CheckResults),
+    /// The request has left the queues, and waits until its deadline for a grant that is on its
+    /// way.
+    Leaving(CheckResults),
 }
 
 /// The reason for an attempt.
@@ -127,8 +134,12 @@ impl Waiter {
 impl State {
     pub(super) fn results(&mut self) -> Option<&mut CheckResults> {
         match self {
-            Self::Queued(Queued { results, .. }) | Self::Polling(results) => Some(results),
-            Self::Away | Self::Behind | Self::Resting | Self::Attempting(_) => None,
+            Self::Queued(Queued { results, .. })
+            | Self::Polling(results)
+            | Self::Leaving(results) => Some(results),
+            Self::Away | Self::Behind | Self::Resting | Self::Throttled | Self::Attempting(_) => {
+                None
+            }
         }
     }
 }

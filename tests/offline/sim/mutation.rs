@@ -36,6 +36,9 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
             }
             if only.is_none() && seed == 0 {
                 progress::rejoin::run()?;
+                progress::placeholder::run()?;
+                progress::overload::run()?;
+                progress::surge::run()?;
                 scenes::run()?;
             }
             let name = |violation: Violation| format!("{:?}", violation.check);

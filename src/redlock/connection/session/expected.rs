@@ -21,7 +21,7 @@ use crate::{
             handshake::parse_auth_reply,
             key_query,
             notification::{self, RemainingTtl},
-            occupants::{self, Occupants},
+            occupants::{self, Occupants, Reservation},
             queue::{self, Answer, Message},
             resp::decode::{Reply, ReplyKind},
             server_error::{ServerError, sanitize, strip_script_wrapper},
@@ -67,6 +67,8 @@ pub enum Purpose {
     Slot(RequestId, u8),
     /// A read of the wait queue of a key that the node has granted to this attempt.
     Waiters(LeaseId),
+    /// A read of the wait queue that this throttled request would join.
+    Rivals(RequestId),
     /// A call of the wait queue script.
     Queue,
     /// A holder's read of its lock and the lock's wait queue.
@@ -217,6 +219,10 @@ impl Expected {
             Purpose::Slot(request, slot) => {
                 Output::Slot { request, slot, occupants: occupants::parse(reply)? }
             }
+            Purpose::Rivals(request) => {
+                let reservation = occupants::parse_queue(reply)?.reservation;
+                Output::Rivals { request, has_waiter: reservation == Reservation::Queued }
+            }
             Purpose::Waiters(lease) => {
                 Output::Occupants { lease, occupants: occupants::parse_queue(reply)? }
             }
@@ -286,6 +292,8 @@ pub enum Output {
     Occupants { lease: LeaseId, occupants: Occupants },
     /// The clients that occupy one of the slots of a request.
     Slot { request: RequestId, slot: u8, occupants: Occupants },
+    /// The reply to a read of the wait queue that a throttled request would join.
+    Rivals { request: RequestId, has_waiter: bool },
     /// The reply to a call of the wait queue script.
     Queue { caller: Caller, answer: Answer },
     /// The reply to a holder's read, which the session turns into a `Reading`.
@@ -327,5 +335,18 @@ pub(super) fn unsolicited_error(reply: Reply<'_>) -> NodeError {
     match reply.kind() {
         ReplyKind::Error(text) => NodeError::Server(sanitize(text)),
         _ => ProtocolError::Unasked.into(),
+    }
+}
+
+impl Output {
+    /// Returns `true` for the reply to a lock command, a join or a throttled request's read. Other
+    /// replies only accompany those.
+    pub(crate) fn is_awaited_reply(&self) -> bool {
+        matches!(
+            self,
+            Self::Reply { .. }
+                | Self::Rivals { .. }
+                | Self::Queue { caller: Caller::Waiter(_), .. }
+        )
     }
 }

@@ -180,6 +180,9 @@ impl Session {
         let run_id = std::str::from_utf8(&run_id).unwrap_or_default();
         let peer = Peer { by, is_cluster_mode, is_subscribed, run_id };
         self.expect(Purpose::Queue, by, deadline, |out| queue::encode(out, call, &key, peer));
+        if matches!(caller, Caller::Waiter(_)) {
+            self.time_latest(now);
+        }
         if by == Invocation::Source {
             self.record_source(Script::Queue);
             self.current.queue.is_cache_doubted = true;
@@ -271,16 +274,20 @@ impl Session {
     pub fn query_waiters(&mut self, now: Time, lease: LeaseId, key: &[u8], deadline: Time) {
         // Serving the queue first removes the waiters that have disconnected.
         let serve = Call { key, ticket: Ticket::NONE, operation: Operation::Leave };
-        let is_served = self.call_queue(now, serve, Caller::None, deadline);
-        let queue = queue::queue_key(key, self.identity().is_cluster_mode);
-        if is_served {
-            if let Some(queue) = queue {
-                let purpose = Purpose::Waiters(lease);
-                self.expect(purpose, Invocation::Digest, deadline, |out| {
-                    occupants::encode(out, &queue)
-                });
-            }
+        if self.call_queue(now, serve, Caller::None, deadline) {
+            self.read_queue(now, Purpose::Waiters(lease), key, deadline);
         }
+    }
+
+    /// Reads the wait queue of `key` for `purpose`. Returns `false` if the key has none.
+    pub fn read_queue(&mut self, now: Time, purpose: Purpose, key: &[u8], deadline: Time) -> bool {
+        let Some(queue) = queue::queue_key(key, self.identity().is_cluster_mode) else {
+            return false;
+        };
+        self.begin_command(now);
+        self.expect(purpose, Invocation::Digest, deadline, |out| occupants::encode(out, &queue));
+        self.time_latest(now);
+        true
     }
 
     /// Subscribes to the locker's channel, once per connection.

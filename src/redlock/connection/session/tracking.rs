@@ -47,6 +47,7 @@ impl Session {
         self.expect(Purpose::Ttl(query), Invocation::Digest, deadline, |out| {
             notification::encode_pttl(out, key);
         });
+        self.time_latest(now);
         true
     }
 

@@ -1,5 +1,6 @@
 //! Waiting for a lock: retry timing, the wait queue, notifications and fairness.
 
+mod deadline;
 mod fairness;
 mod herd;
 mod interleaving;
@@ -8,6 +9,7 @@ mod local;
 mod multi_resource;
 mod notifications;
 mod offers;
+mod overload;
 mod pacing;
 mod placeholder;
 mod queue;

@@ -10,10 +10,7 @@ use quorlock::internal::{
 };
 use test_support::world::{TTL, World, ms, secs, watched};
 
-use super::{
-    multi_resource::{free, take},
-    take_joins,
-};
+use super::multi_resource::{free, take};
 
 const SLOTS: [&str; 2] = ["r:0", "r:1"];
 
@@ -177,7 +174,9 @@ fn second_in_line() -> World {
 /// Serves the nodes until they have run the next attempt, whose replies are not delivered yet.
 fn serve_next_attempt(world: &mut World) {
     let before = world.engine.counts().attempts;
+    let end = world.now.after(secs(1));
     while world.engine.counts().attempts == before {
+        assert!(world.now < end, "no attempt has started");
         world.pass(ms(1));
         for node in 0..3 {
             if world.engine.counts().attempts == before {
@@ -207,11 +206,11 @@ fn next_local_request_skips_the_slots_reserved_for_an_earlier_waiter() {
 }
 
 #[test]
-fn attempt_before_the_deadline_is_followed_by_a_join_of_only_the_line() {
+fn waiter_behind_another_runs_no_script_before_its_last_attempt() {
     let mut world = second_in_line();
     world.take_logs();
-    world.live(ms(70));
-    assert_eq!(take_joins(&mut world), 1);
+    world.live(ms(79));
+    assert_eq!(world.nodes[0].take_log().len(), 0);
 }
 
 /// Its last attempt would come too late, because it leaves the line to the next waiter.
@@ -228,43 +227,29 @@ fn first_waiter_takes_a_slot_that_expires_just_before_its_deadline() {
 }
 
 #[test]
-fn attempt_before_the_deadline_skips_the_slots_reserved_for_an_earlier_waiter() {
+fn last_attempt_skips_the_slots_reserved_for_an_earlier_waiter() {
     let mut world = second_in_line();
     (0..MANY - 1).for_each(|index| free(&mut world, &slot(index)));
     let attempts = world.engine.counts().attempts;
-    world.live(ms(70));
+    world.live(ms(90));
     assert_eq!(world.engine.counts().attempts, attempts + 2, "one before and one with the reads");
 }
 
-/// The call may be for the slot that the attempt has just found taken.
+/// The first waiter behind other libraries' holders makes that attempt. The call may be for the
+/// slot that it has just found taken.
 #[test]
 fn call_during_the_attempt_before_the_deadline_is_not_lost() {
     for index in 0..MANY {
-        let mut world = second_in_line();
+        let mut world = with_many_taken();
+        request_any(&mut world, ms(100));
+        world.live(ms(10));
         let before = world.engine.counts().attempts;
         serve_next_attempt(&mut world);
-        call_as_older_waiter(&mut world, 0, Operation::Leave);
         free(&mut world, &slot(index));
         world.live(ms(60));
         world.granted();
         let attempts = world.engine.counts().attempts - before;
         assert!(attempts <= 3, "slot {index}: {attempts} attempts");
-    }
-}
-
-#[test]
-fn request_tries_no_slot_soon_after_another_has_found_a_long_line() {
-    for (ahead, pause, expected) in [(MANY, ms(1), 0), (MANY - 1, ms(1), 2), (MANY, secs(2), 2)] {
-        let mut world = with_many_taken();
-        queue_older_waiters(&mut world, ahead);
-        request_any(&mut world, ms(100));
-        world.live(ms(100) + pause);
-        let attempts = world.engine.counts().attempts;
-        world.take_logs();
-        request_any(&mut world, secs(3600));
-        world.live(ms(1));
-        assert_eq!(world.engine.counts().attempts - attempts, expected, "{ahead} ahead, {pause:?}");
-        assert_eq!(take_joins(&mut world), 1);
     }
 }
 

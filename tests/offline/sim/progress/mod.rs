@@ -13,13 +13,15 @@
 mod caller;
 mod node;
 mod oracle;
-mod overload;
+pub mod overload;
+pub mod placeholder;
 mod plan;
 pub mod pools;
 mod process;
 pub mod rejoin;
 mod saturation;
 mod scenes;
+pub mod surge;
 mod world;
 
 use std::{

@@ -24,6 +24,8 @@ pub struct Node {
     pub tracked: Vec<Tracked>,
     /// The links that have output.
     pending: Vec<usize>,
+    /// When the node will have run all pipelines that it has received.
+    busy_until: u64,
 }
 
 pub struct Tracked {
@@ -55,6 +57,7 @@ impl Node {
             labels: Labels::default(),
             tracked: Vec::new(),
             pending: Vec::new(),
+            busy_until: 0,
         }
     }
 
@@ -108,6 +111,17 @@ impl Node {
 }
 
 impl World {
+    /// Schedules a pipeline from link `l` after the earlier ones of its node.
+    pub fn enqueue(&mut self, l: usize, bytes: Vec<u8>) {
+        let mut rest = bytes.as_slice();
+        let commands = std::iter::from_fn(|| RawCommand::next(&mut rest));
+        let scripts = commands.filter(|words| words[0].starts_with(b"EVAL")).count() as u64;
+        let node = &mut self.nodes[self.links[l].node];
+        node.busy_until = node.busy_until.max(self.now) + scripts * self.plan.script_time;
+        let at = node.busy_until;
+        self.at(at, Event::Run(l, bytes));
+    }
+
     /// Runs a pipeline of whole commands from link `l`, and sends the replies and notifications.
     pub fn serve(&mut self, l: usize, mut bytes: &[u8]) {
         let (p, n) = (self.links[l].process, self.links[l].node);

@@ -38,24 +38,56 @@ fn plan(lock: Lock, service: Service, delays: &[u64]) -> Plan {
     }
 }
 
-/// Asserts that each of the `places` of `lock` keeps changing hands, and that every timeout is
+/// Runs the scenes for an exclusive lock, and returns what fails.
+pub fn run() -> Result<(), String> {
+    keeps_moving(Lock::on(Exclusive, 0), 1, Service::Complete)?;
+    match (script_calls(11)? - script_calls(1)?) / 10 {
+        3 => Ok(()),
+        count => Err(format!("{count} scripts for a timeout")),
+    }
+}
+
+/// Returns the script calls of a scene in which a caller times out `timeouts` times, behind a
+/// holder and a waiter.
+fn script_calls(timeouts: u32) -> Result<u64, String> {
+    let mut plan = plan(Lock::on(Exclusive, 0), Service::Complete, &[MS / 10]);
+    plan.callers.truncate(3);
+    plan.callers[0].hold = 3 * SECOND;
+    plan.callers[1].patience = Patience::Patient;
+    plan.callers[2].rounds = Some(timeouts);
+    let mut world = World::with_plan(plan, Random(0), false);
+    world.run().map_err(|violation| format!("{:?}", violation.check))?;
+    Ok(world.oracle.script_calls)
+}
+
+/// Checks that each of the `places` of `lock` keeps changing hands, and that every timeout is
 /// reported as contention.
-fn assert_keeps_moving(lock: Lock, places: u64, service: Service) {
+fn keeps_moving(lock: Lock, places: u64, service: Service) -> Result<(), String> {
     for delays in [&[2 * MS][..], &[2 * MS; 3], &[MS, 2 * MS, 3 * MS]] {
         let mut world = World::with_plan(plan(lock, service, delays), Random(0), false);
-        let grants = world.run().unwrap_or_else(|violation| panic!("{violation}"));
+        let grants = world.run().map_err(|violation| violation.to_string())?;
         // A turn takes a round trip for the release and the call, and one for the claim. A third
         // allows for a waiter that gives up meanwhile.
         let turn = HOLD + 3 * world.plan.round_trip();
         let least = places * (CALLERS * GAP + TIMEOUT) / turn;
-        assert!(grants >= least, "{grants} grants instead of {least}, with delays {delays:?}");
-        assert_eq!(world.oracle.outages, 0);
+        if grants < least {
+            return Err(format!("{grants} grants instead of {least}, with delays {delays:?}"));
+        }
+        if world.oracle.outages > 0 {
+            return Err(format!("{} outages, with delays {delays:?}", world.oracle.outages));
+        }
     }
+    Ok(())
+}
+
+#[track_caller]
+fn assert_keeps_moving(lock: Lock, places: u64, service: Service) {
+    assert_eq!(keeps_moving(lock, places, service), Ok(()));
 }
 
 #[test]
-fn exclusive_lock_keeps_moving() {
-    assert_keeps_moving(Lock::on(Exclusive, 0), 1, Service::Complete);
+fn exclusive_lock_keeps_moving_and_a_timeout_costs_three_scripts() {
+    assert_eq!(run(), Ok(()));
 }
 
 #[test]

@@ -16,6 +16,8 @@ pub struct Plan {
     pub hand_overs: u32,
     pub has_queue: bool,
     pub tries_max: u32,
+    /// How long a node takes to run a script. Other commands take no time.
+    pub script_time: u64,
     /// Whether no caller waits or stops, so that every refusal needs a winner.
     pub has_only_tries: bool,
     /// The time in which the undisturbed grant rate is measured, if the schedule compares rates.

@@ -58,6 +58,8 @@ pub enum Event {
     Fault(Fault),
     Timer(usize),
     ToNode(usize, Vec<u8>),
+    /// A node has spent the time that a pipeline needs, and runs it.
+    Run(usize, Vec<u8>),
     ToProcess(usize, Vec<u8>),
 }
 
@@ -168,7 +170,8 @@ impl World {
             Event::Connected(l) => self.receive(l, None),
             Event::Fault(fault) => self.inject(fault),
             Event::Timer(p) => self.wake(p),
-            Event::ToNode(l, bytes) => self.serve(l, &bytes),
+            Event::ToNode(l, bytes) if self.plan.script_time > 0 => self.enqueue(l, bytes),
+            Event::ToNode(l, bytes) | Event::Run(l, bytes) => self.serve(l, &bytes),
             Event::ToProcess(l, bytes) => self.receive(l, Some(&bytes)),
         }
         process.into_iter().for_each(|p| self.drive(p));

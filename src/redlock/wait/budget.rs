@@ -1,0 +1,107 @@
+//! The budget that a locker's requests for busy locks share while the nodes are overloaded.
+//!
+//! A waiter that joins a queue and gives up has cost the nodes as much as a grant. If requests keep
+//! arriving, that work delays the releases, so that still more waiters give up. The nodes count as
+//! *overloaded* for a second after two signs have coincided:
+//!
+//! - Their replies are late. On its own, that may be a jittery link.
+//! - A waiter of this locker has given up within a second. On its own, that is a busy lock.
+//!
+//! A request for a busy lock is then *throttled*: it waits in the locker. Each timely reply resumes
+//! the one with the oldest rank, so all lockers together send as much as the nodes can answer, and
+//! a brief stall delays nobody for long. If no reply is timely, a request still joins at intervals.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::{
+    redlock::{keys::Position, util::RequestId},
+    types::Time,
+};
+
+#[derive(Debug, Default)]
+pub(super) struct JoinBudget {
+    /// Until when late replies show an overload, because a waiter has given up.
+    alert_until: Time,
+    overloaded_until: Time,
+    /// By how much replies were late when that was last measured.
+    delay: Duration,
+    /// When the budget last admitted a request.
+    spent_at: Time,
+    /// The throttled requests. One that starts for another reason leaves a stale entry.
+    throttled: BTreeMap<Position, RequestId>,
+}
+
+impl JoinBudget {
+    /// Records that a waiter has failed or was cancelled.
+    pub(super) fn record_give_up(&mut self, now: Time) {
+        self.alert_until = now.after(MEMORY);
+    }
+
+    /// Returns `true` if late replies would show an overload.
+    #[inline]
+    pub(super) fn is_alert(&self, now: Time) -> bool {
+        now < self.alert_until
+    }
+
+    /// Records that replies are late by `delay`.
+    pub(super) fn record_delay(&mut self, now: Time, delay: Duration) {
+        self.delay = delay;
+        if self.is_alert(now) && delay > TOLERANCE {
+            self.overloaded_until = now.after(MEMORY);
+        }
+    }
+
+    /// Returns `true` if a request may join without waiting for a timely reply.
+    pub(super) fn has_room(&self, now: Time) -> bool {
+        self.has_room_at() <= now
+    }
+
+    /// Records that a request joins.
+    pub(super) fn spend(&mut self, now: Time) {
+        self.spent_at = now;
+    }
+
+    /// Keeps request `id` until [`take_next`](Self::take_next) returns it.
+    pub(super) fn throttle(&mut self, position: Position, id: RequestId) {
+        self.throttled.insert(position, id);
+    }
+
+    /// Forgets the request at `position`, if it is throttled.
+    #[inline]
+    pub(super) fn remove(&mut self, position: Position) {
+        self.throttled.remove(&position);
+    }
+
+    /// Returns when the budget has room for a throttled request, if there is one.
+    #[inline]
+    pub(super) fn due(&self) -> Option<Time> {
+        (!self.throttled.is_empty()).then(|| self.has_room_at())
+    }
+
+    /// Takes the first throttled request, if replies are timely or the budget has room.
+    pub(super) fn take_next(&mut self, now: Time) -> Option<RequestId> {
+        if self.delay > TOLERANCE && !self.has_room(now) {
+            return None;
+        }
+        self.throttled.pop_first().map(|(_, id)| id)
+    }
+
+    fn has_room_at(&self) -> Time {
+        let interval = (self.delay.max(TOLERANCE) * SPACING).min(MEMORY);
+        self.spent_at.after(interval).min(self.overloaded_until)
+    }
+}
+
+/// The longest delay of a timely reply. During a surge, the nodes' backlog stays near this value,
+/// which each handoff and every other client of the server must wait for. An idle machine rarely
+/// exceeds it twice in a row.
+const TOLERANCE: Duration = Duration::from_millis(1);
+
+/// The interval between joins while no reply is timely, as a multiple of the delay. A hundred
+/// lockers thus keep a node's backlog at the time that it needs for one waiter.
+const SPACING: u32 = 100;
+
+/// How long a waiter that has given up, or a late reply, remains a sign of an overload. It must
+/// span the gap between two requests of a locker in a large fleet. It also bounds the interval
+/// between joins.
+const MEMORY: Duration = Duration::from_secs(1);

@@ -1,0 +1,164 @@
+//! Chooses what a waiter does just before its deadline.
+//!
+//! A request has two [last moments](crate::redlock::request::Request::latest_retry): one node
+//! timeout before its deadline, and two round trips before it. A waiter that must find out for
+//! itself whether the lock is free makes an attempt at both. In a queue, an attempt costs four
+//! scripts, so a waiter whose turn the nodes would report does less:
+//!
+//! - At the first moment, it only reads the key. Nodes that have hung then make the timeout an
+//!   outage, and a lock that has ended without a release is noticed.
+//! - At the second, it leaves the queues, and keeps its offer for a grant that is on its way.
+//!   Leaving at the deadline would waste such grants. If a turn would need a claim, the waiter
+//!   makes one attempt instead.
+
+use super::{
+    Step, Waiting,
+    availability::{NodeReport, Status, Tracking},
+    joins::fresh_for,
+    key_set::KeySet,
+    waiter::{State, Waiter},
+};
+use crate::{
+    error::Attempt,
+    redlock::{
+        quorum::Quorum,
+        util::{NodeSet, RequestId},
+        wire::queue,
+    },
+    types::Time,
+};
+
+/// The replies to a waiter's joins, as far as they are refusals.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Refusals {
+    /// The nodes that have reported a holder or an earlier waiter.
+    pub(crate) nodes: NodeSet,
+    /// `true` if one of them has reported a list of readers or permits.
+    pub(crate) is_listed: bool,
+}
+
+impl Waiting<'_> {
+    /// Returns when the listening request `id` next acts because of its deadline.
+    pub(super) fn next_last_moment(&mut self, now: Time, id: RequestId) -> Time {
+        if !self.will_be_notified(now, id) {
+            let request = &self.requests[id];
+            return request.latest_retry(now).or_else(|| request.spec().deadline).unwrap_or(now);
+        }
+        // No attempt will measure how long the last step takes.
+        let round_trip = self.quorum_time(|session| session.current_round_trip(now));
+        let request = &mut self.requests[id];
+        request.expect_round_trip(round_trip);
+        request.latest_retry(now).unwrap_or(now)
+    }
+
+    /// Returns the step of request `id` at one of its last moments.
+    pub(super) fn last_step(&mut self, now: Time, id: RequestId) -> Step {
+        if !self.will_be_notified(now, id) {
+            return Step::Attempt;
+        }
+        if self.requests[id].latest_retry(now).is_some() {
+            self.read_keys(now, id);
+            return Step::Wait;
+        }
+        if !self.has_usable_offer(now, id) {
+            return Step::Attempt;
+        }
+        self.occupy(now, id, KeySet::default());
+        let (request, waiter) = self.parts(id);
+        let deadline = request.spec().deadline.expect("a waiter has a deadline");
+        let State::Queued(queued) = std::mem::take(&mut waiter.state) else {
+            unreachable!("only a queued waiter is notified");
+        };
+        waiter.enter(State::Leaving(queued.results));
+        if deadline <= now {
+            return Step::TimeOut;
+        }
+        self.timers.set(id.slot(), deadline);
+        Step::Wait
+    }
+
+    /// Returns what the nodes have replied to the joins of request `id`, if it has left the queues
+    /// without an attempt, and a node has refused it.
+    pub(crate) fn refusals(&mut self, id: RequestId) -> Option<Refusals> {
+        let nodes = self.nodes();
+        let State::Leaving(results) = &self.waiter(id).state else {
+            return None;
+        };
+        let mut refusals = Refusals { nodes: NodeSet::default(), is_listed: false };
+        for (node, report) in nodes.zip(results.reports()) {
+            if let Some(place) = report.last_place() {
+                refusals.nodes.insert(node);
+                refusals.is_listed |= place.state == queue::State::Listed;
+            }
+        }
+        (!refusals.nodes.is_empty()).then_some(refusals)
+    }
+
+    /// Keeps the failed `attempt` of request `id` for the requests behind it, if it has met a
+    /// limit.
+    pub(crate) fn share_limit(&mut self, id: RequestId, attempt: &Attempt) {
+        let request = &self.requests[id];
+        let queue = self.waiters.keys.open(request.kind(), request.key());
+        queue.limit_met = attempt.has_met_limit().then(|| Box::new(attempt.clone()));
+    }
+
+    /// Returns `true` if request `id` is queued, and every quorum has a node that would report its
+    /// turn.
+    fn will_be_notified(&mut self, now: Time, id: RequestId) -> bool {
+        let quorum = self.quorum;
+        self.waiter(id).will_be_notified(now, quorum)
+    }
+
+    /// Returns `true` if the nodes would grant the lock to request `id` instead of calling it. An
+    /// old offer is renewed when its waiter comes first.
+    fn has_usable_offer(&mut self, now: Time, id: RequestId) -> bool {
+        let fresh_for = fresh_for(self.requests[id].spec(), self.settings);
+        let Waiter { state, presence, .. } = self.waiter(id);
+        let State::Queued(queued) = state else {
+            return false;
+        };
+        let is_fresh = now < queued.results.sent_at.after(fresh_for);
+        queued.has_offer && (is_fresh || presence.position > 0)
+    }
+
+    /// Reads the TTLs of the keys of request `id` on the nodes that owe it no reply.
+    fn read_keys(&mut self, now: Time, id: RequestId) {
+        for node in self.nodes() {
+            for query in self.queries(id) {
+                let report = self.waiter(id).queried_report(query, node);
+                if report.last_place().is_some() && report.tracking != Tracking::Requested {
+                    self.query_ttl(now, node, query);
+                }
+            }
+        }
+        self.plan(now, id);
+    }
+}
+
+impl Waiter {
+    fn will_be_notified(&self, now: Time, quorum: Quorum) -> bool {
+        let State::Queued(queued) = &self.state else {
+            return false;
+        };
+        let reports = queued.results.reports();
+        let doubtful = reports.filter(|report| !report.promises_notice(now)).count();
+        self.presence.has_entries() && doubtful <= quorum.spare()
+    }
+}
+
+impl NodeReport {
+    /// Returns `true` if the node would report the waiter's turn without being asked again.
+    fn promises_notice(&self, now: Time) -> bool {
+        let (place, at, is_served) = match self.status {
+            // Either the holder's release serves the queue, or an earlier waiter does.
+            Status::Taken { place, at } => (place, at, place.is_managed || place.position > 0),
+            // A holder outside the queue may have gone, and so may the earlier waiters.
+            Status::Changed { place, at } => (place, at, place.is_managed && place.position > 0),
+            Status::Asked | Status::Relayed => return true,
+            _ => return false,
+        };
+        let has_expired =
+            place.state == queue::State::Held && place.ttl.is_some_and(|ttl| at.after(ttl) <= now);
+        place.is_subscribed && is_served && !has_expired
+    }
+}

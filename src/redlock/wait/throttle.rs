@@ -1,0 +1,160 @@
+//! Applies the locker's [budget](super::budget) to requests for locks that were found busy.
+//!
+//! Unless a node has refused the request itself, that knowledge may be a second old. The request
+//! then reads the lock's wait queue on one node, which costs no script. If a waiter is there, the
+//! lock has its next holder, and a timeout has its cause. Otherwise the request makes an attempt at
+//! once, because the lock may be free.
+//!
+//! The budget does not apply to waiters in the queues, or to tries, extensions and releases.
+
+use super::{Step, Waiters, Waiting, entries::overdue, waiter::State};
+use crate::{
+    redlock::{connection::session::Purpose, request::Obstacle, util::RequestId},
+    types::Time,
+};
+
+impl Waiters {
+    /// Returns when to [resume](Waiting::resume_throttled) a request if no reply arrives, or `None`
+    /// if none is throttled.
+    #[inline]
+    pub(crate) fn resume_at(&self) -> Option<Time> {
+        self.budget.due()
+    }
+
+    /// Returns `true` if [`Waiting::admit`] may throttle a request.
+    #[inline]
+    pub(crate) fn may_throttle(&self, now: Time) -> bool {
+        self.budget.is_alert(now)
+    }
+}
+
+impl Waiting<'_> {
+    /// Returns `true` if request `id` may ask the nodes now, and throttles it otherwise.
+    pub(crate) fn admit(&mut self, now: Time, id: RequestId) -> bool {
+        if !self.may_need_budget(now, id) || !self.is_known_busy(now, id) {
+            return true;
+        }
+        if !self.lacks_budget(now, id) {
+            self.waiters.budget.spend(now);
+            return true;
+        }
+        let has_evidence = self.requests[id].obstacle().is_contention()
+            || matches!(self.waiter(id).state, State::Throttled);
+        // Without a queue to read, only an attempt can show that the lock is still busy.
+        if !has_evidence && !self.read_queue(now, id) {
+            return true;
+        }
+        self.throttle(now, id);
+        false
+    }
+
+    /// Returns `true` if request `id` would be throttled after a refusal.
+    pub(super) fn lacks_budget(&mut self, now: Time, id: RequestId) -> bool {
+        if !self.waiters.may_throttle(now) || !self.may_need_budget(now, id) {
+            return false;
+        }
+        self.measure_delay(now);
+        !self.waiters.budget.has_room(now)
+    }
+
+    /// Handles the read of the wait queue for request `id`, and returns the request's next step.
+    pub(crate) fn queue_read(&mut self, id: RequestId, has_waiter: bool) -> Step {
+        if has_waiter {
+            self.record_obstacle(id, Obstacle::Holder(None));
+        }
+        if has_waiter || !self.is_throttled(id) {
+            return Step::Wait;
+        }
+        self.resume(id);
+        // Many requests can find the same queue empty, and an attempt costs less than a join.
+        Step::Attempt
+    }
+
+    /// Returns the first throttled request and its step, if the budget has room for it.
+    pub(crate) fn resume_throttled(&mut self, now: Time) -> Option<(RequestId, Step)> {
+        self.measure_delay(now);
+        while let Some(id) = self.waiters.budget.take_next(now) {
+            if self.is_throttled(id) {
+                self.waiters.budget.spend(now);
+                self.resume(id);
+                return Some((id, self.step_after_throttle(now, id)));
+            }
+        }
+        None
+    }
+
+    /// Returns the step with which the throttled request `id` would ask the nodes.
+    pub(super) fn step_after_throttle(&mut self, now: Time, id: RequestId) -> Step {
+        let can_offer = self.can_offer(id);
+        let request = &self.requests[id];
+        let has_time = request.latest_retry(now).is_some();
+        // A free lock is claimed sooner by an attempt than by way of the queues.
+        if has_time && (can_offer || request.attempts() > 0) { Step::Check } else { Step::Attempt }
+    }
+
+    fn is_throttled(&mut self, id: RequestId) -> bool {
+        self.requests.get(id).is_some_and(|request| request.is_idle())
+            && matches!(self.waiter(id).state, State::Throttled)
+    }
+
+    fn resume(&mut self, id: RequestId) {
+        let waiter = self.waiters.by_request.at(id.slot());
+        self.waiters.budget.remove(waiter.position);
+        waiter.enter(State::Resting);
+        self.timers.clear(id.slot());
+    }
+
+    /// Returns `true` if request `id` waits, but is neither in the nodes' queues nor polling.
+    fn may_need_budget(&mut self, now: Time, id: RequestId) -> bool {
+        let (request, waiter) = self.parts(id);
+        request.spec().deadline.is_some_and(|deadline| now < deadline)
+            && request.spec().token.is_none()
+            && !request.is_try()
+            && !waiter.presence.has_entries()
+            && waiter.results().is_none()
+    }
+
+    /// Returns `true` if the lock of request `id` is probably busy. An attempt that has timed out
+    /// may have been refused too late, so it counts like a refusal.
+    fn is_known_busy(&self, now: Time, id: RequestId) -> bool {
+        let request = &self.requests[id];
+        let queue = self.waiters.keys.get(request.kind(), request.key());
+        !matches!(request.obstacle(), Obstacle::Unknown)
+            || queue.is_some_and(|queue| queue.is_contended(now))
+    }
+
+    /// Reads the wait queue that request `id` would join, on the node that replies soonest. Returns
+    /// `false` if the request cannot use the queues.
+    fn read_queue(&mut self, now: Time, id: RequestId) -> bool {
+        let usable = self.usable_nodes(now, id).unwrap_or_default();
+        let Some(node) = usable.min_by_key(|it| self.sessions[it.index()].current_round_trip(now))
+        else {
+            return false;
+        };
+        let request = &self.requests[id];
+        // The line for a choice of slots is the queue of the last.
+        let key = request.keys().last().expect("a request has a key");
+        let overdue = overdue(now, request, self.settings);
+        self.sessions[node.index()].read_queue(now, Purpose::Rivals(id), key, overdue)
+    }
+
+    /// Keeps request `id` in the locker until the budget resumes it. It also asks the budget again
+    /// at its last moments.
+    fn throttle(&mut self, now: Time, id: RequestId) {
+        let (request, waiter) = self.parts(id);
+        let deadline = request.spec().deadline.expect("a waiter has a deadline");
+        let at = request.latest_retry(now).unwrap_or(deadline);
+        let position = waiter.position;
+        // An attempt with a ticket would also claim a turn. The rank yields the ticket again.
+        waiter.presence.ticket = None;
+        waiter.enter(State::Throttled);
+        self.timers.set(id.slot(), at);
+        self.waiters.budget.throttle(position, id);
+    }
+
+    /// Reports to the budget by how much the replies of a quorum are late.
+    fn measure_delay(&mut self, now: Time) {
+        let delay = self.quorum_time(|session| session.reply_delay(now));
+        self.waiters.budget.record_delay(now, delay);
+    }
+}

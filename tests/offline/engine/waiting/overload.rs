@@ -1,0 +1,223 @@
+//! While its waiters give up and replies are late, a locker keeps most requests for busy locks.
+
+use std::time::Duration;
+
+use quorlock::internal::{
+    engine::Event,
+    kind::Sharing,
+    queue::{Call, Entry, Operation},
+    request::Spec,
+};
+use test_support::world::{Rival, TTL, World, is_join, ms, queue_call, secs, spec, watched};
+
+use super::{multi_resource::take, take_joins};
+
+const LOCKS: usize = 20;
+/// A round trip far above the nodes' distance, at which attempts still succeed.
+const LATE: Duration = Duration::from_millis(8);
+
+fn name(index: usize) -> String {
+    format!("r{index}")
+}
+
+fn call_as_rival(world: &mut World, index: usize, operation: Operation<'_>) {
+    let key = format!("lock:{}", name(index)).into_bytes();
+    let ticket = Rival::older().ticket;
+    for node in &mut world.nodes {
+        node.subscribe_other(ticket.locker);
+        node.call_as_other(world.now, Call { key: &key, ticket, operation });
+    }
+}
+
+fn request(world: &mut World, index: usize, timeout: Duration) {
+    world.acquire(Spec { deadline: Some(world.now.after(timeout)), ..watched(&name(index)) });
+}
+
+/// Lets `count` round trips of `length` pass.
+fn round_trips(world: &mut World, count: usize, length: Duration) {
+    for _ in 0..count {
+        (0..3).for_each(|node| world.serve(node));
+        world.pass(length);
+        (0..3).for_each(|node| world.deliver(node));
+    }
+}
+
+/// Makes the latest two round trips take `length`, with tries on a free lock.
+fn measure(world: &mut World, length: Duration) {
+    world.acquire(spec("other"));
+    round_trips(world, 1, length);
+    let lease = world.granted().lease;
+    world.release(lease);
+    round_trips(world, 1, length);
+    world.events.clear();
+}
+
+/// Returns a world whose nodes are 0.1 ms away. Each of [`LOCKS`] locks has a holder and a waiter.
+fn busy() -> World {
+    let mut world = World::unconnected(3);
+    world.pass(Duration::ZERO);
+    round_trips(&mut world, 3, Duration::from_micros(100));
+    let entry = Entry { sharing: Sharing::None, max_holders: 1, queue_ttl: 6 * TTL, label: "" };
+    for index in 0..LOCKS {
+        take(&mut world, &name(index));
+        call_as_rival(&mut world, index, Operation::Join(entry, None));
+    }
+    world
+}
+
+/// Lets a request for each lock time out, while round trips take `length`.
+fn give_up(world: &mut World, length: Duration) {
+    (0..LOCKS).for_each(|index| request(world, index, length * 10));
+    round_trips(world, 12, length);
+    world.events.clear();
+}
+
+fn overloaded() -> World {
+    let mut world = busy();
+    (0..LOCKS).for_each(|index| request(&mut world, index, ms(100)));
+    round_trips(&mut world, 1001, Duration::from_micros(100));
+    world.events.clear();
+    measure(&mut world, LATE);
+    world.take_logs();
+    world
+}
+
+/// Starts a request for each lock, and returns the number that join within five late round trips.
+/// The budget always has room for the first.
+fn joins_of_a_surge(world: &mut World, timeout: Duration) -> usize {
+    world.take_logs();
+    (0..LOCKS).for_each(|index| request(world, index, timeout));
+    round_trips(world, 5, LATE);
+    take_joins(world)
+}
+
+#[test]
+fn throttled_requests_run_no_script_and_time_out_as_contended() {
+    let mut world = overloaded();
+    assert_eq!(joins_of_a_surge(&mut world, ms(200)), 1);
+    round_trips(&mut world, 21, LATE);
+    let scripts = world.nodes[0].take_log().into_iter().filter(|it| it[0].starts_with(b"EVAL"));
+    assert_eq!(scripts.count(), 2, "the leave and the release of the first request");
+    assert_eq!(world.events.len(), LOCKS);
+    for event in world.events {
+        let Event::NotAcquired { error, .. } = event else { panic!("{event:?}") };
+        assert!(error.is_contended(), "{error}");
+    }
+}
+
+#[test]
+fn late_replies_alone_throttle_nothing() {
+    let mut world = busy();
+    measure(&mut world, LATE);
+    assert_eq!(joins_of_a_surge(&mut world, secs(10)), LOCKS);
+}
+
+#[test]
+fn timeouts_alone_throttle_nothing() {
+    let mut world = overloaded();
+    measure(&mut world, Duration::from_micros(100));
+    assert_eq!(joins_of_a_surge(&mut world, secs(10)), LOCKS);
+}
+
+#[test]
+fn cancelled_waiter_counts_as_a_timeout() {
+    let mut world = busy();
+    let id = world.acquire(Spec { deadline: Some(world.now.after(secs(10))), ..watched("r0") });
+    round_trips(&mut world, 5, LATE);
+    world.engine.cancel(world.now, id);
+    assert_eq!(joins_of_a_surge(&mut world, secs(10)), 1);
+}
+
+#[test]
+fn each_timely_reply_resumes_the_oldest_request() {
+    let mut world = overloaded();
+    joins_of_a_surge(&mut world, secs(10));
+    (0..3).for_each(|index| _ = world.acquire(spec(&name(LOCKS + index))));
+    (0..3).for_each(|node| world.serve(node));
+    // The first node's replies leave a quorum late. Those of the second arrive together.
+    for (node, expected) in [(0, 0), (1, 3), (2, 6)] {
+        world.deliver(node);
+        let joins = world.nodes[0].inbox.windows(6).filter(|bytes| bytes == b"\njoin\r");
+        assert_eq!(joins.count(), expected);
+    }
+    world.live(Duration::ZERO);
+    let joins = world.nodes[0].take_log().into_iter().filter(is_join);
+    let keys: Vec<_> = joins.map(|join| queue_call(&join).unwrap().key).collect();
+    let expected: Vec<_> = (1..LOCKS).map(|it| format!("lock:r{it}").into_bytes()).collect();
+    assert_eq!(keys, expected);
+}
+
+/// The interval is a hundred times the delay, and at most a second.
+#[test]
+fn requests_join_at_intervals_while_every_reply_is_late() {
+    let mut world = overloaded();
+    joins_of_a_surge(&mut world, secs(60));
+    let before = world.engine.counts().queued;
+    for _ in 0..20 {
+        request(&mut world, 0, ms(60));
+        round_trips(&mut world, 25, LATE);
+    }
+    let joined = world.engine.counts().queued - before;
+    assert!((4..=5).contains(&joined), "{joined} in four seconds");
+}
+
+#[test]
+fn lock_that_has_become_free_is_acquired_after_one_more_round_trip() {
+    let mut world = overloaded();
+    request(&mut world, 1, secs(10));
+    call_as_rival(&mut world, 0, Operation::Leave);
+    (0..3).for_each(|node| world.delete(node, "r0"));
+    request(&mut world, 0, secs(10));
+    round_trips(&mut world, 1, LATE);
+    assert!(world.events.is_empty(), "the request has only read the queue");
+    round_trips(&mut world, 1, LATE);
+    world.granted();
+}
+
+#[test]
+fn free_locks_tries_extensions_and_releases_take_one_round_trip() {
+    let mut world = overloaded();
+    joins_of_a_surge(&mut world, secs(10));
+    request(&mut world, LOCKS, secs(10));
+    round_trips(&mut world, 1, LATE);
+    let lease = world.granted().lease;
+    world.extend(lease, TTL).unwrap();
+    round_trips(&mut world, 1, LATE);
+    world.extended().unwrap();
+    world.release(lease);
+    round_trips(&mut world, 1, LATE);
+    assert!(matches!(world.events.pop(), Some(Event::Released { result: Ok(()), .. })));
+    world.acquire(spec("r0"));
+    round_trips(&mut world, 1, LATE);
+    assert!(world.not_acquired().is_contended());
+}
+
+/// A connection's estimate of the distance is its shortest round trip of the last two seconds.
+#[test]
+fn lasting_overload_is_not_mistaken_for_a_distance() {
+    let mut world = overloaded();
+    (0..400).for_each(|_| measure(&mut world, LATE));
+    assert_eq!(world.engine.sessions()[world.id(0)].distance(), LATE);
+    give_up(&mut world, LATE);
+    assert_eq!(joins_of_a_surge(&mut world, secs(10)), 1);
+}
+
+#[test]
+fn longer_route_stops_counting_as_an_overload() {
+    let mut world = overloaded();
+    for _ in 0..130 {
+        give_up(&mut world, LATE);
+        round_trips(&mut world, 50, LATE);
+    }
+    assert_eq!(joins_of_a_surge(&mut world, secs(10)), LOCKS);
+}
+
+#[test]
+fn throttled_request_reports_nodes_that_hang() {
+    let mut world = overloaded();
+    request(&mut world, 1, secs(10));
+    request(&mut world, 0, ms(200));
+    world.pass(ms(200));
+    let error = world.not_acquired();
+    assert!(error.is_unavailable(), "{error}");
+}

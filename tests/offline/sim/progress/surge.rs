@@ -1,0 +1,74 @@
+//! A scene in which requests for several locks arrive faster than one node can queue them.
+//!
+//! Unlike in the other scenes, a script takes time here. Work that is wasted on timeouts therefore
+//! delays the releases.
+
+use quorlock::internal::kind::LockKind::Exclusive;
+
+use super::{
+    plan::{Habit, Host, Lock, MS, Patience, Plan, SECOND, Service},
+    world::World,
+};
+use crate::sim::random::Random;
+
+const LOCKERS: u64 = 10;
+const LOCKS: u64 = 16;
+const HOLD: u64 = 40 * MS;
+const TIMEOUT: u64 = 200 * MS;
+/// The arrivals start when the lockers have connected.
+const START: u64 = 300 * MS;
+const LENGTH: u64 = 3 * SECOND;
+/// The grants of locks that change hands in no time.
+const CAPACITY: u64 = LOCKS * LENGTH / HOLD;
+/// The demand is four times the capacity.
+const REQUESTS: u64 = 4 * CAPACITY;
+/// The node can run 1,667 scripts a second: four for each grant, or one for each request.
+const SCRIPT_TIME: u64 = 600_000;
+
+/// Runs the scene, and returns what fails.
+pub fn run() -> Result<(), String> {
+    let mut world = World::with_plan(plan(), Random(0), false);
+    let grants = world.run().map_err(|violation| format!("{:?}", violation.check))?;
+    let outages = world.oracle.outages;
+    println!("{grants} of {CAPACITY} grants, {outages} outages in {REQUESTS} requests");
+    if grants < CAPACITY * 3 / 4 {
+        Err(format!("{grants} of {CAPACITY} grants in a surge"))
+    } else if outages > REQUESTS / 10 {
+        // The first timeout's worth of requests arrives before any waiter has given up.
+        Err(format!("{outages} outages in a surge"))
+    } else {
+        Ok(())
+    }
+}
+
+fn plan() -> Plan {
+    let mut random = Random(0);
+    let habit = |process, k, start| Habit {
+        process: process as usize,
+        lock: Lock::on(Exclusive, k as usize),
+        patience: Patience::Once { timeout: TIMEOUT },
+        start,
+        hold: HOLD,
+        pause: 0,
+        rounds: Some(1),
+    };
+    let mut callers: Vec<_> = (0..LOCKERS).map(|p| habit(p, p, p * 20 * MS)).collect();
+    for _ in 0..REQUESTS {
+        let start = START + random.below(LENGTH);
+        callers.push(habit(random.below(LOCKERS), random.below(LOCKS), start));
+    }
+    Plan {
+        nodes: vec![Service::Complete],
+        processes: vec![Host::at(vec![MS / 10]); LOCKERS as usize],
+        callers,
+        ttl: 30 * SECOND,
+        has_queue: true,
+        script_time: SCRIPT_TIME,
+        ..Plan::default()
+    }
+}
+
+#[test]
+fn surge_does_not_stop_the_grants() {
+    assert_eq!(run(), Ok(()));
+}
