@@ -63,7 +63,7 @@ bench-contention: setup
 	scripts/bench-contention.sh $(if $(CELLS),cells=$(CELLS)) $(if $(CONTENDERS),contenders=$(CONTENDERS)) \
 		$(if $(SECONDS),seconds=$(SECONDS))
 
-# Checks every lock kind under load for collapse, recovery and cost beside a fixed release, in ten to thirteen minutes.
+# Checks every lock kind under load for collapse, recovery and cost beside a fixed release, in a quarter of an hour.
 # ONLY=permits-10x50,zones selects rows by the words of their names, which `scripts/load.sh --list` prints.
 load: setup
 	scripts/load.sh $(ONLY)

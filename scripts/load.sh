@@ -50,7 +50,7 @@ opt-level = 2
 unexpected_cfgs = "allow"
 
 [dependencies]
-quorlock = { path = "$2", features = ["internals", "testing"] }
+quorlock = { path = "$2", features = ["internals", "testing", "tokio"] }
 $(grep -E '^(mio|rustix .*"param"|tokio .*"time")' Cargo.toml)
 $(printf '%s\n' "${@:4}")
 MANIFEST

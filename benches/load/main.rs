@@ -24,6 +24,8 @@ mod relay;
 mod steal;
 #[path = "../support/mod.rs"]
 mod support;
+mod surge;
+mod surges;
 mod table;
 mod targets;
 
@@ -32,12 +34,17 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{
-    cells::Cell, generator::Result, steal::Ticks, support::is_test, table::Row, targets::Target,
+    cells::Cell,
+    generator::{Result, holders},
+    steal::Ticks,
+    support::is_test,
+    table::Row,
+    targets::Target,
 };
 
 /// The time within which optional samples are taken. It must exceed the time of the required ones,
-/// which is about 620 s, or no result is ever measured further.
-const BUDGET: Duration = Duration::from_secs(750);
+/// which is about 850 s, or no result is ever measured further.
+const BUDGET: Duration = Duration::from_secs(1000);
 /// The time that is reserved for repeating a target. The longest one takes this long.
 const TARGET_TIME: Duration = Duration::from_secs(24);
 
@@ -55,11 +62,13 @@ fn main() -> Result<()> {
     let filters: Vec<_> = filters.flat_map(|list| list.split(',')).collect();
     let is_selected = |name: &str| filters.is_empty() || filters.iter().any(|it| matches(it, name));
     let (cells, targets) = if is_test() {
-        (vec![cells::CELLS_TEST], targets::TARGETS_TEST)
+        (vec![cells::CELLS_TEST], [targets::TARGETS_TEST, surges::SURGES_TEST])
     } else {
-        (vec![cells::CELLS, cells::CELLS_BATCH, cells::CELLS_FAILOVER], targets::TARGETS)
+        let cells = vec![cells::CELLS, cells::CELLS_BATCH, cells::CELLS_FAILOVER];
+        (cells, [targets::TARGETS, surges::SURGES])
     };
-    let targets: Vec<_> = targets.iter().filter(|(name, _)| is_selected(name)).collect();
+    let targets: Vec<_> =
+        targets.into_iter().flatten().filter(|(name, _)| is_selected(name)).collect();
     let cells: Vec<_> =
         cells.into_iter().flatten().filter(|cell| is_selected(&cell.name())).collect();
     let mut names: Vec<_> = targets.iter().map(|(name, _)| name.to_string()).collect();

@@ -168,7 +168,7 @@ fn rate_with_timeouts(lock: Lock, places: u32, row: &mut Row) -> Result<()> {
     };
     let short = rate(Some(Duration::from_millis(700)))?;
     let long = rate(None)?;
-    row.at_least("rate with short/long timeouts", short / long, 0.5);
+    row.at_least("rate with short/long timeouts", short / long, 0.8);
     Ok(())
 }
 

@@ -9,7 +9,7 @@
 
 mod arrivals;
 mod callers;
-mod holders;
+pub mod holders;
 mod probes;
 mod waits;
 pub mod workload;

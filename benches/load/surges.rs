@@ -1,0 +1,135 @@
+//! Surges on every lock kind and node type: far more requests than the locks can serve.
+//!
+//! The demand goes from calm to a surge, in whose second half every other request is cancelled,
+//! and back. The grants are compared with those of an ideal queue on one server.
+
+use std::time::Duration;
+
+use quorlock::testing::{Answer, Server};
+
+use crate::{
+    Result,
+    nodes::{
+        Deployment,
+        Nodes::{self, Cluster, Single, Three},
+    },
+    phase,
+    support::samples::millis,
+    surge::{
+        self, Figures, Phase, cores,
+        ideal::Ideal,
+        load::{KEYS, Kind, Load, ONE_LOCK, ORDERS, PATIENT_KEYS, PERMITS, SLOTS},
+        lockers::{Lockers, resource},
+    },
+    table::{Column, Row},
+    targets::Target,
+};
+
+/// The limits are lower for three nodes and for a cluster, whose servers take turns on one core.
+pub const SURGES: &[Target] = &[
+    ("surge-plain-single-keys", |row| check(KEYS, Single, 0.85, row)),
+    ("surge-plain-single-patient", |row| check(PATIENT_KEYS, Single, 0.85, row)),
+    ("surge-plain-single-one", |row| check(ONE_LOCK, Single, 0.85, row)),
+    ("surge-fenced-single", |row| check(FENCED, Single, 0.85, row)),
+    ("surge-readers-single", |row| check(READERS, Single, 0.85, row)),
+    ("surge-permits-single", |row| check(PERMITS, Single, 0.85, row)),
+    ("surge-slots-single", |row| check(SLOTS, Single, 0.85, row)),
+    ("surge-order-single", |row| check(ORDERS, Single, 0.65, row)),
+    ("surge-plain-three", |row| check(on_three(KEYS), Three, 0.7, row)),
+    ("surge-fenced-three", |row| check(on_three(FENCED), Three, 0.7, row)),
+    ("surge-readers-three", |row| check(on_three(READERS), Three, 0.7, row)),
+    ("surge-permits-three", |row| check(on_three(PERMITS), Three, 0.7, row)),
+    ("surge-slots-three", |row| check(on_three(SLOTS), Three, 0.7, row)),
+    ("surge-order-three", |row| check(on_three(ORDERS), Three, 0.5, row)),
+    ("surge-plain-cluster", |row| check(KEYS, Cluster, 0.6, row)),
+    ("surge-fenced-cluster", |row| check(FENCED, Cluster, 0.7, row)),
+    ("surge-readers-cluster", |row| check(READERS, Cluster, 0.7, row)),
+    ("surge-permits-cluster", |row| check(PERMITS, Cluster, 0.7, row)),
+    ("surge-slots-cluster", |row| check(SLOTS, Cluster, 0.7, row)),
+    ("surge-order-cluster", |row| check(ORDERS, Cluster, 0.5, row)),
+];
+
+/// The surge for `--test`, which cannot overload a busy machine.
+pub const SURGES_TEST: &[Target] = &[("surge-plain-single", |row| {
+    check(Load { lockers: 2, names: 1, rate: 100.0, ..KEYS }, Single, 0.0, row)
+})];
+
+const FENCED: Load = Load { kind: Kind::Fenced, names: 20, rate: 4000.0, ..KEYS };
+const READERS: Load = Load { kind: Kind::Readers, ..FENCED };
+
+/// The largest share of the requests that may report an outage.
+const OUTAGES_MAX: f64 = 0.01;
+/// The longest median time of a neighbour's read.
+const NEIGHBOUR_MAX: Duration = Duration::from_millis(5);
+/// The factor by which cancels may lower the grants of `lock_all`. Its first waiter is always about
+/// to be cancelled, which it cannot foresee, and needs two round trips to use its turn.
+const CANCELLED_CLAIMS: f64 = 0.75;
+/// The calm demand, as a share of the locks' capacity.
+const CALM: f64 = 0.4;
+/// The smallest share of the calm demand that must be served again after the surge.
+const RECOVERY_MIN: f64 = 0.95;
+
+/// Reduces `load` for three nodes, which each run every command and share one core.
+fn on_three(load: Load) -> Load {
+    let names = (load.names * 2).div_ceil(5);
+    Load { lockers: load.lockers.min(100), names, rate: load.rate * 0.4, ..load }
+}
+
+/// Checks that `load` on `nodes` gets `ratio_min` of the ideal queue's grants.
+fn check(load: Load, nodes: Nodes, ratio_min: f64, row: &mut Row) -> Result<()> {
+    let calm_rate = load.capacity() * CALM;
+    let steady = |rate, length| Phase { rate, length, cancels: false, starts_patiently: false };
+    // A surge reaches its steady state, and is gone, after about one timeout.
+    let transition = load.timeout + phase(0.3);
+    let onset = steady(load.rate, transition);
+    // A patient request can rank behind as many others as wait at any time.
+    let longest_wait = load.timeout.mul_f64(load.rate / load.capacity());
+    let surge = steady(load.rate, phase(2.0).max(longest_wait));
+    let ideal = measure_ideal(load, &[onset, steady(load.rate, phase(2.0))])?[1].rate;
+    let phases = [
+        steady(calm_rate, phase(0.5)),
+        onset,
+        Phase { starts_patiently: true, ..surge },
+        Phase { cancels: true, ..surge },
+        steady(calm_rate, transition),
+        steady(calm_rate, phase(1.0)),
+    ];
+    let figures = measure_lockers(load, nodes, &phases)?;
+    let [_, _, timeouts, cancels, _, calm] = &figures[..] else {
+        unreachable!("each phase has its figures");
+    };
+    row.set(Column::Peak, format!("{:.0}", timeouts.rate));
+    row.at_least("of ideal", timeouts.rate / ideal, ratio_min);
+    let allowance = if load.kind == Kind::Order { CANCELLED_CLAIMS } else { 1.0 };
+    row.at_least("with cancels", cancels.rate / ideal, ratio_min * allowance);
+    row.at_most("outages in %", 100.0 * timeouts.outages.max(cancels.outages), 100.0 * OUTAGES_MAX);
+    let neighbour = timeouts.neighbour.median().max(cancels.neighbour.median());
+    row.at_most("neighbour in ms", millis(neighbour), millis(NEIGHBOUR_MAX));
+    row.at_least("calm", calm.rate / calm_rate, RECOVERY_MIN);
+    row.note(format!("server CPU {:.2}", timeouts.cpu));
+    row.require(timeouts.patient_grants + cancels.patient_grants == 1, "patient request");
+    Ok(())
+}
+
+fn measure_ideal(load: Load, phases: &[Phase]) -> Result<Vec<Figures>> {
+    cores::apart(
+        || Ok([Server::start()?]),
+        |servers| surge::run(load, &servers, phases, Ideal::connect(load, &servers[0])),
+    )
+}
+
+fn is_owner(server: &Server) -> bool {
+    matches!(server.command(&["EXISTS", &resource(0)]), Ok(Answer::Integer(_)))
+}
+
+fn measure_lockers(load: Load, nodes: Nodes, phases: &[Phase]) -> Result<Vec<Figures>> {
+    cores::apart(
+        || Deployment::start(nodes),
+        |mut deployment| {
+            // The neighbour uses the master of the first lock. The others reply with a redirection.
+            deployment.servers.sort_by_key(|server| !is_owner(server));
+            let urls: Vec<_> = deployment.zones[0].split(' ').map(str::to_owned).collect();
+            surge::run(load, &deployment.servers, phases, Lockers::connect(load, &urls))
+        },
+    )
+}
