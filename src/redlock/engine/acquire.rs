@@ -88,10 +88,10 @@ impl Engine {
         });
     }
 
-    /// Handles the read of the wait queue for the throttled request `id`, which may have ended.
-    pub(super) fn handle_rivals(&mut self, now: Time, id: RequestId, has_waiter: bool) {
+    /// Handles the reply to the read of the throttled request `id`, which may have ended.
+    pub(super) fn handle_rivals(&mut self, now: Time, id: RequestId, is_busy: bool) {
         if self.requests.get(id).is_some() {
-            let step = self.waiting().queue_read(id, has_waiter);
+            let step = self.waiting().rivals_read(id, is_busy);
             self.take_admitted_step(now, id, step);
         }
     }

@@ -5,7 +5,9 @@
 //! *overloaded* for a second after two signs have coincided:
 //!
 //! - Their replies are late. On its own, that may be a jittery link.
-//! - A waiter of this locker has given up within a second. On its own, that is a busy lock.
+//! - A waiter of this locker has given up within a second, and earlier grants do not make up for
+//!   it. On its own, that is a busy lock. Waiters that have not joined do not count, so that the
+//!   budget cannot keep itself in force.
 //!
 //! A request for a busy lock is then *throttled*: it waits in the locker. Each timely reply resumes
 //! the one with the oldest rank, so all lockers together send as much as the nodes can answer, and
@@ -20,6 +22,8 @@ use crate::{
 
 #[derive(Debug, Default)]
 pub(super) struct JoinBudget {
+    /// The recent grants that no waiter has used up by giving up.
+    credit: u8,
     /// Until when late replies show an overload, because a waiter has given up.
     alert_until: Time,
     overloaded_until: Time,
@@ -32,9 +36,18 @@ pub(super) struct JoinBudget {
 }
 
 impl JoinBudget {
-    /// Records that a waiter has failed or was cancelled.
+    /// Records that a request has got its lock.
+    #[inline]
+    pub(super) fn record_grant(&mut self) {
+        self.credit = CREDIT_MAX.min(self.credit + 1);
+    }
+
+    /// Records that a waiter has failed or was cancelled after it has asked the nodes.
     pub(super) fn record_give_up(&mut self, now: Time) {
-        self.alert_until = now.after(MEMORY);
+        match self.credit.checked_sub(GRANTS_PER_GIVE_UP) {
+            Some(credit) => self.credit = credit,
+            None => self.alert_until = now.after(MEMORY),
+        }
     }
 
     /// Returns `true` if late replies would show an overload.
@@ -91,6 +104,12 @@ impl JoinBudget {
         self.spent_at.after(interval).min(self.overloaded_until)
     }
 }
+
+/// The grants that make up for one waiter that gives up. Such waste adds little to the nodes' work.
+const GRANTS_PER_GIVE_UP: u8 = 8;
+
+/// The most grants that are remembered. A surge uses them up with four waiters.
+const CREDIT_MAX: u8 = 32;
 
 /// The longest delay of a timely reply. During a surge, the nodes' backlog stays near this value,
 /// which each handoff and every other client of the server must wait for. An idle machine rarely

@@ -154,6 +154,7 @@ impl Waiting<'_> {
             self.waiters.by_request.at(id.slot());
         let position = *position;
         let is_away = matches!(state, State::Away);
+        let is_kept_back = matches!(state, State::Behind | State::Throttled);
         let seniority = Seniority {
             rank: position.rank,
             reserve_for: presence.reserve_for,
@@ -175,7 +176,9 @@ impl Waiting<'_> {
         let was_busy = request.obstacle().is_contention()
             || queue.obstacle_since(request.requested_at()).is_some_and(Obstacle::is_contention);
         self.waiters.budget.remove(position);
-        if lease.is_none() && !request.is_try() {
+        if lease.is_some() {
+            self.waiters.budget.record_grant();
+        } else if !is_kept_back && !request.is_try() {
             self.waiters.budget.record_give_up(now);
         }
         // A permit or slot that was handed off shows that the requests behind it must queue too.

@@ -1,11 +1,17 @@
 //! Applies the locker's [budget](super::budget) to requests for locks that were found busy.
 //!
-//! Unless a node has refused the request itself, that knowledge may be a second old. The request
-//! then reads the lock's wait queue on one node, which costs no script. If a waiter is there, the
-//! lock has its next holder, and a timeout has its cause. Otherwise the request makes an attempt at
-//! once, because the lock may be free.
+//! A throttled request must not miss a lock that has become free, but even a refused attempt costs
+//! a script for its release. The request therefore reads one key on one node:
+//!
+//! - An exclusive request for one resource reads the lock, which is busy if it has a holder.
+//! - Any other reads the wait queue. If a waiter is there, the lock has its next holder.
+//!
+//! A busy lock gives a timeout its cause. Otherwise the request makes an attempt. It reads at once
+//! unless a node has just refused it, then at growing intervals, and at its last moments.
 //!
 //! The budget does not apply to waiters in the queues, or to tries, extensions and releases.
+
+use std::time::Duration;
 
 use super::{Step, Waiters, Waiting, entries::overdue, waiter::State};
 use crate::{
@@ -39,9 +45,9 @@ impl Waiting<'_> {
             return true;
         }
         let has_evidence = self.requests[id].obstacle().is_contention()
-            || matches!(self.waiter(id).state, State::Throttled);
-        // Without a queue to read, only an attempt can show that the lock is still busy.
-        if !has_evidence && !self.read_queue(now, id) {
+            && !matches!(self.waiter(id).state, State::Throttled);
+        // Without a read, only an attempt can show that the lock is still busy.
+        if !has_evidence && !self.read_rivals(now, id) {
             return true;
         }
         self.throttle(now, id);
@@ -57,16 +63,16 @@ impl Waiting<'_> {
         !self.waiters.budget.has_room(now)
     }
 
-    /// Handles the read of the wait queue for request `id`, and returns the request's next step.
-    pub(crate) fn queue_read(&mut self, id: RequestId, has_waiter: bool) -> Step {
-        if has_waiter {
+    /// Handles the reply to the read of request `id`, and returns the request's next step.
+    pub(crate) fn rivals_read(&mut self, id: RequestId, is_busy: bool) -> Step {
+        if is_busy {
             self.record_obstacle(id, Obstacle::Holder(None));
         }
-        if has_waiter || !self.is_throttled(id) {
+        if is_busy || !self.is_throttled(id) {
             return Step::Wait;
         }
         self.resume(id);
-        // Many requests can find the same queue empty, and an attempt costs less than a join.
+        // Many requests can find the same lock free, and an attempt costs less than a join.
         Step::Attempt
     }
 
@@ -84,7 +90,7 @@ impl Waiting<'_> {
     }
 
     /// Returns the step with which the throttled request `id` would ask the nodes.
-    pub(super) fn step_after_throttle(&mut self, now: Time, id: RequestId) -> Step {
+    fn step_after_throttle(&mut self, now: Time, id: RequestId) -> Step {
         let can_offer = self.can_offer(id);
         let request = &self.requests[id];
         let has_time = request.latest_retry(now).is_some();
@@ -123,11 +129,15 @@ impl Waiting<'_> {
             || queue.is_some_and(|queue| queue.is_contended(now))
     }
 
-    /// Reads the wait queue that request `id` would join, on the node that replies soonest. Returns
-    /// `false` if the request cannot use the queues.
-    fn read_queue(&mut self, now: Time, id: RequestId) -> bool {
-        let usable = self.usable_nodes(now, id).unwrap_or_default();
-        let Some(node) = usable.min_by_key(|it| self.sessions[it.index()].current_round_trip(now))
+    /// Reads whether the lock of request `id` is busy, on the node that replies soonest. Returns
+    /// `false` if no node can show that.
+    fn read_rivals(&mut self, now: Time, id: RequestId) -> bool {
+        let is_plain = self.requests[id].kind().is_plain();
+        let nodes = match is_plain {
+            true => self.nodes().filter(|it| self.sessions[it.index()].is_ready()).collect(),
+            false => self.usable_nodes(now, id).unwrap_or_default(),
+        };
+        let Some(node) = nodes.min_by_key(|it| self.sessions[it.index()].current_round_trip(now))
         else {
             return false;
         };
@@ -135,15 +145,21 @@ impl Waiting<'_> {
         // The line for a choice of slots is the queue of the last.
         let key = request.keys().last().expect("a request has a key");
         let overdue = overdue(now, request, self.settings);
-        self.sessions[node.index()].read_queue(now, Purpose::Rivals(id), key, overdue)
+        let session = &mut self.sessions[node.index()];
+        if is_plain {
+            session.read_key(now, Purpose::RivalHolders(id), key, overdue);
+            return true;
+        }
+        session.read_queue(now, Purpose::RivalWaiters(id), key, overdue)
     }
 
-    /// Keeps request `id` in the locker until the budget resumes it. It also asks the budget again
-    /// at its last moments.
+    /// Keeps request `id` in the locker until the budget resumes it. Its timer starts the next
+    /// read.
     fn throttle(&mut self, now: Time, id: RequestId) {
         let (request, waiter) = self.parts(id);
         let deadline = request.spec().deadline.expect("a waiter has a deadline");
-        let at = request.latest_retry(now).unwrap_or(deadline);
+        let interval = now.since(request.requested_at()).saturating_mul(2).max(READ_INTERVAL_MIN);
+        let at = request.latest_retry(now).unwrap_or(deadline).min(now.after(interval));
         let position = waiter.position;
         // An attempt with a ticket would also claim a turn. The rank yields the ticket again.
         waiter.presence.ticket = None;
@@ -158,3 +174,7 @@ impl Waiting<'_> {
         self.waiters.budget.record_delay(now, delay);
     }
 }
+
+/// The shortest time between two reads of a throttled request. A request with a timeout of 200 ms
+/// reads four times, which costs the node less than one script.
+const READ_INTERVAL_MIN: Duration = Duration::from_millis(50);

@@ -68,7 +68,9 @@ pub enum Purpose {
     /// A read of the wait queue of a key that the node has granted to this attempt.
     Waiters(LeaseId),
     /// A read of the wait queue that this throttled request would join.
-    Rivals(RequestId),
+    RivalWaiters(RequestId),
+    /// A read of the key that this throttled request needs for itself.
+    RivalHolders(RequestId),
     /// A call of the wait queue script.
     Queue,
     /// A holder's read of its lock and the lock's wait queue.
@@ -219,9 +221,12 @@ impl Expected {
             Purpose::Slot(request, slot) => {
                 Output::Slot { request, slot, occupants: occupants::parse(reply)? }
             }
-            Purpose::Rivals(request) => {
+            Purpose::RivalHolders(request) => {
+                Output::Rivals { request, is_busy: !occupants::parse(reply)?.ids.is_empty() }
+            }
+            Purpose::RivalWaiters(request) => {
                 let reservation = occupants::parse_queue(reply)?.reservation;
-                Output::Rivals { request, has_waiter: reservation == Reservation::Queued }
+                Output::Rivals { request, is_busy: reservation == Reservation::Queued }
             }
             Purpose::Waiters(lease) => {
                 Output::Occupants { lease, occupants: occupants::parse_queue(reply)? }
@@ -292,8 +297,8 @@ pub enum Output {
     Occupants { lease: LeaseId, occupants: Occupants },
     /// The clients that occupy one of the slots of a request.
     Slot { request: RequestId, slot: u8, occupants: Occupants },
-    /// The reply to a read of the wait queue that a throttled request would join.
-    Rivals { request: RequestId, has_waiter: bool },
+    /// The reply to a throttled request's read of its key or wait queue.
+    Rivals { request: RequestId, is_busy: bool },
     /// The reply to a call of the wait queue script.
     Queue { caller: Caller, answer: Answer },
     /// The reply to a holder's read, which the session turns into a `Reading`.

@@ -284,10 +284,15 @@ impl Session {
         let Some(queue) = queue::queue_key(key, self.identity().is_cluster_mode) else {
             return false;
         };
-        self.begin_command(now);
-        self.expect(purpose, Invocation::Digest, deadline, |out| occupants::encode(out, &queue));
-        self.time_latest(now);
+        self.read_key(now, purpose, &queue, deadline);
         true
+    }
+
+    /// Reads the value of `key` for `purpose`.
+    pub fn read_key(&mut self, now: Time, purpose: Purpose, key: &[u8], deadline: Time) {
+        self.begin_command(now);
+        self.expect(purpose, Invocation::Digest, deadline, |out| occupants::encode(out, key));
+        self.time_latest(now);
     }
 
     /// Subscribes to the locker's channel, once per connection.

@@ -154,7 +154,11 @@ fn requests_join_at_intervals_while_every_reply_is_late() {
     joins_of_a_surge(&mut world, secs(60));
     let before = world.engine.counts().queued;
     for _ in 0..20 {
-        request(&mut world, 0, ms(60));
+        // A request that is cancelled during its attempt is a sign of the overload.
+        let key = format!("new{}", world.now.as_nanos());
+        take(&mut world, &key);
+        let id = world.acquire(Spec { deadline: Some(world.now.after(secs(1))), ..watched(&key) });
+        world.engine.cancel(world.now, id);
         round_trips(&mut world, 25, LATE);
     }
     let joined = world.engine.counts().queued - before;
@@ -169,9 +173,55 @@ fn lock_that_has_become_free_is_acquired_after_one_more_round_trip() {
     (0..3).for_each(|node| world.delete(node, "r0"));
     request(&mut world, 0, secs(10));
     round_trips(&mut world, 1, LATE);
-    assert!(world.events.is_empty(), "the request has only read the queue");
+    assert!(world.events.is_empty(), "the request has only read the lock");
     round_trips(&mut world, 1, LATE);
     world.granted();
+}
+
+#[test]
+fn throttled_request_notices_that_its_lock_has_become_free() {
+    // The last of these is after the first last moment.
+    for busy_for in [5, 40, 120] {
+        let mut world = overloaded();
+        joins_of_a_surge(&mut world, secs(10));
+        take(&mut world, "new");
+        let deadline = world.now.after(secs(1));
+        world.acquire(Spec { deadline: Some(deadline), ..watched("new") });
+        for _ in 0..busy_for / 5 {
+            request(&mut world, 0, ms(20));
+            round_trips(&mut world, 5, LATE);
+        }
+        (0..3).for_each(|node| world.delete(node, "new"));
+        let rest = deadline.since(world.now).div_duration_f32(LATE) as usize;
+        round_trips(&mut world, rest.min(2 * busy_for + 9), LATE);
+        let grants = world.events.iter().filter(|it| matches!(it, Event::Acquired { .. }));
+        assert_eq!(grants.count(), 1, "busy for {busy_for} round trips");
+    }
+}
+
+#[test]
+fn rare_timeouts_among_grants_throttle_nothing() {
+    for (grants, joins) in [(7, 1), (8, LOCKS)] {
+        let mut world = busy();
+        for index in 0..grants {
+            request(&mut world, LOCKS + index, secs(10));
+            round_trips(&mut world, 1, LATE);
+        }
+        request(&mut world, 0, LATE * 10);
+        round_trips(&mut world, 12, LATE);
+        assert_eq!(joins_of_a_surge(&mut world, secs(10)), joins, "after {grants} grants");
+    }
+}
+
+#[test]
+fn timeouts_of_throttled_requests_do_not_prolong_the_overload() {
+    let mut world = overloaded();
+    request(&mut world, 0, secs(60));
+    for index in 1..LOCKS {
+        request(&mut world, index, ms(100) * index as u32 / 3);
+    }
+    round_trips(&mut world, 150, LATE);
+    assert_eq!(joins_of_a_surge(&mut world, secs(10)), LOCKS - 1);
 }
 
 #[test]
