@@ -3,7 +3,7 @@
 use std::{error::Error, fmt, io, sync::Arc, time::Duration};
 
 use super::{
-    attempt::{ALREADY_LOCKED, Attempt, NOT_REENTRANT, Vote},
+    attempt::{ALREADY_LOCKED, Attempt, Vote},
     config::ConfigError,
     node::NodeError,
     request::InvalidRequest,
@@ -106,9 +106,7 @@ impl fmt::Display for AcquireError {
         match self {
             Self::Closed => f.write_str("the locker is closed"),
             Self::Contended(attempt) => write!(f, "contended: {}: {attempt}", attempt.contention()),
-            Self::DeadlineExceeded(None) => {
-                write!(f, "timed out: {ALREADY_LOCKED}, possibly by this locker ({NOT_REENTRANT})")
-            }
+            Self::DeadlineExceeded(None) => write!(f, "timed out: {ALREADY_LOCKED}"),
             Self::DeadlineExceeded(Some(attempt)) => {
                 let cause = match attempt {
                     _ if attempt.is_contended() => &attempt.contention(),

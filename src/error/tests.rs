@@ -43,7 +43,7 @@ fn display_is_one_line_with_vote_counts() {
     let cases: [(Box<dyn std::error::Error>, String); 16] = [
         (AcquireError::Closed.into(), "the locker is closed".into()),
         (AcquireError::Contended(contended()).into(), format!("contended: {locked}: {refusals}")),
-        (AcquireError::DeadlineExceeded(None).into(), format!("timed out: {locked}, possibly by this locker (locks are not reentrant)")),
+        (AcquireError::DeadlineExceeded(None).into(), format!("timed out: {locked}")),
         (
             AcquireError::DeadlineExceeded(Some(contended())).into(),
             format!("timed out: {locked}: {}", untimed(refusals)),

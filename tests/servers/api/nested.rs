@@ -14,12 +14,6 @@ fn builder(servers: &Servers) -> Builder {
     unhurried().nodes(servers.tcp_urls()).ttl(secs(600))
 }
 
-/// Returns a builder for a test that waits for one resource repeatedly. With the queue, a later wait
-/// joins it at once, and has a refusal only if its last attempt is answered within 10 ms.
-fn unqueued(servers: &Servers) -> Builder {
-    builder(servers).wait_queue(false)
-}
-
 /// Asserts that a try and a wait of `$request` both fail as contended, with `$cause`.
 macro_rules! assert_cause {
     ($request:expr, $cause:expr) => {
@@ -74,7 +68,7 @@ fn any_resource_of_a_multi_resource_lock_counts() {
 #[test]
 fn writer_names_the_readers_of_its_locker_until_the_last_has_left() {
     let servers = Servers::start(3).unwrap();
-    let [locker, other] = [(); 2].map(|()| unqueued(&servers).connect().unwrap());
+    let [locker, other] = [(); 2].map(|()| builder(&servers).connect().unwrap());
     let read = |locker: &Locker| locker.lock("r").shared().acquire().unwrap();
     let _theirs = read(&other);
     // The later readers share an entry.
@@ -89,7 +83,7 @@ fn writer_names_the_readers_of_its_locker_until_the_last_has_left() {
 #[test]
 fn released_or_expired_guard_is_not_blamed() {
     let servers = Servers::start(3).unwrap();
-    let locker = unqueued(&servers).connect_local().unwrap();
+    let locker = builder(&servers).connect_local().unwrap();
     let mut released = locker.lock("released").acquire().unwrap();
     assert_cause!(locker.lock("released"), OWN);
     released.at_least(secs(600)).unwrap();
@@ -103,14 +97,14 @@ fn released_or_expired_guard_is_not_blamed() {
 }
 
 #[test]
-fn request_behind_a_local_waiter_has_no_votes_and_still_mentions_reentrancy() {
+fn request_behind_a_local_waiter_has_no_votes_and_names_no_holder() {
     let servers = Servers::start(3).unwrap();
     let locker = builder(&servers).connect().unwrap();
     let guard = locker.lock("r").acquire().unwrap();
     let first = locker.lock("r").timeout(secs(600)).acquire_async();
     let error = locker.lock("r").timeout(ms(100)).acquire().unwrap_err();
     assert!(matches!(error, AcquireError::DeadlineExceeded(None)), "{error}");
-    assert!(error.to_string().contains("not reentrant"), "{error}");
+    assert_eq!(error.to_string(), "timed out: the resource is already locked");
     // Another task may be the holder, so the waiter must not fail early.
     drop(guard);
     block_on(first).unwrap().release().unwrap();
