@@ -30,8 +30,12 @@ pub struct Attempt {
 pub(crate) enum Ending {
     /// The votes show the outcome.
     Voted,
-    /// The nodes have refused, and a guard of the same locker holds one of the resources.
-    HeldHere,
+    /// The nodes have refused, and the same locker has a guard for one of the resources.
+    OwnLock(OwnGuard),
+    /// None of this many permits was free, and the same locker has a guard for one of them.
+    OwnPermit(u8, OwnGuard),
+    /// None of this many slots was free, and the same locker has a guard for one of them.
+    OwnSlot(u8, OwnGuard),
     /// None of this many permits was free. A quorum may still have listed the client as a candidate.
     NoPermit(u8),
     /// None of this many slots was free.
@@ -43,6 +47,27 @@ pub(crate) enum Ending {
     /// A node is quarantined for this many milliseconds after its restart or failover.
     /// `ttl_min_secs` is the shortest TTL to advise, if a failover would end shorter locks.
     Quarantined { cause: QuarantineCause, millis: u32, ttl_min_secs: Option<u8> },
+}
+
+/// The state of a guard that has kept a request of its own locker waiting.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum OwnGuard {
+    Valid,
+    /// The guard was valid during the request, and has expired without a release.
+    Expired,
+}
+
+impl OwnGuard {
+    /// Describes a pool of `limit` permits or slots, called `items`, of which this guard has one.
+    fn describe_pool(self, items: &str, limit: u8) -> String {
+        let share = match self {
+            Self::Valid => "holds at least one",
+            Self::Expired => "held one until its guard expired",
+        };
+        format!(
+            "all {items} are taken (the limit is {limit}); this locker {share}, and {NOT_REENTRANT}"
+        )
+    }
 }
 
 /// The source of the time that a quarantine must outlast.
@@ -169,13 +194,28 @@ impl Attempt {
 
     /// Returns `true` if the lock has as many holders as it admits.
     pub(crate) fn has_met_limit(&self) -> bool {
-        matches!(self.ending, Ending::NoPermit(_) | Ending::NoSlot(_) | Ending::TooManyReaders(_))
+        matches!(
+            self.ending,
+            Ending::NoPermit(_)
+                | Ending::NoSlot(_)
+                | Ending::OwnPermit(..)
+                | Ending::OwnSlot(..)
+                | Ending::TooManyReaders(_)
+        )
     }
 
     /// Describes what other clients were doing if the attempt [is contended](Self::is_contended).
     pub(crate) fn contention(&self) -> String {
         match self.ending {
-            Ending::HeldHere => format!("{ALREADY_LOCKED} by this locker, and {NOT_REENTRANT}"),
+            Ending::OwnLock(OwnGuard::Valid) => {
+                format!("{ALREADY_LOCKED} by this locker, and {NOT_REENTRANT}")
+            }
+            Ending::OwnLock(OwnGuard::Expired) => format!(
+                "the resource was locked by this locker until its guard expired, and \
+                 {NOT_REENTRANT}"
+            ),
+            Ending::OwnPermit(limit, guard) => guard.describe_pool("permits", limit),
+            Ending::OwnSlot(limit, guard) => guard.describe_pool("slots", limit),
             Ending::NoPermit(limit) => {
                 format!("all permits are taken or requested by others (the limit is {limit})")
             }
@@ -306,7 +346,7 @@ impl fmt::Display for Vote {
 pub(super) const ALREADY_LOCKED: &str = "the resource is already locked";
 
 /// The hint for a caller that may be waiting for its own guard.
-pub(super) const NOT_REENTRANT: &str = "locks are not reentrant";
+const NOT_REENTRANT: &str = "locks are not reentrant";
 
 /// Strips the suffix ` (master HOST:PORT)` from the display name of a Sentinel node.
 fn without_master(name: &str) -> &str {

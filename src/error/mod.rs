@@ -24,7 +24,7 @@ pub use self::{
     request::InvalidRequest,
 };
 pub(crate) use self::{
-    attempt::{Ending, QuarantineCause},
+    attempt::{Ending, OwnGuard, QuarantineCause},
     config::{NODES_MAX, truncated},
     request::RESOURCE_LEN_MAX,
 };

@@ -147,6 +147,9 @@ impl Engine {
 
     /// Ends the validity of a guard's lease, and notifies the guard.
     pub(super) fn report_loss(&mut self, now: Time, id: LeaseId, reason: LostReason) {
+        if reason == LostReason::Expired {
+            self.record_expiry(now, id);
+        }
         let lease = &mut self.leases[id];
         let failed_extensions = lease.lose(now);
         let is_supervised = lease.is_supervised();

@@ -5,14 +5,18 @@
 //! The index that finds a guard by its token also finds it by its keys, to explain a refusal.
 //! Searches are rarer than grants, so only a search brings the index up to date. A grant just marks
 //! its slab slot, and the end of a guard leaves stale entries, which a later search removes.
+//! A guard that expires is remembered for the requests that were waiting at that time.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use smallvec::SmallVec;
 
 use super::{Engine, Event};
 use crate::{
-    error::LostReason,
+    error::{LostReason, OwnGuard},
     redlock::{
         kind::Sharing,
         lease::{Lease, Ownership, Phase},
@@ -38,6 +42,10 @@ pub(super) struct Guards {
     /// Whether two guards have ever had the same token. Until then, a guard's commands need no
     /// search.
     has_duplicates: bool,
+    /// The latest time at which a guard expired while any request was open, by the hash of its key.
+    expiries: BTreeMap<u64, Time>,
+    /// The size of `expiries` after it was last trimmed.
+    expiries_kept: usize,
 }
 
 impl Guards {
@@ -65,27 +73,68 @@ impl Engine {
         self.guards.outdate(id.slot());
     }
 
-    /// Returns `true` if a valid guard of this locker holds one of the keys of `request`.
-    pub(super) fn has_guard_for(&mut self, now: Time, request: RequestId) -> bool {
+    /// Returns the state of this locker's guard for one of the keys of `request`, if it has one that
+    /// was valid during that request. A released guard does not count, because its holder was not
+    /// waiting for the request.
+    pub(super) fn own_guard(&mut self, now: Time, request: RequestId) -> Option<OwnGuard> {
+        let requested_at = self.requests[request].requested_at();
+        let valid_until = self.own_validity(now, request)?;
+        if now < valid_until {
+            Some(OwnGuard::Valid)
+        } else {
+            (requested_at < valid_until).then_some(OwnGuard::Expired)
+        }
+    }
+
+    /// Returns the end of the validity of an unreleased guard for one of the keys of `request`:
+    /// either a guard that is valid, or the one that has expired last.
+    fn own_validity(&mut self, now: Time, request: RequestId) -> Option<Time> {
         self.update_guard_index();
         let mut ended = SmallVec::<[u32; 4]>::new();
-        let mut holds = |slot, key: &[u8]| {
-            let Some((id, _)) = self.guard_in(slot) else {
-                ended.push(slot);
-                return false;
-            };
-            let lease = self.lease_behind(id);
-            let is_valid = lease.phase().is_held() && now < lease.valid_until();
-            is_valid && lease.keys().any(|own| own == key)
-        };
-        let mut keys = self.requests[request].keys();
-        let is_found = keys.any(|key| self.guards.slots(key).any(|slot| holds(slot, key)));
-        drop(keys);
+        let mut latest = None;
+        'keys: for key in self.requests[request].keys() {
+            latest = latest.max(self.guards.expiries.get(&names::hash(key)).copied());
+            for slot in self.guards.slots(key) {
+                let Some((id, _)) = self.guard_in(slot) else {
+                    ended.push(slot);
+                    continue;
+                };
+                let lease = self.lease_behind(id);
+                if lease.phase().is_held() && lease.keys().any(|own| own == key) {
+                    latest = latest.max(Some(self.valid_until(id)));
+                }
+                if latest > Some(now) {
+                    break 'keys;
+                }
+            }
+        }
         // Otherwise every refusal would visit all former readers of the key.
         for slot in ended {
             self.guards.outdate(slot);
         }
-        is_found
+        latest
+    }
+
+    /// Records that the guard `id` has expired, so that the requests for its keys can name it after
+    /// its lease is freed.
+    #[cold]
+    pub(super) fn record_expiry(&mut self, now: Time, id: LeaseId) {
+        if self.requests.used() == 0 {
+            return self.guards.expiries.clear();
+        }
+        let expired_at = self.valid_until(id).min(now);
+        let hashes: SmallVec<[u64; 2]> = self.lease_behind(id).keys().map(names::hash).collect();
+        for hash in hashes {
+            let latest = self.guards.expiries.entry(hash).or_insert(expired_at);
+            *latest = expired_at.max(*latest);
+        }
+        // A trim visits every request, so it waits until as many entries have been added.
+        if self.guards.expiries.len() > self.guards.expiries_kept + self.requests.slots() {
+            let keys = self.requests.values().flat_map(|request| request.keys());
+            let wanted: BTreeSet<_> = keys.map(names::hash).collect();
+            self.guards.expiries.retain(|hash, _| wanted.contains(hash));
+            self.guards.expiries_kept = self.guards.expiries.len();
+        }
     }
 
     /// Records that `id` is about to adopt `token`, which another guard may still have.

@@ -56,7 +56,8 @@ impl Engine {
         }
     }
 
-    /// Notes in the `error` of request `id` that this locker holds a resource that was refused.
+    /// Notes in the `error` of request `id` that this locker holds a resource that was refused, or
+    /// held it until its guard expired during the request.
     ///
     /// The holder may be another task, so this changes only the message.
     pub(super) fn explain_own_lock(&mut self, now: Time, id: RequestId, error: &mut AcquireError) {
@@ -65,9 +66,16 @@ impl Engine {
         else {
             return;
         };
-        if attempt.ending == Ending::Voted && attempt.is_contended() && self.has_guard_for(now, id)
-        {
-            attempt.ending = Ending::HeldHere;
+        if !attempt.is_contended() {
+            return;
+        }
+        if let Some(guard) = self.own_guard(now, id) {
+            attempt.ending = match attempt.ending {
+                Ending::Voted => Ending::OwnLock(guard),
+                Ending::NoPermit(limit) => Ending::OwnPermit(limit, guard),
+                Ending::NoSlot(limit) => Ending::OwnSlot(limit, guard),
+                ending => ending,
+            };
         }
     }
 

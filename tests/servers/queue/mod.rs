@@ -30,6 +30,7 @@ macro_rules! on_nodes {
 
 mod ages;
 mod cache;
+mod causes;
 mod client;
 #[cfg(feature = "cli")]
 mod command;

@@ -249,6 +249,9 @@ impl Engine {
         self.output.emit(Event::Lost { lease: id, reason });
         self.output.fail_extensions(id, share.lose(now), reason);
         self.waiting().hold_ended(now, host, None);
+        if reason == LostReason::Expired {
+            self.record_expiry(now, id);
+        }
     }
 
     /// Removes the member `id`, which must keep writers out until `keep_until`. If it was the last
