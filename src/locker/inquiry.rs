@@ -26,7 +26,8 @@ impl Locker {
     /// cache](crate::Builder::lease_cache). A slot is a resource of its own, such as `gpu:0`, so
     /// `is_locked("gpu")` does not see it.
     ///
-    /// The query uses the locker's connections, and needs the ACL permission `+getrange`.
+    /// The query uses the locker's connections, so the ACL user needs the permissions to lock, and
+    /// `+getrange`. A read-only user can call [`Builder::status`](crate::Builder::status) instead.
     ///
     /// # Errors
     ///
@@ -82,8 +83,11 @@ impl Locker {
     /// that share an entry, or the consecutive holders of a lock that is
     /// [handed over](crate::Builder::hand_overs).
     ///
-    /// The query uses the locker's connections, and needs the ACL permission `+getrange`. Without
-    /// `+pttl`, [`Holder::remaining`] is `None`, and an expired reader or permit may be listed.
+    /// The query uses the locker's connections, and a locker connects only if its ACL user has the
+    /// permissions to lock, which include writes and scripts.
+    /// [`Builder::status`](crate::Builder::status) does not need them, so use that for a read-only
+    /// user. The query also needs `+getrange`. Without `+pttl`, [`Holder::remaining`] is `None`,
+    /// and an expired reader or permit may be listed.
     ///
     /// # Errors
     ///

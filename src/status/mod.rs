@@ -24,7 +24,7 @@ impl Builder {
     /// Each call opens its own connections. It uses only these settings: the nodes, their
     /// credentials, TLS, the key prefix, the client name and the connect timeout.
     /// [`Locker::confirmed_holders`](crate::Locker::confirmed_holders) is cheaper if you need only
-    /// the holders.
+    /// the holders, but unlike this method it needs an ACL user with the permissions to lock.
     ///
     /// # Errors
     ///

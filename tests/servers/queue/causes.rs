@@ -3,11 +3,17 @@
 use std::{panic, thread};
 
 use quorlock::{AcquireError, Drift};
-use test_support::{block_on, ms, secs, stalls::assert_order};
+use test_support::{
+    block_on, eventually,
+    features::{ACL, lacks},
+    ms, on_all, secs,
+    stalls::assert_order,
+    unhurried,
+};
 
 use crate::queue::{
     client::{Api, Client, Kind, connect, request},
-    nodes::{Nodes, PREFIX, RESOURCE, TTL},
+    nodes::{LIMIT, Nodes, PREFIX, RESOURCE, TTL},
 };
 
 /// Pairs of an outer lock and an inner one that must wait for it.
@@ -116,4 +122,27 @@ fn guard_that_is_released_during_the_wait_is_not_blamed(nodes: &Nodes) {
     let writer = locker.lock(RESOURCE).timeout(secs(1)).acquire_async();
     ours.release().unwrap();
     assert_names_locker(&block_on(writer).unwrap_err(), false);
+}
+
+on_nodes!(user_without_scripts_is_given_the_missing_rule: plain, sentinel, cluster);
+fn user_without_scripts_is_given_the_missing_rule(nodes: &Nodes) {
+    if lacks(&nodes.servers()[0], ACL) {
+        return;
+    }
+    let holder = connect(nodes.builder());
+    let _guard = holder.lock(RESOURCE).acquire().unwrap();
+    let reader = "-@all +@read +@connection +info +cluster|slots";
+    for rules in ["+@all -@scripting", reader] {
+        let user = format!("ACL SETUSER viewer reset on >secret ~* {rules}");
+        on_all(nodes.servers(), &user.split(' ').collect::<Vec<_>>());
+        let urls = nodes.urls.iter().map(|url| url.replace("//", "//viewer:secret@"));
+        let builder = unhurried().nodes(urls).key_prefix(PREFIX).connect_timeout(LIMIT);
+        let text = builder.clone().connect().map(drop).unwrap_err().to_string();
+        assert!(text.contains("the user lacks") && text.contains("+eval"), "{text}");
+        assert!(!text.contains("proxy"), "{text}");
+        eventually("the user can read the holder", || {
+            let status = builder.clone().status(RESOURCE).unwrap();
+            status.iter().all(|node| node.state().holders().len() == 1)
+        });
+    }
 }

@@ -1,6 +1,6 @@
 //! Records the permissions that a connection lacks, and refuses the locks that need them.
 
-use super::{Feature, Permission, features_of, rules};
+use super::{Feature, LOCKS, Permission, SCRIPTS, features_of, rules};
 use crate::{
     error::NodeError,
     redlock::kind::{LockKind, Verb},
@@ -10,6 +10,9 @@ use crate::{
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Denied {
     by_acl: Vec<Permission>,
+    /// The permissions in `by_acl` for which the server has replied `NOPERM`. A server or proxy that
+    /// rejects any other may lack the command.
+    by_noperm: Vec<Permission>,
     /// The commands that no user's scripts can call. They are not reported as missing ACL rules.
     hidden: Vec<Permission>,
 }
@@ -30,6 +33,29 @@ impl Denied {
     pub fn set(&mut self, permission: Permission, is_denied: bool) {
         self.by_acl.retain(|known| *known != permission);
         self.by_acl.extend(is_denied.then_some(permission));
+        self.by_noperm.retain(|known| *known != permission);
+    }
+
+    /// Records that the server has rejected the command of `permission` with the error `text`.
+    pub fn record_rejection(&mut self, permission: Permission, text: &[u8]) {
+        self.set(permission, true);
+        if text.starts_with(b"NOPERM") {
+            self.by_noperm.push(permission);
+        }
+    }
+
+    /// Returns the error for a server that runs no scripts. It names the missing ACL rules if the
+    /// server has replied `NOPERM`.
+    pub fn scripts_error(&self) -> NodeError {
+        let forbidden: Vec<_> =
+            self.of(&SCRIPTS).filter(|it| self.by_noperm.contains(it)).collect();
+        let cause = if forbidden.is_empty() {
+            "it may be an unsupported proxy".into()
+        } else {
+            format!("{LACKS} {}", rules(forbidden.into_iter().chain(self.of(&LOCKS))))
+        };
+        let what = "the server rejects scripts (EVAL, EVALSHA), which are needed to release a lock";
+        NodeError::Config(format!("{what}; {cause}").into())
     }
 
     /// Records the commands in an error reply of `lua/hidden.lua`. Ignores any other error.
@@ -45,7 +71,12 @@ impl Denied {
 
     /// Adds the denials of another server of the same cluster.
     pub fn merge(&mut self, other: &Self) {
-        other.iter().for_each(|permission| self.set(permission, true));
+        for permission in other.iter() {
+            if !self.contains(permission) {
+                self.by_acl.push(permission);
+            }
+        }
+        self.by_noperm.extend(&other.by_noperm);
         self.hidden.extend(&other.hidden);
     }
 

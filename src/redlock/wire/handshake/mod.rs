@@ -468,7 +468,7 @@ impl Handshake {
         };
         if is_missing {
             if let Some(permission) = step.permission() {
-                self.set_denied(permission, true);
+                self.capabilities.denied.record_rejection(permission, text);
             }
         }
         self.is_read_denied |= step == Step::Read && error == ServerError::KeyDenied;
@@ -572,8 +572,7 @@ impl Handshake {
         let denied = &self.capabilities.denied;
         let lacks = |permission| denied.contains(permission);
         if lacks(Permission::Eval) && (lacks(Permission::Evalsha) || !self.can_load_scripts()) {
-            let text = "the server rejects scripts (EVAL, EVALSHA), which are needed to release a lock; it may be an unsupported proxy";
-            return Some(NodeError::Config(text.into()));
+            return Some(denied.scripts_error());
         }
         let refused: Vec<_> = denied.of(&LOCKS).map(Permission::command).collect();
         let what = match &refused[..] {
