@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use mio::Registry;
 use rustls::ClientConnection;
 
-use super::failure::{closed_in_handshake, failed, timeout_error};
+use super::failure::{closed_in_handshake, failed, is_reset, timeout_error};
 use crate::{driver::socket::Socket, error::NodeError};
 
 /// A rustls session that reads and writes its records on a non-blocking [`Socket`].
@@ -31,6 +31,16 @@ impl Channel {
         socket: &mut Socket,
         registry: &Registry,
     ) -> io::Result<bool> {
+        match self.exchange_records(socket, registry) {
+            // A server that closes the connection with the `ClientHello` unread causes a reset.
+            Err(error) if is_reset(&error) => Err(closed_in_handshake()),
+            result => result,
+        }
+    }
+
+    /// Writes and reads handshake records until the socket would block. Returns `true` once the
+    /// handshake has finished.
+    fn exchange_records(&mut self, socket: &mut Socket, registry: &Registry) -> io::Result<bool> {
         self.flush(socket, registry)?;
         while self.session.is_handshaking() {
             match self.read_records(socket) {

@@ -21,7 +21,7 @@ use rustls::{
 
 use super::{
     channel::Channel,
-    failure::{closed_in_handshake, explained, failed, timeout_error},
+    failure::{closed_in_handshake, explained, failed, is_reset, timeout_error},
     pem::{FileVersion, authorities, identity, system_authorities},
     verifier::Verifier,
 };
@@ -84,7 +84,7 @@ impl Client {
                 }
                 io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => timeout_error().into(),
                 io::ErrorKind::UnexpectedEof => closed_in_handshake().into(),
-                io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => {
+                _ if is_reset(&error) => {
                     // The server may have sent an alert before it closed the connection.
                     let _ = stream.conn.read_tls(&mut stream.sock);
                     let alert = stream.conn.process_new_packets().map_err(failed);

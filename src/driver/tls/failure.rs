@@ -21,11 +21,19 @@ pub(super) fn timeout_error() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, text)
 }
 
+/// Returns the error for a server that closed the connection without an alert. A server at its
+/// client limit does that, because it cannot send its error reply before the handshake.
 pub(super) fn closed_in_handshake() -> io::Error {
     io::Error::new(
         io::ErrorKind::ConnectionAborted,
-        "the server closed the connection during the TLS handshake; see its log",
+        "the server closed the connection during the TLS handshake; it may have reached its \
+         client limit (maxclients), or its log may have the reason",
     )
+}
+
+/// Returns `true` if `error` shows that the peer has reset the connection.
+pub(super) fn is_reset(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset)
 }
 
 /// Converts an I/O error to the error reported to callers. TLS failures that point to the

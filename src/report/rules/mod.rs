@@ -160,6 +160,10 @@ fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'stati
             Kind::UnreadFiles,
             "Check that the files are readable. They may be on a network mount that hangs.",
         ),
+        // The server has closed the connection without an alert, so nothing points to a certificate.
+        Reached::Port if io_kind == Some(io::ErrorKind::ConnectionAborted) => {
+            (Kind::Tls, TLS_CLOSED_REMEDY)
+        }
         Reached::Port => (Kind::Tls, TLS_REMEDY),
         // In TLS 1.3, the server rejects a client certificate only after the client has finished
         // its handshake.
@@ -184,6 +188,7 @@ fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'stati
 }
 
 const TLS_REMEDY: &str = "Check that the port expects TLS, and that `ca`, `pin`, `cert`, `key` and `server_name` are correct.";
+const TLS_CLOSED_REMEDY: &str = "Check that the server has fewer clients than `maxclients`, and that the port expects TLS. If it is a proxy, check that its server is running.";
 const UNREACHABLE_REMEDY: &str = "Check that the server is running, and that its port is correct and reachable from this machine.";
 
 fn several_servers(node: &NodeReport) -> Option<Finding> {

@@ -169,6 +169,29 @@ fn tls_and_plaintext_mismatches_are_explained() {
     );
 }
 
+/// A server at its limit closes a TLS connection before the handshake, so it cannot send a reason.
+#[test]
+fn client_limit_is_named_as_a_cause_of_a_closed_handshake() {
+    let authority = Authority::new();
+    let server = authority.server(&authority.issue(&["127.0.0.1"]));
+    let (_server, url) = start(server.config("maxclients", "1"));
+    let builder = Builder::new().node(authority.trusted(&url));
+    let _only_client = builder.clone().connect_timeout(secs(20)).connect().unwrap();
+    let builder = builder.connect_timeout(secs(1));
+    eventually("a locker names the limit", || {
+        let error = builder.clone().connect_local().map(drop).unwrap_err();
+        error.to_string().contains("maxclients")
+    });
+    let builder = builder.connect_timeout(secs(20));
+    let status = builder.clone().status("r").unwrap();
+    let KeyState::Unknown(error) = status[0].state() else { panic!("{status:?}") };
+    assert!(error.to_string().contains("maxclients"), "{error}");
+    let finding = builder.inspect().unwrap().findings.remove(0);
+    assert_eq!(finding.kind, FindingKind::Tls);
+    assert!(finding.remedy.contains("maxclients"), "{finding:?}");
+    assert!(!finding.remedy.contains("`cert`"), "{finding:?}");
+}
+
 /// The querying thread must also close its connection.
 #[test]
 fn status_times_out_on_a_trickling_peer() {
