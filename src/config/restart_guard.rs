@@ -62,7 +62,8 @@ pub enum RestartGuard {
     /// standalone nodes with an append-only file. Those are trusted to keep their locks across a
     /// restart.
     ///
-    /// This is safe only with `appendfsync always`. Otherwise a machine failure can lose locks.
-    /// With `everysec`, so can a killed server process, which delays its writes during a sync.
+    /// This is safe only with `appendfsync always` and `no-appendfsync-on-rewrite no`. Otherwise a
+    /// machine failure can lose locks. With `everysec`, so can a killed server process, which
+    /// delays its writes during a sync.
     TrustPersisted,
 }

@@ -104,6 +104,9 @@ pub struct NodeReport {
     /// Whether the time ran out before every feature was tried.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) is_trial_late: bool,
+    /// Whether the server is known to have `no-appendfsync-on-rewrite yes`.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) skips_sync_in_rewrite: bool,
     /// The number of masters that store the node's keys, or zero if it is unknown.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) masters: usize,

@@ -224,8 +224,8 @@ fn test_shard_channel(connection: &mut BlockingConnection, key: &[u8]) -> Option
     Some(connection.reply_unless_pushed(node_query::parse_probe).ok()?.is_none() && can_publish)
 }
 
-/// Connects without a handshake and reads the server's information, persistence setting and clock.
-/// Records in `report` how far the connection got.
+/// Connects without a handshake and reads the server's information, persistence settings and
+/// clock. Records in `report` how far the connection got.
 fn query_server(
     node: &NodeConfig,
     connection: &mut BlockingConnection,
@@ -250,7 +250,9 @@ fn query_server(
     }
     connection.reply(|reply| node_query::record_info(reply, report))?;
     report.reached = Reached::Server;
-    connection.reply(|reply| node_query::record_appendfsync(reply, report))?;
+    for name in node_query::SYNC_SETTINGS {
+        connection.reply(|reply| node_query::record_setting(name, reply, report))?;
+    }
     measure(connection, report);
     Ok(())
 }

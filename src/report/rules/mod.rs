@@ -1,7 +1,7 @@
 //! The rules that derive findings from node reports. Each rule is a pure function.
 //!
 //! Operators ignore a check that raises false alarms. A rule therefore reports only what is both
-//! certain and useful, and never treats an unknown value as a problem.
+//! certain and useful. An unknown value is at most a remark, and only if safety depends on it.
 
 mod features;
 #[cfg(test)]
@@ -341,21 +341,35 @@ fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
             "For short-lived processes, set `restart_guard` to always and set `ttl_max`.",
         ),
         RestartGuard::TrustPersisted if node.master.is_some() => return None,
-        RestartGuard::TrustPersisted
-            if !loses_locks && node.appendfsync.as_deref()? != "always" =>
-        {
-            return Some(finding(
-                Severity::Remark,
-                Kind::NoPersistence,
-                "the append-only file is not synced on every write (appendfsync)",
-                "The restart guard trusts the node's persistence, but a power failure can lose the latest locks.",
-                "CONFIG SET appendfsync always, or set `restart_guard` to always.",
-            ));
-        }
+        RestartGuard::TrustPersisted if !loses_locks => return unsynced_log(node),
         _ => return None,
     };
     let what = "locks are lost in a restart (appendonly no)";
     Some(finding(severity, Kind::NoPersistence, what, means, remedy))
+}
+
+/// Reports an append-only file that is not known to be synced on every write. An unknown policy is
+/// reported too, because the servers' default is unsafe and the documented ACL user cannot read it.
+fn unsynced_log(node: &NodeReport) -> Option<Finding> {
+    const MEANS: &str = "The restart guard trusts the node's persistence, but a crash of the server or a power failure can lose the latest locks.";
+    const REMEDY: &str = "CONFIG SET appendfsync always and CONFIG SET no-appendfsync-on-rewrite no, or set `restart_guard` to always.";
+    let (what, means, remedy) = match node.appendfsync.as_deref() {
+        None => (
+            "appendfsync could not be read, so the append-only file may not be synced on every write",
+            "The restart guard trusts the node's persistence. With the default, everysec, a crash of the server or a power failure can lose the latest locks.",
+            "Confirm that the server has appendfsync always and no-appendfsync-on-rewrite no, or run the check as a user with +config|get.",
+        ),
+        Some("always") if node.skips_sync_in_rewrite => (
+            "the append-only file is not synced during a rewrite or snapshot (no-appendfsync-on-rewrite)",
+            "The restart guard trusts the node's persistence, but a crash of the machine or a power failure can lose the latest locks.",
+            REMEDY,
+        ),
+        Some("always") => return None,
+        Some(_) => {
+            ("the append-only file is not synced on every write (appendfsync)", MEANS, REMEDY)
+        }
+    };
+    Some(finding(Severity::Remark, Kind::NoPersistence, what, means, remedy))
 }
 
 /// Reports nodes that started so recently that locks from before the restart may still be held. If

@@ -3,7 +3,7 @@
 use std::thread;
 
 use quorlock::{
-    Builder, FindingKind, Report, RestartGuard, Severity,
+    Builder, Finding, FindingKind, Report, RestartGuard, Severity,
     testing::{Answer, Server},
 };
 use test_support::{
@@ -118,4 +118,49 @@ fn promotion_without_a_marker_is_a_warning_under_a_strict_guard() {
     assert_eq!(warnings(), [false, true, true]);
     on_all(&servers, &["ACL", "SETUSER", "default", "+time"]);
     assert_eq!(warnings(), [false; 3]);
+}
+
+/// Returns the remark on the persistence of `server` under `RestartGuard::TrustPersisted`, if any.
+fn persistence_remark(server: &Server) -> Option<Finding> {
+    let builder = unhurried().node(server.tcp_url()).restart_guard(RestartGuard::TrustPersisted);
+    let report = builder.inspect().unwrap();
+    assert!(report.has_quorum(), "{report:?}");
+    let finding = report.findings.into_iter().find(|it| it.kind == FindingKind::NoPersistence)?;
+    // A higher severity would change the exit code of `quorlock check`.
+    assert_eq!(finding.severity, Severity::Remark);
+    Some(finding)
+}
+
+#[test]
+fn trusted_log_with_an_unreadable_sync_policy_is_a_remark() {
+    let server = Server::builder().persistent(true).start().unwrap();
+    if lacks(&server, ACL) {
+        return;
+    }
+    server.command(&["ACL", "SETUSER", "default", "-config"]).unwrap();
+    let finding = persistence_remark(&server).unwrap();
+    assert!(finding.what.contains("appendfsync could not be read"), "{finding:?}");
+    assert!(finding.remedy.contains("+config|get"), "{finding:?}");
+    let report = unhurried().node(server.tcp_url()).inspect().unwrap();
+    assert!(report.findings.iter().all(|it| it.kind != FindingKind::NoPersistence), "{report:?}");
+}
+
+#[test]
+fn trusted_log_that_is_not_always_synced_is_a_remark() {
+    let server = Server::builder().persistent(true).start().unwrap();
+    for (policy, skips_in_rewrite, named) in [
+        ("always", "no", None),
+        ("always", "yes", Some("(no-appendfsync-on-rewrite)")),
+        ("everysec", "no", Some("(appendfsync)")),
+        ("everysec", "yes", Some("(appendfsync)")),
+    ] {
+        server.command(&["CONFIG", "SET", "appendfsync", policy]).unwrap();
+        server.command(&["CONFIG", "SET", "no-appendfsync-on-rewrite", skips_in_rewrite]).unwrap();
+        let finding = persistence_remark(&server);
+        assert_eq!(finding.is_some(), named.is_some(), "{policy}, {skips_in_rewrite}: {finding:?}");
+        if let (Some(finding), Some(named)) = (finding, named) {
+            assert!(finding.what.contains(named) && finding.means.contains("crash"), "{finding:?}");
+            assert!(finding.remedy.contains("no-appendfsync-on-rewrite no"), "{finding:?}");
+        }
+    }
 }

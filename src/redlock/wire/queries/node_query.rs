@@ -24,11 +24,19 @@ use crate::{
     types::NodeReport,
 };
 
-/// Appends `INFO` and `CONFIG GET appendfsync`. Pass their replies to [`record_info`] and
-/// [`record_appendfsync`], in that order.
+/// The settings that decide when the append-only file is synced. Before Redis 7, `CONFIG GET` takes
+/// only one.
+pub(crate) const SYNC_SETTINGS: [&[u8]; 2] = [APPENDFSYNC, NO_APPENDFSYNC_ON_REWRITE];
+const APPENDFSYNC: &[u8] = b"appendfsync";
+const NO_APPENDFSYNC_ON_REWRITE: &[u8] = b"no-appendfsync-on-rewrite";
+
+/// Appends `INFO`, and a `CONFIG GET` for each of [`SYNC_SETTINGS`]. Pass the first reply to
+/// [`record_info`] and the others to [`record_setting`].
 pub(crate) fn encode(out: &mut impl BufMut) {
     command(out, &[b"INFO"]);
-    command(out, &[b"CONFIG", b"GET", b"appendfsync"]);
+    for name in SYNC_SETTINGS {
+        command(out, &[b"CONFIG", b"GET", name]);
+    }
 }
 
 /// Copies the relevant fields of an `INFO` reply into `node`. Ignores any other reply, such as an
@@ -72,11 +80,15 @@ pub(crate) fn record_info(reply: Reply<'_>, node: &mut NodeReport) {
 /// Server products that are recognised by a `<name>_version` field in `INFO`.
 const SERVERS: [&str; 5] = ["dragonfly", "garnet", "kvrocks", "redis", "valkey"];
 
-/// Copies the reply to `CONFIG GET appendfsync` into `node`. Ignores any other reply, such as an
-/// error.
-pub(crate) fn record_appendfsync(reply: Reply<'_>, node: &mut NodeReport) {
-    if let Some(ReplyKind::Bulk(value)) = reply.children().nth(1).map(|value| value.kind()) {
-        node.appendfsync = Some(printable(value));
+/// Copies the reply to `CONFIG GET name` into `node`. Ignores any other reply, such as an error.
+pub(crate) fn record_setting(name: &[u8], reply: Reply<'_>, node: &mut NodeReport) {
+    let Some(ReplyKind::Bulk(value)) = reply.children().nth(1).map(|value| value.kind()) else {
+        return;
+    };
+    match name {
+        APPENDFSYNC => node.appendfsync = Some(printable(value)),
+        NO_APPENDFSYNC_ON_REWRITE => node.skips_sync_in_rewrite = value == b"yes",
+        _ => {}
     }
 }
 
