@@ -73,9 +73,9 @@ impl Engine {
         self.guards.outdate(id.slot());
     }
 
-    /// Returns the state of this locker's guard for one of the keys of `request`, if it has one that
-    /// was valid during that request. A released guard does not count, because its holder was not
-    /// waiting for the request.
+    /// Returns the state of this locker's guard for one of the keys of `request`, if it has one
+    /// that was valid during that request. A released guard does not count, because its holder was
+    /// not waiting for the request.
     pub(super) fn own_guard(&mut self, now: Time, request: RequestId) -> Option<OwnGuard> {
         let requested_at = self.requests[request].requested_at();
         let valid_until = self.own_validity(now, request)?;

@@ -160,7 +160,7 @@ fn classify_error(node: &NodeReport, error: &NodeError) -> Option<(Kind, &'stati
             Kind::UnreadFiles,
             "Check that the files are readable. They may be on a network mount that hangs.",
         ),
-        // The server has closed the connection without an alert, so nothing points to a certificate.
+        // The server closed the connection without an alert, so nothing points to a certificate.
         Reached::Port if io_kind == Some(io::ErrorKind::ConnectionAborted) => {
             (Kind::Tls, TLS_CLOSED_REMEDY)
         }

@@ -10,8 +10,8 @@ use crate::{
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Denied {
     by_acl: Vec<Permission>,
-    /// The permissions in `by_acl` for which the server has replied `NOPERM`. A server or proxy that
-    /// rejects any other may lack the command.
+    /// The permissions in `by_acl` for which the server has replied `NOPERM`. If another one is
+    /// rejected, the server or proxy may lack its command.
     by_noperm: Vec<Permission>,
     /// The commands that no user's scripts can call. They are not reported as missing ACL rules.
     hidden: Vec<Permission>,
