@@ -139,10 +139,10 @@ impl ClusterNode {
             IoEvent::Connected => {
                 let link = self.links[server.index()];
                 self.router.set_lookup_error(server, network.lookup_error(link));
-                if let Some(delay) = network.tls_delay(link) {
-                    self.router.record_tls_delay(now, server, delay);
+                if let Some(handshake) = network.late_handshake(link) {
+                    self.router.record_late(now, server, handshake);
                     // The session's timeout would close the connections to all servers.
-                    engine.sessions_mut().record_tls_delay(now, self.node, delay);
+                    engine.sessions_mut().record_late(now, self.node, handshake);
                 }
                 self.router.handle_connected(server);
             }
@@ -181,7 +181,7 @@ impl ClusterNode {
         let address = Address::from_reported(&endpoint.host, endpoint.port);
         let unknown = || NodeError::Config("the cluster reported an invalid address".into());
         match address.ok_or_else(unknown).and_then(|address| network.set_address(link, address)) {
-            Ok(()) => network.open(link, |now, since| engine.needed_by(now, self.node, since)),
+            Ok(()) => network.open(link, |since| engine.need(self.node, since)),
             Err(error) => network.disconnected(link, error),
         }
     }

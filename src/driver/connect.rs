@@ -66,13 +66,17 @@ impl QuorumWait {
     /// Returns the result if the wait for a connected quorum has ended. The wait fails before its
     /// deadline if permanent errors, such as a wrong password, rule out a quorum.
     pub(crate) fn check(&mut self, now: Time, driver: &mut Driver) -> Option<ConnectResult> {
-        driver.network.record_wait(now, self.gives_up_at);
+        let (verdict, votes) = driver.engine.sessions().connections();
+        match !self.has_quorum && verdict == Verdict::Open && now < self.gives_up_at {
+            true => driver.engine.record_wait(self.gives_up_at),
+            false => driver.engine.end_wait(),
+        }
         let engine = &driver.engine;
         if !self.has_quorum {
-            match engine.sessions().connections() {
-                (Verdict::Won, _) => {}
-                (Verdict::Open, _) if now < self.deadline => return None,
-                (_, votes) => {
+            match verdict {
+                Verdict::Won => {}
+                Verdict::Open if now < self.deadline => return None,
+                _ => {
                     let explain = |(node, vote)| match (vote, driver.pending_lookup(node)) {
                         (Vote::Pending, Some(error)) if now >= self.deadline => Vote::Failed(error),
                         (vote, _) => vote,

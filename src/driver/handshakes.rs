@@ -1,12 +1,12 @@
-//! The unfinished TLS handshakes with one server, which outlive their connection attempts.
+//! The unfinished handshakes with one server, which outlive their connection attempts.
 //!
-//! A server pays for a handshake even if the client has left. If each client of a slow server
-//! replaced its handshake after a timeout, the server would work only for closed connections. A
-//! handshake therefore stays open when its attempt times out, and a later attempt can finish it.
+//! A handshake here is what precedes a connection's first command: TLS, and a `PING` if the last
+//! connection has fallen silent. Its answer shows that the port is served.
 //!
-//! The client cannot tell a slow server from a proxy that will never serve the connection, so it
-//! also starts new handshakes, at growing intervals. It keeps two: the oldest, which a slow server
-//! answers first, and the newest, which a recovered proxy forwards.
+//! The client cannot tell a slow server from a port that will never serve the connection. It
+//! therefore keeps two handshakes open: the oldest, which a slow server answers first, and the
+//! newest, which a recovered proxy forwards. A server pays for a handshake even if the client has
+//! left, so new ones start at growing intervals, or sooner if the node is [needed](Need).
 
 use std::{io, time::Duration};
 
@@ -16,31 +16,42 @@ use super::{socket::Target, tls::Client, transport::Transport};
 use crate::{
     config::Address,
     error::NodeError,
-    redlock::connection::{SILENCE_MAX, SLOWNESS_MAX},
+    redlock::connection::{LateHandshake, Need, SILENCE_MAX, SLOWNESS_MAX},
     types::Time,
 };
 
 #[derive(Debug)]
-pub(super) struct TlsHandshakes {
+pub(super) struct Handshakes {
     /// At most two handshakes, oldest first.
-    all: Vec<TlsHandshake>,
+    all: Vec<Handshake>,
+    /// `true` if a connection was abandoned with a command unanswered, and the port has neither
+    /// answered nor rejected a handshake since.
+    pub(super) is_silent: bool,
     connect_timeout: Duration,
 }
 
 #[derive(Debug)]
-pub(super) struct TlsHandshake {
+pub(super) struct Handshake {
     /// The server whose certificate is expected. Several may share one `target`.
     address: Address,
     pub(super) target: Target,
     pub(super) transport: Transport,
+    ping: Ping,
     started_at: Time,
     /// `true` if the attempt that started the handshake has ended.
     is_late: bool,
 }
 
-impl TlsHandshakes {
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Ping {
+    Needless,
+    Unsent,
+    Sent,
+}
+
+impl Handshakes {
     pub(super) fn new(connect_timeout: Duration) -> Self {
-        Self { all: Vec::new(), connect_timeout }
+        Self { all: Vec::new(), is_silent: false, connect_timeout }
     }
 
     /// Adds a handshake on a `transport` that has just connected.
@@ -55,7 +66,9 @@ impl TlsHandshakes {
         if self.all.len() > 1 {
             self.all.remove(1).close(registry);
         }
-        self.all.push(TlsHandshake { address, target, transport, started_at: now, is_late: false });
+        let ping = if self.is_silent { Ping::Unsent } else { Ping::Needless };
+        let is_late = false;
+        self.all.push(Handshake { address, target, transport, ping, started_at: now, is_late });
     }
 
     /// Iterates over the mio tokens of the handshakes, oldest first.
@@ -63,28 +76,31 @@ impl TlsHandshakes {
         self.all.iter().map(|handshake| handshake.transport.socket.token())
     }
 
-    /// Returns `true` if an attempt at `now` should start another handshake, for a client that
-    /// needs the connection by `needed_by`.
-    pub(super) fn is_another_due(&self, now: Time, needed_by: Time) -> bool {
+    /// Returns `true` if an attempt at `now` should start another handshake.
+    pub(super) fn is_another_due(&self, now: Time, need: Need) -> bool {
         let [oldest, newest] = &self.all[..] else {
             return true;
         };
-        let waited = newest.started_at.since(oldest.started_at);
-        let shortest = waited / URGENT_INTERVAL_DIVISOR;
-        let longest = waited.saturating_mul(INTERVAL_GROWTH);
-        let interval = (needed_by.since(now) / 2).clamp(shortest, longest);
-        now.since(newest.started_at)
-            >= interval.min(self.connect_timeout.saturating_mul(SILENCE_MAX))
+        // Without TLS, a handshake costs the server less than most commands.
+        if need.is_awaited && newest.transport.tls.is_none() {
+            return true;
+        }
+        let grown = newest.started_at.since(oldest.started_at).saturating_mul(INTERVAL_GROWTH);
+        let idle_interval = grown.min(self.connect_timeout.saturating_mul(SILENCE_MAX));
+        let age = now.since(newest.started_at);
+        // The next attempt starts a connect timeout later.
+        let age_at_next = age.saturating_add(self.connect_timeout);
+        age >= idle_interval || age_at_next > need.interval(now, oldest.started_at)
     }
 
-    /// Advances the handshake with the mio `token`. Removes it if it fails, and returns it if it has
-    /// finished.
+    /// Advances the handshake with the mio `token`, which uses TLS if there is a `client`. Removes
+    /// it if it fails, and returns it if it has finished.
     pub(super) fn advance(
         &mut self,
         token: Token,
-        client: &Client,
+        client: Option<&Client>,
         registry: &Registry,
-    ) -> io::Result<Option<TlsHandshake>> {
+    ) -> io::Result<Option<Handshake>> {
         let index = self.tokens().position(|it| it == token).expect("the handshake is open");
         match self.all[index].advance(client, registry) {
             Ok(true) => Ok(Some(self.all.remove(index))),
@@ -138,20 +154,56 @@ impl TlsHandshakes {
     }
 }
 
-impl TlsHandshake {
+impl Handshake {
     /// Returns how long the handshake has taken, if it has outlived its connection attempt.
-    pub(super) fn delay(&self, now: Time) -> Option<Duration> {
-        self.is_late.then(|| now.since(self.started_at))
+    pub(super) fn lateness(&self, now: Time) -> Option<LateHandshake> {
+        let delay = now.since(self.started_at);
+        self.is_late.then_some(match self.transport.tls {
+            Some(_) => LateHandshake::Tls(delay),
+            None => LateHandshake::Plain(delay),
+        })
     }
 
     /// Returns `true` if the handshake has finished.
-    fn advance(&mut self, client: &Client, registry: &Registry) -> io::Result<bool> {
+    fn advance(&mut self, client: Option<&Client>, registry: &Registry) -> io::Result<bool> {
         self.transport.socket.on_writable();
-        let channel = match &mut self.transport.tls {
-            Some(channel) => channel,
-            none => none.insert(client.channel()?),
-        };
-        channel.handshake(&mut self.transport.socket, registry)
+        if let Some(client) = client {
+            let channel = match &mut self.transport.tls {
+                Some(channel) => channel,
+                none => none.insert(client.channel()?),
+            };
+            if !channel.handshake(&mut self.transport.socket, registry)? {
+                return Ok(false);
+            }
+            // A late answer shows a slow server. A prompt one may come from a proxy that ends TLS.
+            if self.is_late && self.ping == Ping::Unsent {
+                self.ping = Ping::Needless;
+            }
+        }
+        if self.ping == Ping::Unsent {
+            self.transport.write_all(PING, registry)?;
+            self.ping = Ping::Sent;
+        }
+        Ok(self.ping == Ping::Needless || self.skip_reply(registry)?)
+    }
+
+    /// Discards what has arrived of the reply to `PING`. Returns `true` at the end of its line. An
+    /// error, such as `NOAUTH`, is as good as `PONG`.
+    fn skip_reply(&mut self, registry: &Registry) -> io::Result<bool> {
+        let mut buffer = [0; REPLY_BYTES];
+        for _ in 0..READS_MAX {
+            match self.transport.read(&mut buffer) {
+                Ok((0, _)) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok((len, _)) if buffer[..len].contains(&b'\n') => return Ok(true),
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return self.transport.socket.rearm(registry).map(|()| false);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(io::Error::new(io::ErrorKind::InvalidData, "the reply to PING does not end"))
     }
 
     fn close(self, registry: &Registry) {
@@ -159,11 +211,14 @@ impl TlsHandshake {
     }
 }
 
-/// The interval after a handshake, as a multiple of the time since the oldest. With the default
-/// timeout, handshakes start after 0, 1, 5 and 13 s. Doubling would make a server that is ten
-/// seconds behind pay for each client three times.
-const INTERVAL_GROWTH: u32 = 4;
+const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
-/// If the node is needed at once, the interval is this fraction of the time since the oldest handshake.
-/// A short silence then costs no lock, and the end of a longer one is noticed soon.
-const URGENT_INTERVAL_DIVISOR: u32 = 8;
+/// The size of one read of the reply to `PING`, and the most reads for one event. Together they
+/// exceed the longest error of a server many times.
+const REPLY_BYTES: usize = 512;
+const READS_MAX: usize = 64;
+
+/// The interval after a handshake, as a multiple of the time since the oldest. With the default
+/// timeout, an idle client starts handshakes after 0, 1, 5 and 13 s. Doubling would make a server
+/// that is ten seconds behind pay for each client three times.
+const INTERVAL_GROWTH: u32 = 4;

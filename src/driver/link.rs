@@ -7,7 +7,7 @@ use mio::{Registry, Token, Waker};
 use super::{
     clock,
     files::{PasswordFile, read_timeout_error},
-    handshakes::TlsHandshakes,
+    handshakes::Handshakes,
     race::Race,
     resolve::{pending_lookup, timeout_error},
     sentinels::{Master, MasterState, MasterStatus},
@@ -19,7 +19,7 @@ use crate::{
     config::{Address, Host},
     error::NodeError,
     redlock::{
-        connection::{Closing, Urgency},
+        connection::{Closing, LateHandshake, Need, Urgency},
         util::NodeId,
     },
     types::Time,
@@ -50,13 +50,13 @@ pub(super) struct Link {
     master: Option<Master>,
     pub(super) state: State,
     pub(super) tls: Option<Client>,
-    pub(super) handshakes: TlsHandshakes,
-    /// When the client needs the connection at the latest, as of the start of the current attempt.
-    needed_by: Time,
+    pub(super) handshakes: Handshakes,
+    /// How soon the client needs the connection of the current attempt.
+    need: Need,
     /// When the first attempt since the last connection started, unless the link is connected.
     down_since: Option<Time>,
-    /// How long the TLS handshake of the open connection took, if it outlived its attempt.
-    pub(super) tls_delay: Option<Duration>,
+    /// The handshake of the open connection, if it outlived its attempt.
+    pub(super) late_handshake: Option<LateHandshake>,
     pub(super) password_file: Option<PasswordFile>,
     /// `true` while a thread is reading the password and certificate files, for the current
     /// connection attempt or an earlier one.
@@ -94,11 +94,10 @@ pub(super) enum State {
         fallback_at: Time,
     },
     Connecting(Race),
-    /// Waiting for one of the TLS handshakes to finish. `is_resumed` if earlier attempts have
-    /// started all of them.
-    Handshaking {
-        is_resumed: bool,
-    },
+    /// Waiting for the handshakes of earlier attempts. The race starts if another becomes due.
+    Resumed(Race),
+    /// Waiting for this attempt's handshake, or an earlier one, to finish.
+    Handshaking,
     Open(Transport),
     /// No longer usable. The socket stays open until the link's owner has chosen how to close it.
     Failed(Transport),
@@ -116,10 +115,10 @@ impl Link {
             master: None,
             state: State::Closed,
             tls,
-            handshakes: TlsHandshakes::new(connect_timeout),
-            needed_by: Time::NEVER,
+            handshakes: Handshakes::new(connect_timeout),
+            need: Need::NONE,
             down_since: None,
-            tls_delay: None,
+            late_handshake: None,
             was_read: password_file.is_none(),
             password_file,
             is_being_read: false,
@@ -146,27 +145,50 @@ impl Link {
         }
         if mem::replace(&mut self.address, address) != self.address {
             self.last_target = None;
+            self.handshakes.is_silent = false;
         }
         Ok(())
     }
 
-    /// Makes the next attempt as urgent as a first one.
-    #[cfg(feature = "cli")]
-    pub(super) fn restart_backoff(&mut self) {
-        self.is_unreachable = false;
+    /// Records the start of a connection attempt at `now`. `need` takes the start of the first
+    /// attempt since the last connection.
+    pub(super) fn begin_attempt(&mut self, now: Time, need: impl FnOnce(Time) -> Need) {
+        // Finding the need takes time, and only handshakes depend on it.
+        let has_handshakes = self.needs_handshake() || self.master_state.is_some();
+        self.need = match self.down_since {
+            Some(since) if has_handshakes => need(since),
+            _ => Need::NONE,
+        };
+        self.down_since.get_or_insert(now);
+    }
+
+    /// Adds the `deadline` of a new call to the need of the current attempt. Returns `true` if that
+    /// makes another handshake due, for which the caller must [`connect`](Self::connect).
+    #[cold]
+    pub(super) fn hasten(&mut self, deadline: Time, urgency: Urgency) -> bool {
+        let before = self.need;
+        self.need = before.with_deadline(deadline);
+        if self.need == before {
+            return false;
+        }
         if let Some(master_state) = &self.master_state {
-            master_state.refresh(Urgency::High, Time::NEVER);
+            master_state.refresh(urgency, self.need);
+        }
+        let now = clock::now();
+        match mem::replace(&mut self.state, State::Closed) {
+            State::Resumed(race) if self.handshakes.is_another_due(now, self.need) => {
+                self.state = State::Connecting(race.starting_at(now));
+                true
+            }
+            state => {
+                self.state = state;
+                false
+            }
         }
     }
 
-    /// Records the start of a connection attempt at `now`. `needed_by` takes the start of the first
-    /// attempt since the last connection, and returns when the client needs the next one at the latest.
-    pub(super) fn begin_attempt(&mut self, now: Time, needed_by: impl FnOnce(Time) -> Time) {
-        self.needed_by = match self.down_since {
-            Some(since) if self.tls.is_some() || self.master_state.is_some() => needed_by(since),
-            _ => Time::NEVER,
-        };
-        self.down_since.get_or_insert(now);
+    fn needs_handshake(&self) -> bool {
+        self.tls.is_some() || self.handshakes.is_silent
     }
 
     /// Returns `true` if a connection attempt should wait for the password and certificate files to
@@ -205,7 +227,7 @@ impl Link {
         let Some(master_state) = &self.master_state else {
             return Ok(Some(false));
         };
-        let Some(master) = master_state.refresh(urgency, self.needed_by) else {
+        let Some(master) = master_state.refresh(urgency, self.need) else {
             return Ok(None);
         };
         let is_same = self.address == master.address;
@@ -297,7 +319,7 @@ impl Link {
     }
 
     /// Prepares a connection attempt that tries all `targets` within `timeout`, unless it only
-    /// waits for earlier TLS handshakes with them.
+    /// waits for earlier handshakes with them.
     pub(super) fn race(
         &mut self,
         targets: Vec<Target>,
@@ -307,10 +329,9 @@ impl Link {
     ) {
         self.handshakes.close_expired(now, registry);
         self.handshakes.keep_only(&self.address, &targets, registry);
-        self.state = match self.handshakes.is_another_due(now, self.needed_by) {
-            true => State::Connecting(Race::new(&self.address, targets, now, timeout)),
-            false => State::Handshaking { is_resumed: true },
-        };
+        let race = Race::new(&self.address, targets, now, timeout);
+        let is_due = self.handshakes.is_another_due(now, self.need);
+        self.state = if is_due { State::Connecting(race) } else { State::Resumed(race) };
     }
 
     /// Returns the urgency of the current attempt. The first after a working connection is urgent
@@ -331,7 +352,7 @@ impl Link {
     }
 
     /// Opens sockets to those of the host's addresses that are due to be tried, and closes expired
-    /// TLS handshakes. Fails if every address has failed.
+    /// handshakes. Fails if every address has failed.
     pub(super) fn connect(
         &mut self,
         now: Time,
@@ -359,7 +380,7 @@ impl Link {
     }
 
     /// Handles an event for a connecting socket. Returns `true` if that socket has connected and is
-    /// now the link's transport, which may still need a TLS handshake.
+    /// now the link's transport, which may still need a handshake.
     pub(super) fn finish_connect(&mut self, token: Token, registry: &Registry) -> bool {
         let State::Connecting(race) = &mut self.state else {
             return false;
@@ -370,14 +391,24 @@ impl Link {
         self.close(registry);
         self.record_reached(target.clone());
         let transport = Transport::new(socket);
-        if self.tls.is_some() {
+        if self.needs_handshake() {
             self.handshakes.start(clock::now(), self.address.clone(), target, transport, registry);
-            self.state = State::Handshaking { is_resumed: false };
+            self.state = State::Handshaking;
         } else {
-            self.down_since = None;
-            self.state = State::Open(transport);
+            self.open(transport, None, registry);
         }
         true
+    }
+
+    /// Ends the connection attempt with `transport`, and closes all other sockets.
+    fn open(&mut self, transport: Transport, late: Option<LateHandshake>, registry: &Registry) {
+        self.handshakes.close_all(registry);
+        self.handshakes.is_silent = false;
+        self.late_handshake = late;
+        self.down_since = None;
+        if let State::Connecting(race) = mem::replace(&mut self.state, State::Open(transport)) {
+            race.close(registry);
+        }
     }
 
     fn record_reached(&mut self, target: Target) {
@@ -385,37 +416,37 @@ impl Link {
         self.last_target = Some(target);
     }
 
-    /// Returns `true` if the mio `token` belongs to a TLS handshake that the current connection
-    /// attempt can finish.
-    pub(super) fn is_in_tls_handshake(&self, token: Token) -> bool {
-        let knows_targets = matches!(self.state, State::Connecting(_) | State::Handshaking { .. });
+    /// Returns `true` if the mio `token` belongs to a handshake that the current connection attempt
+    /// can finish.
+    pub(super) fn is_in_handshake(&self, token: Token) -> bool {
+        let knows_targets =
+            matches!(self.state, State::Connecting(_) | State::Resumed(_) | State::Handshaking);
         knows_targets && self.handshakes.tokens().any(|it| it == token)
     }
 
-    /// Advances the TLS handshake with the mio `token`. Returns `true` if it has finished and the
-    /// link is open. Ignores a passing error if the attempt has a newer socket to wait for.
-    pub(super) fn advance_tls(
+    /// Advances the handshake with the mio `token`. Returns `true` if it has finished and the link
+    /// is open. Ignores a passing error if the attempt has a newer socket to wait for.
+    pub(super) fn advance_handshake(
         &mut self,
         token: Token,
         registry: &Registry,
     ) -> Result<bool, NodeError> {
-        let client = self.tls.as_ref().expect("only a link with TLS has handshakes");
-        let is_newest = matches!(self.state, State::Handshaking { .. })
+        let is_newest = matches!(self.state, State::Resumed(_) | State::Handshaking)
             && self.handshakes.tokens().last() == Some(token);
-        let handshake = match self.handshakes.advance(token, client, registry).map_err(explained) {
-            Ok(Some(handshake)) => handshake,
-            Err(error) if is_newest || error.is_permanent() => return Err(error),
-            Ok(None) | Err(_) => return Ok(false),
-        };
-        self.handshakes.close_all(registry);
-        self.tls_delay = handshake.delay(clock::now());
-        self.record_reached(handshake.target);
-        self.down_since = None;
-        let before = mem::replace(&mut self.state, State::Open(handshake.transport));
-        if let State::Connecting(race) = before {
-            race.close(registry);
+        match self.handshakes.advance(token, self.tls.as_ref(), registry).map_err(explained) {
+            Ok(Some(handshake)) => {
+                let late = handshake.lateness(clock::now());
+                self.record_reached(handshake.target);
+                self.open(handshake.transport, late, registry);
+                Ok(true)
+            }
+            Err(error) if is_newest || error.is_permanent() => {
+                // A proxy may reject `PING` before the login.
+                self.handshakes.is_silent = false;
+                Err(error)
+            }
+            Ok(None) | Err(_) => Ok(false),
         }
-        Ok(true)
     }
 
     /// Returns the open connection's byte stream if the mio `token` belongs to its socket.
@@ -444,7 +475,7 @@ impl Link {
         }
     }
 
-    /// Closes the connection, or ends the attempt. Unfinished TLS handshakes stay open.
+    /// Closes the connection, or ends the attempt. Unfinished handshakes stay open.
     ///
     /// If the connection attempt was stalled, returns an error that names the cause, for use in
     /// place of a generic timeout. The causes covered are a wait for the password or certificate
@@ -460,16 +491,23 @@ impl Link {
                 race.close(registry);
                 return self.lookup_error.clone();
             }
-            State::Handshaking { is_resumed } => {
-                self.failures += usize::from(!is_resumed);
+            State::Resumed(_) => return self.handshakes.end_attempt(),
+            State::Handshaking => {
+                self.failures += 1;
                 return self.handshakes.end_attempt();
             }
-            State::Open(transport) | State::Failed(transport) => {
-                self.failures += usize::from(!transport.has_received);
-                transport.socket.close(registry);
+            State::Open(transport) => {
+                self.handshakes.is_silent = transport.is_unanswered;
+                self.close_transport(transport, registry);
             }
+            State::Failed(transport) => self.close_transport(transport, registry),
         }
         None
+    }
+
+    fn close_transport(&mut self, transport: Transport, registry: &Registry) {
+        self.failures += usize::from(!transport.has_received);
+        transport.socket.close(registry);
     }
 }
 

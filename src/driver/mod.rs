@@ -116,14 +116,6 @@ impl Driver {
         }
     }
 
-    /// Retries the unconnected nodes as promptly as a new driver would, for a caller that waits
-    /// until `deadline`. Handshakes in progress continue.
-    #[cfg(feature = "cli")]
-    pub(crate) fn restart_backoff(&mut self, now: Time, deadline: Time) {
-        self.network.restart_backoff();
-        self.engine.sessions_mut().restart_backoff(now, deadline);
-    }
-
     /// Helps pending lock releases to complete by `deadline`, because a caller is about to wait for
     /// them.
     ///
@@ -355,11 +347,10 @@ impl Driver {
         while let Some(node) = self.engine.sessions_mut().poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),
-                None => {
-                    self.network.open(node, |now, since| self.engine.needed_by(now, node, since))
-                }
+                None => self.network.open(node, |since| self.engine.need(node, since)),
             }
         }
+        self.network.hasten(self.engine.take_new_deadline());
         if self.clusters.is_empty() {
             self.engine
                 .write_output(clock::now(), |node, bytes, _| self.network.write(node, bytes));
@@ -451,8 +442,8 @@ impl Driver {
             IoEvent::Connected => {
                 self.engine.sessions_mut().set_tenure(node, self.network.tenure(node));
                 self.engine.sessions_mut().set_lookup_error(node, self.network.lookup_error(node));
-                if let Some(delay) = self.network.tls_delay(node) {
-                    self.engine.sessions_mut().record_tls_delay(now, node, delay);
+                if let Some(handshake) = self.network.late_handshake(node) {
+                    self.engine.sessions_mut().record_late(now, node, handshake);
                 }
                 self.engine.sessions_mut().handle_connected(now, node);
             }

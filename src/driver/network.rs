@@ -22,7 +22,7 @@ use crate::{
     config::{Address, Credentials, Host},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, Urgency},
+        connection::{Closing, LateHandshake, Need, Urgency},
         util::NodeId,
     },
     types::Time,
@@ -44,14 +44,12 @@ pub(super) struct Network {
     connect_timeout: Duration,
     /// Selects whether unanswered connects to an unreachable server are repeated.
     pub(super) urgency: Urgency,
-    /// When the first caller that waits for the nodes gives up. It has no effect once it has passed.
-    wait_ends_at: Time,
     /// Socket readiness that has been polled but not yet handled.
     ready: VecDeque<Readiness>,
-    /// Readiness of sockets in a TLS handshake. Handshakes are CPU-intensive, so they are handled
+    /// Readiness of sockets in a handshake. TLS handshakes are CPU-intensive, so they are handled
     /// after all other sockets.
     handshakes: VecDeque<Readiness>,
-    /// Number of TLS handshake steps that may run before the sockets are polled again.
+    /// Number of handshake steps that may run before the sockets are polled again.
     handshake_budget: usize,
     /// Events waiting to be returned by [`next`](Self::next), each with the ID of its connection.
     queue: VecDeque<(NodeId, IoEvent)>,
@@ -117,7 +115,6 @@ impl Network {
             waker,
             connect_timeout,
             urgency: Urgency::Low,
-            wait_ends_at: Time::NEVER,
             ready: VecDeque::with_capacity(EVENTS_PER_POLL),
             handshakes: VecDeque::new(),
             handshake_budget: 0,
@@ -160,9 +157,9 @@ impl Network {
         self.links[node.index()].lookup_error.clone()
     }
 
-    /// Returns how long the TLS handshake with `node` took, if it outlived its connection attempt.
-    pub(super) fn tls_delay(&self, node: NodeId) -> Option<Duration> {
-        self.links[node.index()].tls_delay
+    /// Returns how long the handshake with `node` took, if it outlived its connection attempt.
+    pub(super) fn late_handshake(&self, node: NodeId) -> Option<LateHandshake> {
+        self.links[node.index()].late_handshake
     }
 
     /// Returns `true` if events are waiting to be handled, or if the last poll may have left some
@@ -227,7 +224,7 @@ impl Network {
                 }
                 // TLS handshakes come last, so that they do not delay replies.
                 None if self.handshakes.is_empty() => return None,
-                None => self.advance_tls_handshake()?,
+                None => self.advance_handshake()?,
             }
         }
         self.queue.pop_front()
@@ -304,16 +301,10 @@ impl Network {
     /// Starts to connect to `node`, whose connection must be closed. First reads its password and
     /// certificate files if [`Link::wants_files`] requires that.
     ///
-    /// `needed_by` takes the current time and the time since which the link has been down. It
-    /// returns when the engine needs the connection.
-    pub(super) fn open(&mut self, node: NodeId, needed_by: impl FnOnce(Time, Time) -> Time) {
+    /// `need` takes the time since which the link has been down.
+    pub(super) fn open(&mut self, node: NodeId, need: impl FnOnce(Time) -> Need) {
         let link = &mut self.links[node.index()];
-        let now = clock::now();
-        link.begin_attempt(now, |since| {
-            let wait_ends_at =
-                if now < self.wait_ends_at { self.wait_ends_at } else { Time::NEVER };
-            needed_by(now, since).min(wait_ends_at)
-        });
+        link.begin_attempt(clock::now(), need);
         if !link.wants_files() {
             return self.continue_connect(node);
         }
@@ -327,18 +318,14 @@ impl Network {
         }
     }
 
-    /// Records that a caller waits for the nodes until `deadline`.
-    pub(super) fn record_wait(&mut self, now: Time, deadline: Time) {
-        if self.wait_ends_at <= now || deadline < self.wait_ends_at {
-            self.wait_ends_at = deadline;
-        }
-    }
-
-    /// Makes each link's next attempt as urgent as a first one.
-    #[cfg(feature = "cli")]
-    pub(super) fn restart_backoff(&mut self) {
-        for link in &mut self.links {
-            link.restart_backoff();
+    /// Starts the handshakes that are due because a new call ends at `deadline`.
+    #[inline]
+    pub(super) fn hasten(&mut self, deadline: Time) {
+        for index in 0..self.links.len() {
+            let link = &mut self.links[index];
+            if !matches!(link.state, State::Open(_)) && link.hasten(deadline, self.urgency) {
+                self.connect(self.links[index].node);
+            }
         }
     }
 
@@ -576,29 +563,29 @@ impl Network {
     #[cold]
     fn handle_connecting(&mut self, node: NodeId, readiness: Readiness) {
         let link = &mut self.links[node.index()];
-        if link.is_in_tls_handshake(readiness.token) {
+        if link.is_in_handshake(readiness.token) {
             self.handshakes.push_back(readiness);
         } else if !link.finish_connect(readiness.token, self.selector.registry()) {
             self.connect(node);
-        } else if link.is_in_tls_handshake(readiness.token) {
+        } else if link.is_in_handshake(readiness.token) {
             self.handshakes.push_back(readiness);
         } else {
             self.queue.push_back((node, IoEvent::Connected));
         }
     }
 
-    /// Advances one queued TLS handshake. Returns `None` if none is queued, or if no more handshake
+    /// Advances one queued handshake. Returns `None` if none is queued, or if no more handshake
     /// steps are allowed until the sockets have been polled again.
     #[inline(never)] // Keeps `next` small.
-    fn advance_tls_handshake(&mut self) -> Option<()> {
+    fn advance_handshake(&mut self) -> Option<()> {
         self.handshake_budget = self.handshake_budget.checked_sub(1)?;
         let readiness = self.handshakes.pop_front()?;
         let link = &mut self.links[readiness.node()];
         let node = link.node;
-        if !link.is_in_tls_handshake(readiness.token) {
+        if !link.is_in_handshake(readiness.token) {
             return Some(());
         }
-        match link.advance_tls(readiness.token, self.selector.registry()) {
+        match link.advance_handshake(readiness.token, self.selector.registry()) {
             Ok(false) => {}
             Ok(true) => {
                 self.queue.push_back((node, IoEvent::Connected));
@@ -634,6 +621,7 @@ impl Network {
             Ok((0, _)) => self.disconnected(node, NodeError::Closed),
             Ok((len, may_be_more)) => {
                 transport.has_received = true;
+                transport.is_unanswered = false;
                 // If rearming fails, the next read reports that.
                 if may_be_more
                     || readiness.closed
@@ -663,7 +651,7 @@ impl Network {
         if let Err(error) = link.connect(clock::now(), self.urgency, self.selector.registry()) {
             return self.disconnected(node, error);
         }
-        // The events of a TLS handshake are ignored between two attempts.
+        // The events of a handshake are ignored between two attempts.
         self.handshakes.extend(link.handshakes.tokens().map(Readiness::readable));
     }
 

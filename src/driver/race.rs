@@ -64,6 +64,11 @@ impl Race {
         }
     }
 
+    /// Postpones a race that has not begun to `now`.
+    pub(super) fn starting_at(self, now: Time) -> Self {
+        Self { next_at: now, repeat_at: now.after(self.repeat_delay), ..self }
+    }
+
     /// Returns when to start another attempt, or `None` if there will be none.
     pub(super) fn next_at(&self, urgency: Urgency) -> Option<Time> {
         let next_address = (!self.waiting.is_empty()).then_some(self.next_at);

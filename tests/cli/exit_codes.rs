@@ -196,6 +196,18 @@ fn wait_limit_cuts_short_a_repeated_attempt_to_connect() {
     assert!(last.contains("timed out") && !last.contains(" in 4."), "{output:?}");
 }
 
+/// The time that is left would allow 8 s between two connections.
+#[test]
+fn long_wait_ends_soon_after_a_silent_port_is_served() {
+    let servers = servers(1);
+    let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
+    proxy.script(|number| if number < 6 { Plan::silent() } else { Plan::default() });
+    let started = Instant::now();
+    let mut command = quorlock(&["run", "--node", &proxy.url(), "-w", "600", "r", "--", "true"]);
+    assert_code(&output(command.env("QUORLOCK_CONNECT_TIMEOUT", "1s")), 0);
+    assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());
+}
+
 /// Doubling the time for each handshake would start the fifth after about 13 s.
 #[test]
 fn silent_port_gets_another_connection_before_the_wait_ends() {

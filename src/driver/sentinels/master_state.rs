@@ -17,7 +17,11 @@ use mio::Waker;
 
 use super::census::Census;
 use crate::{
-    config::Address, driver::clock, error::NodeError, redlock::connection::Urgency, types::Time,
+    config::Address,
+    driver::clock,
+    error::NodeError,
+    redlock::connection::{Need, Urgency},
+    types::Time,
 };
 
 /// A handle for reading the master that a node's sentinels report. The monitor thread, which
@@ -46,8 +50,7 @@ struct Shared {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Refresh {
     pub(super) urgency: Urgency,
-    /// When the client needs the master at the latest.
-    pub(super) needed_by: Time,
+    pub(super) need: Need,
 }
 
 /// What is currently known about a Sentinel node's master.
@@ -107,7 +110,7 @@ impl MasterState {
 
     /// Makes the monitor thread query the sentinels immediately. This method does not wait for the
     /// result. It returns the current master, if the sentinels have confirmed it recently enough.
-    pub(in crate::driver) fn refresh(&self, urgency: Urgency, needed_by: Time) -> Option<Master> {
+    pub(in crate::driver) fn refresh(&self, urgency: Urgency, need: Need) -> Option<Master> {
         let mut status = self.0.status();
         let (master, why) = match &*status {
             MasterStatus::Master(master) if master.is_trusted() => (Some(master.clone()), None),
@@ -120,9 +123,9 @@ impl MasterState {
         }
         drop(status);
         let mut request = self.0.refresh_request();
-        let merged = request.get_or_insert(Refresh { urgency, needed_by });
+        let merged = request.get_or_insert(Refresh { urgency, need });
         merged.urgency = merged.urgency.max(urgency);
-        merged.needed_by = merged.needed_by.min(needed_by);
+        merged.need = need;
         drop(request);
         self.0.wake_monitor();
         master

@@ -25,7 +25,7 @@ use crate::{
     config::{Address, NodeConfig},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, Patience, Urgency},
+        connection::{Closing, Need, Patience, Urgency},
         rules::{MasterReports, STALE_MASTER_WINDOW},
         util::NodeId,
         wire::failover::sentinel::{Details, HostPort, Sentinel, SentinelMessage},
@@ -111,6 +111,9 @@ struct SentinelMonitor {
     /// The end of the latest urgent request for the master. A client renews that request with each
     /// connection attempt.
     urgent_until: Time,
+    /// The need in the latest request for the master, which lapses at `needed_until`.
+    need: Need,
+    needed_until: Time,
 }
 
 /// The monitor's connection to one sentinel.
@@ -126,7 +129,7 @@ struct Peer {
     run_id: Option<Box<str>>,
     /// Deadline for the reply to the outstanding query, if there is one.
     deadline: Option<Time>,
-    /// The extra time for replies after a slow TLS handshake. Other delays earn none, because a
+    /// The extra time for replies after a slow handshake. Other delays earn none, because a
     /// lost query must be repeated while the last reply is still trusted.
     patience: Patience,
     /// The reason why the last query failed, if it did.
@@ -172,6 +175,8 @@ impl SentinelMonitor {
             timeout,
             next_at: clock::now(),
             urgent_until: clock::now(),
+            need: Need::NONE,
+            needed_until: clock::now(),
         })
     }
 
@@ -183,7 +188,9 @@ impl SentinelMonitor {
             if let Some(request) = request {
                 // The request must outlast a query that is outstanding.
                 let until = now.after(self.timeout.saturating_mul(2));
-                self.network.record_wait(now, request.needed_by.max(until));
+                self.need = request.need;
+                self.needed_until = until;
+                self.network.hasten(request.need.by);
                 if request.urgency == Urgency::High {
                     self.urgent_until = until;
                 }
@@ -220,6 +227,9 @@ impl SentinelMonitor {
 
     fn query_all(&mut self, now: Time) {
         self.next_at = now.after(QUERY_INTERVAL);
+        let need = if now < self.needed_until { self.need } else { Need::NONE };
+        // Even an idle client loses its master without the sentinels.
+        let need = Need { is_awaited: true, ..need };
         for peer in self.peers.iter_mut().filter(|peer| peer.deadline.is_none()) {
             let deadline = now.after(self.timeout);
             if peer.is_connected {
@@ -227,7 +237,7 @@ impl SentinelMonitor {
                 peer.query(now);
             } else {
                 peer.deadline = Some(deadline);
-                self.network.open(peer.node, |_, _| Time::NEVER);
+                self.network.open(peer.node, |_| need);
             }
         }
     }
@@ -274,8 +284,8 @@ impl SentinelMonitor {
             | IoEvent::Resolved
             | IoEvent::RouterOutput => {}
             IoEvent::Connected => {
-                if let Some(delay) = self.network.tls_delay(node) {
-                    peer.patience.record_tls_delay(now, delay, self.timeout);
+                if let Some(handshake) = self.network.late_handshake(node) {
+                    peer.patience.record_late(now, handshake, self.timeout);
                     peer.deadline = Some(peer.patience.extend(now.after(self.timeout)));
                 }
                 peer.is_connected = true;

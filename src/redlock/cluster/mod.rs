@@ -48,7 +48,7 @@ use crate::{
     config::{Credentials, RestartGuard},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, Input, State, Urgency},
+        connection::{Closing, Input, LateHandshake, State, Urgency},
         rules::{KeyTtl, KeyTtls, QuarantinePolicy},
         wire::{
             cluster::{map::parse_shards, probe::Step},
@@ -396,11 +396,10 @@ impl Cluster {
         self.servers[server.index()].connection.handshake_mut().set_lookup_error(lookup_error);
     }
 
-    /// Records that a TLS handshake with `server` has finished after its timeout, in a total of
-    /// `delay`.
-    pub fn record_tls_delay(&mut self, now: Time, server: ServerId, delay: Duration) {
+    /// Records that `server` has answered a handshake after its timeout.
+    pub(crate) fn record_late(&mut self, now: Time, server: ServerId, handshake: LateHandshake) {
         let patience = &mut self.servers[server.index()].patience;
-        patience.record_tls_delay(now, delay, self.settings.connect_timeout);
+        patience.record_late(now, handshake, self.settings.connect_timeout);
     }
 
     /// Starts the handshake with a server whose transport has connected.

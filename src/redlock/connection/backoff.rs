@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::need::interval_before;
 use crate::{error::NodeError, types::Time};
 
 /// How soon a client needs to notice that a server is reachable again.
@@ -9,7 +10,7 @@ use crate::{error::NodeError, types::Time};
 pub(crate) enum Urgency {
     #[default]
     Low,
-    /// The client holds a lock or is acquiring one.
+    /// The client holds a lock, is acquiring one, or waits for its nodes.
     High,
 }
 
@@ -109,15 +110,11 @@ impl Backoff {
     }
 }
 
-/// Returns the latest time for the attempt that follows one at `now`, if a lock needs the connection
-/// before its `expiry`.
-pub(super) fn attempt_before(now: Time, expiry: Time) -> Time {
-    now.after((expiry.since(now) / EXPIRY_DIVISOR).max(URGENT_MAX))
+/// Returns the latest time for the attempt that follows one at `now`, if the node is needed `by` a
+/// given time.
+pub(super) fn attempt_before(now: Time, by: Time) -> Time {
+    now.after(interval_before(now, by).max(URGENT_MAX))
 }
-
-/// The fraction of a lock's remaining validity after which a refused login is repeated. It is small,
-/// because a holder may stop its work well before the expiry, as `quorlock run` does.
-const EXPIRY_DIVISOR: u32 = 8;
 
 /// The base of the exponential reconnect delay after an ordinary failure, such as a network error.
 const MIN: Duration = Duration::from_millis(25);

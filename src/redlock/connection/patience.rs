@@ -2,9 +2,9 @@
 //!
 //! A silent connection is replaced after the connect timeout, because it may be dead. On an
 //! overloaded server, that only adds a handshake and repeats the commands. Two facts show that a
-//! server is slow instead of dead: it replies late, or it accepts a new connection. Both lengthen
-//! the time for replies. The time to open a transport stays the same, so the end of a network outage
-//! is noticed as quickly.
+//! server is slow instead of dead: it replies late, or it answers on a new connection. Both
+//! lengthen the time for replies. The time to get that answer stays the same, so the end of an
+//! outage is noticed as quickly (`driver/handshakes.rs`).
 //!
 //! A TLS handshake that is answered late shows a server that is busy with those of other clients.
 //! A reconnect would add another, so this earns the most time.
@@ -20,6 +20,13 @@ pub(crate) struct Patience {
     until: Time,
 }
 
+/// A handshake that has outlived its connection attempt, and how long it has taken.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LateHandshake {
+    Plain(Duration),
+    Tls(Duration),
+}
+
 impl Patience {
     /// Records that a server has not replied on an open transport within `timeout` and the extra time.
     pub(crate) fn record_timeout(&mut self, now: Time, timeout: Duration) {
@@ -32,11 +39,16 @@ impl Patience {
         self.allow(now, delay.saturating_mul(DELAY_GROWTH), timeout);
     }
 
-    /// Records that a server has finished a TLS handshake after its timeout, in a total of `delay`.
-    pub(crate) fn record_tls_delay(&mut self, now: Time, delay: Duration, timeout: Duration) {
-        let longest =
-            delay.saturating_mul(TLS_DELAY_GROWTH).min(timeout.saturating_mul(SLOWNESS_MAX));
-        self.raise(now, longest, timeout, now.after(longest));
+    /// Records that a server has answered a handshake after its timeout.
+    pub(crate) fn record_late(&mut self, now: Time, handshake: LateHandshake, timeout: Duration) {
+        match handshake {
+            LateHandshake::Plain(delay) => self.record_delay(now, delay, timeout),
+            LateHandshake::Tls(delay) => {
+                let limit = timeout.saturating_mul(SLOWNESS_MAX);
+                let longest = delay.saturating_mul(TLS_DELAY_GROWTH).min(limit);
+                self.raise(now, longest, timeout, now.after(longest));
+            }
+        }
     }
 
     /// Ends the extra time soon if the latest `round_trip` shows that the server has
@@ -52,14 +64,6 @@ impl Patience {
         if now < self.until && round_trip().is_some_and(|it| it < timeout / DELAY_GROWTH) {
             self.until = self.until.min(now.after(timeout.saturating_mul(2)));
             self.extra = self.extra.min(timeout.saturating_mul(SILENCE_MAX - 1));
-        }
-    }
-
-    /// Limits the extra time to `longest`, unless a late TLS handshake has earned more than silence can.
-    #[cfg(feature = "cli")]
-    pub(crate) fn limit(&mut self, longest: Duration, timeout: Duration) {
-        if self.extra < timeout.saturating_mul(SILENCE_MAX) {
-            self.extra = self.extra.min(longest);
         }
     }
 
@@ -88,8 +92,8 @@ impl Patience {
     }
 }
 
-/// The longest time before a silent server gets a new connection, in connect timeouts. It bounds the
-/// recovery from a proxy that accepts a connection and never serves it.
+/// The longest time before a silent server gets a new connection, in connect timeouts. It bounds an
+/// idle client's recovery from a proxy that accepts a connection and never serves it.
 pub(crate) const SILENCE_MAX: u32 = 8;
 
 /// The longest time for a TLS handshake, and for a reply after a late one, in connect timeouts.
@@ -119,7 +123,7 @@ mod tests {
         let wait = |patience: Patience| patience.extend(now.after(timeout)).since(now).as_secs();
         for (delay, expected) in [(2, 32), (30, 64)] {
             let mut patience = Patience::default();
-            patience.record_tls_delay(now, Duration::from_secs(delay), timeout);
+            patience.record_late(now, LateHandshake::Tls(Duration::from_secs(delay)), timeout);
             patience.record_reply(now, || Some(timeout), timeout);
             assert_eq!(wait(patience), expected);
             patience.record_reply(now, || Some(Duration::ZERO), timeout);

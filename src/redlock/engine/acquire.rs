@@ -33,6 +33,7 @@ impl Engine {
         if self.settings.max_handoffs > 0 && !self.groups.token_reads.are_common() {
             request.allow_sharing();
         }
+        self.demand.record_call(request.final_deadline().unwrap_or(now));
         self.quarantines.record_acquire(now, request);
         if self.quarantines.key_ttls().needs_trim() {
             self.trim_key_ttls(now);
@@ -425,7 +426,7 @@ impl Engine {
     /// request succeeded, `granted` is the lease that it acquired.
     pub(super) fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         if granted.is_none() {
-            self.failed_at = now;
+            self.demand.record_failure(now);
         }
         let heir = self.waiting().request_ended(now, id, granted);
         let offer = self.requests[id].replace_offer(None);

@@ -6,14 +6,11 @@ use super::{Engine, watch::interpret};
 use crate::{
     error::{NodeError, Vote},
     redlock::{
-        connection::{
-            Urgency,
-            session::{Caller, Closing, InquiryRead, Output, Purpose, Reading},
-        },
-        lease::{Phase, Share},
+        connection::session::{Caller, Closing, InquiryRead, Output, Purpose, Reading},
+        lease::Phase,
         quorum::Verdict,
         rules::QuarantinePolicy,
-        util::{LeaseId, NodeId, NodeSet},
+        util::{LeaseId, NodeId},
         wire::{KeyStart, handshake::NodeCapabilities, key_query::is_oversized},
     },
     types::{KeyState, Time},
@@ -88,10 +85,10 @@ impl Engine {
         let may_repeat = was_ready && is_closed && retry_at <= now;
         self.sessions[node].last_closing = self.closing(node);
         let (unanswered, written) = self.sessions[node].fail(error.clone(), retry_at);
-        // The backoff after a refused login can outlast a lock.
+        // The backoff after a refused login can outlast a lock or a wait.
         if error.is_permanent() {
-            let expiry = self.expiry_without(node);
-            self.sessions[node].retry_before(now, expiry);
+            let needed_by = self.login_needed_by(node);
+            self.sessions[node].retry_before(now, needed_by);
         }
         // Reconnecting does not cure a permanent error, so waiters must not rely on it.
         let is_hopeless =
@@ -128,42 +125,6 @@ impl Engine {
             self.inquiries.disconnected(now, node);
         }
         self.drain_backlog(now);
-    }
-
-    /// Returns when the connection to `node`, which has been down `since`, is needed at the latest.
-    ///
-    /// That is `now` if a call has failed meanwhile, if a release is pending, or if a lock cannot be
-    /// extended without it. Otherwise it is when a request times out.
-    pub(crate) fn needed_by(&self, now: Time, node: NodeId, since: Time) -> Time {
-        let has_failed = self.failed_at.max(self.inquiries.failed_at) > since;
-        let is_releasing = self.releases().any(|id| self.pending_nodes(id).contains(node));
-        if has_failed || is_releasing || self.expiry_without(node) != Time::NEVER {
-            return now;
-        }
-        let deadlines = self.requests.values().filter_map(|request| request.final_deadline());
-        deadlines.min().unwrap_or(Time::NEVER)
-    }
-
-    /// Returns when the first held lock expires that only `node` and other unconnected nodes could
-    /// extend, or [`Time::NEVER`] if there is none.
-    fn expiry_without(&self, node: NodeId) -> Time {
-        let is_available = |other: &NodeId| *other != node && self.sessions.is_ready(*other);
-        let available: NodeSet = self.nodes().filter(is_available).collect();
-        let mut expiry = Time::NEVER;
-        for id in self.leases.select(|lease| lease.phase().is_held()) {
-            let lease = &self.leases[id];
-            let voters = lease.voters();
-            if voters.contains(node) && !self.quorum.is_met_by(voters.within(available)) {
-                let members = self.groups.shares_of(id).map(Share::valid_until);
-                expiry = members.fold(expiry.min(lease.valid_until()), Time::min);
-            }
-        }
-        expiry
-    }
-
-    /// Returns how soon the end of an outage must be noticed.
-    pub(crate) fn urgency(&self) -> Urgency {
-        if self.leases.used() > self.releasing { Urgency::High } else { Urgency::Low }
     }
 
     /// Returns how to close the current connection to `node`.

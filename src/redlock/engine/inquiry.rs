@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use super::need::Demand;
 use super::{
     Event, Settings,
     cache::IdleLeases,
@@ -75,8 +76,6 @@ pub(super) struct Inquiries {
     open: Slab<Inquiry, InquiryTag>,
     by_key: BTreeMap<Box<[u8]>, InquiryId>,
     timers: Timers,
-    /// When a round last lacked a quorum.
-    pub(super) failed_at: Time,
 }
 
 #[derive(Debug, Default)]
@@ -120,6 +119,11 @@ struct Round {
 impl Inquiries {
     pub(super) fn next_due(&self) -> Option<Time> {
         self.timers.next()
+    }
+
+    /// Returns `true` if a caller waits for the replies to a round.
+    pub(super) fn has_round(&self) -> bool {
+        self.open.values().any(|inquiry| inquiry.round.is_some())
     }
 
     /// Takes a timer that is due, and returns its inquiry.
@@ -249,6 +253,7 @@ impl Round {
 #[derive(Debug)]
 pub struct Inquiring<'a> {
     pub(super) inquiries: &'a mut Inquiries,
+    pub(super) demand: &'a mut Demand,
     pub(super) idle_leases: IdleLeases<'a>,
     pub(super) sessions: &'a mut [Session],
     pub(super) quarantines: &'a Quarantines,
@@ -263,6 +268,7 @@ impl Inquiring<'_> {
     /// Asks `question` for `caller`, a number that no other open question has. [`Event::Answered`]
     /// reports the result.
     pub fn ask(&mut self, now: Time, caller: u64, question: &Question) {
+        self.demand.record_call(now);
         let node_timeout = widen(question.node_timeout, self.distance, Duration::MAX);
         let Inquiries { open, by_key, .. } = &mut *self.inquiries;
         let id = *by_key.entry(question.key.clone()).or_insert_with(|| {
@@ -453,7 +459,7 @@ impl Inquiring<'_> {
             _ => None,
         };
         if outage.is_some() {
-            self.inquiries.failed_at = now;
+            self.demand.record_failure(now);
         }
         inquiry.callers.retain(|&caller, Caller { topic, deadline, is_new }| {
             let result = match (&outage, *deadline) {

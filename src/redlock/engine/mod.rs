@@ -41,6 +41,7 @@ mod groups;
 mod guards;
 mod inquiry;
 mod leases;
+mod need;
 mod nudges;
 mod queue;
 mod release;
@@ -108,8 +109,7 @@ pub struct Engine {
     lease_timers: Timers,
     /// The number of given-up leases that still await replies from nodes.
     releasing: usize,
-    /// When a request last failed or was cancelled.
-    failed_at: Time,
+    demand: need::Demand,
     /// The number of held locks that need an extension ahead of schedule, or may need one once a
     /// reply in flight arrives. A repaired or late node can vote only after an extension.
     spreading: usize,
@@ -156,7 +156,7 @@ impl Engine {
             leases: Leases::default(),
             lease_timers: Timers::default(),
             releasing: 0,
-            failed_at: Time::default(),
+            demand: need::Demand::new(),
             spreading: 0,
             longest_lost_ttl: None,
             groups: Groups::new(waiters.locker()),
@@ -201,6 +201,7 @@ impl Engine {
         let events = &mut self.output.events;
         Inquiring {
             inquiries,
+            demand: &mut self.demand,
             idle_leases,
             sessions: &mut sessions.all,
             quarantines,

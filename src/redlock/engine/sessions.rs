@@ -10,7 +10,10 @@ use crate::{
     config::Credentials,
     error::{Attempt, NodeError, Vote},
     redlock::{
-        connection::session::{Closing, Session},
+        connection::{
+            LateHandshake,
+            session::{Closing, Session},
+        },
         lease::Reporting,
         quorum::{Quorum, Tally, Verdict},
         util::{NodeId, NodeSet},
@@ -123,19 +126,9 @@ impl Sessions {
         self[node].record_connect_progress(now);
     }
 
-    /// Reports that a TLS handshake with `node` has finished after its timeout, in a total of
-    /// `delay`.
-    pub fn record_tls_delay(&mut self, now: Time, node: NodeId, delay: Duration) {
-        self[node].record_tls_delay(now, delay);
-    }
-
-    /// Retries the disconnected nodes at once, and then as promptly as new ones, for a caller
-    /// that waits until `deadline`.
-    #[cfg(feature = "cli")]
-    pub fn restart_backoff(&mut self, now: Time, deadline: Time) {
-        for session in &mut self.all {
-            session.restart_backoff(now, deadline);
-        }
+    /// Reports that `node` has answered a handshake after its timeout.
+    pub(crate) fn record_late(&mut self, now: Time, node: NodeId, handshake: LateHandshake) {
+        self[node].record_late(now, handshake);
     }
 
     /// Reports that the transport to `node` is open, which starts the handshake.

@@ -157,6 +157,55 @@ fn silent_port_is_retried_promptly_for_calls_that_do_not_wait() {
     }
 }
 
+/// An idle locker starts its third handshake after 5 s, and the fourth after 13 s.
+#[test]
+fn first_call_of_an_idle_locker_starts_a_handshake() {
+    type Call = fn(&Locker) -> Result<(), AcquireError>;
+    let try_lock: Call = |locker| locker.lock("r").try_acquire().map(drop);
+    let wait: Call = |locker| locker.lock("r").timeout(secs(3)).acquire().map(drop);
+    let inquire: Call = |locker| locker.is_locked("r").map(drop);
+    let sentinel = Deployment::sentinel(Server::port);
+    let plain = Deployment::plain();
+    let cluster = Deployment::cluster(1);
+    let cases = [
+        (Some(&plain), try_lock),
+        (Some(&plain), inquire),
+        (Some(&cluster), try_lock),
+        // The sentinels' last timeout fails a try at once.
+        (sentinel.as_ref(), wait),
+    ];
+    std::thread::scope(|scope| {
+        for (node, call) in cases {
+            let Some(node) = node else { continue };
+            scope.spawn(move || {
+                let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
+                proxy.script(|number| if number < 3 { Plan::silent() } else { Plan::default() });
+                let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(1));
+                let builder = builder.key_prefix(format!("{}/", proxy.port()));
+                let locker = builder.connect_lazily().unwrap();
+                eventually("three handshakes are silent", || proxy.connections() == 3);
+                std::thread::sleep(ms(2300));
+                call(&locker).unwrap_or_else(|error| panic!("{}: {error}", node.url()));
+            });
+        }
+    });
+}
+
+/// A paused server finishes each TLS handshake, like a proxy in front of a server that hangs.
+#[test]
+fn held_lock_hastens_connections_that_fall_silent_after_their_tls_handshake() {
+    let node = Deployment::plain();
+    let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
+    let locker = Builder::new().node(node.url_at(proxy.port())).connect_lazily().unwrap();
+    let guard = locker.lock("r").ttl(secs(12)).timeout(secs(60)).acquire().unwrap();
+    let before = proxy.connections();
+    node.servers[0].command(&["CLIENT", "PAUSE", "60000"]).unwrap();
+    proxy.cut_all();
+    // Doubling the time for each would start the fifth after about 13 s.
+    eventually("five connections are silent", || proxy.connections() >= before + 5);
+    assert!(guard.validity() > Duration::ZERO);
+}
+
 #[test]
 fn slow_server_with_an_untrusted_certificate_is_rejected_for_that() {
     let node = Deployment::plain();

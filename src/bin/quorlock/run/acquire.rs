@@ -57,7 +57,6 @@ pub(super) fn connect(
             log(format_args!("{}; trying again", Failure::from(error).message));
             has_logged = true;
         }
-        locker.__restart_backoff(limit);
     }
 }
 

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use super::{Expected, Purpose, Session};
 use crate::{
-    redlock::{connection::State, kind::Verb},
+    redlock::{
+        connection::{LateHandshake, State},
+        kind::Verb,
+    },
     types::Time,
 };
 
@@ -49,9 +52,9 @@ impl Session {
         }
     }
 
-    /// Records that a TLS handshake has finished after its timeout, in a total of `delay`.
-    pub fn record_tls_delay(&mut self, now: Time, delay: Duration) {
-        self.patience.record_tls_delay(now, delay, self.connect_timeout);
+    /// Records that the server has answered a handshake after its timeout.
+    pub(crate) fn record_late(&mut self, now: Time, handshake: LateHandshake) {
+        self.patience.record_late(now, handshake, self.connect_timeout);
     }
 
     /// Ends the extra time for replies soon if the latest round trip was short.

@@ -27,18 +27,9 @@ impl Session {
         }
     }
 
-    /// Forgets the failed attempts, and makes the next one due at `now` after any error. A silent
-    /// connection is replaced in time for a caller that waits until `deadline`.
-    #[cfg(feature = "cli")]
-    pub fn restart_backoff(&mut self, now: Time, deadline: Time) {
-        self.patience.limit(deadline.since(now) / 2, self.connect_timeout);
-        self.connection.backoff_mut().record_success();
-        self.connection.retry_by(now);
-    }
-
-    /// Shortens the backoff, so that the node is tried several more times before `expiry`.
-    pub fn retry_before(&mut self, now: Time, expiry: Time) {
-        self.connection.retry_by(attempt_before(now, expiry));
+    /// Shortens the backoff, so that the node is tried several more times before it is needed.
+    pub fn retry_before(&mut self, now: Time, needed_by: Time) {
+        self.connection.retry_by(attempt_before(now, needed_by));
     }
 
     /// Records that a connection attempt has completed a step.

@@ -1,4 +1,4 @@
-//! Rows T1 to T21: connection and transport faults.
+//! Rows T1 to T22: connection and transport faults.
 
 mod connecting;
 mod delays;
@@ -6,6 +6,7 @@ mod disconnects;
 mod dns;
 mod kernel;
 mod signals;
+mod silence;
 
 use std::{
     collections::HashSet,

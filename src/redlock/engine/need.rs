@@ -1,0 +1,107 @@
+//! Finds out how soon the engine's locks and callers [need](Need) a node.
+
+use super::Engine;
+use crate::{
+    redlock::{
+        connection::{Need, Urgency},
+        lease::Share,
+        util::{NodeId, NodeSet},
+    },
+    types::Time,
+};
+
+/// What callers have asked for, beyond the requests that are pending.
+#[derive(Debug)]
+pub(super) struct Demand {
+    /// The earliest deadline of the calls that the driver has not heard of.
+    new_deadline: Time,
+    /// When a call last failed or was cancelled.
+    failed_at: Time,
+    /// When the first caller that waits for a connected quorum gives up.
+    wait_ends_at: Option<Time>,
+}
+
+impl Demand {
+    pub(super) fn new() -> Self {
+        Self { new_deadline: Time::NEVER, failed_at: Time::default(), wait_ends_at: None }
+    }
+
+    /// Records the start of a call that ends at `deadline`.
+    #[inline]
+    pub(super) fn record_call(&mut self, deadline: Time) {
+        self.new_deadline = self.new_deadline.min(deadline);
+    }
+
+    pub(super) fn record_failure(&mut self, now: Time) {
+        self.failed_at = now;
+    }
+}
+
+impl Engine {
+    /// Returns the need for `node`, which has been down `since`. This visits every request and lock.
+    pub(crate) fn need(&self, node: NodeId, since: Time) -> Need {
+        let is_releasing = self.releases().any(|id| self.pending_nodes(id).contains(node));
+        let mut need = Need {
+            by: self.login_needed_by(node),
+            is_overdue: self.demand.failed_at > since || is_releasing,
+            is_awaited: self.demand.wait_ends_at.is_some(),
+        };
+        for request in self.requests.values() {
+            let deadline = request.final_deadline().unwrap_or(Time::NEVER);
+            if request.requested_at() <= since {
+                need.by = need.by.min(deadline);
+            } else {
+                need = need.with_deadline(deadline);
+            }
+        }
+        if self.inquiries.has_round() { need.with_deadline(since) } else { need }
+    }
+
+    /// Takes the earliest deadline of the calls that have started since the last time.
+    #[inline]
+    pub(crate) fn take_new_deadline(&mut self) -> Time {
+        std::mem::replace(&mut self.demand.new_deadline, Time::NEVER)
+    }
+
+    /// Records that a caller waits for a connected quorum until `deadline`.
+    pub(crate) fn record_wait(&mut self, deadline: Time) {
+        if self.demand.wait_ends_at.is_none_or(|earliest| deadline < earliest) {
+            self.demand.wait_ends_at = Some(deadline);
+            self.demand.record_call(deadline);
+        }
+    }
+
+    /// Records that a wait for a connected quorum has ended. Other waits must be recorded again.
+    pub(crate) fn end_wait(&mut self) {
+        self.demand.wait_ends_at = None;
+    }
+
+    /// Returns how soon the end of a network outage must be noticed.
+    pub(crate) fn urgency(&self) -> Urgency {
+        let is_busy = self.leases.used() > self.releasing || self.demand.wait_ends_at.is_some();
+        if is_busy { Urgency::High } else { Urgency::Low }
+    }
+
+    /// Returns when `node` is needed, apart from requests. They fail at once if refused logins leave
+    /// no quorum, so their deadlines must not hasten another login.
+    pub(super) fn login_needed_by(&self, node: NodeId) -> Time {
+        self.expiry_without(node).min(self.demand.wait_ends_at.unwrap_or(Time::NEVER))
+    }
+
+    /// Returns when the first held lock expires that only `node` and other unconnected nodes could
+    /// extend, or [`Time::NEVER`] if there is none.
+    fn expiry_without(&self, node: NodeId) -> Time {
+        let is_available = |other: &NodeId| *other != node && self.sessions.is_ready(*other);
+        let available: NodeSet = self.nodes().filter(is_available).collect();
+        let mut expiry = Time::NEVER;
+        for id in self.leases.select(|lease| lease.phase().is_held()) {
+            let lease = &self.leases[id];
+            let voters = lease.voters();
+            if voters.contains(node) && !self.quorum.is_met_by(voters.within(available)) {
+                let members = self.groups.shares_of(id).map(Share::valid_until);
+                expiry = members.fold(expiry.min(lease.valid_until()), Time::min);
+            }
+        }
+        expiry
+    }
+}
