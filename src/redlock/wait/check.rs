@@ -4,7 +4,7 @@ use super::{
     Step, Waiting,
     availability::{NodeReport, Status, Tracking, is_near},
     check_results::CheckResults,
-    entries::{overdue, queried_key},
+    entries::{entry, overdue, queried_key},
     key_set::KeySet,
     presence::{OfferMode, QueuePresence, Relay},
     queued::Queued,
@@ -86,7 +86,23 @@ impl Waiting<'_> {
             // No notification reports that the queue is usable again.
             waiter.timers.set(Timer::Refresh, waiter.presence.retry_at);
         }
+        if ticket.is_some() {
+            self.keep_queues(now, id);
+        }
         CheckPlan { nodes, offers_as, joins: ticket.is_some() }
+    }
+
+    /// Schedules the next join of request `id`, which joins `now`, unless its queues will last until
+    /// its deadline. Any other reason for a join can be postponed for longer than they last.
+    ///
+    /// Half of their lifetime is left for a slow node or a paused process. Other waiters cannot make
+    /// a queue expire sooner, because a join never shortens its TTL.
+    fn keep_queues(&mut self, now: Time, id: RequestId) {
+        let request = &self.requests[id];
+        let queue_ttl = entry(now, request, self.settings).queue_ttl;
+        if request.spec().deadline.is_some_and(|deadline| now.after(queue_ttl) < deadline) {
+            self.refresh_by(id, now.after(queue_ttl / 2));
+        }
     }
 
     /// Returns the indices of the keys that the next check of request `id` asks about.

@@ -108,7 +108,7 @@ impl Waiter {
     /// Returns `true` if a read can answer a change of the key with the index `key` on `node`.
     ///
     /// The waiter still joins whenever the contention marker of its last join has expired, because
-    /// only a join sets that again. This also keeps the queue from expiring.
+    /// only a join sets that again.
     fn expects_extension(&mut self, now: Time, key: usize, node: NodeId) -> bool {
         let marker_lasts = MARKER_TTL + self.history.round_trip;
         self.holders.is_staying(key, node)

@@ -13,7 +13,7 @@ pub(super) enum Timer {
     Yield,
     /// A request for several keys has reserved them for long enough.
     Reserve,
-    /// A node may lack the waiter's entry or offer, or a queue may be usable again.
+    /// A node may lack the waiter's entry or offer, or a queue may expire or be usable again.
     Refresh,
     /// The keys that are reserved for the waiter would lapse without a sign of life, or those that are
     /// granted to it may be kept for too long.

@@ -4,6 +4,7 @@ mod deadline;
 mod fairness;
 mod herd;
 mod interleaving;
+mod lifetime;
 mod lists;
 mod local;
 mod multi_resource;
