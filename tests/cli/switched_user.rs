@@ -294,3 +294,91 @@ fn stopped_command_gets_an_exit_request() {
         assert!(!scratch.path("next").exists());
     });
 }
+
+/// Runs a script that traps `TERM` and `USR1` with `handler`, and waits for a `su` that has started
+/// a service. The command of `su` exits once the file `end-leader` exists.
+fn with_trapping_script(handler: &str, check: impl Fn(&Servers, &Scratch, Running)) {
+    let args =
+        "--forward-signals command r sh -c 'until [ -e deploy ]; do sleep 0.01; done; . ./deploy'";
+    run_on_both_back_ends(args, |servers, scratch, running| {
+        let script = format!(
+            "trap 'echo >trapped; {handler}' TERM USR1; echo $$ >script
+            {SU} './idle service & trap exit TERM; echo $$ >leader
+                while [ -e idle ] && ! [ -e end-leader ]; do sleep 0.05; done' &
+            su=$!; while kill -0 $su; do wait $su; done; echo >returned
+            while [ -e idle ] && ! [ -e end ]; do sleep 0.05; done"
+        );
+        fs::write(scratch.path("draft"), script).expect("a file");
+        fs::rename(scratch.path("draft"), scratch.path("deploy")).expect("a file");
+        scratch.pid("service");
+        scratch.pid("leader");
+        // Otherwise quorlock scans only when it forwards a signal.
+        if shares_group(scratch, &running) {
+            wait_until_session_is_known(group(&running));
+        }
+        check(servers, scratch, running);
+    });
+}
+
+/// Returns `true` if the script of [`with_trapping_script`] is in quorlock's process group. Without
+/// `/proc` and a terminal, it has its own.
+fn shares_group(scratch: &Scratch, running: &Running) -> bool {
+    rustix::process::getpgid(Some(scratch.pid("script"))) == Ok(group(running))
+}
+
+/// Ends the script of [`with_trapping_script`] after its `su` has returned.
+fn end_script(scratch: &Scratch, running: &Running) {
+    scratch.line("returned");
+    let quorlock = group(running);
+    eventually("the end of the leader", || !awaits_exit(quorlock) && is_asleep(quorlock));
+    scratch.end();
+}
+
+#[test]
+fn signal_for_the_script_alone_keeps_no_service_in_the_job() {
+    for signal in [Signal::USR1, Signal::TERM] {
+        with_trapping_script(":", |servers, scratch, running| {
+            running.signal(signal);
+            scratch.line("trapped");
+            fs::write(scratch.path("end-leader"), "").unwrap();
+            end_script(scratch, &running);
+            let is_kept = || scratch.told().contains("keeping the lock");
+            eventually("the end of the script", || keys(servers) == 0 || is_kept());
+            assert!(!is_kept());
+            assert_code(&running.output(), 0);
+            assert!(is_running(scratch.pid("service")));
+        });
+    }
+}
+
+#[test]
+fn session_stays_in_the_job_if_the_script_passes_its_signal_to_su() {
+    with_trapping_script("kill $su", |servers, scratch, mut running| {
+        running.signal(Signal::TERM);
+        end_script(scratch, &running);
+        wait_until_kept(scratch, &mut running);
+        assert_eq!(keys(servers), 1);
+        fs::write(scratch.path("end-service"), "").unwrap();
+        assert_code(&running.output(), 0);
+    });
+}
+
+#[test]
+fn signal_for_the_script_alone_does_not_cancel_one_for_the_group() {
+    with_trapping_script(":", |servers, scratch, mut running| {
+        if !shares_group(scratch, &running) {
+            return;
+        }
+        kill_process_group(group(&running), Signal::USR1).unwrap();
+        scratch.line("trapped");
+        // The relay merges a second signal that arrives while it waits for its witness.
+        std::thread::sleep(Duration::from_millis(1200));
+        fs::remove_file(scratch.path("trapped")).unwrap();
+        running.signal(Signal::USR1);
+        scratch.line("trapped");
+        fs::write(scratch.path("end-leader"), "").unwrap();
+        end_script(scratch, &running);
+        wait_until_kept(scratch, &mut running);
+        assert_eq!(keys(servers), 1);
+    });
+}

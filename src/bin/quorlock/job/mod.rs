@@ -42,7 +42,10 @@ use self::{
 };
 use crate::{
     exit::{self, Exit, Failure},
-    system::processes::{self, Process, raw},
+    system::{
+        processes::{self, Process, raw},
+        signals,
+    },
 };
 
 /// A command that has been started, and its descendants.
@@ -141,6 +144,9 @@ impl Job {
     /// Sends `signal` to the command alone, if it is running and among `recipients`. Returns
     /// `false` if quorlock lacks permission.
     pub(crate) fn signal_command(&mut self, signal: Signal, recipients: Recipients) -> bool {
+        if !self.relay.may_have_reached_group(signal) {
+            signals::set_job_wide(signal, false);
+        }
         self.tracker.prepare_for(signal);
         self.end.is_some()
             || !recipients.include(self.shares_group())

@@ -4,6 +4,9 @@
 //! purpose. It is kept if a signal may have ended the leader. Only the order of the two events
 //! tells these cases apart, so quorlock is woken as soon as a leader is gone. A signal that arrives
 //! before quorlock has noticed that counts as the earlier event.
+//!
+//! A signal that only the command has received keeps no session, unless the command is the
+//! user-switching program or passes the signal on to it.
 
 use std::{collections::BTreeMap, task::Waker};
 
@@ -24,10 +27,19 @@ use crate::system::{
 pub(super) struct Sessions {
     /// A session's ID is the PID of the process that started it, even after that has exited.
     states: BTreeMap<i32, State>,
-    /// Whether the job has been signalled, or its command has exited.
-    is_ending: bool,
+    ending: Ending,
     /// The waker for the exit of a leader, unless quorlock has died.
     waker: Option<Waker>,
+}
+
+/// Whether the job has been signalled, or its command has exited.
+#[derive(Debug, Eq, PartialEq)]
+enum Ending {
+    No,
+    /// A signal has arrived that may reach the whole job. The sessions of these leaders are kept
+    /// only for that reason.
+    Presumed(Vec<Pid>),
+    Yes,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -44,13 +56,13 @@ enum State {
 
 impl Sessions {
     pub(super) fn new(waker: Option<Waker>) -> Self {
-        Self { states: BTreeMap::new(), is_ending: false, waker }
+        Self { states: BTreeMap::new(), ending: Ending::No, waker }
     }
 
     /// Restores the sessions of a job whose quorlock has died.
     pub(super) fn restore(ids: &[i32]) -> Self {
         let states = ids.iter().map(|&id| (id, State::Kept)).collect();
-        Self { states, is_ending: true, waker: None }
+        Self { states, ending: Ending::Yes, waker: None }
     }
 
     /// Returns the sessions that belong to the job.
@@ -69,10 +81,11 @@ impl Sessions {
         let id = raw(leader.pid);
         // A program that is not asleep may only be late in reaping the leader.
         let is_left_unreaped = leader.is_zombie() && !program.is_busy() && !program.is_stopped();
+        let was_signalled = self.ending != Ending::No || signals::was_signalled();
         let state = match self.states.get(&id) {
             Some(State::Kept) => return,
             // After a signal from any sender, `su` leaves its command unreaped for two seconds.
-            _ if leader.is_zombie() && self.is_ending => State::Kept,
+            _ if is_left_unreaped && was_signalled => State::Kept,
             // The program's exit follows the leader's, and may show that a signal has ended the job.
             _ if is_left_unreaped || is_of_command => State::Unwatched,
             Some(_) => return,
@@ -84,12 +97,12 @@ impl Sessions {
     /// Keeps each session until its last process has exited, because the job is ending. Only the
     /// first call counts, because the job's clean-up may use a later session to start a service.
     pub(super) fn keep_all(&mut self) {
-        if !self.is_ending {
-            self.is_ending = true;
+        if self.ending == Ending::No {
             for state in self.states.values_mut().filter(|state| **state != State::Ended) {
                 *state = State::Kept;
             }
         }
+        self.ending = Ending::Yes;
     }
 
     /// Keeps the session of `process`, if it has one that belongs to the job.
@@ -123,7 +136,7 @@ impl Sessions {
         if finished.is_empty() {
             return false;
         }
-        self.keep_all_if_signalled();
+        self.follow_signals();
         for id in finished {
             if self.states[&id] != State::Kept {
                 self.states.insert(id, State::Ended);
@@ -134,7 +147,7 @@ impl Sessions {
 
     /// Forgets the sessions that have ended according to the scan `all`, and returns their IDs.
     pub(super) fn remove_ended(&mut self, all: &[Process]) -> Vec<i32> {
-        self.keep_all_if_signalled();
+        self.follow_signals();
         let mut ended = Vec::new();
         self.states.retain(|&id, state| {
             let mut remaining = all.iter().filter(|process| session_or_group(process) == id);
@@ -151,11 +164,30 @@ impl Sessions {
         ended
     }
 
-    /// Covers a signal for the whole group, which can end a leader before quorlock has forwarded
-    /// it. Must follow the check of the leaders, or a signal could arrive between the two.
-    fn keep_all_if_signalled(&mut self) {
-        if signals::was_signalled() {
-            self.keep_all();
+    /// Keeps the sessions from the arrival of a signal, because one for the whole group can end a
+    /// leader before quorlock has forwarded it. Undoes that if only the command receives the signal.
+    ///
+    /// Must follow the check of the leaders, or a signal could arrive between the two.
+    fn follow_signals(&mut self) {
+        match (&self.ending, signals::is_any_job_wide()) {
+            (Ending::No, true) => {
+                let leaders = self.states.values().filter_map(|state| match state {
+                    State::Watched(leader) => Some(*leader),
+                    _ => None,
+                });
+                let leaders = leaders.collect();
+                self.keep_all();
+                self.ending = Ending::Presumed(leaders);
+            }
+            (Ending::Presumed(leaders), false) => {
+                for &leader in leaders {
+                    if let Some(state) = self.states.get_mut(&raw(leader)) {
+                        *state = State::Watched(leader);
+                    }
+                }
+                self.ending = Ending::No;
+            }
+            _ => {}
         }
     }
 

@@ -40,7 +40,7 @@ use crate::{
     system::{
         processes::{Process, raw},
         ps::{self, Failure},
-        signals::EXIT_REQUESTS,
+        signals::{self, EXIT_REQUESTS},
         terminal,
     },
 };
@@ -130,7 +130,14 @@ impl Tracker for PsTracker {
 
     fn poll_interval(&self) -> Duration {
         // Only the exit of quorlock's own child raises a signal.
-        if self.command.is_none() { ORPHAN_POLL } else { Duration::MAX }
+        if self.command.is_none() {
+            return ORPHAN_POLL;
+        }
+        // Only a scan shows that the command has passed a signal on to `su`.
+        if signals::was_signalled() && self.membership.sessions.ids().next().is_some() {
+            return SCAN_INTERVAL.saturating_sub(self.scanned_at.elapsed());
+        }
+        Duration::MAX
     }
 
     fn describe(&self) -> Description {

@@ -2,6 +2,7 @@
 //! wake-ups from futures.
 
 use std::{
+    collections::BTreeMap,
     io::{self, Read},
     process::{Command, Stdio},
     sync::{
@@ -49,6 +50,7 @@ pub(crate) fn listen(events: Sender<Event>) -> io::Result<()> {
     let mut signals = SignalsInfo::<WithOrigin>::new(numbers)?;
     for signal in handled.filter(|&signal| can_terminate(signal)) {
         signal_hook::flag::register(signal.as_raw(), Arc::clone(&WAS_SIGNALLED))?;
+        signal_hook::flag::register(signal.as_raw(), Arc::clone(&IS_JOB_WIDE[&signal.as_raw()]))?;
         // This fails for the few signals whose default action signal-hook does not know.
         let _ = signal_hook::flag::register_conditional_default(
             signal.as_raw(),
@@ -83,6 +85,25 @@ pub(crate) fn was_signalled() -> bool {
 }
 
 static WAS_SIGNALLED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
+
+/// Returns `true` if a signal that [can terminate](can_terminate) a process may reach more of the
+/// job than its command. That is assumed from the signal's arrival, until [`set_job_wide`] denies it.
+pub(crate) fn is_any_job_wide() -> bool {
+    IS_JOB_WIDE.values().any(|flag| flag.load(Ordering::SeqCst))
+}
+
+/// Records whether `signal`, which has arrived, may reach more of the job than its command.
+pub(crate) fn set_job_wide(signal: Signal, is_job_wide: bool) {
+    if let Some(flag) = IS_JOB_WIDE.get(&signal.as_raw()) {
+        flag.store(is_job_wide, Ordering::SeqCst);
+    }
+}
+
+/// A flag for each handled signal that can terminate a process, by its number.
+static IS_JOB_WIDE: LazyLock<BTreeMap<i32, Arc<AtomicBool>>> = LazyLock::new(|| {
+    let signals = HANDLED.iter().filter(|&&signal| can_terminate(signal));
+    signals.map(|signal| (signal.as_raw(), Arc::default())).collect()
+});
 
 /// Lets signals terminate the process again, as they did before [`listen`].
 pub(crate) fn restore_termination() {
