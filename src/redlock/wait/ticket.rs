@@ -3,6 +3,8 @@
 //! The handshakes have usually read those clocks. If too few of the readings are precise, the
 //! request's first check only serves the queue, because every reply of that script has the time.
 
+use std::time::Duration;
+
 use smallvec::SmallVec;
 
 use super::{Waiting, availability::Status, entries::overdue, waiter::State};
@@ -31,7 +33,8 @@ impl Waiting<'_> {
         let is_awaited =
             |node| clock(node).is_none() && !session(node).has_queue_call_before(overdue);
         let has_asked = matches!(waiter.state, State::Queued(_));
-        let precise = usable.filter(|node| session(*node).has_precise_clock()).collect();
+        let waited = now.since(waiter.position.rank);
+        let precise = usable.filter(|node| session(*node).has_precise_clock(waited)).collect();
         if (has_asked || !usable.into_iter().any(is_awaited)) && self.quorum.is_met_by(precise) {
             let mut times: SmallVec<[u64; 7]> = usable.filter_map(clock).collect();
             times.sort_unstable();
@@ -49,7 +52,9 @@ impl Waiting<'_> {
         let overdue = overdue(now, request, self.settings);
         for node in nodes {
             let session = &mut self.sessions[node.index()];
-            if !session.has_precise_clock() && !session.has_queue_call_before(Time::NEVER) {
+            if !session.has_precise_clock(Duration::ZERO)
+                && !session.has_queue_call_before(Time::NEVER)
+            {
                 session.serve_queues(now, request.keys().take(1), overdue);
             }
         }

@@ -13,6 +13,9 @@ use crate::types::Time;
 pub(super) struct ServerClock {
     /// The microseconds to add to the time at which a command is sent.
     offset: Option<i128>,
+    /// The lowest offset that the readings allow, unless they are the router's. It never exceeds
+    /// `offset`, and the estimate is late by at most the difference.
+    offset_min: Option<i128>,
     source: Source,
     /// When the latest `TIME`, or the handshake that contains it, was sent.
     pub(super) asked_at: Time,
@@ -24,10 +27,8 @@ pub(super) struct ServerClock {
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 enum Source {
     QueueScript,
-    /// A `TIME` command whose reply was read after `round_trip`.
-    Command {
-        round_trip: Duration,
-    },
+    /// A `TIME` command.
+    Command,
     /// A cluster's router, which has whole milliseconds, and perhaps from another key's master.
     Router,
     #[default]
@@ -49,8 +50,20 @@ impl ServerClock {
         let offset = |at: &Time| i128::from(server) - micros(*at);
         let low = offset(range.end());
         let high = offset(range.start());
-        self.offset = Some(self.offset.unwrap_or(high).max(low).min(high));
+        let offset = self.offset.unwrap_or(high).max(low).min(high);
+        // An earlier bound above the estimate is outdated, because the server's clock has moved.
+        self.offset_min = match self.offset_min {
+            Some(known) if known <= offset => Some(known.max(low).min(offset)),
+            _ => Some(low.min(offset)),
+        };
+        self.offset = Some(offset);
         self.source = self.source.min(source);
+    }
+
+    /// Returns the longest time by which the estimate can be late.
+    fn error_max(&self) -> Option<Duration> {
+        let micros = self.offset? - self.offset_min?;
+        Some(Duration::from_micros(micros.try_into().unwrap_or(u64::MAX)))
     }
 }
 
@@ -62,15 +75,21 @@ impl Session {
         Some(arrival.max(0).try_into().unwrap_or(u64::MAX))
     }
 
-    /// Returns `true` if the estimate is about as good as a call of the queue script would make it.
+    /// Returns `true` if the estimate can rank a request that has `waited` for that long.
     ///
-    /// A slow `TIME` may have run late or have been read late, and the client cannot tell which.
-    pub fn has_precise_clock(&self) -> bool {
-        match self.current.clock.source {
-            Source::QueueScript => true,
-            Source::Command { round_trip } => round_trip <= self.distance() * 2 + HANDSHAKE_WORK,
-            Source::Router | Source::None => false,
-        }
+    /// A slow command may have run late or have been read late, and the client cannot tell which.
+    /// If all readings were slow, a ticket could lie in the future, behind requests that have yet to
+    /// arrive. It cannot if the error is within `waited`, so one call of the queue script after the
+    /// request's arrival is always enough.
+    pub fn has_precise_clock(&self, waited: Duration) -> bool {
+        let clock = &self.current.clock;
+        let Some(error) = clock.error_max() else {
+            return false;
+        };
+        // Each end of a reading is rounded to microseconds.
+        let has_passed = error <= waited.saturating_add(Duration::from_micros(1));
+        error <= self.distance() * 2 + SERVER_WORK
+            || clock.source == Source::QueueScript && has_passed
     }
 
     /// Sets the estimate for a cluster, whose router has read the clocks of its masters.
@@ -78,6 +97,7 @@ impl Session {
         if let Some(millis) = millis {
             let clock = &mut self.current.clock;
             clock.offset = Some(i128::from(millis) * 1000);
+            clock.offset_min = None;
             clock.source = Source::Router;
         }
     }
@@ -105,8 +125,7 @@ impl Session {
         if let Some(server) = server {
             let latest_sending = now.before(self.distance());
             let clock = &mut self.current.clock;
-            let source = Source::Command { round_trip: now.since(clock.asked_at) };
-            clock.record(source, server, clock.asked_at..=latest_sending);
+            clock.record(Source::Command, server, clock.asked_at..=latest_sending);
         }
     }
 }
@@ -116,8 +135,8 @@ fn micros(at: Time) -> i128 {
 }
 
 /// The time that a server may take to accept a connection and run the handshake's few dozen
-/// commands. A first ticket can be late by this much more than a round trip.
-const HANDSHAKE_WORK: Duration = Duration::from_millis(2);
+/// commands, or to run the queue script. A ticket can be late by this much more than a round trip.
+const SERVER_WORK: Duration = Duration::from_millis(2);
 
 /// Limits the readings if fencing counters disagree for another reason than the clock.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(100);

@@ -79,6 +79,32 @@ fn delayed_handshake_of_a_minority_costs_no_call() {
     assert_eq!(first_wait(world.connected(), ms(0)), (1, ms(0)));
 }
 
+/// On a busy machine, every reading of a locker's first wait can be late. The next request must not
+/// rank behind one that arrives after it has joined.
+#[test]
+fn delayed_first_wait_does_not_shift_the_next_ticket() {
+    for pause in [ms(100), secs(3)] {
+        let mut world = connected_after(ms(20), ms(0));
+        world.taken_until(world.now.after(secs(600)));
+        let first = world.acquire(patient(&world));
+        (0..3).for_each(|node| world.answer(node));
+        while world.entries(0).is_empty() {
+            world.pass(ms(20));
+            (0..3).for_each(|node| world.serve(node));
+            (0..3).for_each(|node| world.deliver(node));
+        }
+        world.engine.cancel(world.now, first);
+        world.carry();
+        world.pass(ms(20));
+        world.settle();
+        world.pass(pause);
+        world.acquire(patient(&world));
+        world.live(ms(1));
+        let ticket = world.entries(0)[0].0;
+        assert!(ticket.micros <= micros(world.now), "{ticket:?} at {:?}", world.now);
+    }
+}
+
 /// The model rejects `TIME` outside a script, as some proxies do.
 #[test]
 fn queue_script_supplies_the_clock_if_the_handshake_does_not() {
