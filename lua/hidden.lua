@@ -1,6 +1,6 @@
 -- Finds the commands that some locks need and that the server hides from scripts. An ACL denial does not count.
 -- KEYS: an unused key, which is not created.
--- Replies with the error "HIDDEN" followed by the commands' names. If there are none, replies 3 if a script can reach a
+-- Replies with the error "HIDDEN" followed by the commands' names. If there are none, replies 3 if a script can write a
 -- wait queue without declaring its key, and otherwise 1.
 local key, hidden = KEYS[1], ''
 local function try(name, ...)
@@ -20,4 +20,7 @@ try('TIME')
 if hidden ~= '' then
   return redis.error_reply('HIDDEN' .. hidden)
 end
-return redis.pcall('PTTL', key .. ':wait-queue') == -2 and 3 or 1
+-- With lua-strict-key-accessing, Kvrocks lets a script read an undeclared key, but a write raises an error that only
+-- Lua's pcall catches. PEXPIRE changes nothing for an absent key, and a server whose memory is full accepts it.
+local queue = key .. ':wait-queue'
+return redis.pcall('PTTL', queue) == -2 and pcall(redis.call, 'PEXPIRE', queue, '1') and 3 or 1

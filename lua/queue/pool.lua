@@ -119,7 +119,10 @@ local function update_copies(pool, count, copy_count)
       -- Copies end with their line, but another waiter may need its queue for longer.
       local lifetime = new.has_only_copies and line_lifetime
         or string.format('%d', math.max(redis.call('PTTL', key), ttl))
-      redis.call('SET', key, sub(text, 1, at - 1) .. new.text, 'PX', lifetime)
+      -- Kvrocks may refuse to write an undeclared key that it has read. The waiter then joins every queue itself.
+      if not pcall(function() redis.call('SET', key, sub(text, 1, at - 1) .. new.text, 'PX', lifetime) end) then
+        return false
+      end
     end
     if new.has_new_front and type(lock) ~= 'table' then
       local has_turn = new.is_copy and (not lock or find(lock, '^%l+:1\nw [^\n]*$'))

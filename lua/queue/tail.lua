@@ -36,7 +36,9 @@ local function open_tail(queue)
   function tail.take(ticket, is_wanted)
     local from, to = '[\n' .. ticket, '(\n' .. ticket .. '~'
     local line = is_wanted and redis.pcall('ZRANGEBYLEX', key, from, to)[1]
-    return type(redis.pcall('ZREMRANGEBYLEX', key, from, to)) == 'number', line and parse_entry(line, 1)
+    -- Only Lua's pcall catches the refusal of Kvrocks to write an undeclared key.
+    local _, count = pcall(function() return redis.pcall('ZREMRANGEBYLEX', key, from, to) end)
+    return type(count) == 'number', line and parse_entry(line, 1)
   end
 
   -- Moves the string's surplus to the tail, apart from the entry of `ticket`. Only entries that arrive out of

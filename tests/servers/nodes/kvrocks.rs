@@ -22,6 +22,20 @@ fn kvrocks() -> ServerBuilder {
     Server::builder().binary(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/kvrocks.sh"))
 }
 
+/// Starts a server whose scripts can read undeclared keys, but cannot write them.
+fn strict_kvrocks() -> Server {
+    let server = kvrocks().start().unwrap();
+    let answer = server.command(&["CONFIG", "SET", "lua-strict-key-accessing", "yes"]).unwrap();
+    assert_eq!(answer, Answer::Text("OK".into()));
+    server
+}
+
+/// Returns the number of entries in the string of the wait queue of `key`.
+fn queue_len(server: &Server, key: &str) -> usize {
+    let queue = server.get(&format!("{key}:wait-queue")).unwrap();
+    queue.unwrap_or_default().matches('\n').count()
+}
+
 /// Returns a request of every kind whose key, or one of whose keys, is `r:0`.
 fn every_kind(locker: &Locker) -> [LockRequest<'_, Locker>; 9] {
     [
@@ -191,4 +205,56 @@ fn check_warns_about_failovers_if_there_is_a_replica() {
     let report = unhurried().node(master.tcp_url()).inspect().unwrap();
     let worst = &report.findings[0];
     assert_eq!((worst.severity, worst.kind), (Severity::Warning, FindingKind::Failover));
+}
+
+#[test]
+#[ignore = "needs Kvrocks: `make matrix`"]
+fn check_counts_the_vote_of_a_server_with_strict_keys() {
+    let server = strict_kvrocks();
+    let report = unhurried().node(server.tcp_url()).inspect().unwrap();
+    assert_eq!(report.votes, 1, "{report:?}");
+    assert_eq!(server.command(&["KEYS", "*"]).unwrap(), Answer::Array(Vec::new()));
+}
+
+#[test]
+#[ignore = "needs Kvrocks: `make matrix`"]
+fn every_kind_is_passed_on_by_a_server_with_strict_keys() {
+    let server = strict_kvrocks();
+    let holder = patient_shared([server.tcp_url()]);
+    let waiter = patient_shared([server.tcp_url()]);
+    for (index, request) in every_kind(&holder).into_iter().enumerate() {
+        let guard = request.acquire().unwrap();
+        thread::scope(|scope| {
+            let waiting = scope.spawn(|| waiter.lock("r:0").timeout(secs(60)).acquire());
+            eventually("the waiter is queued", || queue_len(&server, "r:0") == 1);
+            assert!(guard.release().is_ok(), "request {index}");
+            assert!(waiting.join().unwrap().unwrap().release().is_ok(), "request {index}");
+        });
+    }
+}
+
+/// The tail of a long queue, and the queues of a waiter's other slots, are undeclared keys.
+#[test]
+#[ignore = "needs Kvrocks: `make matrix`"]
+fn tail_and_slots_cause_no_error_on_a_server_with_strict_keys() {
+    let server = strict_kvrocks();
+    let holder = patient_shared([server.tcp_url()]);
+    for (slots, count) in [(1, 80), (2, 4)] {
+        let guards: Vec<_> =
+            (0..slots).map(|_| holder.slots("r", slots).acquire().unwrap()).collect();
+        let waiters: Vec<_> = (0..count).map(|_| patient_shared([server.tcp_url()])).collect();
+        thread::scope(|scope| {
+            for waiter in &waiters {
+                let request = waiter.slots("r", slots).timeout(secs(60));
+                scope.spawn(|| request.acquire().unwrap().release().unwrap());
+            }
+            eventually("all waiters are in each queue", || {
+                (0..slots).all(|slot| queue_len(&server, &format!("r:{slot}")) == count)
+            });
+            guards.into_iter().for_each(|guard| guard.release().unwrap());
+        });
+        for waiter in &waiters {
+            assert_eq!(waiter.stats().unwrap().nodes[0].queue_errors, 0);
+        }
+    }
 }

@@ -106,7 +106,7 @@ pub struct Handshake {
     /// is one server process and not a proxy that shares connections. Such a direct connection
     /// closes when the server process exits.
     is_direct: bool,
-    /// `true` if a script has accessed a key that its call did not declare.
+    /// `true` if a script may write a key that its call does not declare.
     reaches_undeclared_keys: bool,
     /// Whether the ACL denied reading `config.probe_key`, an unused key for testing permissions.
     is_read_denied: bool,
@@ -228,7 +228,7 @@ impl Handshake {
         self.is_direct
     }
 
-    /// Returns `true` if a script can access keys that its call does not declare, as it can on every
+    /// Returns `true` if a script can write keys that its call does not declare, as it can on every
     /// server that accepts a direct connection.
     #[inline]
     pub(crate) fn reaches_undeclared_keys(&self) -> bool {
