@@ -124,9 +124,16 @@ fn with_shard_channels(release: &Build) -> Deployment {
     deployment
 }
 
+/// The releases whose tickets lie in the future if the machine has delayed each of a locker's
+/// readings of the nodes' clocks. Their request has arrived only once its ticket's time has passed.
+const SLOW_CLOCK_RELEASES: [&str; 7] =
+    ["50c4c6b6", "72e01de1", "d312f0f5", "fbc79b1d", "6a8aa611", "ee6e2986", "e0d4d592"];
+
 /// A probe with a label, by which it is found in a queue.
 struct Client {
     label: String,
+    /// Whether the client is one of the [`SLOW_CLOCK_RELEASES`].
+    trusts_slow_clock_readings: bool,
     probe: Probe,
     /// A second probe of the same version, which reads the queue while the first one is blocked.
     observer: Probe,
@@ -136,7 +143,10 @@ impl Client {
     fn start(build: &Build, deployment: &Deployment) -> Self {
         let label = format!("{build}-{}", unique());
         let args = [&["--label".into(), label.clone()], &deployment.urls[..]].concat();
-        Self { label, probe: Probe::start(build, &args), observer: Probe::start(build, &args) }
+        let trusts_slow_clock_readings = SLOW_CLOCK_RELEASES.contains(&build.name);
+        let probe = Probe::start(build, &args);
+        let observer = Probe::start(build, &args);
+        Self { label, trusts_slow_clock_readings, probe, observer }
     }
 
     /// Requests a lock on `resource`, and waits until the client's own version lists the request.
@@ -145,7 +155,10 @@ impl Client {
         eventually(|| {
             let reply = self.observer.request(&format!("waiters {resource}"));
             let waiters: Vec<Value> = serde_json::from_str(&reply).unwrap();
-            let is_listed = waiters.iter().any(|waiter| waiter["label"] == *self.label);
+            let has_arrived = |waiter: &Value| {
+                !self.trusts_slow_clock_readings || waiter["waited_secs"].as_f64().unwrap() > 0.0
+            };
+            let is_listed = waiters.iter().any(|it| it["label"] == *self.label && has_arrived(it));
             is_listed.then_some(()).ok_or(format!("{kind} of {} is not in {reply}", self.label))
         });
     }
