@@ -92,11 +92,11 @@ impl Waiting<'_> {
         CheckPlan { nodes, offers_as, joins: ticket.is_some() }
     }
 
-    /// Schedules the next join of request `id`, which joins `now`, unless its queues will last until
-    /// its deadline. Any other reason for a join can be postponed for longer than they last.
+    /// Schedules the next join of request `id`, which joins `now`, unless its queues will last
+    /// until its deadline. Any other reason for a join can be postponed for longer than they last.
     ///
-    /// Half of their lifetime is left for a slow node or a paused process. Other waiters cannot make
-    /// a queue expire sooner, because a join never shortens its TTL.
+    /// Half of their lifetime is left for a slow node or a paused process. Other waiters cannot
+    /// make a queue expire sooner, because a join never shortens its TTL.
     fn keep_queues(&mut self, now: Time, id: RequestId) {
         let request = &self.requests[id];
         let queue_ttl = entry(now, request, self.settings).queue_ttl;

@@ -165,7 +165,8 @@ impl Sessions {
     }
 
     /// Keeps the sessions from the arrival of a signal, because one for the whole group can end a
-    /// leader before quorlock has forwarded it. Undoes that if only the command receives the signal.
+    /// leader before quorlock has forwarded it. Undoes that if only the command receives the
+    /// signal.
     ///
     /// Must follow the check of the leaders, or a signal could arrive between the two.
     fn follow_signals(&mut self) {

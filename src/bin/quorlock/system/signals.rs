@@ -87,7 +87,8 @@ pub(crate) fn was_signalled() -> bool {
 static WAS_SIGNALLED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 /// Returns `true` if a signal that [can terminate](can_terminate) a process may reach more of the
-/// job than its command. That is assumed from the signal's arrival, until [`set_job_wide`] denies it.
+/// job than its command. That is assumed from the signal's arrival, until [`set_job_wide`] denies
+/// it.
 pub(crate) fn is_any_job_wide() -> bool {
     IS_JOB_WIDE.values().any(|flag| flag.load(Ordering::SeqCst))
 }

@@ -78,9 +78,9 @@ impl Session {
     /// Returns `true` if the estimate can rank a request that has `waited` for that long.
     ///
     /// A slow command may have run late or have been read late, and the client cannot tell which.
-    /// If all readings were slow, a ticket could lie in the future, behind requests that have yet to
-    /// arrive. It cannot if the error is within `waited`, so one call of the queue script after the
-    /// request's arrival is always enough.
+    /// If all readings were slow, a ticket could lie in the future, behind requests that have yet
+    /// to arrive. It cannot if the error is within `waited`, so one call of the queue script after
+    /// the request's arrival is always enough.
     pub fn has_precise_clock(&self, waited: Duration) -> bool {
         let clock = &self.current.clock;
         let Some(error) = clock.error_max() else {
