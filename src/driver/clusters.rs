@@ -181,7 +181,7 @@ impl ClusterNode {
         let address = Address::from_reported(&endpoint.host, endpoint.port);
         let unknown = || NodeError::Config("the cluster reported an invalid address".into());
         match address.ok_or_else(unknown).and_then(|address| network.set_address(link, address)) {
-            Ok(()) => network.open(link, |since| engine.need(self.node, since)),
+            Ok(()) => network.open(link, |since| engine.need(clock::now(), self.node, since)),
             Err(error) => network.disconnected(link, error),
         }
     }

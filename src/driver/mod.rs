@@ -347,7 +347,9 @@ impl Driver {
         while let Some(node) = self.engine.sessions_mut().poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),
-                None => self.network.open(node, |since| self.engine.need(node, since)),
+                None => {
+                    self.network.open(node, |since| self.engine.need(clock::now(), node, since))
+                }
             }
         }
         self.network.hasten(self.engine.take_new_deadline());

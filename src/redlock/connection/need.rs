@@ -1,10 +1,12 @@
 //! The rule for how soon the next connection to a node starts.
 //!
-//! A node is *needed* by the earliest expiry of a held lock or deadline of a call. While the node is
-//! silent or refuses the login, the next connection starts within an eighth of the time that is
-//! left. Short calls that follow each other would always be in a hurry, and a slow server would
-//! never catch up with them. Once a call has failed, the length of the outage therefore takes the
-//! place of the time that is left to new calls.
+//! A node is *needed* by the earliest deadline of a call, or halfway to the expiry of a held lock.
+//! While the node is silent or refuses the login, the next connection starts within a quarter of
+//! the time that is left.
+//!
+//! Short calls that follow each other would always be in a hurry, and a slow server would never
+//! catch up with them. Once a call has failed, the deadlines of new calls therefore do not count.
+//! The interval is then an eighth of the outage so far.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use crate::types::Time;
 /// How soon a client needs a node that it cannot use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Need {
-    /// The earliest expiry or deadline that counts.
+    /// When the node is needed at the latest.
     pub(crate) by: Time,
     /// `true` if a call has failed during the outage, or a release is pending.
     pub(crate) is_overdue: bool,
@@ -31,8 +33,8 @@ impl Need {
 
     /// Returns the longest time between two connections, in an outage that began at `since`.
     pub(crate) fn interval(self, now: Time, since: Time) -> Duration {
-        let end = if self.is_overdue { now.after(now.since(since)) } else { Time::NEVER };
-        interval_before(now, self.by.min(end))
+        let interval = interval_before(now, self.by);
+        if self.is_overdue { interval.min(now.since(since) / OUTAGE_DIVISOR) } else { interval }
     }
 }
 
@@ -41,6 +43,16 @@ pub(super) fn interval_before(now: Time, by: Time) -> Duration {
     by.since(now) / DIVISOR
 }
 
-/// The fraction is small, because a holder may stop its work well before the expiry, as
+/// Returns when a lock needs its node. A holder may stop its work well before the `expiry`, as
 /// `quorlock run` does.
-const DIVISOR: u32 = 8;
+pub(crate) fn needed_by_lock(now: Time, expiry: Time) -> Time {
+    now.after(expiry.since(now) / 2)
+}
+
+/// The fraction of the time that is left. With an eighth, a fleet that waits for a slow TLS server
+/// would start more handshakes than the server can finish before their deadline.
+const DIVISOR: u32 = 4;
+
+/// The fraction of the outage so far. A short silence then costs few calls, and the end of a longer
+/// one is noticed soon.
+const OUTAGE_DIVISOR: u32 = 8;

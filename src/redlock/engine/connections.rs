@@ -87,7 +87,7 @@ impl Engine {
         let (unanswered, written) = self.sessions[node].fail(error.clone(), retry_at);
         // The backoff after a refused login can outlast a lock or a wait.
         if error.is_permanent() {
-            let needed_by = self.login_needed_by(node);
+            let needed_by = self.login_needed_by(now, node);
             self.sessions[node].retry_before(now, needed_by);
         }
         // Reconnecting does not cure a permanent error, so waiters must not rely on it.

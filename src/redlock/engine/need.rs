@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::{
     redlock::{
-        connection::{Need, Urgency},
+        connection::{Need, Urgency, needed_by_lock},
         lease::Share,
         util::{NodeId, NodeSet},
     },
@@ -39,10 +39,10 @@ impl Demand {
 
 impl Engine {
     /// Returns the need for `node`, which has been down `since`. This visits every request and lock.
-    pub(crate) fn need(&self, node: NodeId, since: Time) -> Need {
+    pub(crate) fn need(&self, now: Time, node: NodeId, since: Time) -> Need {
         let is_releasing = self.releases().any(|id| self.pending_nodes(id).contains(node));
         let mut need = Need {
-            by: self.login_needed_by(node),
+            by: self.login_needed_by(now, node),
             is_overdue: self.demand.failed_at > since || is_releasing,
             is_awaited: self.demand.wait_ends_at.is_some(),
         };
@@ -84,8 +84,9 @@ impl Engine {
 
     /// Returns when `node` is needed, apart from requests. They fail at once if refused logins leave
     /// no quorum, so their deadlines must not hasten another login.
-    pub(super) fn login_needed_by(&self, node: NodeId) -> Time {
-        self.expiry_without(node).min(self.demand.wait_ends_at.unwrap_or(Time::NEVER))
+    pub(super) fn login_needed_by(&self, now: Time, node: NodeId) -> Time {
+        needed_by_lock(now, self.expiry_without(node))
+            .min(self.demand.wait_ends_at.unwrap_or(Time::NEVER))
     }
 
     /// Returns when the first held lock expires that only `node` and other unconnected nodes could
