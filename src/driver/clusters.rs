@@ -17,6 +17,7 @@ use crate::{
     redlock::{
         cluster::{Cluster, Endpoint, Event, IoAction, ServerId},
         connection::Closing,
+        connection::LateHandshake,
         engine::Engine,
         util::NodeId,
     },
@@ -139,16 +140,30 @@ impl ClusterNode {
             IoEvent::Connected => {
                 let link = self.links[server.index()];
                 self.router.set_lookup_error(server, network.lookup_error(link));
-                if let Some(handshake) = network.late_handshake(link) {
-                    self.router.record_late(now, server, handshake);
-                    // The session's timeout would close the connections to all servers.
-                    engine.sessions_mut().record_late(now, self.node, handshake);
+                if let Some(delay) = network.tls_delay(link) {
+                    self.record_late(now, server, LateHandshake::Tls(delay), engine);
                 }
                 self.router.handle_connected(server);
             }
             IoEvent::Input(len) => self.router.handle_input(now, server, network.input(len)),
+            IoEvent::AnsweredLate(delay) => {
+                self.record_late(now, server, LateHandshake::Resp(delay), engine)
+            }
+            IoEvent::Replaced => self.router.handle_disconnected(now, server, NodeError::Timeout),
             IoEvent::Disconnected(error) => self.router.handle_disconnected(now, server, error),
         }
+    }
+
+    fn record_late(
+        &mut self,
+        now: Time,
+        server: ServerId,
+        late: LateHandshake,
+        engine: &mut Engine,
+    ) {
+        self.router.record_late(now, server, late);
+        // The session's timeout would close the connections to all servers.
+        engine.sessions_mut().record_late(now, self.node, late);
     }
 
     /// Opens and closes connections to the cluster's servers, as `self.router` has requested.

@@ -1,12 +1,13 @@
-//! The unfinished handshakes with one server, which outlive their connection attempts.
+//! The unfinished TLS handshakes with one server, which outlive their connection attempts.
 //!
-//! A handshake here is what precedes a connection's first command: TLS, and a `PING` if the last
-//! connection has fallen silent. Its answer shows that the port is served.
+//! A server pays for a handshake even if the client has left. If each client of a slow server
+//! replaced its handshake after a timeout, the server would work only for closed connections. A
+//! handshake therefore stays open when its attempt times out, and a later attempt can finish it.
 //!
-//! The client cannot tell a slow server from a port that will never serve the connection. It
-//! therefore keeps two handshakes open: the oldest, which a slow server answers first, and the
-//! newest, which a recovered proxy forwards. A server pays for a handshake even if the client has
-//! left, so new ones start at growing intervals, or sooner if the node is [needed](Need).
+//! The client cannot tell a slow server from a proxy that will never serve the connection, so it
+//! also starts new handshakes: at growing intervals, or sooner if the node is [needed](Need). It
+//! keeps two: the oldest, which a slow server answers first, and the newest, which a recovered
+//! proxy forwards.
 
 use std::{io, time::Duration};
 
@@ -16,42 +17,31 @@ use super::{socket::Target, tls::Client, transport::Transport};
 use crate::{
     config::Address,
     error::NodeError,
-    redlock::connection::{LateHandshake, Need, SILENCE_MAX, SLOWNESS_MAX},
+    redlock::connection::{Need, SILENCE_MAX, SLOWNESS_MAX},
     types::Time,
 };
 
 #[derive(Debug)]
-pub(super) struct Handshakes {
+pub(super) struct TlsHandshakes {
     /// At most two handshakes, oldest first.
-    all: Vec<Handshake>,
-    /// `true` if a connection was abandoned with a command unanswered, and the port has neither
-    /// answered nor rejected a handshake since.
-    pub(super) is_silent: bool,
+    all: Vec<TlsHandshake>,
     connect_timeout: Duration,
 }
 
 #[derive(Debug)]
-pub(super) struct Handshake {
+pub(super) struct TlsHandshake {
     /// The server whose certificate is expected. Several may share one `target`.
     address: Address,
     pub(super) target: Target,
     pub(super) transport: Transport,
-    ping: Ping,
     started_at: Time,
     /// `true` if the attempt that started the handshake has ended.
     is_late: bool,
 }
 
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Ping {
-    Needless,
-    Unsent,
-    Sent,
-}
-
-impl Handshakes {
+impl TlsHandshakes {
     pub(super) fn new(connect_timeout: Duration) -> Self {
-        Self { all: Vec::new(), is_silent: false, connect_timeout }
+        Self { all: Vec::new(), connect_timeout }
     }
 
     /// Adds a handshake on a `transport` that has just connected.
@@ -66,9 +56,7 @@ impl Handshakes {
         if self.all.len() > 1 {
             self.all.remove(1).close(registry);
         }
-        let ping = if self.is_silent { Ping::Unsent } else { Ping::Needless };
-        let is_late = false;
-        self.all.push(Handshake { address, target, transport, ping, started_at: now, is_late });
+        self.all.push(TlsHandshake { address, target, transport, started_at: now, is_late: false });
     }
 
     /// Iterates over the mio tokens of the handshakes, oldest first.
@@ -81,10 +69,6 @@ impl Handshakes {
         let [oldest, newest] = &self.all[..] else {
             return true;
         };
-        // Without TLS, a handshake costs the server less than most commands.
-        if need.is_awaited && newest.transport.tls.is_none() {
-            return true;
-        }
         let grown = newest.started_at.since(oldest.started_at).saturating_mul(INTERVAL_GROWTH);
         let idle_interval = grown.min(self.connect_timeout.saturating_mul(SILENCE_MAX));
         let age = now.since(newest.started_at);
@@ -93,14 +77,14 @@ impl Handshakes {
         age >= idle_interval || age_at_next > need.interval(now, oldest.started_at)
     }
 
-    /// Advances the handshake with the mio `token`, which uses TLS if there is a `client`. Removes
-    /// it if it fails, and returns it if it has finished.
+    /// Advances the handshake with the mio `token`. Removes it if it fails, and returns it if it
+    /// has finished.
     pub(super) fn advance(
         &mut self,
         token: Token,
-        client: Option<&Client>,
+        client: &Client,
         registry: &Registry,
-    ) -> io::Result<Option<Handshake>> {
+    ) -> io::Result<Option<TlsHandshake>> {
         let index = self.tokens().position(|it| it == token).expect("the handshake is open");
         match self.all[index].advance(client, registry) {
             Ok(true) => Ok(Some(self.all.remove(index))),
@@ -154,69 +138,26 @@ impl Handshakes {
     }
 }
 
-impl Handshake {
+impl TlsHandshake {
     /// Returns how long the handshake has taken, if it has outlived its connection attempt.
-    pub(super) fn lateness(&self, now: Time) -> Option<LateHandshake> {
-        let delay = now.since(self.started_at);
-        self.is_late.then_some(match self.transport.tls {
-            Some(_) => LateHandshake::Tls(delay),
-            None => LateHandshake::Plain(delay),
-        })
+    pub(super) fn delay(&self, now: Time) -> Option<Duration> {
+        self.is_late.then(|| now.since(self.started_at))
     }
 
     /// Returns `true` if the handshake has finished.
-    fn advance(&mut self, client: Option<&Client>, registry: &Registry) -> io::Result<bool> {
+    fn advance(&mut self, client: &Client, registry: &Registry) -> io::Result<bool> {
         self.transport.socket.on_writable();
-        if let Some(client) = client {
-            let channel = match &mut self.transport.tls {
-                Some(channel) => channel,
-                none => none.insert(client.channel()?),
-            };
-            if !channel.handshake(&mut self.transport.socket, registry)? {
-                return Ok(false);
-            }
-            // A late answer shows a slow server. A prompt one may come from a proxy that ends TLS.
-            if self.is_late && self.ping == Ping::Unsent {
-                self.ping = Ping::Needless;
-            }
-        }
-        if self.ping == Ping::Unsent {
-            self.transport.write_all(PING, registry)?;
-            self.ping = Ping::Sent;
-        }
-        Ok(self.ping == Ping::Needless || self.skip_reply(registry)?)
-    }
-
-    /// Discards what has arrived of the reply to `PING`. Returns `true` at the end of its line. An
-    /// error, such as `NOAUTH`, is as good as `PONG`.
-    fn skip_reply(&mut self, registry: &Registry) -> io::Result<bool> {
-        let mut buffer = [0; REPLY_BYTES];
-        for _ in 0..READS_MAX {
-            match self.transport.read(&mut buffer) {
-                Ok((0, _)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok((len, _)) if buffer[..len].contains(&b'\n') => return Ok(true),
-                Ok(_) => {}
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    return self.transport.socket.rearm(registry).map(|()| false);
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Err(io::Error::new(io::ErrorKind::InvalidData, "the reply to PING does not end"))
+        let channel = match &mut self.transport.tls {
+            Some(channel) => channel,
+            none => none.insert(client.channel()?),
+        };
+        channel.handshake(&mut self.transport.socket, registry)
     }
 
     fn close(self, registry: &Registry) {
         self.transport.socket.close(registry);
     }
 }
-
-const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
-
-/// The size of one read of the reply to `PING`, and the most reads for one event. Together they
-/// exceed the longest error of a server many times.
-const REPLY_BYTES: usize = 512;
-const READS_MAX: usize = 64;
 
 /// The interval after a handshake, as a multiple of the time since the oldest. With the default
 /// timeout, an idle client starts handshakes after 0, 1, 5 and 13 s. Doubling would make a server

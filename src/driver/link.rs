@@ -7,10 +7,11 @@ use mio::{Registry, Token, Waker};
 use super::{
     clock,
     files::{PasswordFile, read_timeout_error},
-    handshakes::Handshakes,
+    handshakes::TlsHandshakes,
     race::Race,
     resolve::{pending_lookup, timeout_error},
     sentinels::{Master, MasterState, MasterStatus},
+    silence::{Silence, Witness},
     socket::{Socket, Target},
     tls::{Client, explained},
     transport::Transport,
@@ -19,7 +20,7 @@ use crate::{
     config::{Address, Host},
     error::NodeError,
     redlock::{
-        connection::{Closing, LateHandshake, Need, Urgency},
+        connection::{Closing, Need, Urgency},
         util::NodeId,
     },
     types::Time,
@@ -50,13 +51,20 @@ pub(super) struct Link {
     master: Option<Master>,
     pub(super) state: State,
     pub(super) tls: Option<Client>,
-    pub(super) handshakes: Handshakes,
+    pub(super) handshakes: TlsHandshakes,
     /// How soon the client needs the connection of the current attempt.
     need: Need,
-    /// When the first attempt since the last connection started, unless the link is connected.
+    /// When the first attempt since the last reply started, unless the link works.
     down_since: Option<Time>,
-    /// The handshake of the open connection, if it outlived its attempt.
-    pub(super) late_handshake: Option<LateHandshake>,
+    /// Set if a connection was abandoned without any reply, and none has arrived since.
+    silence: Option<Silence>,
+    /// When the latest connection was opened.
+    opened_at: Time,
+    /// When to replace the open connection unless it receives a reply.
+    replace_at: Option<Time>,
+    connect_timeout: Duration,
+    /// How long the TLS handshake of the open connection took, if it outlived its attempt.
+    pub(super) tls_delay: Option<Duration>,
     pub(super) password_file: Option<PasswordFile>,
     /// `true` while a thread is reading the password and certificate files, for the current
     /// connection attempt or an earlier one.
@@ -94,9 +102,9 @@ pub(super) enum State {
         fallback_at: Time,
     },
     Connecting(Race),
-    /// Waiting for the handshakes of earlier attempts. The race starts if another becomes due.
+    /// Waiting for the TLS handshakes of earlier attempts. The race starts if another becomes due.
     Resumed(Race),
-    /// Waiting for this attempt's handshake, or an earlier one, to finish.
+    /// Waiting for this attempt's TLS handshake, or an earlier one, to finish.
     Handshaking,
     Open(Transport),
     /// No longer usable. The socket stays open until the link's owner has chosen how to close it.
@@ -115,10 +123,14 @@ impl Link {
             master: None,
             state: State::Closed,
             tls,
-            handshakes: Handshakes::new(connect_timeout),
+            handshakes: TlsHandshakes::new(connect_timeout),
             need: Need::NONE,
             down_since: None,
-            late_handshake: None,
+            silence: None,
+            opened_at: Time::default(),
+            replace_at: None,
+            connect_timeout,
+            tls_delay: None,
             was_read: password_file.is_none(),
             password_file,
             is_being_read: false,
@@ -145,7 +157,6 @@ impl Link {
         }
         if mem::replace(&mut self.address, address) != self.address {
             self.last_target = None;
-            self.handshakes.is_silent = false;
         }
         Ok(())
     }
@@ -153,17 +164,18 @@ impl Link {
     /// Records the start of a connection attempt at `now`. `need` takes the start of the first
     /// attempt since the last connection.
     pub(super) fn begin_attempt(&mut self, now: Time, need: impl FnOnce(Time) -> Need) {
-        // Finding the need takes time, and only handshakes depend on it.
-        let has_handshakes = self.needs_handshake() || self.master_state.is_some();
+        // Finding the need takes time, and a port that refuses connections does not depend on it.
+        let may_be_silent =
+            self.silence.is_some() || self.tls.is_some() || self.master_state.is_some();
         self.need = match self.down_since {
-            Some(since) if has_handshakes => need(since),
+            Some(since) if may_be_silent => need(since),
             _ => Need::NONE,
         };
         self.down_since.get_or_insert(now);
     }
 
     /// Adds the `deadline` of a new call to the need of the current attempt. Returns `true` if that
-    /// makes another handshake due, for which the caller must [`connect`](Self::connect).
+    /// makes another TLS handshake due, for which the caller must [`connect`](Self::connect).
     #[cold]
     pub(super) fn hasten(&mut self, deadline: Time, urgency: Urgency) -> bool {
         let before = self.need;
@@ -171,10 +183,12 @@ impl Link {
         if self.need == before {
             return false;
         }
-        if let Some(master_state) = &self.master_state {
+        let now = clock::now();
+        if self.replace_at.is_some() {
+            self.schedule_replacement(now);
+        } else if let Some(master_state) = &self.master_state {
             master_state.refresh(urgency, self.need);
         }
-        let now = clock::now();
         match mem::replace(&mut self.state, State::Closed) {
             State::Resumed(race) if self.handshakes.is_another_due(now, self.need) => {
                 self.state = State::Connecting(race.starting_at(now));
@@ -187,8 +201,57 @@ impl Link {
         }
     }
 
-    fn needs_handshake(&self) -> bool {
-        self.tls.is_some() || self.handshakes.is_silent
+    /// Returns `true` if the server has replied on the current connection.
+    #[inline]
+    pub(super) fn works(&self) -> bool {
+        self.down_since.is_none()
+    }
+
+    /// Sets when to replace the open connection, if an earlier one has received nothing.
+    fn schedule_replacement(&mut self, now: Time) {
+        if let Some(silence) = &self.silence {
+            let interval = silence.interval(now, self.need, self.tls.is_some());
+            self.replace_at = Some(self.opened_at.after(interval.max(self.connect_timeout)));
+        }
+    }
+
+    /// Returns `true` if the open connection has been silent for longer than the need allows.
+    pub(super) fn must_replace(&self, now: Time) -> bool {
+        self.replace_at.is_some_and(|at| at <= now)
+    }
+
+    /// Records the first reply on the open connection.
+    #[cold]
+    pub(super) fn record_reply(&mut self, registry: &Registry) {
+        self.down_since = None;
+        self.end_silence(registry);
+    }
+
+    /// Returns `true` if the mio `token` belongs to the [witness](super::silence).
+    pub(super) fn is_witness(&self, token: Token) -> bool {
+        self.silence.as_ref().is_some_and(|silence| silence.is_witness(token))
+    }
+
+    /// Reads from the witness. Returns the server's delay if it has answered.
+    pub(super) fn read_witness(&mut self, registry: &Registry) -> Option<Duration> {
+        let delay = self.silence.as_mut()?.read(clock::now(), registry)?;
+        self.end_silence(registry);
+        Some(delay)
+    }
+
+    fn end_silence(&mut self, registry: &Registry) {
+        self.replace_at = None;
+        if let Some(mut silence) = self.silence.take() {
+            silence.close(registry);
+        }
+    }
+
+    /// Closes all sockets without changing their registrations.
+    pub(super) fn drop_sockets(&mut self) {
+        self.state = State::Closed;
+        self.handshakes.drop_sockets();
+        self.silence = None;
+        self.replace_at = None;
     }
 
     /// Returns `true` if a connection attempt should wait for the password and certificate files to
@@ -319,7 +382,7 @@ impl Link {
     }
 
     /// Prepares a connection attempt that tries all `targets` within `timeout`, unless it only
-    /// waits for earlier handshakes with them.
+    /// waits for earlier TLS handshakes with them.
     pub(super) fn race(
         &mut self,
         targets: Vec<Target>,
@@ -343,7 +406,7 @@ impl Link {
     /// Returns when to call [`connect`](Self::connect), to open or close a socket.
     pub(super) fn next_at(&self, urgency: Urgency) -> Option<Time> {
         let next_socket = match &self.state {
-            State::Open(_) => return None,
+            State::Open(_) => return self.replace_at,
             State::Connecting(race) => race.next_at(self.attempt_urgency(urgency)),
             State::Resolving { fallback_at } => self.last_target.is_some().then_some(*fallback_at),
             _ => None,
@@ -352,7 +415,7 @@ impl Link {
     }
 
     /// Opens sockets to those of the host's addresses that are due to be tried, and closes expired
-    /// handshakes. Fails if every address has failed.
+    /// TLS handshakes. Fails if every address has failed.
     pub(super) fn connect(
         &mut self,
         now: Time,
@@ -380,7 +443,7 @@ impl Link {
     }
 
     /// Handles an event for a connecting socket. Returns `true` if that socket has connected and is
-    /// now the link's transport, which may still need a handshake.
+    /// now the link's transport, which may still need a TLS handshake.
     pub(super) fn finish_connect(&mut self, token: Token, registry: &Registry) -> bool {
         let State::Connecting(race) = &mut self.state else {
             return false;
@@ -391,7 +454,7 @@ impl Link {
         self.close(registry);
         self.record_reached(target.clone());
         let transport = Transport::new(socket);
-        if self.needs_handshake() {
+        if self.tls.is_some() {
             self.handshakes.start(clock::now(), self.address.clone(), target, transport, registry);
             self.state = State::Handshaking;
         } else {
@@ -400,12 +463,15 @@ impl Link {
         true
     }
 
-    /// Ends the connection attempt with `transport`, and closes all other sockets.
-    fn open(&mut self, transport: Transport, late: Option<LateHandshake>, registry: &Registry) {
+    /// Ends the connection attempt with `transport`, and closes its other sockets. A `tls_delay`
+    /// shows a slow server, whose connection must not be replaced early.
+    fn open(&mut self, transport: Transport, tls_delay: Option<Duration>, registry: &Registry) {
         self.handshakes.close_all(registry);
-        self.handshakes.is_silent = false;
-        self.late_handshake = late;
-        self.down_since = None;
+        self.tls_delay = tls_delay;
+        self.opened_at = clock::now();
+        if tls_delay.is_none() {
+            self.schedule_replacement(self.opened_at);
+        }
         if let State::Connecting(race) = mem::replace(&mut self.state, State::Open(transport)) {
             race.close(registry);
         }
@@ -416,37 +482,33 @@ impl Link {
         self.last_target = Some(target);
     }
 
-    /// Returns `true` if the mio `token` belongs to a handshake that the current connection attempt
-    /// can finish.
-    pub(super) fn is_in_handshake(&self, token: Token) -> bool {
+    /// Returns `true` if the mio `token` belongs to a TLS handshake that the current connection
+    /// attempt can finish.
+    pub(super) fn is_in_tls_handshake(&self, token: Token) -> bool {
         let knows_targets =
             matches!(self.state, State::Connecting(_) | State::Resumed(_) | State::Handshaking);
         knows_targets && self.handshakes.tokens().any(|it| it == token)
     }
 
-    /// Advances the handshake with the mio `token`. Returns `true` if it has finished and the link
-    /// is open. Ignores a passing error if the attempt has a newer socket to wait for.
-    pub(super) fn advance_handshake(
+    /// Advances the TLS handshake with the mio `token`. Returns `true` if it has finished and the
+    /// link is open. Ignores a passing error if the attempt has a newer socket to wait for.
+    pub(super) fn advance_tls(
         &mut self,
         token: Token,
         registry: &Registry,
     ) -> Result<bool, NodeError> {
+        let client = self.tls.as_ref().expect("only a link with TLS has handshakes");
         let is_newest = matches!(self.state, State::Resumed(_) | State::Handshaking)
             && self.handshakes.tokens().last() == Some(token);
-        match self.handshakes.advance(token, self.tls.as_ref(), registry).map_err(explained) {
-            Ok(Some(handshake)) => {
-                let late = handshake.lateness(clock::now());
-                self.record_reached(handshake.target);
-                self.open(handshake.transport, late, registry);
-                Ok(true)
-            }
-            Err(error) if is_newest || error.is_permanent() => {
-                // A proxy may reject `PING` before the login.
-                self.handshakes.is_silent = false;
-                Err(error)
-            }
-            Ok(None) | Err(_) => Ok(false),
-        }
+        let handshake = match self.handshakes.advance(token, client, registry).map_err(explained) {
+            Ok(Some(handshake)) => handshake,
+            Err(error) if is_newest || error.is_permanent() => return Err(error),
+            Ok(None) | Err(_) => return Ok(false),
+        };
+        let delay = handshake.delay(clock::now());
+        self.record_reached(handshake.target);
+        self.open(handshake.transport, delay, registry);
+        Ok(true)
     }
 
     /// Returns the open connection's byte stream if the mio `token` belongs to its socket.
@@ -466,6 +528,7 @@ impl Link {
 
     /// Stops using the connection, or ends the attempt to establish it.
     pub(super) fn fail(&mut self, registry: &Registry) {
+        self.replace_at = None;
         match mem::replace(&mut self.state, State::Closed) {
             State::Open(transport) => self.state = State::Failed(transport),
             state => {
@@ -475,12 +538,14 @@ impl Link {
         }
     }
 
-    /// Closes the connection, or ends the attempt. Unfinished handshakes stay open.
+    /// Closes the connection, or ends the attempt. Unfinished TLS handshakes stay open, and so
+    /// does one connection that has received nothing.
     ///
     /// If the connection attempt was stalled, returns an error that names the cause, for use in
     /// place of a generic timeout. The causes covered are a wait for the password or certificate
     /// files, for the sentinels, for a DNS lookup, and for the first TLS reply.
     pub(super) fn close(&mut self, registry: &Registry) -> Option<NodeError> {
+        self.replace_at = None;
         match mem::replace(&mut self.state, State::Closed) {
             State::Closed => {}
             State::Resolving { .. } => return pending_lookup(&self.address),
@@ -496,18 +561,19 @@ impl Link {
                 self.failures += 1;
                 return self.handshakes.end_attempt();
             }
-            State::Open(transport) => {
-                self.handshakes.is_silent = transport.is_unanswered;
-                self.close_transport(transport, registry);
+            State::Open(transport) if !transport.has_received => {
+                self.failures += 1;
+                let target = self.last_target.clone();
+                let abandoned = Witness { transport, target, opened_at: self.opened_at };
+                let silence = self.silence.get_or_insert_with(|| Silence::new(self.opened_at));
+                silence.offer(abandoned, self.connect_timeout, registry);
             }
-            State::Failed(transport) => self.close_transport(transport, registry),
+            State::Open(transport) | State::Failed(transport) => {
+                self.failures += usize::from(!transport.has_received);
+                transport.socket.close(registry);
+            }
         }
         None
-    }
-
-    fn close_transport(&mut self, transport: Transport, registry: &Registry) {
-        self.failures += usize::from(!transport.has_received);
-        transport.socket.close(registry);
     }
 }
 

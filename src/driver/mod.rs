@@ -23,6 +23,7 @@ mod race;
 mod resolve;
 mod rotation;
 pub(crate) mod sentinels;
+mod silence;
 mod socket;
 mod system;
 mod tls;
@@ -52,6 +53,7 @@ use crate::{
     error::{AcquireError, NodeError},
     redlock::{
         connection::Closing,
+        connection::LateHandshake,
         engine::{Engine, Event},
         kind::LockKind,
         util::NodeId,
@@ -444,12 +446,16 @@ impl Driver {
             IoEvent::Connected => {
                 self.engine.sessions_mut().set_tenure(node, self.network.tenure(node));
                 self.engine.sessions_mut().set_lookup_error(node, self.network.lookup_error(node));
-                if let Some(handshake) = self.network.late_handshake(node) {
-                    self.engine.sessions_mut().record_late(now, node, handshake);
+                if let Some(delay) = self.network.tls_delay(node) {
+                    self.engine.sessions_mut().record_late(now, node, LateHandshake::Tls(delay));
                 }
                 self.engine.sessions_mut().handle_connected(now, node);
             }
             IoEvent::Input(len) => self.handle_input(now, node, len),
+            IoEvent::AnsweredLate(delay) => {
+                self.engine.sessions_mut().record_late(now, node, LateHandshake::Resp(delay))
+            }
+            IoEvent::Replaced => self.engine.handle_replaced(now, node),
             IoEvent::Disconnected(error) => {
                 self.network.close_failed(node, self.engine.closing(node));
                 self.engine.handle_disconnected(now, node, error);

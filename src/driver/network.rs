@@ -22,7 +22,7 @@ use crate::{
     config::{Address, Credentials, Host},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, LateHandshake, Need, Urgency},
+        connection::{Closing, Need, Urgency},
         util::NodeId,
     },
     types::Time,
@@ -46,10 +46,10 @@ pub(super) struct Network {
     pub(super) urgency: Urgency,
     /// Socket readiness that has been polled but not yet handled.
     ready: VecDeque<Readiness>,
-    /// Readiness of sockets in a handshake. TLS handshakes are CPU-intensive, so they are handled
+    /// Readiness of sockets in a TLS handshake. Handshakes are CPU-intensive, so they are handled
     /// after all other sockets.
     handshakes: VecDeque<Readiness>,
-    /// Number of handshake steps that may run before the sockets are polled again.
+    /// Number of TLS handshake steps that may run before the sockets are polled again.
     handshake_budget: usize,
     /// Events waiting to be returned by [`next`](Self::next), each with the ID of its connection.
     queue: VecDeque<(NodeId, IoEvent)>,
@@ -78,6 +78,10 @@ pub(super) enum IoEvent {
     /// has no socket of its own. Its output comes from the in-process router that talks to the
     /// cluster's servers.
     RouterOutput,
+    /// The server has answered an abandoned connection after this long.
+    AnsweredLate(Duration),
+    /// The connection was closed because it had received nothing, and a new one is needed at once.
+    Replaced,
     /// The connection has failed or could not be established. The receiver must close it.
     Disconnected(NodeError),
 }
@@ -157,9 +161,9 @@ impl Network {
         self.links[node.index()].lookup_error.clone()
     }
 
-    /// Returns how long the handshake with `node` took, if it outlived its connection attempt.
-    pub(super) fn late_handshake(&self, node: NodeId) -> Option<LateHandshake> {
-        self.links[node.index()].late_handshake
+    /// Returns how long the TLS handshake with `node` took, if it outlived its connection attempt.
+    pub(super) fn tls_delay(&self, node: NodeId) -> Option<Duration> {
+        self.links[node.index()].tls_delay
     }
 
     /// Returns `true` if events are waiting to be handled, or if the last poll may have left some
@@ -224,7 +228,7 @@ impl Network {
                 }
                 // TLS handshakes come last, so that they do not delay replies.
                 None if self.handshakes.is_empty() => return None,
-                None => self.advance_handshake()?,
+                None => self.advance_tls_handshake()?,
             }
         }
         self.queue.pop_front()
@@ -259,10 +263,7 @@ impl Network {
     /// Closes all sockets without changing their options or registrations, which a forked child
     /// shares with its parent.
     pub(super) fn drop_sockets(&mut self) {
-        for link in &mut self.links {
-            link.state = State::Closed;
-            link.handshakes.drop_sockets();
-        }
+        self.links.iter_mut().for_each(Link::drop_sockets);
     }
 
     /// Sets how the connection to `node` is closed if that happens before its next input.
@@ -318,12 +319,12 @@ impl Network {
         }
     }
 
-    /// Starts the handshakes that are due because a new call ends at `deadline`.
+    /// Brings the next connections forward as far as a new call with `deadline` needs them.
     #[inline]
     pub(super) fn hasten(&mut self, deadline: Time) {
         for index in 0..self.links.len() {
             let link = &mut self.links[index];
-            if !matches!(link.state, State::Open(_)) && link.hasten(deadline, self.urgency) {
+            if !link.works() && link.hasten(deadline, self.urgency) {
                 self.connect(self.links[index].node);
             }
         }
@@ -369,12 +370,20 @@ impl Network {
         self.connect(node);
     }
 
-    /// Opens another socket to each host that has not accepted a connection in time.
+    /// Opens another socket to each host that has not accepted a connection in time, and closes the
+    /// silent connections that must be replaced.
     pub(super) fn connect_due(&mut self) {
         for index in 0..self.links.len() {
             let link = &self.links[index];
-            if link.next_at(self.urgency).is_some_and(|at| at <= clock::now()) {
-                self.connect(link.node);
+            let node = link.node;
+            if link.next_at(self.urgency).is_none_or(|at| clock::now() < at) {
+                continue;
+            }
+            if link.must_replace(clock::now()) {
+                self.close(node, Closing::Graceful);
+                self.queue.push_back((node, IoEvent::Replaced));
+            } else {
+                self.connect(node);
             }
         }
     }
@@ -563,29 +572,32 @@ impl Network {
     #[cold]
     fn handle_connecting(&mut self, node: NodeId, readiness: Readiness) {
         let link = &mut self.links[node.index()];
-        if link.is_in_handshake(readiness.token) {
+        if link.is_witness(readiness.token) {
+            let delay = link.read_witness(self.selector.registry());
+            self.queue.extend(delay.map(|delay| (node, IoEvent::AnsweredLate(delay))));
+        } else if link.is_in_tls_handshake(readiness.token) {
             self.handshakes.push_back(readiness);
         } else if !link.finish_connect(readiness.token, self.selector.registry()) {
             self.connect(node);
-        } else if link.is_in_handshake(readiness.token) {
+        } else if link.is_in_tls_handshake(readiness.token) {
             self.handshakes.push_back(readiness);
         } else {
             self.queue.push_back((node, IoEvent::Connected));
         }
     }
 
-    /// Advances one queued handshake. Returns `None` if none is queued, or if no more handshake
+    /// Advances one queued TLS handshake. Returns `None` if none is queued, or if no more handshake
     /// steps are allowed until the sockets have been polled again.
     #[inline(never)] // Keeps `next` small.
-    fn advance_handshake(&mut self) -> Option<()> {
+    fn advance_tls_handshake(&mut self) -> Option<()> {
         self.handshake_budget = self.handshake_budget.checked_sub(1)?;
         let readiness = self.handshakes.pop_front()?;
         let link = &mut self.links[readiness.node()];
         let node = link.node;
-        if !link.is_in_handshake(readiness.token) {
+        if !link.is_in_tls_handshake(readiness.token) {
             return Some(());
         }
-        match link.advance_handshake(readiness.token, self.selector.registry()) {
+        match link.advance_tls(readiness.token, self.selector.registry()) {
             Ok(false) => {}
             Ok(true) => {
                 self.queue.push_back((node, IoEvent::Connected));
@@ -620,14 +632,16 @@ impl Network {
         match transport.read(&mut self.input) {
             Ok((0, _)) => self.disconnected(node, NodeError::Closed),
             Ok((len, may_be_more)) => {
-                transport.has_received = true;
-                transport.is_unanswered = false;
+                let is_first = !std::mem::replace(&mut transport.has_received, true);
                 // If rearming fails, the next read reports that.
                 if may_be_more
                     || readiness.closed
                     || transport.socket.rearm(self.selector.registry()).is_err()
                 {
                     self.ready.push_front(again);
+                }
+                if is_first {
+                    self.links[node.index()].record_reply(self.selector.registry());
                 }
                 return Some(len);
             }
@@ -651,7 +665,7 @@ impl Network {
         if let Err(error) = link.connect(clock::now(), self.urgency, self.selector.registry()) {
             return self.disconnected(node, error);
         }
-        // The events of a handshake are ignored between two attempts.
+        // The events of a TLS handshake are ignored between two attempts.
         self.handshakes.extend(link.handshakes.tokens().map(Readiness::readable));
     }
 

@@ -17,8 +17,6 @@ pub(super) struct Transport {
     pub(super) tls: Option<Channel>,
     /// `true` once any data has been read from the connection, not counting the TLS handshake.
     pub(super) has_received: bool,
-    /// `true` if data was written after the last read.
-    pub(super) is_unanswered: bool,
     /// The error from a failed write. It is reported only after the data that the peer has already
     /// sent is read.
     pub(super) write_error: Option<NodeError>,
@@ -26,7 +24,7 @@ pub(super) struct Transport {
 
 impl Transport {
     pub(super) fn new(socket: Socket) -> Self {
-        Self { socket, tls: None, has_received: false, is_unanswered: false, write_error: None }
+        Self { socket, tls: None, has_received: false, write_error: None }
     }
 
     /// Reads once. Returns the number of bytes read and whether more may be available.
@@ -42,24 +40,11 @@ impl Transport {
     /// the write failed. With TLS, some consumed bytes may still be buffered.
     #[inline]
     pub(super) fn write(&mut self, bytes: &[u8], registry: &Registry) -> (usize, bool) {
-        let (written, result) = self.write_some(bytes, registry);
-        self.is_unanswered = true;
-        (written, self.record_error(result))
-    }
-
-    /// Writes a few `bytes` to a new connection, which has room for them.
-    pub(super) fn write_all(&mut self, bytes: &[u8], registry: &Registry) -> io::Result<()> {
-        let (written, result) = self.write_some(bytes, registry);
-        result?;
-        if written == bytes.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
-    }
-
-    #[inline]
-    fn write_some(&mut self, bytes: &[u8], registry: &Registry) -> (usize, io::Result<()>) {
-        match &mut self.tls {
+        let (written, result) = match &mut self.tls {
             None => self.socket.write(bytes, registry),
             Some(tls) => tls.write(&mut self.socket, bytes, registry),
-        }
+        };
+        (written, self.record_error(result))
     }
 
     /// Handles a writable event by sending any buffered TLS records. Returns `true` if the

@@ -25,7 +25,7 @@ use crate::{
     config::{Address, NodeConfig},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, Need, Patience, Urgency},
+        connection::{Closing, LateHandshake, Need, Patience, Urgency},
         rules::{MasterReports, STALE_MASTER_WINDOW},
         util::NodeId,
         wire::failover::sentinel::{Details, HostPort, Sentinel, SentinelMessage},
@@ -129,7 +129,7 @@ struct Peer {
     run_id: Option<Box<str>>,
     /// Deadline for the reply to the outstanding query, if there is one.
     deadline: Option<Time>,
-    /// The extra time for replies after a slow handshake. Other delays earn none, because a
+    /// The extra time for replies after a slow TLS handshake. Other delays earn none, because a
     /// lost query must be repeated while the last reply is still trusted.
     patience: Patience,
     /// The reason why the last query failed, if it did.
@@ -228,8 +228,6 @@ impl SentinelMonitor {
     fn query_all(&mut self, now: Time) {
         self.next_at = now.after(QUERY_INTERVAL);
         let need = if now < self.needed_until { self.need } else { Need::NONE };
-        // Even an idle client loses its master without the sentinels.
-        let need = Need { is_awaited: true, ..need };
         for peer in self.peers.iter_mut().filter(|peer| peer.deadline.is_none()) {
             let deadline = now.after(self.timeout);
             if peer.is_connected {
@@ -279,13 +277,15 @@ impl SentinelMonitor {
                 credentials.into_iter().for_each(|it| peer.sentinel.set_credentials(it));
                 self.network.resume_after_files(node);
             }
-            IoEvent::MasterChanged(_)
+            IoEvent::Replaced => self.record_failure(now, node, NodeError::Timeout),
+            IoEvent::AnsweredLate(_)
+            | IoEvent::MasterChanged(_)
             | IoEvent::PasswordChanged(_)
             | IoEvent::Resolved
             | IoEvent::RouterOutput => {}
             IoEvent::Connected => {
-                if let Some(handshake) = self.network.late_handshake(node) {
-                    peer.patience.record_late(now, handshake, self.timeout);
+                if let Some(delay) = self.network.tls_delay(node) {
+                    peer.patience.record_late(now, LateHandshake::Tls(delay), self.timeout);
                     peer.deadline = Some(peer.patience.extend(now.after(self.timeout)));
                 }
                 peer.is_connected = true;

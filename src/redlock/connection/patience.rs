@@ -2,9 +2,10 @@
 //!
 //! A silent connection is replaced after the connect timeout, because it may be dead. On an
 //! overloaded server, that only adds a handshake and repeats the commands. Two facts show that a
-//! server is slow instead of dead: it replies late, or it answers on a new connection. Both
-//! lengthen the time for replies. The time to get that answer stays the same, so the end of an
-//! outage is noticed as quickly (`driver/handshakes.rs`).
+//! server is slow instead of dead: it replies late, or it accepts a new connection. Both lengthen
+//! the time for replies. The second is weak, so the driver cuts its time short if the node is
+//! needed (`driver/silence.rs`). The time to open a transport stays the same, so the end of a
+//! network outage is noticed as quickly.
 //!
 //! A TLS handshake that is answered late shows a server that is busy with those of other clients.
 //! A reconnect would add another, so this earns the most time.
@@ -23,7 +24,8 @@ pub(crate) struct Patience {
 /// A handshake that has outlived its connection attempt, and how long it has taken.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LateHandshake {
-    Plain(Duration),
+    /// The commands that set up a connection, which is no longer in use.
+    Resp(Duration),
     Tls(Duration),
 }
 
@@ -42,7 +44,7 @@ impl Patience {
     /// Records that a server has answered a handshake after its timeout.
     pub(crate) fn record_late(&mut self, now: Time, handshake: LateHandshake, timeout: Duration) {
         match handshake {
-            LateHandshake::Plain(delay) => self.record_delay(now, delay, timeout),
+            LateHandshake::Resp(delay) => self.record_delay(now, delay, timeout),
             LateHandshake::Tls(delay) => {
                 let limit = timeout.saturating_mul(SLOWNESS_MAX);
                 let longest = delay.saturating_mul(TLS_DELAY_GROWTH).min(limit);

@@ -16,6 +16,14 @@ use crate::{
     types::{KeyState, Time},
 };
 
+/// When the next connection follows one that has ended.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Next {
+    /// The commands that wait for a connection keep waiting.
+    AtOnce,
+    AfterBackoff,
+}
+
 impl Engine {
     /// Returns the names by which errors currently refer to the nodes.
     pub fn names(&self) -> Arc<[Box<str>]> {
@@ -66,17 +74,32 @@ impl Engine {
     }
 
     /// Reports that the connection to `node` has closed or could not be opened.
-    #[cold]
     pub fn handle_disconnected(&mut self, now: Time, node: NodeId, error: NodeError) {
+        // The server answered a whole handshake just before the test, so it needs no backoff.
+        let is_test = self.sessions[node].is_testing_fallbacks();
+        self.end_connection(
+            now,
+            node,
+            error,
+            if is_test { Next::AtOnce } else { Next::AfterBackoff },
+        );
+    }
+
+    /// Reports that the driver has closed a silent connection to `node`, because a new one is
+    /// needed.
+    pub(crate) fn handle_replaced(&mut self, now: Time, node: NodeId) {
+        self.end_connection(now, node, NodeError::Timeout, Next::AtOnce);
+    }
+
+    #[cold]
+    fn end_connection(&mut self, now: Time, node: NodeId, error: NodeError, next: Next) {
         self.sessions.connects.remove(node);
         self.sessions.changes.insert(node);
-        let is_test = self.sessions[node].is_testing_fallbacks();
         let error = self.sessions[node].diagnose(error);
         let urgency = self.urgency();
-        // The server answered a whole handshake just before the test, so it needs no backoff.
-        let (min, max) = match is_test {
-            true => (Duration::ZERO, Duration::ZERO),
-            false => self.sessions[node].backoff_range(now, &error, urgency),
+        let (min, max) = match next {
+            Next::AtOnce => (Duration::ZERO, Duration::ZERO),
+            Next::AfterBackoff => self.sessions[node].backoff_range(now, &error, urgency),
         };
         let retry_at = now.after(self.random.delay(min, max));
         let was_ready = self.sessions[node].is_ready();
@@ -111,7 +134,7 @@ impl Engine {
                 });
             }
         }
-        if !is_test && !may_repeat {
+        if next == Next::AfterBackoff && !may_repeat {
             for command in self.sessions[node].take_parked() {
                 if let Some(command) = self.leases.current(command) {
                     let vote = Vote::NotSent(error.clone());

@@ -57,9 +57,18 @@ pub fn encode(out: &mut impl BufMut, key: &[u8]) {
 
 /// Parses the reply to [`encode`] for the key of a wait queue.
 pub fn parse_queue(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
-    let has_waiter = queue_query::has_waiter(value_of(reply)?);
-    let reservation = if has_waiter { Reservation::Queued } else { Reservation::Absent };
+    let reservation = if has_waiter(reply)? { Reservation::Queued } else { Reservation::Absent };
     Ok(Occupants { sharing: Sharing::None, ids: SmallVec::new(), is_tentative: false, reservation })
+}
+
+/// Returns `true` if the reply to [`encode`] for the key of a wait queue lists a waiter.
+pub fn has_waiter(reply: Reply<'_>) -> Result<bool, ProtocolError> {
+    Ok(queue_query::has_waiter(value_of(reply)?))
+}
+
+/// Returns `true` if the reply to [`encode`] for the key of a lock shows a client.
+pub fn has_holder(reply: Reply<'_>) -> Result<bool, ProtocolError> {
+    Ok(!parse(reply)?.ids.is_empty())
 }
 
 /// Returns the value in the reply to [`encode`], with a placeholder for a key of another type.

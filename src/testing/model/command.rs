@@ -100,7 +100,6 @@ pub enum Command {
     Subscribe {
         channel: String,
     },
-    Ping,
     Time,
     Track(Track),
     /// The `SET NX` by which a holder creates an empty wait queue before it watches it.
@@ -153,7 +152,6 @@ impl Command {
             // Permission probes, whose values the client ignores.
             [b"EXISTS" | b"GETRANGE" | b"HINCRBY" | b"HSET", ..] => Self::PermissionProbe,
             [b"HGET" | b"HMGET", key, _] => Self::Read { key: key.into() },
-            [b"PING"] => Self::Ping,
             [b"TIME"] => Self::Time,
             [b"PTTL", key] => Self::Remaining { key: key.into() },
             [b"MGET", key, queue] => Self::Watch { key: key.into(), queue: queue.into() },

@@ -131,7 +131,6 @@ impl Server {
             Command::Load => bulk("ab"),
             Command::Probe => number(1),
             // The clock of the counters stands still, so a client must not extrapolate from it.
-            Command::Ping => b"+PONG\r\n".into(),
             Command::Time => b"-ERR the model has no wall clock\r\n".into(),
             Command::PermissionProbe => number(0),
             Command::Read { key } => self.read(now, key),

@@ -124,7 +124,6 @@ impl Command {
             Parsed::Info => Self::Info,
             Parsed::GetRedir | Parsed::SetClientInfo | Parsed::Subscribe { .. } => Self::Connection,
             Parsed::Load => Self::Load(command::script(words[2])),
-            Parsed::Ping => panic!("only the driver sends PING"),
             Parsed::Time => Self::Time,
             Parsed::Probe => Self::Probe,
             Parsed::Track(track) => Self::Track(*track),

@@ -21,7 +21,7 @@ use crate::{
             handshake::parse_auth_reply,
             key_query,
             notification::{self, RemainingTtl},
-            occupants::{self, Occupants, Reservation},
+            occupants::{self, Occupants},
             queue::{self, Answer, Message},
             resp::decode::{Reply, ReplyKind},
             server_error::{ServerError, sanitize, strip_script_wrapper},
@@ -191,6 +191,7 @@ impl Expected {
     pub(super) fn interpret(&self, reply: Reply<'_>) -> Result<Output, ProtocolError> {
         let is_error = matches!(reply.kind(), ReplyKind::Error(_) | ReplyKind::BulkError(_));
         let is_denied = matches!(reply.kind(), ReplyKind::Error(it) if it.starts_with(b"NOPERM"));
+        let rivals = |request, is_busy| Output::Rivals { request, is_busy };
         Ok(match self.purpose {
             Purpose::Command(command) => {
                 let ballot = ballot(command.kind, command.verb, self.by, reply)?;
@@ -221,13 +222,8 @@ impl Expected {
             Purpose::Slot(request, slot) => {
                 Output::Slot { request, slot, occupants: occupants::parse(reply)? }
             }
-            Purpose::RivalHolders(request) => {
-                Output::Rivals { request, is_busy: !occupants::parse(reply)?.ids.is_empty() }
-            }
-            Purpose::RivalWaiters(request) => {
-                let reservation = occupants::parse_queue(reply)?.reservation;
-                Output::Rivals { request, is_busy: reservation == Reservation::Queued }
-            }
+            Purpose::RivalHolders(request) => rivals(request, occupants::has_holder(reply)?),
+            Purpose::RivalWaiters(request) => rivals(request, occupants::has_waiter(reply)?),
             Purpose::Waiters(lease) => {
                 Output::Occupants { lease, occupants: occupants::parse_queue(reply)? }
             }

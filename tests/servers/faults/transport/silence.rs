@@ -6,14 +6,10 @@ use quorlock::{
 };
 use test_support::{
     cluster::Cluster,
-    eventually,
-    fleet::sentinel,
-    ms,
-    proxy::{Accept, Flow, Plan},
+    eventually, ms,
+    proxy::{Flow, Plan},
     secs,
 };
-
-const PING: &[u8] = b"*1\r\n$4\r\nPING\r\n";
 
 /// A node whose master is behind a proxy.
 struct Fronted {
@@ -85,7 +81,7 @@ fn t22_request_gets_another_connection_before_its_deadline() {
     });
 }
 
-/// An idle locker starts its fourth connection after 6 s, and the fifth after 14 s.
+/// An idle locker starts its fourth connection after 7 s, and the fifth after 14 s.
 #[test]
 fn t22_first_try_of_an_idle_locker_starts_a_connection() {
     let node = Fronted::plain();
@@ -97,44 +93,27 @@ fn t22_first_try_of_an_idle_locker_starts_a_connection() {
     drop(locker.lock("r").try_acquire().unwrap());
 }
 
-/// At the intervals for an idle node, the sixth connection would start after more than 20 s.
+/// Each reply takes longer than the time between two connections. The connection that is open when
+/// the first is answered must be the last.
 #[test]
-fn t22_silent_sentinel_is_asked_again_without_a_call() {
-    let master = Server::start().unwrap();
-    let sentinel = sentinel(Server::builder()).start().unwrap();
-    let port = master.port().to_string();
-    sentinel.command(&["SENTINEL", "MONITOR", "svc", "127.0.0.1", &port, "1"]).unwrap();
-    let proxy = Proxy::start(sentinel.tcp_url()).unwrap();
-    proxy.script(|number| if number < 5 { Plan::silent() } else { Plan::default() });
-    let url = format!("redis+sentinel://127.0.0.1:{}/svc", proxy.port());
-    let started = std::time::Instant::now();
-    let locker = Builder::new().node(url).connect_lazily().unwrap();
-    eventually("the master is connected", || test_support::is_ready(&locker));
-    assert!(started.elapsed() < secs(18), "{:?}", started.elapsed());
+fn slow_server_keeps_a_connection_once_it_has_answered() {
+    // A cluster needs several replies within eight connect timeouts.
+    for (node, delay) in [(Fronted::plain(), ms(1300)), (Fronted::cluster(), ms(650))] {
+        node.proxy.set(Plan::down(Flow { delay, ..Flow::default() }));
+        let builder = Builder::new().node(&node.url).connect_timeout(ms(500));
+        let locker = builder.connect_lazily().unwrap();
+        locker.ready(secs(60)).unwrap();
+        assert!(node.proxy.connections() <= 4, "{} connections", node.proxy.connections());
+        eventually("one stays open", || node.proxy.connections() - node.proxy.ended() == 1);
+    }
 }
 
-/// Each reply takes longer than the time between two connections.
+/// The connection that is kept open during the silence never gets a reply.
 #[test]
-fn slow_server_answers_the_first_ping_and_gets_no_further_handshake() {
+fn server_that_is_slow_after_a_silence_gets_a_lasting_connection() {
     let node = Fronted::plain();
-    node.proxy.set(Plan::down(Flow { delay: ms(500), ..Flow::default() }));
-    let builder = Builder::new().node(&node.url).connect_timeout(ms(100));
-    let locker = builder.connect_lazily().unwrap();
-    locker.ready(secs(30)).unwrap();
-    let sent = node.proxy.sent();
-    assert!(sent[1].starts_with(PING) && sent[1].len() > PING.len());
-    assert!(sent[2..].iter().all(|later| PING.starts_with(later)));
-    eventually("the others are closed", || node.proxy.ended() == sent.len() - 1);
-}
-
-#[test]
-fn port_that_rejects_a_ping_gets_an_ordinary_handshake() {
-    let node = Fronted::plain();
-    node.proxy.script(|number| match number {
-        0 => Plan::silent(),
-        1 => Plan { accept: Accept::Reset, ..Plan::default() },
-        _ => Plan::default(),
-    });
-    let _locker = node.locker();
-    assert!(!node.proxy.sent().last().unwrap().starts_with(PING));
+    let slow = Plan::down(Flow { delay: ms(600), ..Flow::default() });
+    node.proxy.script(move |number| if number < 3 { Plan::silent() } else { slow.clone() });
+    let builder = Builder::new().node(&node.url).connect_timeout(ms(200));
+    builder.connect_lazily().unwrap().ready(secs(30)).unwrap();
 }
