@@ -16,8 +16,7 @@ use crate::{
     error::NodeError,
     redlock::{
         cluster::{Cluster, Endpoint, Event, IoAction, ServerId},
-        connection::Closing,
-        connection::LateHandshake,
+        connection::{Closing, LateHandshake},
         engine::Engine,
         util::NodeId,
     },

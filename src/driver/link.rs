@@ -162,7 +162,7 @@ impl Link {
     }
 
     /// Records the start of a connection attempt at `now`. `need` takes the start of the first
-    /// attempt since the last connection.
+    /// attempt since the last reply.
     pub(super) fn begin_attempt(&mut self, now: Time, need: impl FnOnce(Time) -> Need) {
         // Finding the need takes time, and a port that refuses connections does not depend on it.
         let may_be_silent =

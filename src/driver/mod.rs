@@ -52,8 +52,7 @@ use crate::{
     config::Credentials,
     error::{AcquireError, NodeError},
     redlock::{
-        connection::Closing,
-        connection::LateHandshake,
+        connection::{Closing, LateHandshake},
         engine::{Engine, Event},
         kind::LockKind,
         util::NodeId,
