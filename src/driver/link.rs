@@ -11,7 +11,7 @@ use super::{
     race::Race,
     resolve::{pending_lookup, timeout_error},
     sentinels::{Master, MasterState, MasterStatus},
-    silence::{Silence, Witness},
+    silence::{Canary, Silence},
     socket::{Socket, Target},
     tls::{Client, explained},
     transport::Transport,
@@ -227,13 +227,13 @@ impl Link {
         self.end_silence(registry);
     }
 
-    /// Returns `true` if the mio `token` belongs to the [witness](super::silence).
-    pub(super) fn is_witness(&self, token: Token) -> bool {
-        self.silence.as_ref().is_some_and(|silence| silence.is_witness(token))
+    /// Returns `true` if the mio `token` belongs to the [canary](super::silence).
+    pub(super) fn is_canary(&self, token: Token) -> bool {
+        self.silence.as_ref().is_some_and(|silence| silence.is_canary(token))
     }
 
-    /// Reads from the witness. Returns the server's delay if it has answered.
-    pub(super) fn read_witness(&mut self, registry: &Registry) -> Option<Duration> {
+    /// Reads from the canary. Returns the server's delay if it has answered.
+    pub(super) fn read_canary(&mut self, registry: &Registry) -> Option<Duration> {
         let delay = self.silence.as_mut()?.read(clock::now(), registry)?;
         self.end_silence(registry);
         Some(delay)
@@ -564,7 +564,7 @@ impl Link {
             State::Open(transport) if !transport.has_received => {
                 self.failures += 1;
                 let target = self.last_target.clone();
-                let abandoned = Witness { transport, target, opened_at: self.opened_at };
+                let abandoned = Canary { transport, target, opened_at: self.opened_at };
                 let silence = self.silence.get_or_insert_with(|| Silence::new(self.opened_at));
                 silence.offer(abandoned, self.connect_timeout, registry);
             }

@@ -572,8 +572,8 @@ impl Network {
     #[cold]
     fn handle_connecting(&mut self, node: NodeId, readiness: Readiness) {
         let link = &mut self.links[node.index()];
-        if link.is_witness(readiness.token) {
-            let delay = link.read_witness(self.selector.registry());
+        if link.is_canary(readiness.token) {
+            let delay = link.read_canary(self.selector.registry());
             self.queue.extend(delay.map(|delay| (node, IoEvent::AnsweredLate(delay))));
         } else if link.is_in_tls_handshake(readiness.token) {
             self.handshakes.push_back(readiness);

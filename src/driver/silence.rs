@@ -4,7 +4,7 @@
 //! slow. A hung server or a proxy may instead never serve it. From the second one on, the link
 //! therefore replaces a connection as soon as the [need](Need) for the node demands.
 //!
-//! That alone would shut out a slow server. One abandoned connection stays open as a *witness*: a
+//! That alone would shut out a slow server. One abandoned connection stays open as a *canary*: a
 //! reply on it shows that the server answers, and how late. The current connection is then left
 //! alone.
 
@@ -23,11 +23,11 @@ pub(super) struct Silence {
     /// When the first of the connections was opened.
     since: Time,
     /// `None` if the peer has closed it.
-    witness: Option<Witness>,
+    canary: Option<Canary>,
 }
 
 #[derive(Debug)]
-pub(super) struct Witness {
+pub(super) struct Canary {
     pub(super) transport: Transport,
     pub(super) target: Option<Target>,
     pub(super) opened_at: Time,
@@ -35,14 +35,14 @@ pub(super) struct Witness {
 
 impl Silence {
     pub(super) fn new(since: Time) -> Self {
-        Self { since, witness: None }
+        Self { since, canary: None }
     }
 
-    /// Keeps an abandoned connection as the witness, or closes it if the present one is as good.
+    /// Keeps an abandoned connection as the canary, or closes it if the present one is as good.
     ///
-    /// An old witness may be one that will never be served, although the server is now only slow.
-    pub(super) fn offer(&mut self, abandoned: Witness, timeout: Duration, registry: &Registry) {
-        let is_as_good = self.witness.as_ref().is_some_and(|present| {
+    /// An old canary may be one that will never be served, although the server is now only slow.
+    pub(super) fn offer(&mut self, abandoned: Canary, timeout: Duration, registry: &Registry) {
+        let is_as_good = self.canary.as_ref().is_some_and(|present| {
             let age = abandoned.opened_at.since(present.opened_at);
             present.target == abandoned.target && age < timeout.saturating_mul(SILENCE_MAX)
         });
@@ -50,7 +50,7 @@ impl Silence {
             abandoned.transport.socket.close(registry);
         } else {
             self.close(registry);
-            self.witness = Some(abandoned);
+            self.canary = Some(abandoned);
         }
     }
 
@@ -60,14 +60,14 @@ impl Silence {
         if need.is_awaited && !uses_tls { Duration::ZERO } else { need.interval(now, self.since) }
     }
 
-    /// Returns `true` if the mio `token` belongs to the witness.
-    pub(super) fn is_witness(&self, token: Token) -> bool {
-        self.witness.as_ref().is_some_and(|it| it.transport.socket.token() == token)
+    /// Returns `true` if the mio `token` belongs to the canary.
+    pub(super) fn is_canary(&self, token: Token) -> bool {
+        self.canary.as_ref().is_some_and(|it| it.transport.socket.token() == token)
     }
 
-    /// Reads from the witness. Returns the server's delay if it has answered.
+    /// Reads from the canary. Returns the server's delay if it has answered.
     pub(super) fn read(&mut self, now: Time, registry: &Registry) -> Option<Duration> {
-        let Witness { transport, opened_at, .. } = self.witness.as_mut()?;
+        let Canary { transport, opened_at, .. } = self.canary.as_mut()?;
         for _ in 0..READS_MAX {
             match transport.read(&mut [0]) {
                 Ok((0, _)) => break,
@@ -85,10 +85,10 @@ impl Silence {
         None
     }
 
-    /// Closes the witness.
+    /// Closes the canary.
     pub(super) fn close(&mut self, registry: &Registry) {
-        if let Some(witness) = self.witness.take() {
-            witness.transport.socket.close(registry);
+        if let Some(canary) = self.canary.take() {
+            canary.transport.socket.close(registry);
         }
     }
 }
