@@ -547,9 +547,11 @@ impl Builder {
     /// attempt uses its result. If it fails or takes a quarter of this time, a reconnect tries the
     /// last known address, and accepts only the same server process there.
     ///
-    /// A connection that stays silent for this long is replaced. A server that has proved slow gets
-    /// up to eight times as long for its replies, so that reconnects do not add to its load. A TLS
-    /// handshake stays open after this time, and a later attempt can finish it.
+    /// A connection that stays silent for this long is replaced. Further ones get up to eight times
+    /// as long, unless a lock or a call needs the node sooner. A server that has answered late gets
+    /// that time in any case, or 64 times the limit after a late TLS handshake, so that reconnects
+    /// do not add to its load. A TLS handshake stays open after this time, and a later attempt can
+    /// finish it.
     ///
     /// The default is 1 s, and the valid range is 1 ms to 60 s. The default is longer than that of
     /// [`node_timeout`](Self::node_timeout) because a connection is still useful after the lock
