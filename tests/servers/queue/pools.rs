@@ -12,7 +12,9 @@ use crate::queue::{
 
 on_nodes!(local_crowd_has_one_waiter_at_the_nodes: single);
 fn local_crowd_has_one_waiter_at_the_nodes(nodes: &Nodes) {
-    for kind in [Kind::Permit(4), Kind::Slot(4)] {
+    // The last slot's queue is the line. The status of another slot combines two reads, between
+    // which one waiter can replace another.
+    for (kind, line) in [(Kind::Permit(4), RESOURCE), (Kind::Slot(4), "{q}job:3")] {
         let locker = connect(nodes.builder());
         let mut held: VecDeque<_> = (0..4).map(|_| acquire_slowly(nodes, &locker, kind)).collect();
         let waiting: Vec<_> = (0..100).map(|_| request(&locker, kind).acquire_async()).collect();
@@ -20,7 +22,7 @@ fn local_crowd_has_one_waiter_at_the_nodes(nodes: &Nodes) {
         locker.flush(LIMIT);
         for next in waiting.into_iter().take(20) {
             wait_until("the next waiter has joined", || {
-                let len = nodes.queues(RESOURCE)[0].len();
+                let len = nodes.queues(line)[0].len();
                 assert!(len <= 1, "{kind:?}");
                 len == 1
             });
