@@ -35,7 +35,7 @@ impl Contender for Lockers {
     ) -> Outcome {
         let locker = &self.lockers[request.client];
         let name = resource(request.name);
-        let is_write = self.kind == Kind::Readers && request.serial % 2 == 0;
+        let is_write = self.kind == Kind::Readers && request.serial & 1 == 0;
         let lock = match self.kind {
             Kind::Readers if !is_write => locker.lock(name).shared(),
             Kind::Plain | Kind::Readers => locker.lock(name),
