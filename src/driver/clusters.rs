@@ -148,6 +148,10 @@ impl ClusterNode {
             IoEvent::AnsweredLate(delay) => {
                 self.record_late(now, server, LateHandshake::Resp(delay), engine)
             }
+            IoEvent::Restarted => {
+                self.router.handle_restarted(now, server);
+                engine.sessions_mut().handle_restarted(now, self.node);
+            }
             IoEvent::Replaced => self.router.handle_disconnected(now, server, NodeError::Timeout),
             IoEvent::Disconnected(error) => self.router.handle_disconnected(now, server, error),
         }

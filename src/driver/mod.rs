@@ -454,6 +454,7 @@ impl Driver {
             IoEvent::AnsweredLate(delay) => {
                 self.engine.sessions_mut().record_late(now, node, LateHandshake::Resp(delay))
             }
+            IoEvent::Restarted => self.engine.sessions_mut().handle_restarted(now, node),
             IoEvent::Replaced => self.engine.handle_replaced(now, node),
             IoEvent::Disconnected(error) => {
                 self.network.close_failed(node, self.engine.closing(node));

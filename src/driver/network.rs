@@ -78,6 +78,8 @@ pub(super) enum IoEvent {
     /// has no socket of its own. Its output comes from the in-process router that talks to the
     /// cluster's servers.
     RouterOutput,
+    /// The connection attempt has started another TLS handshake, which needs a whole timeout.
+    Restarted,
     /// The server has answered an abandoned connection after this long.
     AnsweredLate(Duration),
     /// The connection was closed because it had received nothing, and a new one is needed at once.
@@ -325,7 +327,9 @@ impl Network {
         for index in 0..self.links.len() {
             let link = &mut self.links[index];
             if !link.works() && link.hasten(deadline, self.urgency) {
-                self.connect(self.links[index].node);
+                let node = link.node;
+                self.queue.push_back((node, IoEvent::Restarted));
+                self.connect(node);
             }
         }
     }

@@ -277,6 +277,7 @@ impl SentinelMonitor {
                 credentials.into_iter().for_each(|it| peer.sentinel.set_credentials(it));
                 self.network.resume_after_files(node);
             }
+            IoEvent::Restarted => peer.deadline = Some(now.after(self.timeout)),
             IoEvent::Replaced => self.record_failure(now, node, NodeError::Timeout),
             IoEvent::AnsweredLate(_)
             | IoEvent::MasterChanged(_)

@@ -402,6 +402,14 @@ impl Cluster {
         patience.record_late(now, handshake, self.settings.connect_timeout);
     }
 
+    /// Records that the attempt to open the transport to `server` has begun anew.
+    pub(crate) fn handle_restarted(&mut self, now: Time, server: ServerId) {
+        let server = &mut self.servers[server.index()];
+        if server.awaits_transport() {
+            server.connection.start_connecting(now);
+        }
+    }
+
     /// Starts the handshake with a server whose transport has connected.
     pub fn handle_connected(&mut self, server: ServerId) {
         let server = &mut self.servers[server.index()];

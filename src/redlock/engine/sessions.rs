@@ -131,6 +131,11 @@ impl Sessions {
         self[node].record_late(now, handshake);
     }
 
+    /// Reports that the attempt to open the transport to `node` has begun anew.
+    pub(crate) fn handle_restarted(&mut self, now: Time, node: NodeId) {
+        self[node].restart_connecting(now);
+    }
+
     /// Reports that the transport to `node` is open, which starts the handshake.
     pub fn handle_connected(&mut self, now: Time, node: NodeId) {
         self[node].connected(now);

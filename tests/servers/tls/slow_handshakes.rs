@@ -179,12 +179,13 @@ fn first_call_of_an_idle_locker_starts_a_handshake() {
             let Some(node) = node else { continue };
             scope.spawn(move || {
                 let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
-                proxy.script(|number| if number < 3 { Plan::silent() } else { Plan::default() });
-                let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(1));
+                proxy.script(|it| if it < 3 { Plan::silent() } else { Plan::delay(ms(100)) });
+                let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(3));
                 let builder = builder.key_prefix(format!("{}/", proxy.port()));
                 let locker = builder.connect_lazily().unwrap();
                 eventually("three handshakes are silent", || proxy.connections() == 3);
-                std::thread::sleep(ms(2300));
+                // The current attempt has too little time left for the new handshake.
+                std::thread::sleep(ms(2850));
                 call(&locker).unwrap_or_else(|error| panic!("{}: {error}", node.url()));
             });
         }

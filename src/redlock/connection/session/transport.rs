@@ -20,6 +20,13 @@ impl Session {
         self.connect_deadline = now.after(self.connect_timeout);
     }
 
+    /// Gives an attempt that has yet to open its transport a whole connect timeout from `now`.
+    pub(crate) fn restart_connecting(&mut self, now: Time) {
+        if matches!(self.connection.state(), State::Connecting { .. }) {
+            self.start_connecting(now);
+        }
+    }
+
     /// Makes the next connection attempt due at `now`, unless the last error was permanent.
     pub fn skip_backoff(&mut self, now: Time) {
         if !self.last_error.is_permanent() {
