@@ -16,7 +16,7 @@ const HEIR: usize = 5;
 /// Runs the scene, and returns the name of the check that fails.
 pub fn run() -> Result<(), String> {
     run_with(20 * MS)?;
-    // The placeholder's turn now comes before its locker has heard that it is first.
+    // The placeholder's turn now comes before its locker can replace it.
     run_with(0)
 }
 

@@ -36,7 +36,7 @@ fn run_aftermath() -> Result<(), String> {
     for key in 1..LOCKS {
         callers.push(Habit { hold: 150 * MS, ..once(0, key, 300 * MS) });
         let patience = Patience::Once { timeout: 600 * MS };
-        callers.push(Habit { patience, ..once(1, key, (350 + key) * MS) });
+        callers.push(Habit { patience, ..once(1, key, (350 + 3 * key) * MS) });
     }
     let expected = callers.len() as u64 - 1;
     let plan = Plan { callers, script_time: 2 * MS, ..plan(2) };
