@@ -88,7 +88,9 @@ pub(crate) fn awaits_exit(quorlock: Pid) -> bool {
 pub(crate) fn is_asleep(quorlock: Pid) -> bool {
     let channel = fs::read_to_string(format!("/proc/{}/wchan", quorlock.as_raw_nonzero()));
     let channel = channel.unwrap_or_default();
-    state(quorlock) == Some('S') && !channel.contains("poll") && channel != "do_wait"
+    // The channel is 0 while the thread is on a run queue, even if it has begun to wait for `ps`.
+    let is_known = channel != "0";
+    is_known && state(quorlock) == Some('S') && !channel.contains("poll") && channel != "do_wait"
 }
 
 /// Waits until `quorlock` and its watchdog know the session of a `su` that a script has started.
