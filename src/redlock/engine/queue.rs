@@ -5,11 +5,13 @@ use std::{
     time::Duration,
 };
 
+use smallvec::SmallVec;
+
 use super::{Engine, Event};
 use crate::{
     redlock::{
         connection::session::{Caller, WaitQuery},
-        kind::LockKind,
+        kind::{LockKind, script::Script},
         lease::{Lease, Ownership, Phase, Reporting, Via},
         util::{LeaseId, NodeId, NodeSet, RequestId},
         wait::{Step, fresh_for},
@@ -175,6 +177,25 @@ impl Engine {
         self.begin_release(now, id, Reporting::Unawaited, joined);
     }
 
+    /// Prepares to repeat the release of lease `id`, for which `node` lacked the script.
+    ///
+    /// The repeat serves the queue. If the lease is a withdrawn offer, the join that should keep
+    /// its waiter's turn has probably failed too, so the entry is restored first.
+    pub(super) fn restore_turn(&mut self, now: Time, node: NodeId, id: LeaseId) {
+        if let Some(request) = self.waiter_of_offer(id) {
+            self.sessions[node].record_miss(Script::Queue);
+            self.waiting().restore_entry(now, request, node.into());
+        }
+    }
+
+    /// Returns the request that has offered lease `id`, if it is still in the queues.
+    fn waiter_of_offer(&mut self, id: LeaseId) -> Option<RequestId> {
+        let lease = &self.leases[id];
+        let ticket = lease.ticket()?;
+        let key: SmallVec<[u8; 64]> = lease.key().into();
+        self.waiting().find_entry(&key, ticket).map(|(request, _)| request)
+    }
+
     /// Withdraws the offer of request `id` and makes a new one at once, in the same write.
     fn replace_offer(&mut self, now: Time, id: RequestId) {
         self.withdraw_offer(now, id, self.nodes().collect());
@@ -281,17 +302,21 @@ impl Engine {
                 self.sessions[node].update_marker(now, key, message.notice);
                 let lease = self.offer_lease(&token).map(|id| &self.leases[id]);
                 let releasing = lease.filter(|it| matches!(it.phase(), Phase::Releasing(_)));
+                let is_freeing = releasing.is_some_and(|lease| lease.is_freeing(node, key));
                 // A notice that precedes the reply to the `leave` on one connection shows that the
                 // grant ran before the release. A second release would only add to the work of a
                 // lagging node. After a failed `leave`, the release itself can grant the token.
                 let session = &self.sessions[node];
-                let is_in_order = !session.is_cluster() && session.is_leaving(ticket);
-                if is_in_order && releasing.is_some_and(|lease| lease.is_freeing(node, key)) {
+                if is_freeing && !session.is_cluster() && session.is_leaving(ticket) {
                     return;
                 }
                 let releasing = releasing.map(|lease| (lease.kind(), lease.keep_until()));
+                // The grant has removed the waiter's entry, and the call that restores it may have
+                // to be repeated. Serving the queue before that would give the turn away.
+                let keeps_turn = is_freeing && self.waiting().find_entry(key, ticket).is_some();
+                let joined = if keeps_turn { node.into() } else { NodeSet::default() };
                 match self.offers.released(&token).or(releasing) {
-                    Some(release) => self.release_orphan(now, node, key, token, release),
+                    Some(release) => self.release_orphan(now, node, key, token, release, joined),
                     None if message.is_trusted => {
                         self.handle_offer_grant(now, node, grant, Via::Notice)
                     }
@@ -358,7 +383,8 @@ impl Engine {
     }
 
     /// Releases `token` on `node`, whose grant has arrived after the token's release was sent. Like
-    /// that release, this one leaves the key until `keep_until`.
+    /// that release, this one leaves the key until `keep_until`. See
+    /// [`send_release`](Self::send_release) for `joined`.
     fn release_orphan(
         &mut self,
         now: Time,
@@ -366,6 +392,7 @@ impl Engine {
         key: &[u8],
         token: Token,
         (kind, keep_until): (LockKind, Time),
+        joined: NodeSet,
     ) {
         let Some(resource) = key.strip_prefix(&*self.settings.key_prefix) else {
             return;
@@ -378,7 +405,7 @@ impl Engine {
         lease.set_keep_until(keep_until);
         lease.give_up(Reporting::Unawaited);
         self.releasing += 1;
-        self.send_release(now, id, NodeSet::default());
+        self.send_release(now, id, joined);
     }
 
     fn offer_lease(&self, token: &Token) -> Option<LeaseId> {

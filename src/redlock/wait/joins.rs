@@ -169,6 +169,13 @@ impl Waiting<'_> {
         self.plan(now, id);
     }
 
+    /// Returns the waiter that may have an entry with `ticket` for `key`, and the index of that key
+    /// among its keys.
+    pub(crate) fn find_entry(&mut self, key: &[u8], ticket: Ticket) -> Option<(RequestId, usize)> {
+        let mut listeners = self.listeners(Some(key)).into_iter();
+        listeners.find(|(id, index)| self.waiter(*id).presence.has_entry(ticket, *index))
+    }
+
     /// Handles a `place` that `node` has published for the waiter with `ticket`. Returns `false` if
     /// no such waiter has an entry for `key`.
     pub(crate) fn place_received(
@@ -179,10 +186,7 @@ impl Waiting<'_> {
         ticket: Ticket,
         place: Place,
     ) -> bool {
-        let mut listeners = self.listeners(Some(key)).into_iter();
-        let found =
-            listeners.find(|(id, index)| self.waiter(*id).presence.has_entry(ticket, *index));
-        let Some((id, index)) = found else {
+        let Some((id, index)) = self.find_entry(key, ticket) else {
             return false;
         };
         let fresh_for = fresh_for(self.requests[id].spec(), self.settings);

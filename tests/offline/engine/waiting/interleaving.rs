@@ -1,10 +1,13 @@
 //! A waiter that returns its grants keeps its turn, even if a proxy runs a rival's calls between the
-//! commands of one write.
+//! commands of one write, or the node has lost its scripts.
 
-use quorlock::internal::{kind::LockKind, request::Spec};
+use quorlock::internal::{kind::LockKind, request::Spec, script::Script};
 use test_support::world::{NODE_TIMEOUT, Rival, TTL, World, ms, secs, watched};
 
-use super::patient;
+use super::{
+    offers::{grant_on, offer},
+    patient,
+};
 
 /// Returns a request of each kind that can offer a token.
 fn requests() -> [Spec<'static>; 3] {
@@ -93,6 +96,33 @@ fn waiter_whose_grant_arrives_too_late_keeps_its_turn() {
         world.now = world.now.after(TTL / 2);
         world.deliver(0);
         interleave(&mut world, 0);
+        assert_served_in_order(&mut world);
+    }
+}
+
+/// The release and the join with which the waiter gives up its grants find no scripts, so both are
+/// sent again. Other clients may have loaded one of the scripts by then.
+#[test]
+fn waiter_that_gives_up_a_minority_after_a_script_flush_keeps_its_turn() {
+    let reloaded: [&[Script]; 3] = [&[], &[Script::Batch], &[Script::Queue]];
+    for (spec, reloaded) in requests().into_iter().flat_map(|it| reloaded.map(|s| (it, s))) {
+        println!("{:?} with {reloaded:?}", spec.kind);
+        let mut world = World::new(3);
+        offer(&mut world, spec);
+        (0..3).for_each(|node| world.join_as(Rival::younger(), node));
+        world.settle();
+        grant_on(&mut world, &[0]);
+        // The other grants are still in flight when the waiter gives up the first.
+        (1..3).for_each(|node| world.release_as_other(node));
+        world.pass(NODE_TIMEOUT);
+        for node in 0..3 {
+            world.nodes[node].scripts.clear();
+            world.serve(node);
+            world.nodes[node].scripts.extend(reloaded.iter().map(|it| it.digest().to_vec()));
+            world.deliver(node);
+            world.serve(node);
+        }
+        assert_eq!(world.held_by(Rival::younger().token), [0; 0], "the rival went first");
         assert_served_in_order(&mut world);
     }
 }
