@@ -7,7 +7,7 @@ use crate::{
         kind::{LockKind, Sharing, Verb},
         quorum::Verdict,
         request::{Obstacle, Spec},
-        util::{LeaseId, NodeSet, RequestId},
+        util::{LeaseId, NodeId, NodeSet, RequestId},
         wait::{Step, overdue},
     },
     types::Time,
@@ -89,10 +89,10 @@ impl Engine {
         });
     }
 
-    /// Handles the reply to the read of the throttled request `id`, which may have ended.
-    pub(super) fn handle_rivals(&mut self, now: Time, id: RequestId, is_busy: bool) {
+    /// Handles the reply of `node` to a read of the throttled request `id`, which may have ended.
+    pub(super) fn handle_rivals(&mut self, now: Time, node: NodeId, id: RequestId, is_busy: bool) {
         if self.requests.get(id).is_some() {
-            let step = self.waiting().rivals_read(id, is_busy);
+            let step = self.waiting().rivals_read(now, node, id, is_busy);
             self.take_admitted_step(now, id, step);
         }
     }

@@ -322,7 +322,7 @@ impl Engine {
             Output::Slot { request, slot, occupants } => {
                 self.handle_slot(node, request, slot, &occupants);
             }
-            Output::Rivals { request, is_busy } => self.handle_rivals(now, request, is_busy),
+            Output::Rivals { request, is_busy } => self.handle_rivals(now, node, request, is_busy),
             Output::Wanted(key) => self.waiters.key_is_wanted(now, &key),
             Output::Tracking { is_refused: true } => {
                 self.waiting().tracking_refused(now, node);

@@ -6,6 +6,8 @@
 //! key share it. A missing reply does not outweigh that evidence if the deadline left the node too
 //! little time.
 
+use std::sync::Arc;
+
 use super::Engine;
 use crate::{
     error::{AcquireError, Attempt, Ending, NodeError, Vote},
@@ -143,7 +145,7 @@ impl Engine {
         let mut states = self.node_states(now, &self.requests[id]);
         if !states.lacks_quorum() {
             if let Some(refusals) = self.waiting().refusals(id) {
-                let attempt = self.refused_joins(id, states, refusals);
+                let attempt = self.saved_attempt(id, states, refusals);
                 self.waiting().share_limit(id, &attempt);
                 return AcquireError::DeadlineExceeded(Some(Box::new(attempt)));
             }
@@ -168,10 +170,9 @@ impl Engine {
         AcquireError::DeadlineExceeded(Some(Box::new(states)))
     }
 
-    /// Returns the record of the attempt that request `id` has saved itself by leaving the queues.
-    /// It consists of the nodes' `states`, and the `refusals` of its joins.
-    fn refused_joins(&mut self, id: RequestId, states: Attempt, refusals: Refusals) -> Attempt {
-        let elapsed = self.waiters.round_trip(id);
+    /// Returns the record of the attempt that request `id` has saved itself. It consists of the
+    /// nodes' `states`, and the `refusals` of its joins or reads.
+    fn saved_attempt(&self, id: RequestId, states: Attempt, refusals: Refusals) -> Attempt {
         let request = &self.requests[id];
         // Only the reply to an acquire shows that readers are too many, or another client's limit.
         let earlier = match request.obstacle() {
@@ -182,19 +183,27 @@ impl Engine {
             (LockKind::Permit, _) => {
                 u8::try_from(request.spec().max_holders).map_or(Ending::Voted, Ending::NoPermit)
             }
-            (LockKind::AnySlot, _) => Ending::NoSlot(1),
-            (LockKind::Shared, Some(earlier)) if refusals.is_listed => earlier.ending,
+            (LockKind::AnySlot, _) => {
+                u8::try_from(request.slots().count()).map_or(Ending::Voted, Ending::NoSlot)
+            }
+            (LockKind::Shared, Some(earlier)) if refusals.may_be_listed => earlier.ending,
             _ => Ending::Voted,
         };
+        // A request for several resources reads only the last.
+        let taken = (request.kind() == LockKind::MultiResource).then(|| {
+            let resource = &request.last_key()[self.settings.key_prefix.len()..];
+            Arc::new(refusals.nodes.map(|node| (node.index(), resource.into())).collect())
+        });
         let vote = |(node, state): (NodeId, &Vote)| match state {
             Vote::Pending if refusals.nodes.contains(node) => Vote::Refused,
             state => state.clone(),
         };
         Attempt {
-            elapsed,
+            elapsed: refusals.elapsed,
             ending,
             number: states.number.max(1),
             permit_mismatch: earlier.and_then(|attempt| attempt.permit_mismatch),
+            taken,
             votes: self.nodes().zip(states.votes.iter()).map(vote).collect(),
             ..states
         }

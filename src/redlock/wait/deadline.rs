@@ -11,6 +11,8 @@
 //!   Leaving at the deadline would waste such grants. If a turn would need a claim, the waiter
 //!   makes one attempt instead.
 
+use std::time::Duration;
+
 use super::{
     Step, Waiting,
     availability::{NodeReport, Status, Tracking},
@@ -22,19 +24,22 @@ use crate::{
     error::Attempt,
     redlock::{
         quorum::Quorum,
+        request::Obstacle,
         util::{NodeSet, RequestId},
         wire::queue,
     },
     types::Time,
 };
 
-/// The replies to a waiter's joins, as far as they are refusals.
+/// The replies to a waiter's joins or reads, as far as they are refusals.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Refusals {
     /// The nodes that have reported a holder or an earlier waiter.
     pub(crate) nodes: NodeSet,
-    /// `true` if one of them has reported a list of readers or permits.
-    pub(crate) is_listed: bool,
+    /// `false` if they have shown that the lock is no list of readers or permits.
+    pub(crate) may_be_listed: bool,
+    /// How long a quorum took to reply.
+    pub(crate) elapsed: Duration,
 }
 
 impl Waiting<'_> {
@@ -77,20 +82,30 @@ impl Waiting<'_> {
         Step::Wait
     }
 
-    /// Returns what the nodes have replied to the joins of request `id`, if it has left the queues
-    /// without an attempt, and a node has refused it.
+    /// Returns the refusals that take the place of an attempt of request `id`, if it has any.
+    ///
+    /// They are the replies to its joins if it has left the queues without an attempt, or to its
+    /// reads if the budget has kept it from making one.
     pub(crate) fn refusals(&mut self, id: RequestId) -> Option<Refusals> {
         let nodes = self.nodes();
-        let State::Leaving(results) = &self.waiter(id).state else {
-            return None;
-        };
-        let mut refusals = Refusals { nodes: NodeSet::default(), is_listed: false };
-        for (node, report) in nodes.zip(results.reports()) {
-            if let Some(place) = report.last_place() {
-                refusals.nodes.insert(node);
-                refusals.is_listed |= place.state == queue::State::Listed;
+        let (request, waiter) = self.parts(id);
+        let refusals = match (&waiter.state, request.obstacle()) {
+            (State::Leaving(results), _) => {
+                let places = nodes.zip(results.reports().map(NodeReport::last_place));
+                let mut listed = results.reports().filter_map(NodeReport::last_place);
+                Refusals {
+                    nodes: places.filter(|it| it.1.is_some()).map(|(node, _)| node).collect(),
+                    may_be_listed: listed.any(|place| place.state == queue::State::Listed),
+                    elapsed: waiter.history.round_trip,
+                }
             }
-        }
+            (_, Obstacle::Holder(None)) => Refusals {
+                nodes: waiter.reads.busy,
+                may_be_listed: true,
+                elapsed: waiter.reads.elapsed,
+            },
+            _ => return None,
+        };
         (!refusals.nodes.is_empty()).then_some(refusals)
     }
 

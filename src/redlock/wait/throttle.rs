@@ -1,21 +1,28 @@
 //! Applies the locker's [budget](super::budget) to requests for locks that were found busy.
 //!
 //! A throttled request must not miss a lock that has become free, but even a refused attempt costs
-//! a script for its release. The request therefore reads one key on one node:
+//! a script for its release. The request therefore reads one key on a quorum of nodes:
 //!
 //! - An exclusive request for one resource reads the lock, which is busy if it has a holder.
 //! - Any other reads the wait queue. If a waiter is there, the lock has its next holder.
 //!
-//! A busy lock gives a timeout its cause. Otherwise the request makes an attempt. It reads at once
-//! unless a node has just refused it, then at growing intervals, and at its last moments.
+//! A node that shows a busy lock counts as a refusal in the error of a timeout. If a node shows a
+//! free one, the request makes an attempt. It reads at once unless the nodes have just refused it,
+//! then at growing intervals, and at its last moments.
 //!
 //! The budget does not apply to waiters in the queues, or to tries, extensions and releases.
 
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::{Step, Waiters, Waiting, entries::overdue, waiter::State};
 use crate::{
-    redlock::{connection::session::Purpose, request::Obstacle, util::RequestId},
+    redlock::{
+        connection::session::Purpose,
+        request::Obstacle,
+        util::{NodeId, RequestId},
+    },
     types::Time,
 };
 
@@ -44,7 +51,7 @@ impl Waiting<'_> {
             self.waiters.budget.spend(now);
             return true;
         }
-        let has_evidence = self.requests[id].obstacle().is_contention()
+        let has_evidence = matches!(self.requests[id].obstacle(), Obstacle::Holder(Some(_)))
             && !matches!(self.waiter(id).state, State::Throttled);
         // Without a read, only an attempt can show that the lock is still busy.
         if !has_evidence && !self.read_rivals(now, id) {
@@ -63,9 +70,18 @@ impl Waiting<'_> {
         !self.waiters.budget.has_room(now)
     }
 
-    /// Handles the reply to the read of request `id`, and returns the request's next step.
-    pub(crate) fn rivals_read(&mut self, id: RequestId, is_busy: bool) -> Step {
+    /// Handles the reply of `node` to a read of request `id`, and returns the request's next step.
+    pub(crate) fn rivals_read(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        id: RequestId,
+        is_busy: bool,
+    ) -> Step {
         if is_busy {
+            let reads = &mut self.waiter(id).reads;
+            reads.busy.insert(node);
+            reads.elapsed = now.since(reads.sent_at);
             self.record_obstacle(id, Obstacle::Holder(None));
         }
         if is_busy || !self.is_throttled(id) {
@@ -129,28 +145,31 @@ impl Waiting<'_> {
             || queue.is_some_and(|queue| queue.is_contended(now))
     }
 
-    /// Reads whether the lock of request `id` is busy, on the node that replies soonest. Returns
-    /// `false` if no node can show that.
+    /// Reads whether the lock of request `id` is busy, on the quorum that replies soonest. Returns
+    /// `false` if no quorum can show that.
     fn read_rivals(&mut self, now: Time, id: RequestId) -> bool {
         let is_plain = self.requests[id].kind().is_plain();
-        let nodes = match is_plain {
+        let mut nodes: SmallVec<[NodeId; 7]> = match is_plain {
             true => self.nodes().filter(|it| self.sessions[it.index()].is_ready()).collect(),
-            false => self.usable_nodes(now, id).unwrap_or_default(),
+            false => self.usable_nodes(now, id).unwrap_or_default().collect(),
         };
-        let Some(node) = nodes.min_by_key(|it| self.sessions[it.index()].current_round_trip(now))
-        else {
+        nodes.sort_by_key(|it| self.sessions[it.index()].current_round_trip(now));
+        let Some(nodes) = nodes.get(..usize::from(self.quorum.needed())) else {
             return false;
         };
+        self.waiter(id).reads.sent_at = now;
         let request = &self.requests[id];
-        // The line for a choice of slots is the queue of the last.
-        let key = request.keys().last().expect("a request has a key");
+        let key = request.last_key();
         let overdue = overdue(now, request, self.settings);
-        let session = &mut self.sessions[node.index()];
-        if is_plain {
-            session.read_key(now, Purpose::RivalHolders(id), key, overdue);
-            return true;
+        for node in nodes {
+            let session = &mut self.sessions[node.index()];
+            if is_plain {
+                session.read_key(now, Purpose::RivalHolders(id), key, overdue);
+            } else if !session.read_queue(now, Purpose::RivalWaiters(id), key, overdue) {
+                return false;
+            }
         }
-        session.read_queue(now, Purpose::RivalWaiters(id), key, overdue)
+        true
     }
 
     /// Keeps request `id` in the locker until the budget resumes it. Its timer starts the next

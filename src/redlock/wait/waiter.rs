@@ -11,10 +11,13 @@ use super::{
     queued::Queued,
     timer::{Timer, TimerTable},
 };
-use crate::redlock::{
-    connection::session::WaitQuery,
-    keys::Position,
-    util::{NodeId, NodeSet},
+use crate::{
+    redlock::{
+        connection::session::WaitQuery,
+        keys::Position,
+        util::{NodeId, NodeSet},
+    },
+    types::Time,
 };
 
 /// One request that has a deadline.
@@ -29,12 +32,23 @@ pub(super) struct Waiter {
     pub(super) holders: KnownHolders,
     /// The nodes that failed the latest attempt for a reason other than contention.
     pub(super) failing: NodeSet,
+    pub(super) reads: ThrottledReads,
     /// `true` if a node did not answer the latest attempt in time.
     pub(super) had_timeout: bool,
     /// `true` if the request gets the news about its keys.
     pub(super) is_listening: bool,
     /// `true` if a lock has been granted with too little validity.
     pub(super) has_forfeited: bool,
+}
+
+/// What a request has read about its lock while it was throttled.
+#[derive(Debug, Default)]
+pub(super) struct ThrottledReads {
+    /// When the latest read was sent.
+    pub(super) sent_at: Time,
+    /// The nodes that have shown a busy lock, and how long the latest of those replies took.
+    pub(super) busy: NodeSet,
+    pub(super) elapsed: Duration,
 }
 
 /// What a waiter is doing.

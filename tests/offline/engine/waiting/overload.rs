@@ -2,11 +2,15 @@
 
 use std::time::Duration;
 
-use quorlock::internal::{
-    engine::Event,
-    kind::Sharing,
-    queue::{Call, Entry, Operation},
-    request::Spec,
+use quorlock::{
+    AcquireError,
+    internal::{
+        engine::Event,
+        kind::{LockKind, Sharing},
+        names,
+        queue::{Call, Entry, Operation},
+        request::Spec,
+    },
 };
 use test_support::world::{Rival, TTL, World, is_join, ms, queue_call, secs, spec, watched};
 
@@ -102,6 +106,49 @@ fn throttled_requests_run_no_script_and_time_out_as_contended() {
     for event in world.events {
         let Event::NotAcquired { error, .. } = event else { panic!("{event:?}") };
         assert!(error.is_contended(), "{error}");
+        assert!(error.attempt().is_some_and(|it| it.refused() >= it.quorum()), "{error:?}");
+    }
+}
+
+/// Returns the error of a request for `spec`, whose lock the locker knows to be busy.
+fn time_out_throttled(spec: Spec<'_>) -> AcquireError {
+    let mut world = busy();
+    world.acquire(Spec { deadline: Some(world.now.after(ms(100))), ..spec });
+    round_trips(&mut world, 1001, Duration::from_micros(100));
+    world.not_acquired();
+    measure(&mut world, LATE);
+    request(&mut world, 2, secs(10));
+    round_trips(&mut world, 5, LATE);
+    world.take_logs();
+    world.acquire(Spec { deadline: Some(world.now.after(ms(200))), ..spec });
+    round_trips(&mut world, 26, LATE);
+    let log = world.nodes[0].take_log();
+    assert!(log.iter().all(|it| !it[0].starts_with(b"EVAL")), "{:?} was not throttled", spec.kind);
+    world.not_acquired()
+}
+
+#[test]
+fn timeout_of_a_throttled_request_has_the_votes_and_the_limit() {
+    let mut both = Vec::new();
+    ["r0", "r1"].iter().for_each(|name| names::push(&mut both, &[name.as_bytes()]));
+    let cases: [(LockKind, u32, &[u8], &str); 5] = [
+        (LockKind::Exclusive, 1, b"r1", "is already locked"),
+        (LockKind::Shared, 100, b"r1", "is already locked"),
+        (LockKind::Permit, 3, b"r1", "requested by others (the limit is 3)"),
+        (LockKind::AnySlot, 1, &both, "all slots are taken (the limit is 2)"),
+        (LockKind::MultiResource, 1, &both, "refused for \"r1\""),
+    ];
+    for (kind, max_holders, resource, text) in cases {
+        let error = time_out_throttled(Spec { kind, max_holders, resource, ..watched("") });
+        assert!(error.is_contended(), "{kind:?}: {error}");
+        assert!(error.to_string().contains(text), "{kind:?}: {error}");
+        let attempt = error.attempt().unwrap();
+        assert!(attempt.refused() >= attempt.quorum(), "{kind:?}: {error}");
+        assert_eq!((attempt.granted(), attempt.number()), (0, 1), "{kind:?}");
+        // The last read is sent in the middle of a round trip, and served with the next one.
+        assert!((LATE..LATE * 2).contains(&attempt.elapsed()), "{kind:?}: {error}");
+        let taken = if kind == LockKind::MultiResource { attempt.refused() } else { 0 };
+        assert_eq!(attempt.taken().count(), taken, "{kind:?}");
     }
 }
 
