@@ -146,6 +146,14 @@ impl Locker {
         Connecting::begin(&self.handle, timeout, timeout, limit)
     }
 
+    /// Retries the unconnected nodes as promptly as a new locker would, for a caller that waits
+    /// for the `remaining` time. Unlike a new locker, this keeps the handshakes in progress.
+    #[doc(hidden)]
+    #[cfg(feature = "cli")]
+    pub fn __restart_backoff(&self, remaining: Duration) {
+        self.handle.send(Message::RestartBackoff { deadline: clock::now().after(remaining) });
+    }
+
     /// Creates a locker and starts its background thread, without waiting for any node.
     pub(crate) fn open(config: Config) -> Result<Self, ConnectError> {
         let driver = driver(&config, clock::now())?;

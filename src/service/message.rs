@@ -94,6 +94,11 @@ pub(crate) enum Message {
         quorum: QuorumWait,
         answer: Promise<ConnectResult>,
     },
+    /// Retries the unconnected nodes promptly, for a caller that waits until `deadline`.
+    #[cfg(feature = "cli")]
+    RestartBackoff {
+        deadline: Time,
+    },
     /// Requests a snapshot of the statistics.
     Stats {
         answer: Promise<Stats>,

@@ -76,6 +76,16 @@ impl Engine {
         self.demand.wait_ends_at = None;
     }
 
+    /// Retries the disconnected nodes at once, and then as promptly as new ones. This counts as a
+    /// call that ends at `deadline`.
+    #[cfg(feature = "cli")]
+    pub fn restart_backoff(&mut self, now: Time, deadline: Time) {
+        self.demand.record_call(deadline);
+        for session in &mut self.sessions.all {
+            session.restart_backoff(now);
+        }
+    }
+
     /// Returns how soon the end of a network outage must be noticed.
     pub(crate) fn urgency(&self) -> Urgency {
         let is_busy = self.leases.used() > self.releasing || self.demand.wait_ends_at.is_some();

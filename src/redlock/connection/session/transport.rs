@@ -34,6 +34,13 @@ impl Session {
         }
     }
 
+    /// Forgets the failed attempts, and makes the next one due at `now` after any error.
+    #[cfg(feature = "cli")]
+    pub(crate) fn restart_backoff(&mut self, now: Time) {
+        self.connection.backoff_mut().record_success();
+        self.connection.retry_by(now);
+    }
+
     /// Shortens the backoff, so that the node is tried several more times before it is needed.
     pub fn retry_before(&mut self, now: Time, needed_by: Time) {
         self.connection.retry_by(attempt_before(now, needed_by));
