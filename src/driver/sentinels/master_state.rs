@@ -122,11 +122,7 @@ impl MasterState {
             *status = MasterStatus::Pending(why);
         }
         drop(status);
-        let mut request = self.0.refresh_request();
-        let merged = request.get_or_insert(Refresh { urgency, need });
-        merged.urgency = merged.urgency.max(urgency);
-        merged.need = need;
-        drop(request);
+        *self.0.refresh_request() = Some(Refresh { urgency, need });
         self.0.wake_monitor();
         master
     }

@@ -11,8 +11,8 @@ mod master_state;
 use std::{borrow::Cow, io, thread, time::Duration};
 
 pub(crate) use self::census::Census;
-use self::master_state::MasterPublisher;
 pub(super) use self::master_state::{Master, MasterState, MasterStatus};
+use self::master_state::{MasterPublisher, Refresh};
 use super::{
     clock,
     files::PasswordFile,
@@ -108,12 +108,9 @@ struct SentinelMonitor {
     timeout: Duration,
     /// Time at which all sentinels are next queried.
     next_at: Time,
-    /// The end of the latest urgent request for the master. A client renews that request with each
-    /// connection attempt.
-    urgent_until: Time,
-    /// The need in the latest request for the master, which lapses at `needed_until`.
-    need: Need,
-    needed_until: Time,
+    /// The latest request for the master, and when it lapses. A client renews its request with
+    /// each connection attempt.
+    request: Option<(Refresh, Time)>,
 }
 
 /// The monitor's connection to one sentinel.
@@ -174,9 +171,7 @@ impl SentinelMonitor {
             reports: MasterReports::new(sentinels.len()),
             timeout,
             next_at: clock::now(),
-            urgent_until: clock::now(),
-            need: Need::NONE,
-            needed_until: clock::now(),
+            request: None,
         })
     }
 
@@ -187,16 +182,11 @@ impl SentinelMonitor {
             let request = publisher.take_refresh_request();
             if let Some(request) = request {
                 // The request must outlast a query that is outstanding.
-                let until = now.after(self.timeout.saturating_mul(2));
-                self.need = request.need;
-                self.needed_until = until;
+                self.request = Some((request, now.after(self.timeout.saturating_mul(2))));
                 self.network.hasten(request.need.by);
-                if request.urgency == Urgency::High {
-                    self.urgent_until = until;
-                }
             }
-            self.network.urgency =
-                if now < self.urgent_until { Urgency::High } else { Urgency::Low };
+            self.request.take_if(|(_, until)| *until <= now);
+            self.network.urgency = self.request.map_or(Urgency::Low, |(it, _)| it.urgency);
             if request.is_some() || now >= self.next_at {
                 self.query_all(now);
             }
@@ -227,7 +217,7 @@ impl SentinelMonitor {
 
     fn query_all(&mut self, now: Time) {
         self.next_at = now.after(QUERY_INTERVAL);
-        let need = if now < self.needed_until { self.need } else { Need::NONE };
+        let need = self.request.map_or(Need::NONE, |(it, _)| it.need);
         for peer in self.peers.iter_mut().filter(|peer| peer.deadline.is_none()) {
             let deadline = now.after(self.timeout);
             if peer.is_connected {
