@@ -31,6 +31,9 @@ pub fn run() -> Result<(), String> {
 }
 
 /// Requests that a short backlog has throttled must get their locks, which are soon free.
+///
+/// The oracle counts a lock as free when its holder sends the release, and allows nothing for a
+/// node's backlog. With slower scripts, the releases alone would exceed its bound.
 fn run_aftermath() -> Result<(), String> {
     let mut callers = vec![Habit { hold: SECOND, ..once(0, 0, 0) }, once(1, 0, 100 * MS)];
     for key in 1..LOCKS {
