@@ -80,4 +80,11 @@ end
 if is_batch and queue_failure then
   return (marks and reply or 'batch ' .. string.rep('1', #KEYS)) .. ' ' .. queue_failure
 end
-return reply ~= 1 and reply or is_wanted and 5 or queue_failure and 'batch 1 ' .. queue_failure or 1
+if reply ~= 1 then
+  return reply
+elseif is_wanted then
+  return 5
+elseif queue_failure then
+  return 'batch 1 ' .. queue_failure
+end
+return 1

@@ -45,7 +45,8 @@ local function has_room_for(call, entry)
   elseif lock.heading ~= HEADINGS[entry.kind] then
     return false
   end
-  -- A permit request that was not admitted has a lower limit, which also keeps later ones from passing it.
+  -- A permit request that has found the semaphore full joins with this node's number of holders as its limit. The limit
+  -- of the first waiter also applies to those behind it, so that they do not pass it.
   local room = math.min(entry.limit, (head or entry).limit) - front.called
   if count_holders(lock) >= room and not lock.is_pruned and lock.reserved_until < call.now + RENEW_WITHIN then
     prune(lock)
@@ -177,9 +178,9 @@ end
 -- Handles a caller that still waits, although it or a younger waiter was the last to be let in.
 local function admit_passed_over(call)
   local queue, own = call.queue, call.own
-  -- A waiter that returns with its old rank can cut a called group in two. The others may still join the holders, or
-  -- distant waiters would be cut off each time. Each such claim lowers the last ticket, so they end.
-  -- A ticket that starts with 9 belongs to a try, and says nothing about its arrival.
+  -- If a waiter rejoins with its old ticket, it can split a group that was called together. The rest of the group may
+  -- still join the holders, because distant waiters would otherwise lose every turn. Each such claim lowers the last
+  -- admitted ticket, so there are only finitely many. A ticket that starts with 9 belongs to a try, and has no rank.
   if call.lock.is_listed and queue.ticket < '9' and has_room_for(call, own.entry) then
     own.notice = place(call, 0, true, own.flags)
   elseif call.ticket ~= queue.ticket then

@@ -24,7 +24,7 @@ local function join_at_back(keys, args, stored, millis)
     return
   end
 
-  -- A waiter for a choice of slots must join their line, and need no copies.
+  -- A waiter for any of several slots takes this path only if this queue is their line, and it needs no copies.
   local is_choice = mode ~= 'x1' and sub(mode, 1, 1) == 'x'
   if is_choice then
     -- include queue/line

@@ -4,8 +4,10 @@
 -- The number of waiters that are copied: one to call, and one to notice if the first does not respond.
 local COPIES = 2
 
--- Returns true if `ticket` is too far back in `line` for a copy, and the first waiter there also waits for slot 0. The
--- line is then moved by every slot, and not only by the last. `stem` is the start of each slot's key.
+-- Returns true if the waiter with `ticket` needs no copies yet. `stem` is the start of each slot's key.
+--
+-- That requires COPIES waiters with its `mode` ahead of it in `line`. The first waiter of the line must also be in the
+-- queue of slot 0, because otherwise only releases of the last slot would advance the line.
 local function is_far_back(stem, line, mode, ticket)
   local next_ticket = string.gmatch(line, '\n(%d+) ' .. mode .. ' ')
   for _ = 1, COPIES do

@@ -422,8 +422,11 @@ impl<M, P> LoopOwnership<M, P> {
         }
     }
 
-    /// Records an iteration, after which the loop's next timer is `due`. The background thread
-    /// takes over if the loop misses that timer or is abandoned.
+    /// Sets when the background thread takes over, after the owner has run one iteration of the
+    /// event loop.
+    ///
+    /// That is [`SLACK`] after the loop's next timer is `due`, or after [`ABANDONED_AFTER`] without
+    /// another iteration. A takeover that would move by less than [`SLACK`] stays where it is.
     fn postpone_takeover(&mut self, now: Time, due: Time) {
         let latest = now.after(ABANDONED_AFTER).min(due.max(now).after(SLACK));
         match self.background {

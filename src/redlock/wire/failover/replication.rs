@@ -82,10 +82,10 @@ impl Replication {
         self.is_replica || self.has_replicas || self.has_backlog || self.is_promoted()
     }
 
-    /// Returns the text that the marker script reads if it may not call `INFO`.
+    /// Formats this server's IDs as `INFO` fields, for a marker script that may not call `INFO`.
     ///
-    /// `run_id` is included only if there is no replication ID. It is read once per connection,
-    /// and a proxy can replace the process without closing that.
+    /// `run_id` is included only if there is no replication ID. The client reads it once per
+    /// connection, so it is outdated if a proxy has switched servers and kept the connection open.
     pub fn describe(&self, run_id: Option<&str>) -> Vec<u8> {
         let run_id = if self.id().is_none() { run_id.unwrap_or_default() } else { "" };
         let fields: [&[u8]; 6] = [

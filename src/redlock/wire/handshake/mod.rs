@@ -114,12 +114,12 @@ pub struct Handshake {
     is_write_allowed: bool,
 }
 
-/// A further pipeline of a handshake.
+/// The pipeline that a handshake sends next, if the replies to its first one do not complete it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Pass {
     /// The extra commands for a server that is in cluster mode or may have been promoted.
     FollowUp,
-    /// The main pipeline again, with a different set of commands.
+    /// The main pipeline again, in RESP2 or with a test of the fallbacks.
     Main,
 }
 
