@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# Draws the README's chart from the tokio service's tables. It has its own background, so it suits light and dark pages.
+# Draws the README's chart from the tokio service's tables.
 #
 #   scripts/bench-chart.sh BENCHMARKS.md >docs/latency.svg
 set -euo pipefail
 # shellcheck source=scripts/bench-figures.sh
 . "$(dirname "$0")/bench-figures.sh"
+# shellcheck source=scripts/bench-style.sh
+. "$(dirname "$0")/bench-style.sh"
 export LC_ALL=C.UTF-8
 page=$1
 
@@ -12,11 +14,6 @@ page=$1
 width=880 margin=20
 plot_left=410 plot_top=74 case_height=76 bar_height=20 bar_length_max=370
 height=$((plot_top + 3 * case_height + 4))
-background='#16181d' grid='#363b46' foreground='#e6e8ec' muted='#aab1bd'
-
-text() { # x, y, content, attributes
-    echo "<text x='$1' y='$2'${4:+ $4}>$3</text>"
-}
 
 # Prints a bar's length relative to the longer one of its pair. The shortest bar stays visible, and a missing figure has none.
 bar_length() { # time, the other time
@@ -44,19 +41,11 @@ draw_case() { # index, heading, statistic, table, row
     echo "<path d='M$margin $top H$((width - margin))' stroke='$grid'/>"
     text $margin $((top + 30)) "$2" "font-weight='bold'"
     text $margin $((top + 56)) "$3" "fill='$muted'"
-    draw_bar $((top + 15)) quorlock '#6cb6ff' "$quorlock" "$rslock"
-    draw_bar $((top + 41)) rslock '#f0a848' "$rslock" "$quorlock"
+    draw_bar $((top + 15)) quorlock "$quorlock_colour" "$quorlock" "$rslock"
+    draw_bar $((top + 41)) rslock "$rslock_colour" "$rslock" "$quorlock"
 }
 
-title='Time to acquire a free lock on tokio'
-cat <<SVG
-<svg xmlns='http://www.w3.org/2000/svg' width='$width' height='$height' viewBox='0 0 $width $height'
- font-family='Helvetica, Arial, sans-serif' font-size='14' fill='$foreground'>
-<title>$title</title>
-<rect x='0.5' y='0.5' width='$((width - 1))' height='$((height - 1))' rx='8' fill='$background' stroke='$grid'/>
-SVG
-text $margin 32 "$title" "font-size='17' font-weight='bold'"
-text $margin 56 'Shorter is better. Each pair of bars has its own scale.' "fill='$muted'"
+begin_chart $width $height $margin 'Time to acquire a free lock on tokio' 'Shorter is better. Each pair of bars has its own scale.'
 draw_case 0 'One healthy node, 0.3 ms away' median 'acquire (ms)' '1 node, 200/s, 0.3 ms away: median'
 draw_case 1 'One node, 1 % of packets lost' '99th percentile, on localhost' 'acquire with loss (ms)' '1 node, 1 % loss: p99'
 draw_case 2 'Three nodes, one stopped' 'median, on localhost' 'acquire (ms)' '3 nodes, 200/s, one stopped: median'

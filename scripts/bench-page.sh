@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Assembles BENCHMARKS.md and the README's figures and chart from the sections that scripts/bench.sh has saved.
+# Assembles BENCHMARKS.md, the charts and the README's figures from the sections that scripts/bench.sh has saved.
 #
 #   scripts/bench-page.sh quick|full COMMIT NAME...
 #
@@ -60,6 +60,7 @@ TEXT
 { introduction && cat "${sections[@]}"; } | sed '${/^$/d}' >"$pages/BENCHMARKS.md"
 mkdir -p "$pages/docs"
 scripts/bench-chart.sh "$pages/BENCHMARKS.md" >"$pages/docs/latency.svg"
+scripts/bench-curve.sh "$pages/BENCHMARKS.md" >"$pages/docs/surge.svg"
 readme=$(scripts/bench-readme.sh "$pages/BENCHMARKS.md" <README.md)
 printf '%s\n' "$readme" >"$pages/README.md"
-echo "wrote $pages/BENCHMARKS.md, $pages/README.md and $pages/docs/latency.svg" >&2
+echo "wrote $pages/BENCHMARKS.md, $pages/README.md and the charts in $pages/docs" >&2

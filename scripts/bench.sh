@@ -19,6 +19,7 @@ peers|--test|
 latency|--test|
 contention|seconds=0.6|
 cost|seconds=0.3|
+surge|seconds=0.3|
 throughput|--test|
 engine|$criterion 0.05 --measurement-time 0.1|$criterion 0.5 --measurement-time 1
 resp|$criterion 0.05 --measurement-time 0.1|$criterion 0.2 --measurement-time 0.5"
@@ -60,7 +61,7 @@ peers_package=(--manifest-path benches/peers/Cargo.toml --target-dir target/pack
 for name in "${names[@]}"; do
     echo "== building $name" >&2
     case $name in
-    service | cost) build "$name" "${peers_package[@]}" --bin "$name" ;;
+    service | cost | surge) build "$name" "${peers_package[@]}" --bin "$name" ;;
     peers)
         scripts/peers.sh
         require node-redlock target/peers/node/node_modules/redlock

@@ -25,7 +25,8 @@ pub struct Cell {
 }
 
 impl Cell {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
+        Self { name: "lock30", clients: 30, ..Self::LOCK },
         Self::LOCK,
         Self::KEYS,
         Self { name: "fenced", kind: Kind::Exclusive(Fencing::OneRoundTrip), ..Self::LOCK },

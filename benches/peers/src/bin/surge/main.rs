@@ -1,17 +1,21 @@
-//! Compares quorlock with an ideal queue and rslock while far more requests arrive than the locks
-//! can serve. The server has one core, and the clients have another.
+//! Compares quorlock with an ideal queue and rslock while more requests arrive than the locks can
+//! serve. The server has one core, and the clients have another.
+//!
+//! Run `scripts/bench.sh surge`, or the program that it builds, with these arguments:
 //!
 //! | Argument | Values | Default |
 //! | --- | --- | --- |
-//! | `cells=` | `keys`, `patient`, `one`, `permits`, `slots`, `order` | all |
-//! | `contenders=` | `ideal`, `rslock`, `quorlock` | all |
-//! | `seconds=` | the measured time per cell and contender | 4 |
+//! | `cells=` | the demands `50`, `75`, `100`, `125`, `150`, `200`, and `patient`, `one`,
+//! `permits`, `slots`, `order` | all | | `contenders=` | `ideal`, `rslock`, `quorlock` | all | |
+//! `seconds=` | the measured time per cell and contender | 4 |
 //!
 //! Lists are separated by commas. The run fails if a lock has more holders than it admits.
 
+mod cell;
 #[allow(dead_code)] // The load check uses the rest.
 #[path = "../../../../load/generator/holders.rs"]
 mod holders;
+mod report;
 mod rslock;
 #[path = "../../../../support/mod.rs"]
 mod support;
@@ -25,12 +29,14 @@ use quorlock::testing::Server;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{
+    cell::Cell,
+    report::Row,
     rslock::Rslock,
-    support::{arguments::Selection, report::Section, samples::millis},
+    support::arguments::Selection,
     surge::{
         Figures, Phase, cores,
         ideal::Ideal,
-        load::{KEYS, Kind, Load, ONE_LOCK, ORDERS, PATIENT_KEYS, PERMITS, SLOTS},
+        load::{Kind, Load},
         lockers::Lockers,
     },
 };
@@ -44,46 +50,38 @@ enum Library {
     Quorlock,
 }
 
+impl Library {
+    fn title(self) -> &'static str {
+        match self {
+            Self::Ideal => "ideal queue",
+            Self::Rslock => "rslock",
+            Self::Quorlock => "quorlock",
+        }
+    }
+}
+
 const LIBRARIES: [(&str, Library); 3] =
     [("ideal", Library::Ideal), ("rslock", Library::Rslock), ("quorlock", Library::Quorlock)];
-const LOADS: [(&str, Load); 6] = [
-    ("keys", KEYS),
-    ("patient", PATIENT_KEYS),
-    ("one", ONE_LOCK),
-    ("permits", PERMITS),
-    ("slots", SLOTS),
-    ("order", ORDERS),
-];
-const HEADINGS: [&str; 6] =
-    ["load", "lock", "grants/s", "outages (%)", "server CPU (cores)", "median GET (ms)"];
 const TIME: Duration = Duration::from_secs(4);
 
 fn main() -> Result<()> {
-    let cells = LOADS.map(|cell| (cell.0, cell));
-    let selection = Selection::parse(std::env::args().skip(1), &cells, &LIBRARIES)?;
+    let selection = Selection::parse(std::env::args().skip(1), &Cell::ALL, &LIBRARIES)?;
     // Each request that waits in the ideal queue has its own connection.
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
 
+    let time = selection.time.unwrap_or(TIME);
     let mut rows = Vec::new();
-    for (name, load) in selection.cells {
+    for cell in selection.cells {
+        let mut figures = Vec::new();
         for &library in &selection.contenders {
-            if library == Library::Rslock && load.kind != Kind::Plain {
-                continue;
+            if library != Library::Rslock || cell.load().kind == Kind::Plain {
+                figures.push((library, measure(cell.load(), library, time)?));
             }
-            let figures = measure(load, library, selection.time.unwrap_or(TIME))?;
-            rows.push(vec![
-                name.to_owned(),
-                format!("{library:?}").to_lowercase(),
-                format!("{:.0}", figures.rate),
-                format!("{:.1}", 100.0 * figures.outages),
-                format!("{:.2}", figures.cpu),
-                figures.neighbour.format_median(millis),
-            ]);
         }
+        rows.push(Row { cell, figures });
     }
-    Section::default().table(&HEADINGS, &rows);
-    Ok(())
+    report::section(&selection.contenders, &rows, time).finish()
 }
 
 /// Returns the figures of a surge of `length`, once it has reached its steady state.
