@@ -244,11 +244,6 @@ impl Request {
         !self.target().0.has_many_keys() && self.keys().nth(1).is_none()
     }
 
-    /// Returns the last of the request's keys. The line for a choice of slots is its queue.
-    pub fn last_key(&self) -> &[u8] {
-        self.keys().last().expect("a request has a key")
-    }
-
     pub fn slots(&self) -> &SlotCursor {
         &self.slots
     }

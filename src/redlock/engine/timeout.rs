@@ -6,8 +6,6 @@
 //! key share it. A missing reply does not outweigh that evidence if the deadline left the node too
 //! little time.
 
-use std::sync::Arc;
-
 use super::Engine;
 use crate::{
     error::{AcquireError, Attempt, Ending, NodeError, Vote},
@@ -189,11 +187,6 @@ impl Engine {
             (LockKind::Shared, Some(earlier)) if refusals.may_be_listed => earlier.ending,
             _ => Ending::Voted,
         };
-        // A request for several resources reads only the last.
-        let taken = (request.kind() == LockKind::MultiResource).then(|| {
-            let resource = &request.last_key()[self.settings.key_prefix.len()..];
-            Arc::new(refusals.nodes.map(|node| (node.index(), resource.into())).collect())
-        });
         let vote = |(node, state): (NodeId, &Vote)| match state {
             Vote::Pending if refusals.nodes.contains(node) => Vote::Refused,
             state => state.clone(),
@@ -203,7 +196,6 @@ impl Engine {
             ending,
             number: states.number.max(1),
             permit_mismatch: earlier.and_then(|attempt| attempt.permit_mismatch),
-            taken,
             votes: self.nodes().zip(states.votes.iter()).map(vote).collect(),
             ..states
         }

@@ -6,8 +6,8 @@
 //!
 //! - Their replies are late. On its own, that may be a jittery link.
 //! - A waiter of this locker has given up within a second, and earlier grants do not make up for
-//!   it. On its own, that is a busy lock. Waiters that have not joined do not count, so that the
-//!   budget cannot keep itself in force.
+//!   it. On its own, that is a busy lock. Throttled requests that have not joined do not count,
+//!   so that the budget cannot keep itself in force.
 //!
 //! A request for a busy lock is then *throttled*: it waits in the locker. Each timely reply resumes
 //! the one with the oldest rank, so all lockers together send as much as the nodes can answer, and

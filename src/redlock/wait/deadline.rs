@@ -23,6 +23,7 @@ use super::{
 use crate::{
     error::Attempt,
     redlock::{
+        kind::LockKind,
         quorum::Quorum,
         request::Obstacle,
         util::{NodeSet, RequestId},
@@ -99,7 +100,7 @@ impl Waiting<'_> {
                     elapsed: waiter.history.round_trip,
                 }
             }
-            (_, Obstacle::Holder(None)) => Refusals {
+            (_, Obstacle::Holder(None)) if request.kind() != LockKind::MultiResource => Refusals {
                 nodes: waiter.reads.busy,
                 may_be_listed: true,
                 elapsed: waiter.reads.elapsed,

@@ -8,7 +8,8 @@
 //!
 //! A node that shows a busy lock counts as a refusal in the error of a timeout. If a node shows a
 //! free one, the request makes an attempt. It reads at once unless the nodes have just refused it,
-//! then at growing intervals, and at its last moments.
+//! then at growing intervals, and at its last moments. A request for several resources is throttled
+//! only after its first attempt.
 //!
 //! The budget does not apply to waiters in the queues, or to tries, extensions and releases.
 
@@ -20,6 +21,7 @@ use super::{Step, Waiters, Waiting, entries::overdue, waiter::State};
 use crate::{
     redlock::{
         connection::session::Purpose,
+        kind::LockKind,
         request::Obstacle,
         util::{NodeId, RequestId},
     },
@@ -51,7 +53,12 @@ impl Waiting<'_> {
             self.waiters.budget.spend(now);
             return true;
         }
-        let has_evidence = matches!(self.requests[id].obstacle(), Obstacle::Holder(Some(_)))
+        let request = &self.requests[id];
+        // An error must name the first resource that is locked, which no single read shows.
+        if request.kind() == LockKind::MultiResource && request.attempts() == 0 {
+            return true;
+        }
+        let has_evidence = matches!(request.obstacle(), Obstacle::Holder(Some(_)))
             && !matches!(self.waiter(id).state, State::Throttled);
         // Without a read, only an attempt can show that the lock is still busy.
         if !has_evidence && !self.read_rivals(now, id) {
@@ -159,7 +166,8 @@ impl Waiting<'_> {
         };
         self.waiter(id).reads.sent_at = now;
         let request = &self.requests[id];
-        let key = request.last_key();
+        // The line for a choice of slots is the queue of the last.
+        let key = request.keys().last().expect("a request has a key");
         let overdue = overdue(now, request, self.settings);
         for node in nodes {
             let session = &mut self.sessions[node.index()];
@@ -182,6 +190,7 @@ impl Waiting<'_> {
         let position = waiter.position;
         // An attempt with a ticket would also claim a turn. The rank yields the ticket again.
         waiter.presence.ticket = None;
+        waiter.was_throttled = true;
         waiter.enter(State::Throttled);
         self.timers.set(id.slot(), at);
         self.waiters.budget.throttle(position, id);

@@ -37,6 +37,8 @@ pub(super) struct Waiter {
     pub(super) had_timeout: bool,
     /// `true` if the request gets the news about its keys.
     pub(super) is_listening: bool,
+    /// `true` if the locker's budget has ever kept the request back.
+    pub(super) was_throttled: bool,
     /// `true` if a lock has been granted with too little validity.
     pub(super) has_forfeited: bool,
 }

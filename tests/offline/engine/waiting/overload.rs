@@ -110,8 +110,9 @@ fn throttled_requests_run_no_script_and_time_out_as_contended() {
     }
 }
 
-/// Returns the error of a request for `spec`, whose lock the locker knows to be busy.
-fn time_out_throttled(spec: Spec<'_>) -> AcquireError {
+/// Returns the error of a request for `spec`, whose lock the locker knows to be busy, and the
+/// number of its scripts on a node.
+fn time_out_throttled(spec: Spec<'_>) -> (AcquireError, usize) {
     let mut world = busy();
     world.acquire(Spec { deadline: Some(world.now.after(ms(100))), ..spec });
     round_trips(&mut world, 1001, Duration::from_micros(100));
@@ -123,23 +124,40 @@ fn time_out_throttled(spec: Spec<'_>) -> AcquireError {
     world.acquire(Spec { deadline: Some(world.now.after(ms(200))), ..spec });
     round_trips(&mut world, 26, LATE);
     let log = world.nodes[0].take_log();
-    assert!(log.iter().all(|it| !it[0].starts_with(b"EVAL")), "{:?} was not throttled", spec.kind);
-    world.not_acquired()
+    (world.not_acquired(), log.iter().filter(|it| it[0].starts_with(b"EVAL")).count())
+}
+
+/// Returns the resource of a request for the first two locks.
+fn pair() -> Vec<u8> {
+    let mut both = Vec::new();
+    ["r0", "r1"].iter().for_each(|name| names::push(&mut both, &[name.as_bytes()]));
+    both
+}
+
+/// Only an attempt shows which resource is the first to be locked.
+#[test]
+fn throttled_request_for_several_resources_makes_one_attempt() {
+    let both = pair();
+    let (error, scripts) =
+        time_out_throttled(Spec { kind: LockKind::MultiResource, resource: &both, ..watched("") });
+    let taken = error.attempt().unwrap().taken().map(|(_, resource)| resource);
+    assert_eq!(Vec::from_iter(taken), [b"r0"; 2]);
+    assert_eq!(scripts, 2, "the acquire and its release");
 }
 
 #[test]
 fn timeout_of_a_throttled_request_has_the_votes_and_the_limit() {
-    let mut both = Vec::new();
-    ["r0", "r1"].iter().for_each(|name| names::push(&mut both, &[name.as_bytes()]));
-    let cases: [(LockKind, u32, &[u8], &str); 5] = [
+    let both = pair();
+    let cases: [(LockKind, u32, &[u8], &str); 4] = [
         (LockKind::Exclusive, 1, b"r1", "is already locked"),
         (LockKind::Shared, 100, b"r1", "is already locked"),
         (LockKind::Permit, 3, b"r1", "requested by others (the limit is 3)"),
         (LockKind::AnySlot, 1, &both, "all slots are taken (the limit is 2)"),
-        (LockKind::MultiResource, 1, &both, "refused for \"r1\""),
     ];
     for (kind, max_holders, resource, text) in cases {
-        let error = time_out_throttled(Spec { kind, max_holders, resource, ..watched("") });
+        let (error, scripts) =
+            time_out_throttled(Spec { kind, max_holders, resource, ..watched("") });
+        assert_eq!(scripts, 0, "{kind:?}");
         assert!(error.is_contended(), "{kind:?}: {error}");
         assert!(error.to_string().contains(text), "{kind:?}: {error}");
         let attempt = error.attempt().unwrap();
@@ -147,8 +165,6 @@ fn timeout_of_a_throttled_request_has_the_votes_and_the_limit() {
         assert_eq!((attempt.granted(), attempt.number()), (0, 1), "{kind:?}");
         // The last read is sent in the middle of a round trip, and served with the next one.
         assert!((LATE..LATE * 2).contains(&attempt.elapsed()), "{kind:?}: {error}");
-        let taken = if kind == LockKind::MultiResource { attempt.refused() } else { 0 };
-        assert_eq!(attempt.taken().count(), taken, "{kind:?}");
     }
 }
 
@@ -269,6 +285,30 @@ fn timeouts_of_throttled_requests_do_not_prolong_the_overload() {
     }
     round_trips(&mut world, 150, LATE);
     assert_eq!(joins_of_a_surge(&mut world, secs(10)), LOCKS - 1);
+}
+
+/// A throttled request finds its lock free only at times, and can end during the attempt that
+/// follows. On a longer route, such requests would keep each other throttled.
+#[test]
+fn attempts_of_throttled_requests_do_not_prolong_the_overload() {
+    let mut world = overloaded();
+    let before = world.engine.counts().queued;
+    joins_of_a_surge(&mut world, secs(60));
+    let has_ended = |world: &World| world.engine.counts().queued - before >= LOCKS as u64;
+    let limit = world.now.after(secs(3));
+    while !has_ended(&world) {
+        assert!(world.now < limit, "the overload lasts");
+        let key = format!("new{}", world.now.as_nanos());
+        take(&mut world, &key);
+        let id = world.acquire(Spec { deadline: Some(world.now.after(secs(1))), ..watched(&key) });
+        round_trips(&mut world, 2, LATE);
+        (0..3).for_each(|node| world.delete(node, &key));
+        let attempts = world.engine.counts().attempts;
+        while world.engine.counts().attempts == attempts && !has_ended(&world) {
+            round_trips(&mut world, 1, LATE);
+        }
+        world.engine.cancel(world.now, id);
+    }
 }
 
 #[test]
