@@ -156,11 +156,10 @@ fn documented_setup_and_certificate_rotation_work() {
     renew(&Authority::new());
     let tls = ("/etc/redis/tls", scratch.text(""));
     let file = block_with("", "tls-port");
-    let user = file.lines().find(|line| line.starts_with("user quorlock")).expect("a user");
-    let rights = user.replace("user ", "ACL SETUSER ");
-    assert!(include_str!("../../docs/acl.md").contains(&rights), "docs/acl.md has other rules");
     // The test chooses the ports.
     let file = file.lines().filter(|line| !line.contains("port ")).collect::<Vec<_>>().join("\n");
+    // This is how `CONFIG REWRITE` saves the user that the page links to.
+    let file = format!("{file}\nuser {}", Vec::from_iter(recipes::acl_user()).join(" "));
     fs::write(scratch.path("redis.conf"), with(&file, std::slice::from_ref(&tls))).expect("a file");
     let [cert, key, ca] = ["node.pem", "node.key", "ca.pem"].map(|name| scratch.path(name));
     let server = speaking_tls(&cert, &key, &ca);

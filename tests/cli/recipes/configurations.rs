@@ -37,10 +37,10 @@ pub(super) fn runbook() -> Settings {
     group_in("docs/operating.md").try_into().expect("settings")
 }
 
-/// Returns the runbook's ACL user name, followed by its rules.
-pub(super) fn acl_user() -> impl Iterator<Item = &'static str> {
-    let line = RUNBOOK.lines().find(|line| line.starts_with("user quorlock")).expect("a user");
-    line.split(' ').skip(1)
+/// Returns the name of the ACL user for a plain node, followed by its rules.
+pub(crate) fn acl_user() -> impl Iterator<Item = &'static str> {
+    let mut lines = include_str!("../../../docs/acl.md").lines();
+    lines.find_map(|line| line.strip_prefix("ACL SETUSER ")).expect("a user").split(' ')
 }
 
 /// Returns the defaults, and the settings in each row of the guarantees' table of recommendations.

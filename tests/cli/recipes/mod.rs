@@ -12,6 +12,7 @@ use quorlock::{Builder, RestartGuard, Settings};
 use test_support::{markdown::Page, on_all, preload::Preload, secs, unhurried};
 use toml::Table;
 
+pub(crate) use self::configurations::acl_user;
 use crate::*;
 
 const EXAMPLE_CRONTAB: &str = include_str!("../../../examples/crontab");
@@ -92,7 +93,7 @@ impl Site {
             if features::lacks(&servers[0], features::ACL) {
                 return None;
             }
-            let user = ["ACL", "SETUSER"].into_iter().chain(configurations::acl_user());
+            let user = ["ACL", "SETUSER"].into_iter().chain(acl_user());
             on_all(&servers, &user.collect::<Vec<_>>());
             let write = "umask 77; echo PASSWORD >password";
             assert_code(&output(&mut shell(&servers, &scratch, write)), 0);

@@ -13,7 +13,6 @@ use crate::redlock::{
 };
 
 const PAGE: &str = include_str!("../../../../docs/acl.md");
-const SECURITY: &str = include_str!("../../../../SECURITY.md");
 
 fn rules_of<'a>(features: impl IntoIterator<Item = &'a Feature>) -> BTreeSet<String> {
     let needs = features.into_iter().flat_map(|feature| feature.needs);
@@ -72,17 +71,14 @@ fn acl_md_contains_the_table() {
 #[test]
 fn documented_users_have_exactly_the_permissions_in_the_table() {
     use Scope::{All, Cluster, Failover, Sentinel, Standalone};
-    // Each list of rules is found by its start and by a rule that only it has.
-    for (page, start, rule, scopes) in [
-        (PAGE, "ACL SETUSER", P::WakeChannels, &[All, Failover, Standalone][..]),
-        (PAGE, "ACL SETUSER", P::SentinelMaster, &[Sentinel]),
-        (PAGE, "ACL SETUSER", P::ClusterSlots, &[All, Failover, Cluster]),
-        (SECURITY, "ACL SETUSER", P::WakeChannels, &[All, Failover, Standalone]),
-        (SECURITY, "+", P::ClusterSlots, &[Cluster]),
-        (SECURITY, "+", P::SentinelMaster, &[Sentinel]),
+    // Each user is found by a rule that only it has.
+    for (rule, scopes) in [
+        (P::WakeChannels, &[All, Failover, Standalone][..]),
+        (P::SentinelMaster, &[Sentinel]),
+        (P::ClusterSlots, &[All, Failover, Cluster]),
     ] {
-        let mut pieces = page.split(['`', '\n']);
-        let code = pieces.find(|it| it.starts_with(start) && it.contains(rule.rule())).unwrap();
+        let mut users = PAGE.lines().filter(|line| line.starts_with("ACL SETUSER"));
+        let code = users.find(|user| user.contains(rule.rule())).unwrap();
         let list = code.rsplit("-@all ").next().unwrap();
         let granted: BTreeSet<_> = list.split(' ').map(String::from).collect();
         let needed = rules_of(FEATURES.iter().filter(|it| scopes.contains(&it.scope)));

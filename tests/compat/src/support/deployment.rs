@@ -4,7 +4,9 @@ use quorlock::testing::{Answer, Server};
 
 use super::{Build, eventually};
 
-/// The user and password of the documented `ACL SETUSER` line.
+/// The start of the documented line that creates the user.
+const SET_USER: &str = "ACL SETUSER quorlock ";
+/// The user and password in that line.
 const LOGIN: &str = "quorlock:PASSWORD";
 
 pub struct Deployment {
@@ -83,21 +85,28 @@ fn address(server: &Server) -> String {
 
 /// Creates the release's documented user, and denies all keys to clients that do not log in.
 fn restrict(server: &Server, release: &Build, extra_rules: &[String]) {
-    let page = release.source("SECURITY.md");
-    let line = page.lines().find(|line| line.starts_with("ACL SETUSER quorlock "));
+    let page = acl_page(release);
+    let line = page.lines().find(|line| line.starts_with(SET_USER));
     let line = line.unwrap_or_else(|| panic!("{release} documents no ACL line"));
     let extra_rules = extra_rules.iter().map(String::as_str);
     execute(server, &line.split(' ').chain(extra_rules).collect::<Vec<_>>());
     execute(server, &["ACL", "SETUSER", "default", "resetkeys"]);
 }
 
-/// Returns the ACL rules in the code spans of `SECURITY.md` that first mention the `known` rules.
-fn rules_with(release: &Build, known: &[&str]) -> Vec<String> {
+/// Returns the page with the release's ACL user. Up to 0.1.19, that is `SECURITY.md`.
+fn acl_page(release: &Build) -> String {
     let page = release.source("SECURITY.md");
+    if page.contains(SET_USER) { page } else { release.source("docs/acl.md") }
+}
+
+/// Returns the ACL rules in the code spans or blocks that first mention the `known` rules.
+fn rules_with(release: &Build, known: &[&str]) -> Vec<String> {
+    let page = acl_page(release);
     let mut spans = Vec::new();
     for rule in known {
         let span = page.split('`').skip(1).step_by(2).find(|span| span.contains(rule));
-        spans.push(span.unwrap_or_else(|| panic!("{release} does not document `{rule}`")));
+        let span = span.unwrap_or_else(|| panic!("{release} does not document `{rule}`"));
+        spans.push(span.split_once("-@all ").map_or(span, |(_, rules)| rules));
     }
     spans.dedup();
     spans.into_iter().flat_map(str::split_whitespace).map(String::from).collect()
