@@ -65,5 +65,8 @@ pub enum RestartGuard {
     /// This is safe only with `appendfsync always` and `no-appendfsync-on-rewrite no`. Otherwise a
     /// machine failure can lose locks. With `everysec`, so can a killed server process, which
     /// delays its writes during a sync.
+    ///
+    /// The file must also survive the restart. A container without a volume has none, and neither
+    /// has the restart that first enables `appendonly`.
     TrustPersisted,
 }

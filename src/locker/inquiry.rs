@@ -70,6 +70,8 @@ impl Locker {
     /// | State of the resource | Result |
     /// | --- | --- |
     /// | The nodes that replied disagree, for example while the lock changes hands | Only the holders on a quorum, which may be none |
+    /// | Permits that change hands on several nodes | Possibly more holders than the limit |
+    /// | [Adopted](crate::LockRequest::adopt) | The label of its first holder |
     /// | Reserved for a waiter | The waiter is not listed. |
     /// | The name of some [slots](Self::slots) | No holder. Ask for each slot, such as `name:0`. |
     /// | Released, but within its [minimum hold](crate::LockGuard::at_least) | The former holder |

@@ -147,8 +147,9 @@ impl LockRequest<'_, Locker> {
     /// ordinary guard is returned. That takes one round trip, or two if it shortens the lock.
     ///
     /// Only the lock token has to match; the processes may have different
-    /// [labels](crate::Builder::label). The request must be for the same kind of lock. The [fencing
-    /// token](crate::FencingToken) is not recovered, so pass it on separately.
+    /// [labels](crate::Builder::label), and the lock keeps that of its first holder. The request
+    /// must be for the same kind of lock. The [fencing token](crate::FencingToken) is not
+    /// recovered, so pass it on separately.
     ///
     /// The previous holder must have passed the lock on. Never adopt a copy of [`LockGuard::token`]
     /// after its guard was released: a later guard of that locker may hold the lock with that token.
