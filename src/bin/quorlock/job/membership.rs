@@ -218,6 +218,8 @@ fn is_watchdog(process: &Process) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::{process::Command, task::Waker};
+
     use super::*;
     use crate::system::ps;
 
@@ -239,6 +241,25 @@ mod tests {
             "20 5 5 S ? a",
         ];
         assert_eq!(members(&mut Membership::new(Some(10), Sessions::new(None)), &all), [10, 12, 8]);
+    }
+
+    /// The scan has read `su` before its command exited, and the command afterwards.
+    #[test]
+    fn session_ends_with_a_leader_that_has_exited_during_a_scan() {
+        let mut child = Command::new("sleep").arg("60").spawn().unwrap();
+        let leader = child.id();
+        let sessions = Sessions::new(Some(Waker::noop().clone()));
+        let mut membership = Membership::new(Some(10), sessions);
+        let mut scan = |state: &str| {
+            let row = format!("{leader} 11 {leader} {state} ? sh");
+            members(&mut membership, &["10 5 5 S ? sh", "11 10 5 S ? su", &row]);
+        };
+        scan("Ss");
+        child.kill().unwrap();
+        child.wait().unwrap();
+        scan("Zs");
+        assert!(membership.sessions.end_finished());
+        assert_eq!(membership.sessions.ids().count(), 0);
     }
 
     #[test]

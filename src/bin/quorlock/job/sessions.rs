@@ -8,7 +8,7 @@
 //! A signal that only the command has received keeps no session, unless the command is the
 //! user-switching program or passes the signal on to it.
 
-use std::{collections::BTreeMap, task::Waker};
+use std::{collections::BTreeMap, task::Waker, time::Duration};
 
 use rustix::{
     io::Errno,
@@ -18,7 +18,7 @@ use rustix::{
 use crate::system::{
     exits,
     processes::{self, Process, raw},
-    signals,
+    ps, signals,
 };
 
 /// The known sessions. They must be remembered, because the program can die before the session's
@@ -79,11 +79,12 @@ impl Sessions {
     /// `program`. `is_of_command` is `true` if that program is the job's command.
     pub(super) fn record(&mut self, leader: &Process, program: &Process, is_of_command: bool) {
         let id = raw(leader.pid);
-        // A program that is not asleep may only be late in reaping the leader.
-        let is_left_unreaped = leader.is_zombie() && !program.is_busy() && !program.is_stopped();
+        if self.states.get(&id) == Some(&State::Kept) {
+            return;
+        }
+        let is_left_unreaped = is_left_unreaped(leader, program);
         let was_signalled = self.ending != Ending::No || signals::was_signalled();
         let state = match self.states.get(&id) {
-            Some(State::Kept) => return,
             // After a signal from any sender, `su` leaves its command unreaped for two seconds.
             _ if is_left_unreaped && was_signalled => State::Kept,
             // The program's exit follows the leader's, and may show that a signal has ended the job.
@@ -201,6 +202,24 @@ impl Sessions {
         }
     }
 }
+
+/// Returns `true` if `program` sleeps although its child `leader` has exited. Both are from a scan.
+/// A program that is not asleep may only be late in reaping.
+fn is_left_unreaped(leader: &Process, program: &Process) -> bool {
+    let is_asleep = |program: &Process| !program.is_busy() && !program.is_stopped();
+    if !leader.is_zombie() || !is_asleep(program) {
+        return false;
+    }
+    // The scan may have read the program before the exit woke it, so both are read again.
+    let program = match processes::is_proc_usable() {
+        true => processes::find(program.pid),
+        false => ps::find(program.pid, PS_TIMEOUT),
+    };
+    program.as_ref().is_none_or(is_asleep) && !exits::is_gone(leader.pid)
+}
+
+/// The longest wait for `ps` to confirm a scan. It can delay a signal for the job.
+const PS_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Returns the session of `process`. If that is unknown, returns its group, which has the same ID
 /// unless the process has left the group of the session's leader.
