@@ -192,6 +192,11 @@ impl Engine {
             self.stats.abandoned_replies += 1;
             return;
         }
+        let serving = match command.verb {
+            Verb::Release => self.serving_of_repeat(now, command.lease),
+            _ => Serving::Included,
+        };
+        let lease = &mut self.leases[command.lease];
         let session = &mut self.sessions[node];
         let step = match stamp {
             Some(stamp) => lease.second_step(stamp),
@@ -210,7 +215,8 @@ impl Engine {
                     self.resent.add(node, command.lease, lease);
                 }
                 // Any earlier call of the queue script found the lock still held.
-                if self.settings.wait_queue && !lease.frees(command.verb, node.into()).is_empty() {
+                let is_served = serving == Serving::Included && self.settings.wait_queue;
+                if is_served && !lease.frees(command.verb, node.into()).is_empty() {
                     session.serve_queues(now, lease.keys(), overdue);
                 }
             }

@@ -7,11 +7,11 @@ use std::{
 
 use smallvec::SmallVec;
 
-use super::{Engine, Event};
+use super::{Engine, Event, dispatch::Serving};
 use crate::{
     redlock::{
         connection::session::{Caller, WaitQuery},
-        kind::{LockKind, script::Script},
+        kind::LockKind,
         lease::{Lease, Ownership, Phase, Reporting, Via},
         util::{LeaseId, NodeId, NodeSet, RequestId},
         wait::{Step, fresh_for},
@@ -177,23 +177,21 @@ impl Engine {
         self.begin_release(now, id, Reporting::Unawaited, joined);
     }
 
-    /// Prepares to repeat the release of lease `id`, for which `node` lacked the script.
+    /// Returns whether the repeated release of lease `id` serves the queue.
     ///
-    /// The repeat serves the queue. If the lease is a withdrawn offer, the join that should keep
-    /// its waiter's turn has probably failed too, so the entry is restored first.
-    pub(super) fn restore_turn(&mut self, now: Time, node: NodeId, id: LeaseId) {
-        if let Some(request) = self.waiter_of_offer(id) {
-            self.sessions[node].record_miss(Script::Queue);
-            self.waiting().restore_entry(now, request, node.into());
-        }
-    }
-
-    /// Returns the request that has offered lease `id`, if it is still in the queues.
-    fn waiter_of_offer(&mut self, id: LeaseId) -> Option<RequestId> {
+    /// If the lease is a withdrawn offer, the join that should keep its waiter's turn may have to
+    /// be repeated too. Serving is then left to that waiter, which is made to check again.
+    pub(super) fn serving_of_repeat(&mut self, now: Time, id: LeaseId) -> Serving {
         let lease = &self.leases[id];
-        let ticket = lease.ticket()?;
+        let Some(ticket) = lease.ticket() else {
+            return Serving::Included;
+        };
         let key: SmallVec<[u8; 64]> = lease.key().into();
-        self.waiting().find_entry(&key, ticket).map(|(request, _)| request)
+        let Some((request, _)) = self.waiting().find_entry(&key, ticket) else {
+            return Serving::Included;
+        };
+        self.waiting().join_again(now, request);
+        Serving::LeftToJoin
     }
 
     /// Withdraws the offer of request `id` and makes a new one at once, in the same write.

@@ -131,9 +131,6 @@ impl Engine {
                 Vote::Failed(NodeError::Server("NOSCRIPT, although the script was sent".into()))
             }
             Ballot::NoScript => {
-                if command.verb == Verb::Release {
-                    self.restore_turn(now, node, id);
-                }
                 self.send_again(now, node, command, Invocation::Source, None);
                 return Ok(());
             }

@@ -176,6 +176,15 @@ impl Waiting<'_> {
         listeners.find(|(id, index)| self.waiter(*id).presence.has_entry(ticket, *index))
     }
 
+    /// Makes request `id` join its queues again as soon as it can. If it is not queued, it joins or
+    /// leaves them with its next step anyway.
+    pub(crate) fn join_again(&mut self, now: Time, id: RequestId) {
+        if self.waiters.is_queued(id) {
+            self.refresh_by(id, now);
+            self.plan(now, id);
+        }
+    }
+
     /// Handles a `place` that `node` has published for the waiter with `ticket`. Returns `false` if
     /// no such waiter has an entry for `key`.
     pub(crate) fn place_received(

@@ -89,7 +89,7 @@ impl Session {
     }
 
     /// Records that the command just answered did not find `script`.
-    pub(crate) fn record_miss(&mut self, script: Script) {
+    pub(super) fn record_miss(&mut self, script: Script) {
         // The batch script is never sent with `EVAL`, so only a flush removes it.
         for lost in Script::ALL.into_iter().filter(|it| *it == script || script == Script::Batch) {
             if !self.is_loading(lost) {

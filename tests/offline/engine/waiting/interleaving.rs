@@ -126,3 +126,20 @@ fn waiter_that_gives_up_a_minority_after_a_script_flush_keeps_its_turn() {
         assert_served_in_order(&mut world);
     }
 }
+
+/// Only the release finds no script, and a new offer follows it. Once that offer is granted, no
+/// entry may remain.
+#[test]
+fn waiter_whose_release_is_repeated_behind_a_new_offer_leaves_no_entry() {
+    for spec in requests() {
+        let mut world = World::new(3);
+        offer(&mut world, spec);
+        world.nodes[0].scripts.retain(|digest| *digest == Script::Queue.digest());
+        world.cut(2);
+        world.serve(0);
+        (0..2).for_each(|node| world.release_as_other(node));
+        world.live(ms(100));
+        world.granted();
+        assert_eq!(world.entries(0), [], "{:?}", spec.kind);
+    }
+}
