@@ -9,7 +9,7 @@ use std::{
 
 use quorlock::{ConfigError, KeepAlive, KeyState, Locker, testing::Servers};
 use test_support::{
-    connected_by, eventually,
+    all_have, connected_by, eventually,
     extending::{disconnection_or_login, extend_despite},
     features::{ACL, lacks},
     is_ready, ms,
@@ -185,7 +185,10 @@ fn a_password_in_a_file_is_read_at_each_login() {
     assert!(error.contains(&missing), "{error}");
     fs::write(&path, "first\n").unwrap();
     let locker = builder.clone().connect_timeout(secs(10)).connect().unwrap();
+    // Connecting and acquiring both return with a quorum.
+    eventually("all are connected", || is_ready(&locker));
     let guard = locker.lock("r").ttl(secs(600)).try_acquire().unwrap();
+    all_have(&servers, "r");
 
     rotate(&servers, "second");
     fs::write(&path, "second").unwrap();
