@@ -151,7 +151,7 @@ impl Locker {
     #[doc(hidden)]
     #[cfg(feature = "cli")]
     pub fn __restart_backoff(&self, remaining: Duration) {
-        self.handle.send(Message::RestartBackoff { deadline: clock::now().after(remaining) });
+        self.handle.send(Message::RestartBackoff { until: clock::now().after(remaining) });
     }
 
     /// Creates a locker and starts its background thread, without waiting for any node.

@@ -94,10 +94,10 @@ pub(crate) enum Message {
         quorum: QuorumWait,
         answer: Promise<ConnectResult>,
     },
-    /// Retries the unconnected nodes promptly, for a caller that waits until `deadline`.
+    /// Retries the unconnected nodes promptly, for a caller that waits `until` a deadline.
     #[cfg(feature = "cli")]
     RestartBackoff {
-        deadline: Time,
+        until: Time,
     },
     /// Requests a snapshot of the statistics.
     Stats {
