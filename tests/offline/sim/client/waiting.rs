@@ -76,6 +76,8 @@ impl World {
     /// Makes client 0 hold the lock and client 1 wait for it. Returns `true` if that succeeded.
     fn waits(&mut self) -> bool {
         let ttl = self.longest_ttl();
+        let attempts = |world: &Self| world.clients[1].engine.counts().attempts;
+        let before = attempts(self);
         for c in 0..2 {
             self.clients[c].last = None;
             let care = Supervision::Engine { keep_alive: None };
@@ -85,7 +87,12 @@ impl World {
                 return false;
             }
         }
-        self.until_quiet() && self.clients[1].last.is_none() && !self.clients[0].holds.is_empty()
+        // The links are also quiet between the waiter's clock readings and its first offer.
+        let has_asked = |world: &Self| attempts(world) > before || world.clients[1].last.is_some();
+        self.until("first attempt", has_asked)
+            && self.until_quiet()
+            && self.clients[1].last.is_none()
+            && !self.clients[0].holds.is_empty()
     }
 }
 
