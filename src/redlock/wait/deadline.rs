@@ -18,6 +18,7 @@ use super::{
     availability::{NodeReport, Status, Tracking},
     joins::fresh_for,
     key_set::KeySet,
+    timer::Timer,
     waiter::{State, Waiter},
 };
 use crate::{
@@ -76,10 +77,28 @@ impl Waiting<'_> {
             unreachable!("only a queued waiter is notified");
         };
         waiter.enter(State::Leaving(queued.results));
-        if deadline <= now {
-            return Step::TimeOut;
+        let round_trip = self.quorum_time(|session| session.current_round_trip(now));
+        self.await_grant(id, now.after((round_trip * 2).max(GRANT_WAIT_MIN)).min(deadline))
+    }
+
+    /// Returns the step of request `id`, which has left the queues and got no grant so far.
+    ///
+    /// No grant follows a node's reply to the `leave`. The request then ends, so that the next one
+    /// of its locker can join.
+    pub(super) fn step_after_leaving(&mut self, now: Time, id: RequestId) -> Step {
+        let (request, waiter) = self.parts(id);
+        let deadline = request.spec().deadline.expect("a waiter has a deadline");
+        let ticket = waiter.presence.ticket.expect("the request has been queued");
+        if now < deadline && self.sessions.iter().any(|session| session.is_leaving(ticket)) {
+            return self.await_grant(id, deadline);
         }
-        self.timers.set(id.slot(), deadline);
+        Step::TimeOut
+    }
+
+    /// Sets when request `id`, which has left the queues, takes its next step.
+    fn await_grant(&mut self, id: RequestId, until: Time) -> Step {
+        self.waiter(id).timers.set(Timer::Deadline, until);
+        self.timers.set(id.slot(), until);
         Step::Wait
     }
 
@@ -178,3 +197,7 @@ impl NodeReport {
         place.is_subscribed && is_served && !has_expired
     }
 }
+
+/// The shortest wait for a grant after a `leave`. In a cluster, the grant's notice has its own
+/// connection, and can follow the reply.
+const GRANT_WAIT_MIN: Duration = Duration::from_millis(1);

@@ -39,8 +39,9 @@ impl Waiting<'_> {
         if !request.is_idle() {
             return;
         }
-        if let (State::Leaving(_), Some(deadline)) = (&waiter.state, request.spec().deadline) {
-            return self.timers.set(id.slot(), deadline);
+        if let State::Leaving(_) = waiter.state {
+            let until = waiter.timers.get(Timer::Deadline);
+            return self.timers.set(id.slot(), until.max(now));
         }
         let last_moment = self.next_last_moment(now, id);
         let request = &self.requests[id];
@@ -112,7 +113,8 @@ impl Waiting<'_> {
             State::Behind if request.spec().deadline.is_some_and(|it| now < it) => {
                 return Step::Wait;
             }
-            State::Behind | State::Leaving(_) => return Step::TimeOut,
+            State::Behind => return Step::TimeOut,
+            State::Leaving(_) => return self.step_after_leaving(now, id),
             State::Throttled if request.spec().deadline.is_some_and(|it| it <= now) => {
                 return Step::TimeOut;
             }

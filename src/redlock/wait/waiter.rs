@@ -90,8 +90,7 @@ pub(super) enum State {
     Queued(Queued),
     /// The request cannot use those queues, and watches the key in order to race for it.
     Polling(CheckResults),
-    /// The request has left the queues, and waits until its deadline for a grant that is on its
-    /// way.
+    /// The request has left the queues, and waits for a grant that is on its way.
     Leaving(CheckResults),
 }
 

@@ -101,6 +101,18 @@ fn waiter_that_must_claim_makes_one_last_attempt() {
     assert_eq!(error.attempt().unwrap().taken().next(), Some(("node-0", &b"r"[..])));
 }
 
+/// Until the request ends, its locker is not in the queues. A loop of short timeouts would miss most
+/// of its turns.
+#[test]
+fn request_ends_soon_after_the_nodes_have_answered_its_leave() {
+    let mut world = behind_a_queued_holder();
+    world.acquire(waiter(&world, TIMEOUT));
+    world.live(TIMEOUT - ms(10));
+    assert!(world.events.is_empty());
+    world.live(ms(1));
+    assert!(world.not_acquired().is_contended());
+}
+
 #[test]
 fn grant_that_crosses_the_leave_is_used() {
     let mut world = behind_a_queued_holder();
