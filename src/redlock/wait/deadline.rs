@@ -77,6 +77,9 @@ impl Waiting<'_> {
             unreachable!("only a queued waiter is notified");
         };
         waiter.enter(State::Leaving(queued.results));
+        if deadline <= now {
+            return Step::TimeOut;
+        }
         let round_trip = self.quorum_time(|session| session.current_round_trip(now));
         self.await_grant(id, now.after((round_trip * 2).max(GRANT_WAIT_MIN)).min(deadline))
     }

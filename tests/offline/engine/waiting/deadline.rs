@@ -114,6 +114,17 @@ fn request_ends_soon_after_the_nodes_have_answered_its_leave() {
 }
 
 #[test]
+fn waiter_that_was_paused_beyond_its_deadline_times_out_at_once() {
+    let mut world = behind_a_queued_holder();
+    world.acquire(waiter(&world, TIMEOUT));
+    world.live(ms(1));
+    world.now = world.now.after(TIMEOUT);
+    world.engine.handle_timeout(world.now);
+    world.carry();
+    assert!(world.not_acquired().is_contended());
+}
+
+#[test]
 fn grant_that_crosses_the_leave_is_used() {
     let mut world = behind_a_queued_holder();
     world.acquire(waiter(&world, TIMEOUT));
