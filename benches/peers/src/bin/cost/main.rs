@@ -5,9 +5,9 @@
 //!
 //! | Argument | Values | Default |
 //! | --- | --- | --- |
-//! | `cells=` | `lock30`, `lock`, `keys`, `fenced`, `permits20`, `permits50`, `slots`, `cluster`,
-//! `standby` | all | | `contenders=` | `ideal`, `rslock`, `quorlock` | all | | `seconds=` | the
-//! measured time per cell and contender | 4.5, and 10 for `standby` |
+//! | `cells=` | `lock30`, `lock`, `keys`, `fenced`, `permits20`, `permits50`, `slots`, `cluster`, `standby` | all |
+//! | `contenders=` | `ideal`, `rslock`, `quorlock` | all |
+//! | `seconds=` | the measured time per cell and contender | 4.5, and 10 for `standby` |
 //!
 //! Lists are separated by commas. `standby` measures only quorlock. The port of each measured
 //! master is printed to stderr, for `MONITOR`.
