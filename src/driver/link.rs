@@ -107,6 +107,8 @@ pub(super) enum State {
     /// Waiting for this attempt's TLS handshake, or an earlier one, to finish.
     Handshaking,
     Open(Transport),
+    /// Open, but neither read nor written until the sentinels confirm the master again.
+    Suspended(Transport),
     /// No longer usable. The socket stays open until the link's owner has chosen how to close it.
     Failed(Transport),
 }
@@ -306,8 +308,48 @@ impl Link {
     #[inline]
     pub(super) fn untrusted_master_error(&self) -> Option<NodeError> {
         let is_trusted = self.master.as_ref()?.is_trusted();
-        (!is_trusted && !matches!(self.state, State::Closed | State::Failed(_)))
-            .then(|| self.no_master_error())
+        let is_unused =
+            || matches!(self.state, State::Closed | State::Suspended(_) | State::Failed(_));
+        (!is_trusted && !is_unused()).then(|| self.no_master_error())
+    }
+
+    /// Suspends a connection to an unconfirmed master, if that master was late with the TLS
+    /// handshake and has yet to reply. Returns `false` if the caller must disconnect instead.
+    ///
+    /// The crowd that delays a master also delays its sentinels. Without this, each client would
+    /// make the master repeat the handshake.
+    #[cold]
+    pub(super) fn suspend(&mut self, urgency: Urgency) -> bool {
+        let master_state = self.master_state.as_ref().expect("the node has sentinels");
+        match mem::replace(&mut self.state, State::Closed) {
+            State::Open(transport)
+                if self.tls_delay.is_some()
+                    && !transport.has_received
+                    && master_state.refresh(urgency, self.need).is_none() =>
+            {
+                self.state = State::Suspended(transport);
+                true
+            }
+            state => {
+                self.state = state;
+                false
+            }
+        }
+    }
+
+    /// Resumes the suspended connection, and returns its mio token. Fails if the `master` that the
+    /// sentinels have confirmed is another server.
+    pub(super) fn resume(&mut self, master: Master) -> Result<Token, NodeError> {
+        if master.address != self.address {
+            return Err(self.no_master_error());
+        }
+        let State::Suspended(transport) = mem::replace(&mut self.state, State::Closed) else {
+            unreachable!("the connection is suspended");
+        };
+        let token = transport.socket.token();
+        self.master = Some(master);
+        self.state = State::Open(transport);
+        Ok(token)
     }
 
     /// Returns an error that explains why the server at `self.address` cannot be used as the
@@ -550,6 +592,10 @@ impl Link {
             State::Closed => {}
             State::Resolving { .. } => return pending_lookup(&self.address),
             State::AwaitingMaster => return Some(self.no_master_error()),
+            State::Suspended(transport) => {
+                transport.socket.close(registry);
+                return Some(self.no_master_error());
+            }
             State::ReadingFiles => return Some(read_timeout_error()),
             State::Connecting(race) => {
                 self.is_unreachable = true;

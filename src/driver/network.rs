@@ -393,13 +393,11 @@ impl Network {
     }
 
     /// Writes as much as the connection to `node` accepts, and returns the number of bytes written.
-    /// Disconnects instead if the server is a Sentinel master that the sentinels have replaced or
-    /// have not confirmed recently.
+    /// Writes nothing to a Sentinel master that the sentinels have replaced or have not confirmed
+    /// recently.
     #[inline(always)] // Saves a call for each node.
     pub(super) fn write(&mut self, node: NodeId, bytes: &[u8]) -> usize {
-        if let Some(why) = self.links[node.index()].untrusted_master_error() {
-            self.disconnected(node, why);
-        }
+        self.check_master(node);
         let State::Open(transport) = &mut self.links[node.index()].state else {
             return 0;
         };
@@ -544,11 +542,35 @@ impl Network {
                     self.queue.push_back((node, IoEvent::Resolved));
                     self.continue_connect(node);
                 }
-                _ => {
-                    if let Some(why) = link.untrusted_master_error() {
-                        self.disconnected(node, why);
+                (State::Suspended(_), Some(MasterStatus::Unavailable(error)))
+                    if error.is_permanent() =>
+                {
+                    self.disconnected(node, error)
+                }
+                (State::Suspended(_), Some(MasterStatus::Master(master))) => {
+                    match self.links[index].resume(master) {
+                        // The socket's events were ignored in the meantime.
+                        Ok(token) => {
+                            self.ready.push_back(Readiness {
+                                writable: true,
+                                ..Readiness::closed(token)
+                            });
+                        }
+                        Err(why) => self.disconnected(node, why),
                     }
                 }
+                _ => self.check_master(node),
+            }
+        }
+    }
+
+    /// Stops using the connection to `node` if it leads to a master that is no longer trusted.
+    #[inline]
+    fn check_master(&mut self, node: NodeId) {
+        let link = &mut self.links[node.index()];
+        if let Some(why) = link.untrusted_master_error() {
+            if !link.suspend(self.urgency) {
+                self.disconnected(node, why);
             }
         }
     }
@@ -623,6 +645,10 @@ impl Network {
     /// A read that does not fill the buffer has emptied the socket.
     #[inline]
     fn read(&mut self, node: NodeId, readiness: Readiness) -> Option<usize> {
+        // A connection can be suspended only before its first reply.
+        if !self.links[node.index()].works() {
+            self.check_master(node);
+        }
         let State::Open(transport) = &mut self.links[node.index()].state else {
             return None;
         };

@@ -8,7 +8,7 @@ use test_support::{
 };
 
 pub(crate) struct Deployment {
-    authority: Authority,
+    pub(crate) authority: Authority,
     scheme: &'static str,
     path: &'static str,
     /// The masters. A Sentinel service has its sentinel before them.

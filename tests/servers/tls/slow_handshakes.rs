@@ -1,6 +1,9 @@
 //! TLS handshakes that outlast the connect timeout, because the server is slow or stays silent.
 
-use std::time::{Duration, Instant};
+use std::{
+    thread,
+    time::{Duration, Instant},
+};
 
 use quorlock::{
     AcquireError, Builder, Locker,
@@ -8,7 +11,7 @@ use quorlock::{
 };
 use test_support::{
     authority::Authority,
-    eventually, ms,
+    eventually, is_ready, ms,
     proxy::{Flow, Plan},
     secs,
 };
@@ -54,6 +57,63 @@ fn slow_sentinel_and_its_slow_master_finish_their_handshakes() {
     let locker = connected(node.url_at(to_sentinel.port()));
     let master = format!("127.0.0.1:{}", to_master.as_ref().unwrap().port());
     assert_eq!(locker.stats().unwrap().nodes[0].master.as_deref(), Some(&*master));
+}
+
+/// Returns a locker whose master has finished a late handshake, and a proxy to its sentinel. Before
+/// the master replies, that proxy has been silent for longer than a sentinel's report counts.
+fn with_unconfirmed_master(node: &Deployment) -> (Locker, Proxy) {
+    let [sentinel, master] = &node.servers[..] else { unreachable!() };
+    let proxy = Proxy::start(sentinel.tcp_url()).unwrap();
+    master.command(&["CLIENT", "PAUSE", "8000"]).unwrap();
+    master.pause().unwrap();
+    let locker = Builder::new().node(node.url_at(proxy.port())).connect_lazily().unwrap();
+    thread::sleep(ms(1500));
+    proxy.set_live(Plan::down(Flow { swallow: true, ..Flow::default() }));
+    master.resume().unwrap();
+    thread::sleep(secs(7));
+    assert!(!is_ready(&locker));
+    (locker, proxy)
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_slow_master_repeats_no_handshake_for_a_silent_sentinel() {
+    let Some(node) = Deployment::sentinel(Server::port) else { return };
+    let (locker, proxy) = with_unconfirmed_master(&node);
+    proxy.set(Plan::default());
+    locker.ready(secs(30)).unwrap();
+    let Answer::Text(clients) = node.servers[1].command(&["CLIENT", "LIST"]).unwrap() else {
+        panic!("the list is text");
+    };
+    let others = clients.lines().filter(|line| !line.contains("name=sentinel"));
+    let ages = others.flat_map(|line| line.split(' ')).filter_map(|it| it.strip_prefix("age="));
+    let oldest = ages.map(|age| age.parse::<u32>().unwrap()).max();
+    assert!(oldest >= Some(6), "the locker has connected again: {clients}");
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_slow_master_is_left_when_another_is_confirmed() {
+    let Some(node) = Deployment::sentinel(Server::port) else { return };
+    let other = node.authority.server(&node.authority.issue(&["127.0.0.1"])).start().unwrap();
+    let (locker, proxy) = with_unconfirmed_master(&node);
+    let port = other.port().to_string();
+    node.servers[0].command(&["SENTINEL", "REMOVE", "svc"]).unwrap();
+    node.servers[0].command(&["SENTINEL", "MONITOR", "svc", "127.0.0.1", &port, "1"]).unwrap();
+    proxy.set(Plan::default());
+    locker.ready(secs(30)).unwrap();
+    assert_eq!(locker.stats().unwrap().nodes[0].master, Some(format!("127.0.0.1:{port}").into()));
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_slow_master_does_not_hide_a_service_that_was_removed() {
+    let Some(node) = Deployment::sentinel(Server::port) else { return };
+    let (locker, proxy) = with_unconfirmed_master(&node);
+    node.servers[0].command(&["SENTINEL", "REMOVE", "svc"]).unwrap();
+    proxy.set(Plan::default());
+    let error = locker.ready(secs(12)).unwrap_err();
+    assert!(error.to_string().contains("do not monitor a service named svc"), "{error}");
 }
 
 #[test]
@@ -152,7 +212,7 @@ fn silent_port_is_retried_promptly_for_calls_that_do_not_wait() {
         let started = Instant::now();
         while let Err(error) = call(&locker) {
             assert!(started.elapsed() < secs(15), "{} handshakes: {error}", proxy.connections());
-            std::thread::sleep(TIMEOUT);
+            thread::sleep(TIMEOUT);
         }
     }
 }
@@ -174,7 +234,7 @@ fn first_call_of_an_idle_locker_starts_a_handshake() {
         // The sentinels' last timeout fails a try at once.
         (sentinel.as_ref(), wait),
     ];
-    std::thread::scope(|scope| {
+    thread::scope(|scope| {
         for (node, call) in cases {
             let Some(node) = node else { continue };
             scope.spawn(move || {
@@ -185,7 +245,7 @@ fn first_call_of_an_idle_locker_starts_a_handshake() {
                 let locker = builder.connect_lazily().unwrap();
                 eventually("three handshakes are silent", || proxy.connections() == 3);
                 // The current attempt has too little time left for the new handshake.
-                std::thread::sleep(ms(2850));
+                thread::sleep(ms(2850));
                 call(&locker).unwrap_or_else(|error| panic!("{}: {error}", node.url()));
             });
         }
