@@ -404,10 +404,7 @@ impl Cluster {
 
     /// Records that the attempt to open the transport to `server` has begun anew.
     pub(crate) fn handle_restarted(&mut self, now: Time, server: ServerId) {
-        let server = &mut self.servers[server.index()];
-        if server.awaits_transport() {
-            server.connection.start_connecting(now);
-        }
+        self.servers[server.index()].connection.restart_connecting(now);
     }
 
     /// Starts the handshake with a server whose transport has connected.

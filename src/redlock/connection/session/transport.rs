@@ -22,8 +22,8 @@ impl Session {
 
     /// Gives an attempt that has yet to open its transport a whole connect timeout from `now`.
     pub(crate) fn restart_connecting(&mut self, now: Time) {
-        if matches!(self.connection.state(), State::Connecting { .. }) {
-            self.start_connecting(now);
+        if self.connection.restart_connecting(now) {
+            self.connect_deadline = now.after(self.connect_timeout);
         }
     }
 
