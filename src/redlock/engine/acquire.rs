@@ -408,12 +408,8 @@ impl Engine {
 
     /// Ends request `id` with `error`.
     pub(super) fn fail(&mut self, now: Time, id: RequestId, mut error: AcquireError) {
-        // A request that has only waited in the local queue reports the limit that the first has met.
         if let AcquireError::DeadlineExceeded(cause @ None) = &mut error {
-            let request = &self.requests[id];
-            let attempt = self.waiters.limit_met(request);
-            let number = request.attempts();
-            *cause = attempt.map(|attempt| Box::new(Attempt { number, ..attempt.clone() }));
+            *cause = self.substitute_attempt(now, id).map(Box::new);
         }
         self.explain_quarantine(now, id, &mut error);
         self.explain_own_lock(now, id, &mut error);

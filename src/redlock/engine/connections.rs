@@ -311,6 +311,9 @@ impl Engine {
             Output::Queue { caller: Caller::Waiter(query), answer } => {
                 self.handle_answer(now, node, query, answer);
             }
+            Output::Queue { caller: Caller::Leaver(id), .. } => {
+                self.waiting().leave_answered(now, id);
+            }
             Output::Queue { caller: Caller::Lease(id), .. } => {
                 if let Some(lease) = self.leases.get_mut(id) {
                     lease.offer_not_stored(node);

@@ -14,7 +14,6 @@ use crate::{
         quorum::Verdict,
         request::{Obstacle, Request},
         util::{NodeId, RequestId},
-        wait::Refusals,
     },
     types::Time,
 };
@@ -142,9 +141,7 @@ impl Engine {
     fn timeout_error(&mut self, now: Time, id: RequestId) -> AcquireError {
         let mut states = self.node_states(now, &self.requests[id]);
         if !states.lacks_quorum() {
-            if let Some(refusals) = self.waiting().refusals(id) {
-                let attempt = self.saved_attempt(id, states, refusals);
-                self.waiting().share_limit(id, &attempt);
+            if let Some(attempt) = self.saved_attempt(id, &states) {
                 return AcquireError::DeadlineExceeded(Some(Box::new(attempt)));
             }
             self.waiting().share_obstacle(id);
@@ -168,9 +165,24 @@ impl Engine {
         AcquireError::DeadlineExceeded(Some(Box::new(states)))
     }
 
-    /// Returns the record of the attempt that request `id` has saved itself. It consists of the
-    /// nodes' `states`, and the `refusals` of its joins or reads.
-    fn saved_attempt(&self, id: RequestId, states: Attempt, refusals: Refusals) -> Attempt {
+    /// Returns the votes for a timeout of request `id`, which had no attempt refused.
+    ///
+    /// A request that has only waited in the local queue reports the limit that the first has met.
+    pub(super) fn substitute_attempt(&mut self, now: Time, id: RequestId) -> Option<Attempt> {
+        let states = self.node_states(now, &self.requests[id]);
+        if !states.lacks_quorum() {
+            if let Some(attempt) = self.saved_attempt(id, &states) {
+                return Some(attempt);
+            }
+        }
+        let request = &self.requests[id];
+        Some(Attempt { number: request.attempts(), ..self.waiters.limit_met(request)?.clone() })
+    }
+
+    /// Returns the record of the attempt that request `id` has saved itself, if any. It consists of
+    /// the nodes' `states`, and the refusals of its joins or reads.
+    fn saved_attempt(&mut self, id: RequestId, states: &Attempt) -> Option<Attempt> {
+        let refusals = self.waiting().refusals(id)?;
         let request = &self.requests[id];
         // Only the reply to an acquire shows that readers are too many, or another client's limit.
         let earlier = match request.obstacle() {
@@ -191,14 +203,16 @@ impl Engine {
             Vote::Pending if refusals.nodes.contains(node) => Vote::Refused,
             state => state.clone(),
         };
-        Attempt {
+        let attempt = Attempt {
             elapsed: refusals.elapsed,
             ending,
             number: states.number.max(1),
             permit_mismatch: earlier.and_then(|attempt| attempt.permit_mismatch),
             votes: self.nodes().zip(states.votes.iter()).map(vote).collect(),
-            ..states
-        }
+            ..states.clone()
+        };
+        self.waiting().share_limit(id, &attempt);
+        Some(attempt)
     }
 
     /// Returns a record with an error for each node that could not vote on `request` now. The other

@@ -18,16 +18,14 @@ use super::{
     availability::{NodeReport, Status, Tracking},
     joins::fresh_for,
     key_set::KeySet,
-    timer::Timer,
     waiter::{State, Waiter},
 };
 use crate::{
     error::Attempt,
     redlock::{
-        kind::LockKind,
         quorum::Quorum,
         request::Obstacle,
-        util::{NodeSet, RequestId},
+        util::{NodeId, NodeSet, RequestId},
         wire::queue,
     },
     types::Time,
@@ -70,66 +68,68 @@ impl Waiting<'_> {
         if !self.has_usable_offer(now, id) {
             return Step::Attempt;
         }
-        self.occupy(now, id, KeySet::default());
-        let (request, waiter) = self.parts(id);
-        let deadline = request.spec().deadline.expect("a waiter has a deadline");
+        let waiter = self.waiter(id);
         let State::Queued(queued) = std::mem::take(&mut waiter.state) else {
             unreachable!("only a queued waiter is notified");
         };
         waiter.enter(State::Leaving(queued.results));
-        if deadline <= now {
+        self.occupy(now, id, KeySet::default());
+        let end = self.end_of_leaving(now, id);
+        if end <= now {
             return Step::TimeOut;
         }
-        let round_trip = self.quorum_time(|session| session.current_round_trip(now));
-        self.await_grant(id, now.after((round_trip * 2).max(GRANT_WAIT_MIN)).min(deadline))
-    }
-
-    /// Returns the step of request `id`, which has left the queues and got no grant so far.
-    ///
-    /// No grant follows a node's reply to the `leave`. The request then ends, so that the next one
-    /// of its locker can join.
-    pub(super) fn step_after_leaving(&mut self, now: Time, id: RequestId) -> Step {
-        let (request, waiter) = self.parts(id);
-        let deadline = request.spec().deadline.expect("a waiter has a deadline");
-        let ticket = waiter.presence.ticket.expect("the request has been queued");
-        if now < deadline && self.sessions.iter().any(|session| session.is_leaving(ticket)) {
-            return self.await_grant(id, deadline);
-        }
-        Step::TimeOut
-    }
-
-    /// Sets when request `id`, which has left the queues, takes its next step.
-    fn await_grant(&mut self, id: RequestId, until: Time) -> Step {
-        self.waiter(id).timers.set(Timer::Deadline, until);
-        self.timers.set(id.slot(), until);
+        self.timers.set(id.slot(), end);
         Step::Wait
+    }
+
+    /// Handles a node's reply to the `leave` with which request `id` gives up.
+    pub(crate) fn leave_answered(&mut self, now: Time, id: RequestId) {
+        if self.requests.get(id).is_some() {
+            self.plan(now, id);
+        }
+    }
+
+    /// Returns when request `id`, which has left the queues, times out.
+    ///
+    /// A node grants nothing after its reply to the `leave`. Once that rules out a quorum, the
+    /// request ends, so that the next one of its locker can join.
+    pub(super) fn end_of_leaving(&mut self, now: Time, id: RequestId) -> Time {
+        let ticket = self.waiter(id).presence.ticket.expect("the request has been queued");
+        let request = &self.requests[id];
+        let offering = request.offer().and_then(|offer| self.leases[offer].offering());
+        let granted = offering.map(|offering| offering.granted()).unwrap_or_default();
+        let may_grant = |node: &NodeId| {
+            granted.contains(*node) || self.sessions[node.index()].is_leaving(ticket)
+        };
+        if self.quorum.is_met_by(self.nodes().filter(may_grant).collect()) {
+            request.spec().deadline.expect("a waiter has a deadline").max(now)
+        } else {
+            now
+        }
     }
 
     /// Returns the refusals that take the place of an attempt of request `id`, if it has any.
     ///
-    /// They are the replies to its joins if it has left the queues without an attempt, or to its
-    /// reads if the budget has kept it from making one.
+    /// They are the replies to its joins if it has left the queues without an attempt. Otherwise
+    /// they are the replies to its reads, if the budget has kept it back and no attempt was refused.
     pub(crate) fn refusals(&mut self, id: RequestId) -> Option<Refusals> {
         let nodes = self.nodes();
         let (request, waiter) = self.parts(id);
-        let refusals = match (&waiter.state, request.obstacle()) {
-            (State::Leaving(results), _) => {
-                let places = nodes.zip(results.reports().map(NodeReport::last_place));
-                let mut listed = results.reports().filter_map(NodeReport::last_place);
-                Refusals {
-                    nodes: places.filter(|it| it.1.is_some()).map(|(node, _)| node).collect(),
-                    may_be_listed: listed.any(|place| place.state == queue::State::Listed),
-                    elapsed: waiter.history.round_trip,
-                }
+        if let State::Leaving(results) = &waiter.state {
+            let places = nodes.zip(results.reports().map(NodeReport::last_place));
+            let nodes: NodeSet = places.filter(|it| it.1.is_some()).map(|(node, _)| node).collect();
+            let mut listed = results.reports().filter_map(NodeReport::last_place);
+            let may_be_listed = listed.any(|place| place.state == queue::State::Listed);
+            if !nodes.is_empty() {
+                return Some(Refusals { nodes, may_be_listed, elapsed: waiter.history.round_trip });
             }
-            (_, Obstacle::Holder(None)) if request.kind() != LockKind::MultiResource => Refusals {
-                nodes: waiter.reads.busy,
-                may_be_listed: true,
-                elapsed: waiter.reads.elapsed,
-            },
-            _ => return None,
-        };
-        (!refusals.nodes.is_empty()).then_some(refusals)
+        }
+        match (request.obstacle(), &waiter.throttled) {
+            (Obstacle::Holder(None), Some(reads)) if !reads.busy.is_empty() => {
+                Some(Refusals { nodes: reads.busy, may_be_listed: true, elapsed: reads.elapsed })
+            }
+            _ => None,
+        }
     }
 
     /// Keeps the failed `attempt` of request `id` for the requests behind it, if it has met a
@@ -200,7 +200,3 @@ impl NodeReport {
         place.is_subscribed && is_served && !has_expired
     }
 }
-
-/// The shortest wait for a grant after a `leave`. In a cluster, the grant's notice has its own
-/// connection, and can follow the reply.
-const GRANT_WAIT_MIN: Duration = Duration::from_millis(1);

@@ -144,7 +144,7 @@ impl Waiting<'_> {
     /// Records that request `id` is about to join the queues of the keys with the indices `keys`,
     /// and removes its entries from all others.
     pub(super) fn occupy(&mut self, now: Time, id: RequestId, keys: KeySet) {
-        let presence = &mut self.waiters.by_request.at(id.slot()).presence;
+        let Waiter { state, presence, .. } = self.waiters.by_request.at(id.slot());
         if !keys.is_empty() && presence.joined_at.is_none() {
             presence.joined_at = Some(now);
             self.stats.queued += 1;
@@ -162,15 +162,11 @@ impl Waiting<'_> {
         }
         let request = &self.requests[id];
         let is_left = |(index, _): &(usize, _)| before.contains(*index) && !keys.contains(*index);
+        let caller = if let State::Leaving(_) = state { Caller::Leaver(id) } else { Caller::None };
+        let overdue = overdue(now, request, self.settings);
         for session in &mut *self.sessions {
             let left = request.keys().enumerate().filter(is_left).map(|(_, key)| key);
-            session.leave_queues(
-                now,
-                left,
-                ticket,
-                Caller::None,
-                overdue(now, request, self.settings),
-            );
+            session.leave_queues(now, left, ticket, caller, overdue);
         }
     }
 

@@ -150,12 +150,12 @@ impl Waiting<'_> {
         }
         // A request without a deadline has no waiter.
         self.requests[id].spec().deadline?;
-        let Waiter { state, presence, position, timers, was_throttled, .. } =
+        let Waiter { state, presence, position, timers, throttled, .. } =
             self.waiters.by_request.at(id.slot());
         let position = *position;
         let is_away = matches!(state, State::Away);
         let is_kept_back = matches!(state, State::Behind | State::Throttled)
-            || *was_throttled && presence.joined_at.is_none();
+            || throttled.is_some() && presence.joined_at.is_none();
         let seniority = Seniority {
             rank: position.rank,
             reserve_for: presence.reserve_for,

@@ -61,7 +61,6 @@ use self::{
     waiter::{State, Waiter},
 };
 pub(super) use self::{
-    deadline::Refusals,
     entries::{entry as queue_entry, overdue},
     joins::fresh_for,
 };

@@ -40,8 +40,8 @@ impl Waiting<'_> {
             return;
         }
         if let State::Leaving(_) = waiter.state {
-            let until = waiter.timers.get(Timer::Deadline);
-            return self.timers.set(id.slot(), until.max(now));
+            let end = self.end_of_leaving(now, id);
+            return self.timers.set(id.slot(), end);
         }
         let last_moment = self.next_last_moment(now, id);
         let request = &self.requests[id];
@@ -113,8 +113,7 @@ impl Waiting<'_> {
             State::Behind if request.spec().deadline.is_some_and(|it| now < it) => {
                 return Step::Wait;
             }
-            State::Behind => return Step::TimeOut,
-            State::Leaving(_) => return self.step_after_leaving(now, id),
+            State::Behind | State::Leaving(_) => return Step::TimeOut,
             State::Throttled if request.spec().deadline.is_some_and(|it| it <= now) => {
                 return Step::TimeOut;
             }

@@ -85,8 +85,7 @@ impl Waiting<'_> {
         id: RequestId,
         is_busy: bool,
     ) -> Step {
-        if is_busy {
-            let reads = &mut self.waiter(id).reads;
+        if let (true, Some(reads)) = (is_busy, &mut self.waiter(id).throttled) {
             reads.busy.insert(node);
             reads.elapsed = now.since(reads.sent_at);
             self.record_obstacle(id, Obstacle::Holder(None));
@@ -164,7 +163,6 @@ impl Waiting<'_> {
         let Some(nodes) = nodes.get(..usize::from(self.quorum.needed())) else {
             return false;
         };
-        self.waiter(id).reads.sent_at = now;
         let request = &self.requests[id];
         // The line for a choice of slots is the queue of the last.
         let key = request.keys().last().expect("a request has a key");
@@ -190,7 +188,7 @@ impl Waiting<'_> {
         let position = waiter.position;
         // An attempt with a ticket would also claim a turn. The rank yields the ticket again.
         waiter.presence.ticket = None;
-        waiter.was_throttled = true;
+        waiter.throttled.get_or_insert_default().sent_at = now;
         waiter.enter(State::Throttled);
         self.timers.set(id.slot(), at);
         self.waiters.budget.throttle(position, id);

@@ -32,13 +32,12 @@ pub(super) struct Waiter {
     pub(super) holders: KnownHolders,
     /// The nodes that failed the latest attempt for a reason other than contention.
     pub(super) failing: NodeSet,
-    pub(super) reads: ThrottledReads,
+    /// Set once the locker's budget has kept the request back.
+    pub(super) throttled: Option<ThrottledReads>,
     /// `true` if a node did not answer the latest attempt in time.
     pub(super) had_timeout: bool,
     /// `true` if the request gets the news about its keys.
     pub(super) is_listening: bool,
-    /// `true` if the locker's budget has ever kept the request back.
-    pub(super) was_throttled: bool,
     /// `true` if a lock has been granted with too little validity.
     pub(super) has_forfeited: bool,
 }

@@ -134,6 +134,8 @@ pub enum ReadScope {
 pub enum Caller {
     None,
     Waiter(WaitQuery),
+    /// A waiter that leaves the queues just before its deadline.
+    Leaver(RequestId),
     /// A held lock that withdraws its offer from a node that has not granted it.
     Lease(LeaseId),
 }

@@ -104,13 +104,31 @@ fn waiter_that_must_claim_makes_one_last_attempt() {
 /// Until the request ends, its locker is not in the queues. A loop of short timeouts would miss most
 /// of its turns.
 #[test]
-fn request_ends_soon_after_the_nodes_have_answered_its_leave() {
+fn request_ends_when_a_quorum_has_answered_its_leave() {
     let mut world = behind_a_queued_holder();
     world.acquire(waiter(&world, TIMEOUT));
-    world.live(TIMEOUT - ms(10));
-    assert!(world.events.is_empty());
-    world.live(ms(1));
+    world.live(TIMEOUT - ms(11));
+    world.pass(ms(3));
+    for node in [0, 1] {
+        assert!(world.events.is_empty());
+        world.answer(node);
+        world.pass(Duration::ZERO);
+    }
     assert!(world.not_acquired().is_contended());
+}
+
+#[test]
+fn request_awaits_a_slow_node_that_could_complete_its_grant() {
+    let mut world = behind_a_queued_holder();
+    world.acquire(waiter(&world, TIMEOUT));
+    world.live(TIMEOUT - ms(11));
+    [0, 2].into_iter().for_each(|node| world.release_as_other(node));
+    world.pass(ms(3));
+    [0, 1].into_iter().for_each(|node| world.answer(node));
+    world.pass(ms(7));
+    assert!(world.events.is_empty());
+    world.answer(2);
+    world.granted();
 }
 
 #[test]

@@ -168,6 +168,28 @@ fn timeout_of_a_throttled_request_has_the_votes_and_the_limit() {
     }
 }
 
+/// The budget can resume a request at any time, also too late for the reply to a join or an attempt.
+#[test]
+fn request_that_is_resumed_just_before_its_deadline_keeps_the_votes_of_its_reads() {
+    for left in 1..=24 {
+        let mut world = overloaded();
+        request(&mut world, 0, secs(10));
+        request(&mut world, 1, ms(96 + left));
+        round_trips(&mut world, 12, LATE);
+        world.acquire(spec("other"));
+        while !world.nodes[0].inbox.windows(7).any(|bytes| bytes == b"lock:r1") {
+            // Timely replies resume the request.
+            round_trips(&mut world, 1, Duration::from_micros(100));
+            world.acquire(spec("other"));
+        }
+        world.events.clear();
+        world.pass(ms(left));
+        let error = world.not_acquired();
+        assert!(error.is_contended(), "{left} ms: {error}");
+        assert!(error.attempt().is_some_and(|it| it.refused() >= it.quorum()), "{left} ms");
+    }
+}
+
 #[test]
 fn late_replies_alone_throttle_nothing() {
     let mut world = busy();

@@ -8,7 +8,7 @@ use quorlock::internal::kind::LockKind;
 use super::{CALL, Check, POLL, Streak};
 use crate::sim::progress::{
     caller::{Caller, Hold, State},
-    plan::{Lock, MS, Patience, SECOND},
+    plan::{Lock, Patience, SECOND},
     world::World,
 };
 
@@ -67,11 +67,8 @@ impl World {
         };
         let joined_at = wait.requested_at.max(running_since) + self.step();
         let is_later = since > wait.since.max(wait.forfeited_at) + self.step();
-        let has_left =
-            self.leaves_after(c).is_some_and(|time| wait.requested_at + time <= self.now);
         let overtakes = &mut wait.overtakes;
-        let is_present =
-            !has_left && self.now > joined_at.max(overtakes.counted_at + self.absence(c));
+        let is_present = self.now > joined_at.max(overtakes.counted_at + self.absence(c));
         if !(habit.lock.overlaps(lock) && is_later && is_present) {
             return;
         }
@@ -85,19 +82,6 @@ impl World {
         if count > bound {
             self.violated(Check::Overtaking, format!("c{c} is overtaken {count} times"));
         }
-    }
-
-    /// Returns how long after its start a request of `c` leaves the queues, if it times out.
-    ///
-    /// It does so two round trips or 10 ms before its deadline, which lets in the waiters behind
-    /// it.
-    fn leaves_after(&self, c: usize) -> Option<u64> {
-        let habit = self.callers[c].habit;
-        let Patience::Impatient { timeout, .. } = habit.patience else {
-            return None;
-        };
-        let delay = self.plan.processes[habit.process].delays.iter().min()?;
-        Some(timeout.saturating_sub((4 * delay).max(10 * MS)))
     }
 
     /// Returns for how long waiter `c` may be absent from the queues on one occasion.
