@@ -135,7 +135,8 @@ impl ClusterNode {
             IoEvent::MasterChanged(_)
             | IoEvent::PasswordChanged(_)
             | IoEvent::Resolved
-            | IoEvent::RouterOutput => {}
+            | IoEvent::RouterOutput
+            | IoEvent::Suspended(_) => {}
             IoEvent::Connected => {
                 let link = self.links[server.index()];
                 self.router.set_lookup_error(server, network.lookup_error(link));

@@ -107,8 +107,12 @@ pub(super) enum State {
     /// Waiting for this attempt's TLS handshake, or an earlier one, to finish.
     Handshaking,
     Open(Transport),
-    /// Open, but neither read nor written until the sentinels confirm the master again.
-    Suspended(Transport),
+    /// Open, but neither read nor written until the sentinels confirm the master again. They are
+    /// next asked to at `ask_at`.
+    Suspended {
+        transport: Transport,
+        ask_at: Time,
+    },
     /// No longer usable. The socket stays open until the link's owner has chosen how to close it.
     Failed(Transport),
 }
@@ -309,7 +313,7 @@ impl Link {
     pub(super) fn untrusted_master_error(&self) -> Option<NodeError> {
         let is_trusted = self.master.as_ref()?.is_trusted();
         let is_unused =
-            || matches!(self.state, State::Closed | State::Suspended(_) | State::Failed(_));
+            || matches!(self.state, State::Closed | State::Suspended { .. } | State::Failed(_));
         (!is_trusted && !is_unused()).then(|| self.no_master_error())
     }
 
@@ -327,7 +331,7 @@ impl Link {
                     && !transport.has_received
                     && master_state.refresh(urgency, self.need).is_none() =>
             {
-                self.state = State::Suspended(transport);
+                self.state = State::Suspended { transport, ask_at: clock::now() };
                 true
             }
             state => {
@@ -337,13 +341,29 @@ impl Link {
         }
     }
 
+    /// Returns why the connection is suspended, if it is, and schedules the next such report.
+    pub(super) fn report_suspension(&mut self, now: Time) -> Option<NodeError> {
+        let State::Suspended { ask_at, .. } = &mut self.state else {
+            return None;
+        };
+        *ask_at = now.after(self.connect_timeout);
+        Some(self.no_master_error())
+    }
+
+    /// Asks the sentinels for the master as urgently as a new connection attempt would.
+    pub(super) fn ask_sentinels(&mut self, urgency: Urgency, need: impl FnOnce(Time) -> Need) {
+        self.begin_attempt(clock::now(), need);
+        self.master_state.as_ref().expect("the node has sentinels").refresh(urgency, self.need);
+    }
+
     /// Resumes the suspended connection, and returns its mio token. Fails if the `master` that the
     /// sentinels have confirmed is another server.
     pub(super) fn resume(&mut self, master: Master) -> Result<Token, NodeError> {
         if master.address != self.address {
             return Err(self.no_master_error());
         }
-        let State::Suspended(transport) = mem::replace(&mut self.state, State::Closed) else {
+        let State::Suspended { transport, .. } = mem::replace(&mut self.state, State::Closed)
+        else {
             unreachable!("the connection is suspended");
         };
         let token = transport.socket.token();
@@ -396,10 +416,13 @@ impl Link {
     }
 
     /// Returns the error for a timeout now, if the connection attempt waits for the DNS lookup of
-    /// the server or of a sentinel.
+    /// the server or of a sentinel, or is suspended until the sentinels report.
     pub(super) fn pending_lookup(&self) -> Option<NodeError> {
-        let waits = matches!(self.state, State::Resolving { .. } | State::AwaitingMaster);
-        waits.then(|| pending_lookup(&self.address))?
+        match self.state {
+            State::Resolving { .. } | State::AwaitingMaster => pending_lookup(&self.address),
+            State::Suspended { .. } => Some(self.no_master_error()),
+            _ => None,
+        }
     }
 
     /// Prepares a connection attempt to the `addresses` from a host name lookup, using the port of
@@ -449,6 +472,7 @@ impl Link {
     pub(super) fn next_at(&self, urgency: Urgency) -> Option<Time> {
         let next_socket = match &self.state {
             State::Open(_) => return self.replace_at,
+            State::Suspended { ask_at, .. } => return Some(*ask_at),
             State::Connecting(race) => race.next_at(self.attempt_urgency(urgency)),
             State::Resolving { fallback_at } => self.last_target.is_some().then_some(*fallback_at),
             _ => None,
@@ -592,7 +616,7 @@ impl Link {
             State::Closed => {}
             State::Resolving { .. } => return pending_lookup(&self.address),
             State::AwaitingMaster => return Some(self.no_master_error()),
-            State::Suspended(transport) => {
+            State::Suspended { transport, .. } => {
                 transport.socket.close(registry);
                 return Some(self.no_master_error());
             }

@@ -455,6 +455,10 @@ impl Driver {
                 self.engine.sessions_mut().record_late(now, node, LateHandshake::Resp(delay))
             }
             IoEvent::Restarted => self.engine.sessions_mut().handle_restarted(now, node),
+            IoEvent::Suspended(why) => {
+                self.engine.sessions_mut().explain_delay(node, why);
+                self.network.ask_sentinels(node, |since| self.engine.need(now, node, since));
+            }
             IoEvent::Replaced => self.engine.handle_replaced(now, node),
             IoEvent::Disconnected(error) => {
                 self.network.close_failed(node, self.engine.closing(node));

@@ -82,6 +82,10 @@ pub(super) enum IoEvent {
     Restarted,
     /// The server has answered an abandoned connection after this long.
     AnsweredLate(Duration),
+    /// The connection stays open but unused, because the sentinels have not confirmed the master.
+    /// This repeats with each connect timeout, and the receiver must [ask](Network::ask_sentinels)
+    /// them again.
+    Suspended(NodeError),
     /// The connection was closed because it had received nothing, and a new one is needed at once.
     Replaced,
     /// The connection has failed or could not be established. The receiver must close it.
@@ -321,6 +325,11 @@ impl Network {
         }
     }
 
+    /// Asks the sentinels of `node` for its master. See [`open`](Self::open) for `need`.
+    pub(super) fn ask_sentinels(&mut self, node: NodeId, need: impl FnOnce(Time) -> Need) {
+        self.links[node.index()].ask_sentinels(self.urgency, need);
+    }
+
     /// Brings the next connections forward as far as a new call with `deadline` needs them.
     #[inline]
     pub(super) fn hasten(&mut self, deadline: Time) {
@@ -374,11 +383,11 @@ impl Network {
         self.connect(node);
     }
 
-    /// Opens another socket to each host that has not accepted a connection in time, and closes the
-    /// silent connections that must be replaced.
+    /// Opens another socket to each host that has not accepted a connection in time, closes the
+    /// silent connections that must be replaced, and reports the suspended ones.
     pub(super) fn connect_due(&mut self) {
         for index in 0..self.links.len() {
-            let link = &self.links[index];
+            let link = &mut self.links[index];
             let node = link.node;
             if link.next_at(self.urgency).is_none_or(|at| clock::now() < at) {
                 continue;
@@ -386,6 +395,8 @@ impl Network {
             if link.must_replace(clock::now()) {
                 self.close(node, Closing::Graceful);
                 self.queue.push_back((node, IoEvent::Replaced));
+            } else if let Some(why) = link.report_suspension(clock::now()) {
+                self.queue.push_back((node, IoEvent::Suspended(why)));
             } else {
                 self.connect(node);
             }
@@ -542,12 +553,12 @@ impl Network {
                     self.queue.push_back((node, IoEvent::Resolved));
                     self.continue_connect(node);
                 }
-                (State::Suspended(_), Some(MasterStatus::Unavailable(error)))
+                (State::Suspended { .. }, Some(MasterStatus::Unavailable(error)))
                     if error.is_permanent() =>
                 {
                     self.disconnected(node, error)
                 }
-                (State::Suspended(_), Some(MasterStatus::Master(master))) => {
+                (State::Suspended { .. }, Some(MasterStatus::Master(master))) => {
                     match self.links[index].resume(master) {
                         // The socket's events were ignored in the meantime.
                         Ok(token) => {

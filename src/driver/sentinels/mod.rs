@@ -273,7 +273,8 @@ impl SentinelMonitor {
             | IoEvent::MasterChanged(_)
             | IoEvent::PasswordChanged(_)
             | IoEvent::Resolved
-            | IoEvent::RouterOutput => {}
+            | IoEvent::RouterOutput
+            | IoEvent::Suspended(_) => {}
             IoEvent::Connected => {
                 if let Some(delay) = self.network.tls_delay(node) {
                     peer.patience.record_late(now, LateHandshake::Tls(delay), self.timeout);

@@ -153,6 +153,12 @@ impl Sessions {
         self[node].set_timeout_reason(cause);
     }
 
+    /// Replaces the last connection error of `node` with the `cause` that delays the current
+    /// attempt.
+    pub(crate) fn explain_delay(&mut self, node: NodeId, cause: NodeError) {
+        self[node].set_last_error(cause);
+    }
+
     /// Sets the error to report if the connection attempt to `node` takes too long while it waits
     /// for a DNS lookup. `None` means that it waits for none.
     pub fn set_pending_lookup(&mut self, node: NodeId, error: Option<NodeError>) {

@@ -11,7 +11,7 @@ use quorlock::{
 };
 use test_support::{
     authority::Authority,
-    eventually, is_ready, ms,
+    eventually, ms,
     proxy::{Flow, Plan},
     secs,
 };
@@ -71,7 +71,10 @@ fn with_unconfirmed_master(node: &Deployment) -> (Locker, Proxy) {
     proxy.set_live(Plan::down(Flow { swallow: true, ..Flow::default() }));
     master.resume().unwrap();
     thread::sleep(secs(7));
-    assert!(!is_ready(&locker));
+    let error = locker.ready(ms(100)).unwrap_err();
+    assert!(error.to_string().contains("sentinel"), "{error}");
+    let error = locker.lock("r").timeout(ms(200)).acquire().unwrap_err();
+    assert!(error.is_unavailable() && error.to_string().contains("sentinel"), "{error}");
     (locker, proxy)
 }
 

@@ -161,6 +161,11 @@ impl Session {
         self.connection.is_testing_fallbacks()
     }
 
+    /// Sets the error that explains why the node is not connected.
+    pub(crate) fn set_last_error(&mut self, error: NodeError) {
+        self.last_error = error;
+    }
+
     /// Replaces the last error with the more specific `reason` if it was a plain timeout.
     pub fn set_timeout_reason(&mut self, reason: NodeError) {
         if matches!(self.last_error, NodeError::Timeout) {
