@@ -8,8 +8,8 @@
 //!
 //! A node that shows a busy lock counts as a refusal in the error of a timeout. If a node shows a
 //! free one, the request makes an attempt. It reads at once unless the nodes have just refused it,
-//! then at growing intervals, and at its last moments. A request for several resources is throttled
-//! only after its first attempt.
+//! then at growing intervals of at most half its remaining time, and at its last moments. A request
+//! for several resources is throttled only after its first attempt.
 //!
 //! The budget does not apply to waiters in the queues, or to tries, extensions and releases.
 
@@ -181,9 +181,14 @@ impl Waiting<'_> {
     /// Keeps request `id` in the locker until the budget resumes it. Its timer starts the next
     /// read.
     fn throttle(&mut self, now: Time, id: RequestId) {
+        // The last moment leaves twice this time: for a read, an attempt and one spare round trip.
+        let round_trip = self.quorum_time(|session| session.current_round_trip(now));
+        self.requests[id].expect_round_trip(round_trip * 3 / 2);
         let (request, waiter) = self.parts(id);
         let deadline = request.spec().deadline.expect("a waiter has a deadline");
-        let interval = now.since(request.requested_at()).saturating_mul(2).max(READ_INTERVAL_MIN);
+        let grown = now.since(request.requested_at()).saturating_mul(2).max(READ_INTERVAL);
+        // On a jittery link, the read at the last moment often leaves no time for an attempt.
+        let interval = grown.min(deadline.since(now).max(READ_INTERVAL) / 2);
         let at = request.latest_retry(now).unwrap_or(deadline).min(now.after(interval));
         let position = waiter.position;
         // An attempt with a ticket would also claim a turn. The rank yields the ticket again.
@@ -201,6 +206,6 @@ impl Waiting<'_> {
     }
 }
 
-/// The shortest time between two reads of a throttled request. A request with a timeout of 200 ms
-/// reads four times, which costs the node less than one script.
-const READ_INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// The time between the first two reads of a throttled request. A request with a timeout of 200 ms
+/// reads six times, which costs the node less than one script.
+const READ_INTERVAL: Duration = Duration::from_millis(50);

@@ -284,6 +284,32 @@ fn throttled_request_notices_that_its_lock_has_become_free() {
     }
 }
 
+/// The last read must leave time for an attempt, however long a round trip takes.
+#[test]
+fn throttled_request_gets_a_lock_that_is_free_for_its_last_four_round_trips() {
+    let mut world = overloaded();
+    joins_of_a_surge(&mut world, secs(10));
+    take(&mut world, "new");
+    world.acquire(Spec { deadline: Some(world.now.after(LATE * 25)), ..watched("new") });
+    round_trips(&mut world, 21, LATE);
+    (0..3).for_each(|node| world.delete(node, "new"));
+    round_trips(&mut world, 4, LATE);
+    world.granted();
+}
+
+#[test]
+fn throttled_request_gets_a_free_lock_although_its_last_replies_are_later() {
+    let mut world = overloaded();
+    joins_of_a_surge(&mut world, secs(10));
+    take(&mut world, "new");
+    world.acquire(Spec { deadline: Some(world.now.after(ms(200))), ..watched("new") });
+    round_trips(&mut world, 85, ms(2));
+    (0..3).for_each(|node| world.delete(node, "new"));
+    round_trips(&mut world, 3, ms(2));
+    round_trips(&mut world, 3, LATE);
+    world.granted();
+}
+
 #[test]
 fn rare_timeouts_among_grants_throttle_nothing() {
     for (grants, joins) in [(7, 1), (8, LOCKS)] {
