@@ -194,7 +194,8 @@ impl<'a, L> LockRequest<'a, L> {
 
     /// Sets how long `acquire` waits for the lock.
     ///
-    /// With a timeout of zero, `acquire` makes a single attempt, like `try_acquire`.
+    /// With a timeout of zero, `acquire` makes a single attempt, like `try_acquire`. A longer wait
+    /// [ends slightly early](crate::manual::waiting), so that no grant arrives too late.
     ///
     /// The first attempt may take longer than a very short `timeout`. The nodes still get 50 ms to
     /// reply to it, or the node timeout if that is shorter.

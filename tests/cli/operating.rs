@@ -184,9 +184,8 @@ fn documented_setup_and_certificate_rotation_work() {
     let old = scratch.path("old.pem");
     fs::copy(&ca, &old).expect("a copy");
     renew(&Authority::new());
-    let admin = ("rediss://", "rediss://default:ADMIN@".into());
-    let trusting = ("redis-cli", format!("redis-cli --no-auth-warning --cacert {}", old.display()));
-    others.extend([admin, trusting]);
+    others.insert(0, ("/etc/redis/tls/ca.pem", old.display().to_string()));
+    others.push(("redis-cli", "REDISCLI_AUTH=ADMIN redis-cli".into()));
     follow("CONFIG SET tls-cert-file", &others);
     assert_code(&run(&["--restart-guard", "off"]), 0);
 }
