@@ -173,6 +173,7 @@ impl World {
         self.output(l, &reply);
         for (receiver, push) in self.nodes[n].server.pubsub.take_pushes() {
             self.trace(|| format!("    to p{}: {}", self.links[receiver].process, text(&push)));
+            self.observe_notice(self.links[l].process, words, self.links[receiver].process);
             self.output(receiver, &push);
         }
         // A script can also change the queues of other slots.

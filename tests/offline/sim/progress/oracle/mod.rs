@@ -70,6 +70,8 @@ pub struct Oracle {
     round_trip: u64,
     keys: [Key; KEYS_MAX],
     streaks: HashMap<String, Streak>,
+    /// For a pair of processes, when a waiter of the first last left and thereby served the second.
+    let_in_at: HashMap<(usize, usize), u64>,
     /// The process of each token, if that process stops at some time.
     owners: HashMap<Vec<u8>, usize>,
     /// The latest time at which too many nodes were full, or `u64::MAX` while they are.

@@ -34,10 +34,33 @@ impl World {
             self.violated(Check::Overtaking, format!("c{c} is handoff number {handoffs}"));
         } else if handoffs == 0 {
             let since = self.callers[c].wait.expect("the winner has waited").since;
-            for waiter in (0..self.callers.len()).filter(|waiter| *waiter != c) {
-                self.count_overtake(waiter, since, hold.lock);
+            for waiter in 0..self.callers.len() {
+                if waiter != c && !self.has_let_in(waiter, c) {
+                    self.count_overtake(waiter, since, hold.lock);
+                }
             }
         }
+    }
+
+    /// Records that the command `words` of process `p` has made a node notify process `receiver`.
+    pub fn observe_notice(&mut self, p: usize, words: &[&[u8]], receiver: usize) {
+        // A ticket of zeros only serves the queue.
+        let leaves = |it: &[&[u8]]| it[0] == b"leave" && it[1].iter().any(|digit| *digit != b'0');
+        if words.windows(2).any(leaves) {
+            self.oracle.let_in_at.insert((p, receiver), self.now);
+        }
+    }
+
+    /// Returns `true` if `waiter` has given up, and its leave has let in the `winner`. A nearby
+    /// winner learns of that before the waiter's request ends.
+    fn has_let_in(&self, waiter: usize, winner: usize) -> bool {
+        let [waiter, winner] = [waiter, winner].map(|c| &self.callers[c]);
+        let at = self.oracle.let_in_at.get(&(waiter.habit.process, winner.habit.process));
+        let is_during =
+            |caller: &Caller| caller.wait.zip(at).is_some_and(|(wait, at)| wait.requested_at < *at);
+        matches!(waiter.habit.patience, Patience::Impatient { .. })
+            && is_during(waiter)
+            && is_during(winner)
     }
 
     /// Restarts the waits of process `p` whose lock it was granted while it was frozen, from
