@@ -31,6 +31,11 @@ replace_waits rslock rslock
 for contender in quorlock rslock; do
     replace "$contender-server-cpu" 'server CPU per grant (µs)' '50 × 1, one lock, 2 ms' "$contender"
 done
+replace ideal-surge 'grants/s in a surge' '200 % demand' 'ideal queue'
+for contender in quorlock rslock; do
+    replace "$contender-surge" 'grants/s in a surge' '200 % demand' "$contender"
+    replace "$contender-surge-cpu" 'server CPU in a surge (% of a core)' '200 % demand' "$contender"
+done
 # The chart's healthy node has the same rate.
 for contender in default rslock; do
     replace "$contender-median" 'acquire (ms)' '1 node, 200/s: median' "$contender"
