@@ -180,10 +180,13 @@ impl World {
         let server = &mut self.nodes[n].server;
         let mut touched = std::mem::take(&mut server.untracked);
         touched.extend(server.touched.take());
-        self.invalidate(n, |node, tracked| {
+        let notified = self.invalidate(n, |node, tracked| {
             touched.contains(&tracked.name)
                 || !keys.is_empty() && node.state(now, &tracked.name, tracked.role) != tracked.state
         });
+        for receiver in notified {
+            self.observe_notice(self.links[l].process, words, receiver);
+        }
         // The queue script reads the lock's TTL last.
         if is_tracked && is_queue_call {
             self.nodes[n].track(now, l, keys[0], Role::Lock);
@@ -196,7 +199,9 @@ impl World {
     }
 
     /// Removes the changed keys from the tracking table of node `n`, and notifies their clients.
-    fn invalidate(&mut self, n: usize, is_changed: impl Fn(&Node, &Tracked) -> bool) {
+    /// Returns the processes of those clients.
+    fn invalidate(&mut self, n: usize, is_changed: impl Fn(&Node, &Tracked) -> bool) -> Vec<usize> {
+        let mut notified = Vec::new();
         for index in (0..self.nodes[n].tracked.len()).rev() {
             if !is_changed(&self.nodes[n], &self.nodes[n].tracked[index]) {
                 continue;
@@ -206,8 +211,10 @@ impl World {
                 let p = self.links[l].process;
                 self.trace(|| format!("    to p{p}: n{n} invalidates {}", text(&name)));
                 self.output(l, &invalidation(&name));
+                notified.push(p);
             }
         }
+        notified
     }
 
     fn output(&mut self, l: usize, bytes: &[u8]) {
