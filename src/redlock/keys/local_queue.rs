@@ -39,6 +39,8 @@ pub(crate) struct LocalQueue {
     /// The requests that are not active yet. There are none unless one is active.
     behind: BTreeMap<Position, (RequestId, SharingClass)>,
     contended_until: Time,
+    /// Set if this locker's latest waiter at the nodes has given up.
+    pub(crate) futile_wait: Option<FutileWait>,
     /// The latest obstacle known from a request or a hold that has ended, and when it ended.
     obstacle: (Obstacle, Time),
     /// The seniority of each request that gave up, oldest first, with the time until which another
@@ -68,6 +70,14 @@ pub(crate) struct Seniority {
     /// and the end of that period if it is not over.
     pub(crate) reserve_for: Duration,
     pub(crate) reserved_until: Option<Time>,
+}
+
+/// A wait that has ended without the lock, and suggests that no shorter one would get it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct FutileWait {
+    pub(crate) length: Duration,
+    /// When the wait is too long ago to suggest anything.
+    pub(crate) expires_at: Time,
 }
 
 /// The properties that decide which requests can hold a lock at the same time.
@@ -242,7 +252,8 @@ impl LocalQueue {
     }
 
     pub(super) fn remembered_until(&self) -> Time {
-        self.vacated_until.max(self.contended_until)
+        let futile_until = self.futile_wait.map(|wait| wait.expires_at).unwrap_or_default();
+        self.vacated_until.max(self.contended_until).max(futile_until)
     }
 }
 

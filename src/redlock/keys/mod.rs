@@ -14,7 +14,7 @@ use std::{
 use smallvec::SmallVec;
 
 pub(super) use self::{
-    local_queue::{LocalQueue, Position, Seniority, SharingClass},
+    local_queue::{FutileWait, LocalQueue, Position, Seniority, SharingClass},
     release::Release,
 };
 use crate::{

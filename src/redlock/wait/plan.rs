@@ -117,7 +117,7 @@ impl Waiting<'_> {
             State::Throttled if request.spec().deadline.is_some_and(|it| it <= now) => {
                 return Step::TimeOut;
             }
-            State::Throttled => return Step::Attempt,
+            State::Throttled => return self.step_after_throttle(now, id),
             // The last step is taken in time, however long the nodes take to answer a check.
             _ if request.latest_retry(now).is_none() => Timer::Deadline,
             State::Resting if waiter.timers.is_due(Timer::Start, now) => Timer::Start,

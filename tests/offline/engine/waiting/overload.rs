@@ -1,4 +1,4 @@
-//! While its waiters give up and replies are late, a locker keeps most requests for busy locks.
+//! While replies are late, a locker keeps back the requests that would probably give up.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use quorlock::{
     AcquireError,
     internal::{
         engine::Event,
+        ids::RequestId,
         kind::{LockKind, Sharing},
         names,
         queue::{Call, Entry, Operation},
@@ -19,6 +20,10 @@ use super::{multi_resource::take, take_joins};
 const LOCKS: usize = 20;
 /// A round trip far above the nodes' distance, at which attempts still succeed.
 const LATE: Duration = Duration::from_millis(8);
+/// A round trip at which the overload is severe.
+const VERY_LATE: Duration = Duration::from_millis(30);
+/// The round trip of the idle nodes.
+const PROMPT: Duration = Duration::from_micros(100);
 
 fn name(index: usize) -> String {
     format!("r{index}")
@@ -33,8 +38,8 @@ fn call_as_rival(world: &mut World, index: usize, operation: Operation<'_>) {
     }
 }
 
-fn request(world: &mut World, index: usize, timeout: Duration) {
-    world.acquire(Spec { deadline: Some(world.now.after(timeout)), ..watched(&name(index)) });
+fn request(world: &mut World, index: usize, timeout: Duration) -> RequestId {
+    world.acquire(Spec { deadline: Some(world.now.after(timeout)), ..watched(&name(index)) })
 }
 
 /// Lets `count` round trips of `length` pass.
@@ -44,6 +49,29 @@ fn round_trips(world: &mut World, count: usize, length: Duration) {
         world.pass(length);
         (0..3).for_each(|node| world.deliver(node));
     }
+}
+
+/// Lets `length` pass while the nodes reply promptly.
+fn idle(world: &mut World, length: Duration) {
+    let end = world.now.after(length);
+    while world.now < end {
+        match world.nodes.iter().all(|node| node.inbox.is_empty()) {
+            true => world.pass(ms(1)),
+            false => round_trips(world, 1, PROMPT),
+        }
+    }
+}
+
+/// Frees the lock `index`, whose waiter leaves.
+fn free(world: &mut World, index: usize) {
+    call_as_rival(world, index, Operation::Leave);
+    (0..3).for_each(|node| world.delete(node, &name(index)));
+}
+
+/// Returns the keys whose queues the engine has joined since the logs were last taken.
+fn joined_keys(world: &mut World) -> Vec<String> {
+    let joins = world.nodes[0].take_log().into_iter().filter(is_join);
+    joins.map(|join| String::from_utf8(queue_call(&join).unwrap().key).unwrap()).collect()
 }
 
 /// Makes the latest two round trips take `length`, with tries on a free lock.
@@ -60,37 +88,71 @@ fn measure(world: &mut World, length: Duration) {
 fn busy() -> World {
     let mut world = World::unconnected(3);
     world.pass(Duration::ZERO);
-    round_trips(&mut world, 3, Duration::from_micros(100));
-    let entry = Entry { sharing: Sharing::None, max_holders: 1, queue_ttl: 6 * TTL, label: "" };
-    for index in 0..LOCKS {
-        take(&mut world, &name(index));
-        call_as_rival(&mut world, index, Operation::Join(entry, None));
-    }
+    round_trips(&mut world, 3, PROMPT);
+    (0..LOCKS).for_each(|index| occupy(&mut world, index));
     world
+}
+
+/// Gives the lock `index` a holder and a waiter.
+fn occupy(world: &mut World, index: usize) {
+    let entry = Entry { sharing: Sharing::None, max_holders: 1, queue_ttl: 6 * TTL, label: "" };
+    take(world, &name(index));
+    call_as_rival(world, index, Operation::Join(entry, None));
 }
 
 /// Lets a request for each lock time out, while round trips take `length`.
 fn give_up(world: &mut World, length: Duration) {
-    (0..LOCKS).for_each(|index| request(world, index, length * 10));
+    (0..LOCKS).for_each(|index| _ = request(world, index, length * 10));
     round_trips(world, 12, length);
     world.events.clear();
 }
 
-fn overloaded() -> World {
+/// Returns a world whose replies take `round_trip`, and in which a request for each of the first
+/// `locks` has just timed out after `timeout`.
+fn after_timeouts(locks: usize, timeout: Duration, round_trip: Duration) -> World {
     let mut world = busy();
-    (0..LOCKS).for_each(|index| request(&mut world, index, ms(100)));
-    round_trips(&mut world, 1001, Duration::from_micros(100));
-    world.events.clear();
-    measure(&mut world, LATE);
+    (0..locks).for_each(|index| _ = request(&mut world, index, timeout));
+    idle(&mut world, timeout);
+    assert_eq!(world.events.drain(..).count(), locks);
+    measure(&mut world, round_trip);
     world.take_logs();
     world
+}
+
+/// Returns a world in which the budget applies to every lock for the next second.
+fn overloaded() -> World {
+    after_timeouts(LOCKS, secs(1), LATE)
+}
+
+/// Returns an overloaded world in which a request for "r1" with `timeout` has just been throttled.
+/// Older requests use up the budget.
+fn throttled(timeout: Duration) -> World {
+    let mut world = busy();
+    for indices in [2..LOCKS, 0..2] {
+        indices.for_each(|index| _ = request(&mut world, index, secs(1)));
+        idle(&mut world, ms(1));
+    }
+    idle(&mut world, secs(1));
+    assert_eq!(world.events.drain(..).count(), LOCKS);
+    measure(&mut world, LATE);
+    (2..LOCKS).for_each(|index| _ = request(&mut world, index, secs(10)));
+    world.take_logs();
+    request(&mut world, 1, timeout);
+    world
+}
+
+/// Asserts that the request of [`throttled`] has got its lock without joining a queue.
+#[track_caller]
+fn assert_acquired_while_throttled(world: &mut World) {
+    world.granted();
+    assert!(!joined_keys(world).contains(&"lock:r1".into()));
 }
 
 /// Starts a request for each lock, and returns the number that join within five late round trips.
 /// The budget always has room for the first.
 fn joins_of_a_surge(world: &mut World, timeout: Duration) -> usize {
     world.take_logs();
-    (0..LOCKS).for_each(|index| request(world, index, timeout));
+    (0..LOCKS).for_each(|index| _ = request(world, index, timeout));
     round_trips(world, 5, LATE);
     take_joins(world)
 }
@@ -114,9 +176,10 @@ fn throttled_requests_run_no_script_and_time_out_as_contended() {
 /// number of its scripts on a node.
 fn time_out_throttled(spec: Spec<'_>) -> (AcquireError, usize) {
     let mut world = busy();
-    world.acquire(Spec { deadline: Some(world.now.after(ms(100))), ..spec });
-    round_trips(&mut world, 1001, Duration::from_micros(100));
-    world.not_acquired();
+    world.acquire(Spec { deadline: Some(world.now.after(ms(200))), ..spec });
+    request(&mut world, 2, ms(200));
+    idle(&mut world, ms(200));
+    assert_eq!(world.events.drain(..).count(), 2);
     measure(&mut world, LATE);
     request(&mut world, 2, secs(10));
     round_trips(&mut world, 5, LATE);
@@ -179,7 +242,7 @@ fn request_that_is_resumed_just_before_its_deadline_keeps_the_votes_of_its_reads
         world.acquire(spec("other"));
         while !world.nodes[0].inbox.windows(7).any(|bytes| bytes == b"lock:r1") {
             // Timely replies resume the request.
-            round_trips(&mut world, 1, Duration::from_micros(100));
+            round_trips(&mut world, 1, PROMPT);
             world.acquire(spec("other"));
         }
         world.events.clear();
@@ -200,16 +263,16 @@ fn late_replies_alone_throttle_nothing() {
 #[test]
 fn timeouts_alone_throttle_nothing() {
     let mut world = overloaded();
-    measure(&mut world, Duration::from_micros(100));
+    measure(&mut world, PROMPT);
     assert_eq!(joins_of_a_surge(&mut world, secs(10)), LOCKS);
 }
 
 #[test]
 fn cancelled_waiter_counts_as_a_timeout() {
     let mut world = busy();
-    let id = world.acquire(Spec { deadline: Some(world.now.after(secs(10))), ..watched("r0") });
+    let ids: Vec<_> = (0..LOCKS).map(|index| request(&mut world, index, secs(10))).collect();
     round_trips(&mut world, 5, LATE);
-    world.engine.cancel(world.now, id);
+    ids.into_iter().for_each(|id| world.engine.cancel(world.now, id));
     assert_eq!(joins_of_a_surge(&mut world, secs(10)), 1);
 }
 
@@ -226,36 +289,98 @@ fn each_timely_reply_resumes_the_oldest_request() {
         assert_eq!(joins.count(), expected);
     }
     world.live(Duration::ZERO);
-    let joins = world.nodes[0].take_log().into_iter().filter(is_join);
-    let keys: Vec<_> = joins.map(|join| queue_call(&join).unwrap().key).collect();
-    let expected: Vec<_> = (1..LOCKS).map(|it| format!("lock:r{it}").into_bytes()).collect();
-    assert_eq!(keys, expected);
+    let expected: Vec<_> = (1..LOCKS).map(|it| format!("lock:r{it}")).collect();
+    assert_eq!(joined_keys(&mut world), expected);
 }
 
-/// The interval is a hundred times the delay, and at most a second.
+/// The interval is a hundred times the delay, which is 2.8 ms here.
 #[test]
 fn requests_join_at_intervals_while_every_reply_is_late() {
-    let mut world = overloaded();
-    joins_of_a_surge(&mut world, secs(60));
+    let mut world = after_timeouts(LOCKS, secs(1), ms(3));
     let before = world.engine.counts().queued;
-    for _ in 0..20 {
-        // A request that is cancelled during its attempt is a sign of the overload.
-        let key = format!("new{}", world.now.as_nanos());
-        take(&mut world, &key);
-        let id = world.acquire(Spec { deadline: Some(world.now.after(secs(1))), ..watched(&key) });
-        world.engine.cancel(world.now, id);
-        round_trips(&mut world, 25, LATE);
+    (0..LOCKS).for_each(|index| _ = request(&mut world, index, secs(60)));
+    for joins in 1..=4 {
+        (0..10).for_each(|_| measure(&mut world, ms(3)));
+        assert_eq!(world.engine.counts().queued - before, joins);
+        (0..37).for_each(|_| measure(&mut world, ms(3)));
     }
-    let joined = world.engine.counts().queued - before;
-    assert!((4..=5).contains(&joined), "{joined} in four seconds");
+}
+
+#[test]
+fn timeouts_on_other_locks_throttle_nothing() {
+    let mut world = after_timeouts(2, secs(1), LATE);
+    (2..LOCKS).for_each(|index| _ = request(&mut world, index, secs(10)));
+    round_trips(&mut world, 5, LATE);
+    assert_eq!(take_joins(&mut world), LOCKS - 2);
+    // Those joins have not used up the budget.
+    (0..2).for_each(|index| _ = request(&mut world, index, secs(10)));
+    round_trips(&mut world, 5, LATE);
+    assert_eq!(joined_keys(&mut world), ["lock:r0"]);
+}
+
+#[test]
+fn request_is_throttled_until_it_has_outlived_the_waiter_that_gave_up() {
+    for (round_trip, locks) in [(LATE, LOCKS), (VERY_LATE, 1)] {
+        let mut world = after_timeouts(locks, ms(400), round_trip);
+        let before = world.engine.counts().queued;
+        (0..LOCKS).for_each(|index| _ = request(&mut world, index, secs(10)));
+        let trips = ms(500).div_duration_f32(round_trip) as usize;
+        round_trips(&mut world, trips, round_trip);
+        assert_eq!(world.engine.counts().queued - before, 1, "{round_trip:?}");
+        round_trips(&mut world, 2, round_trip);
+        assert_eq!(world.engine.counts().queued - before, LOCKS as u64, "{round_trip:?}");
+    }
+}
+
+/// Such a waiter leaves the queues after half of its timeout.
+#[test]
+fn request_does_not_outlive_a_waiter_with_the_same_short_timeout() {
+    let mut world = after_timeouts(LOCKS, ms(20), ms(3));
+    let before = world.engine.counts().attempts;
+    (0..LOCKS).for_each(|index| _ = request(&mut world, index, ms(20)));
+    round_trips(&mut world, 7, ms(3));
+    assert_eq!(world.events.len(), LOCKS);
+    assert_eq!(world.engine.counts().attempts - before, 1);
+}
+
+#[test]
+fn grant_ends_the_throttling_of_its_lock() {
+    let mut world = throttled(secs(10));
+    free(&mut world, 1);
+    round_trips(&mut world, 2, LATE);
+    let lease = world.granted().lease;
+    world.release(lease);
+    round_trips(&mut world, 1, LATE);
+    occupy(&mut world, 1);
+    world.take_logs();
+    request(&mut world, 1, secs(10));
+    round_trips(&mut world, 3, LATE);
+    assert_eq!(joined_keys(&mut world), ["lock:r1"]);
+}
+
+#[test]
+fn timeout_of_a_request_for_several_resources_counts_for_the_one_that_it_awaited() {
+    let mut world = busy();
+    free(&mut world, 0);
+    let both = pair();
+    let deadline = Some(world.now.after(ms(200)));
+    world.acquire(Spec { kind: LockKind::MultiResource, resource: &both, deadline, ..watched("") });
+    request(&mut world, 2, ms(200));
+    idle(&mut world, ms(200));
+    assert_eq!(world.events.drain(..).count(), 2);
+    occupy(&mut world, 0);
+    measure(&mut world, LATE);
+    world.take_logs();
+    [2, 1, 0].into_iter().for_each(|index| _ = request(&mut world, index, secs(10)));
+    round_trips(&mut world, 5, LATE);
+    assert_eq!(joined_keys(&mut world), ["lock:r2", "lock:r0"]);
 }
 
 #[test]
 fn lock_that_has_become_free_is_acquired_after_one_more_round_trip() {
     let mut world = overloaded();
     request(&mut world, 1, secs(10));
-    call_as_rival(&mut world, 0, Operation::Leave);
-    (0..3).for_each(|node| world.delete(node, "r0"));
+    free(&mut world, 0);
     request(&mut world, 0, secs(10));
     round_trips(&mut world, 1, LATE);
     assert!(world.events.is_empty(), "the request has only read the lock");
@@ -263,62 +388,49 @@ fn lock_that_has_become_free_is_acquired_after_one_more_round_trip() {
     world.granted();
 }
 
+/// The reads are at most 250 ms apart, which is 32 round trips. A read and an attempt follow.
 #[test]
 fn throttled_request_notices_that_its_lock_has_become_free() {
-    // The last of these is after the first last moment.
-    for busy_for in [5, 40, 120] {
-        let mut world = overloaded();
-        joins_of_a_surge(&mut world, secs(10));
-        take(&mut world, "new");
-        let deadline = world.now.after(secs(1));
-        world.acquire(Spec { deadline: Some(deadline), ..watched("new") });
-        for _ in 0..busy_for / 5 {
-            request(&mut world, 0, ms(20));
-            round_trips(&mut world, 5, LATE);
-        }
-        (0..3).for_each(|node| world.delete(node, "new"));
-        let rest = deadline.since(world.now).div_duration_f32(LATE) as usize;
-        round_trips(&mut world, rest.min(2 * busy_for + 9), LATE);
-        let grants = world.events.iter().filter(|it| matches!(it, Event::Acquired { .. }));
-        assert_eq!(grants.count(), 1, "busy for {busy_for} round trips");
+    for (busy_for, noticed_within) in [(5, 5), (20, 34), (60, 34)] {
+        let mut world = throttled(secs(10));
+        round_trips(&mut world, busy_for, LATE);
+        free(&mut world, 1);
+        round_trips(&mut world, noticed_within, LATE);
+        assert_acquired_while_throttled(&mut world);
     }
 }
 
 /// The last read must leave time for an attempt, however long a round trip takes.
 #[test]
 fn throttled_request_gets_a_lock_that_is_free_for_its_last_four_round_trips() {
-    let mut world = overloaded();
-    joins_of_a_surge(&mut world, secs(10));
-    take(&mut world, "new");
-    world.acquire(Spec { deadline: Some(world.now.after(LATE * 25)), ..watched("new") });
-    round_trips(&mut world, 21, LATE);
-    (0..3).for_each(|node| world.delete(node, "new"));
-    round_trips(&mut world, 4, LATE);
-    world.granted();
+    for trips in [25, 100] {
+        let mut world = throttled(LATE * trips);
+        round_trips(&mut world, trips as usize - 4, LATE);
+        free(&mut world, 1);
+        round_trips(&mut world, 4, LATE);
+        assert_acquired_while_throttled(&mut world);
+    }
 }
 
 #[test]
 fn throttled_request_gets_a_free_lock_although_its_last_replies_are_later() {
-    let mut world = overloaded();
-    joins_of_a_surge(&mut world, secs(10));
-    take(&mut world, "new");
-    world.acquire(Spec { deadline: Some(world.now.after(ms(200))), ..watched("new") });
+    let mut world = throttled(ms(200));
     round_trips(&mut world, 85, ms(2));
-    (0..3).for_each(|node| world.delete(node, "new"));
+    free(&mut world, 1);
     round_trips(&mut world, 3, ms(2));
     round_trips(&mut world, 3, LATE);
-    world.granted();
+    assert_acquired_while_throttled(&mut world);
 }
 
 #[test]
 fn rare_timeouts_among_grants_throttle_nothing() {
-    for (grants, joins) in [(7, 1), (8, LOCKS)] {
+    for (grants, joins) in [(15, LOCKS - 1), (16, LOCKS)] {
         let mut world = busy();
         for index in 0..grants {
             request(&mut world, LOCKS + index, secs(10));
             round_trips(&mut world, 1, LATE);
         }
-        request(&mut world, 0, LATE * 10);
+        (0..2).for_each(|index| _ = request(&mut world, index, LATE * 10));
         round_trips(&mut world, 12, LATE);
         assert_eq!(joins_of_a_surge(&mut world, secs(10)), joins, "after {grants} grants");
     }
@@ -340,23 +452,19 @@ fn timeouts_of_throttled_requests_do_not_prolong_the_overload() {
 #[test]
 fn attempts_of_throttled_requests_do_not_prolong_the_overload() {
     let mut world = overloaded();
-    let before = world.engine.counts().queued;
-    joins_of_a_surge(&mut world, secs(60));
-    let has_ended = |world: &World| world.engine.counts().queued - before >= LOCKS as u64;
-    let limit = world.now.after(secs(3));
-    while !has_ended(&world) {
-        assert!(world.now < limit, "the overload lasts");
-        let key = format!("new{}", world.now.as_nanos());
-        take(&mut world, &key);
-        let id = world.acquire(Spec { deadline: Some(world.now.after(secs(1))), ..watched(&key) });
-        round_trips(&mut world, 2, LATE);
-        (0..3).for_each(|node| world.delete(node, &key));
-        let attempts = world.engine.counts().attempts;
-        while world.engine.counts().attempts == attempts && !has_ended(&world) {
-            round_trips(&mut world, 1, LATE);
-        }
-        world.engine.cancel(world.now, id);
+    request(&mut world, 0, secs(60));
+    let ids: Vec<_> = (1..LOCKS).map(|index| request(&mut world, index, secs(10))).collect();
+    round_trips(&mut world, 50, LATE);
+    (1..LOCKS).for_each(|index| free(&mut world, index));
+    let attempts = world.engine.counts().attempts + ids.len() as u64;
+    while world.engine.counts().attempts < attempts {
+        round_trips(&mut world, 1, LATE);
     }
+    ids.into_iter().for_each(|id| world.engine.cancel(world.now, id));
+    round_trips(&mut world, 2, LATE);
+    (1..LOCKS).for_each(|index| occupy(&mut world, index));
+    round_trips(&mut world, 75, LATE);
+    assert_eq!(joins_of_a_surge(&mut world, secs(10)), LOCKS - 1);
 }
 
 #[test]
