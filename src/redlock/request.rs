@@ -285,6 +285,12 @@ impl Request {
         self.final_deadline.is_some_and(|deadline| deadline <= now)
     }
 
+    /// Returns `true` if the deadline is so far off that the request must go on, even if its last
+    /// step has been answered.
+    pub fn has_time_left(&self, now: Time) -> bool {
+        self.spec.deadline.is_some_and(|deadline| deadline.since(now) > EARLY_MAX)
+    }
+
     /// Returns `true` if the request is a try.
     pub fn is_try(&self) -> bool {
         self.spec.token.is_none() && self.latest_retry(self.requested_at).is_none()
@@ -502,6 +508,10 @@ const FIRST_ATTEMPT_MIN: Duration = Duration::from_millis(50);
 /// earlier attempts were fast, a busy machine may need this long for the next one. A shorter node
 /// timeout replaces this minimum.
 const LAST_ATTEMPT_MIN: Duration = Duration::from_millis(10);
+
+/// The most by which a timeout precedes its deadline. A request ends about one round trip early, so
+/// only nodes on another continent are sent a further attempt that is unlikely to finish.
+const EARLY_MAX: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {

@@ -387,7 +387,7 @@ impl Engine {
         if verdict == Verdict::Contended && request.slots().has_more() && !request.is_over(now) {
             return self.attempt_or_defer(now, id);
         }
-        if waits && request.latest_retry(now).is_some() {
+        if waits && (request.latest_retry(now).is_some() || request.has_time_left(now)) {
             let step = self.waiting().attempt_failed(now, id, &attempt);
             if self.output.includes_attempts {
                 self.output.emit(Event::Attempted { request: id, attempt: Box::new(attempt) });

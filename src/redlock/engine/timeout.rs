@@ -14,6 +14,7 @@ use crate::{
         quorum::Verdict,
         request::{Obstacle, Request},
         util::{NodeId, RequestId},
+        wait::Step,
     },
     types::Time,
 };
@@ -78,14 +79,24 @@ impl Engine {
         }
     }
 
-    /// Fails a request whose deadline has passed between attempts.
+    /// Fails a request whose deadline has passed between attempts, or that has left the queues.
+    ///
+    /// A request that has left them with time to spare makes an attempt instead, and keeps what it
+    /// knows for its error.
     ///
     /// If nothing is known about the lock yet, the request first waits for as long as its own
     /// attempt could have taken. This gives the nodes time to reply to the request ahead of it.
     pub(super) fn time_out(&mut self, now: Time, id: RequestId) {
         let error = self.timeout_error(now, id);
+        let request = &mut self.requests[id];
+        if request.has_time_left(now) {
+            if let Some(attempt) = error.attempt() {
+                request.obstacle_mut().update(Obstacle::of(attempt));
+            }
+            return self.take_step(now, id, Step::Attempt);
+        }
         let is_unexplained = error.attempt().is_some_and(Attempt::is_cut_short);
-        match self.requests[id].final_deadline() {
+        match request.final_deadline() {
             Some(deadline) if is_unexplained && now < deadline => {
                 self.request_timers.set(id.slot(), deadline);
             }

@@ -114,7 +114,8 @@ impl Waiting<'_> {
             _ if request.needs_several_keys() => self.choose_keys(now, id, attempt, is_miss),
             _ => {}
         }
-        Step::Check
+        // If a retry seems too slow for the deadline, only an attempt shows whether it still is.
+        if self.requests[id].latest_retry(now).is_some() { Step::Check } else { Step::Attempt }
     }
 
     /// Records the nodes that the waiter must not rely on after `attempt`.

@@ -228,7 +228,7 @@ pub(super) enum Step {
     Offer,
     /// Give up a minority of granted nodes, and check without offering a token.
     Yield,
-    /// Fail the request, because its deadline has passed and it makes no further attempt.
+    /// Fail the request, because its last step is over, unless it still has time left.
     TimeOut,
 }
 

@@ -1,6 +1,7 @@
 //! Waiting for a lock: retry timing, the wait queue, notifications and fairness.
 
 mod deadline;
+mod delays;
 mod fairness;
 mod herd;
 mod interleaving;
