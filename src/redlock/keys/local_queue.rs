@@ -5,6 +5,10 @@
 //! window to one request, so a thousand local waiters cost the nodes no more than that. Each grant
 //! that shows room for more widens it again, so it doubles with every round trip while the lock has
 //! room.
+//!
+//! A request is *patient* once a later one has given up. Loops of short timeouts keep their ranks
+//! ahead of it, but are out of the nodes' queues at each timeout, or throttled. One patient request
+//! is therefore always active, so that the locker stays in those queues.
 
 use std::{
     cmp::Reverse,
@@ -31,13 +35,17 @@ pub(crate) struct LocalQueue {
     /// When the locker first acquired the lock, if it has retaken it since without a wait queue.
     pub(crate) retaken_since: Option<Time>,
     /// The active requests, in the order of their ranks.
-    active: SmallVec<[(Time, RequestId, SharingClass); 2]>,
+    active: SmallVec<[(Position, RequestId, SharingClass); 2]>,
     /// The number of requests that may be active, if one was refused since the queue was empty.
     window: Option<usize>,
     /// The latest failed attempt, if it has met the lock's limit on holders.
     pub(crate) limit_met: Option<Box<Attempt>>,
     /// The requests that are not active yet. There are none unless one is active.
     behind: BTreeMap<Position, (RequestId, SharingClass)>,
+    /// The rank of each request in `behind`, by its serial number.
+    arrivals: BTreeMap<u64, Time>,
+    /// The highest serial number of a request that has given up. Lower ones are patient.
+    patient_below: u64,
     contended_until: Time,
     /// Set if this locker's latest waiter at the nodes has given up.
     pub(crate) futile_wait: Option<FutileWait>,
@@ -57,7 +65,7 @@ pub(crate) struct LocalQueue {
 pub(crate) struct Position {
     /// The time from which the request counts as waiting, here and on the nodes.
     pub(crate) rank: Time,
-    /// A number that orders requests of equal rank.
+    /// A number that grows with each arrival, and orders requests of equal rank.
     pub(crate) serial: u64,
 }
 
@@ -134,14 +142,14 @@ impl LocalQueue {
         if is_active {
             self.activate(id, position, class);
         } else {
-            self.behind.insert(position, (id, class));
+            self.put_behind(id, position, class);
         }
         is_active
     }
 
     /// Removes a request. The caller must then call [`admit`](Self::admit) until it returns `None`.
     pub(crate) fn leave(&mut self, id: RequestId, position: Position) {
-        if self.behind.remove(&position).is_none() {
+        if self.take_behind(position).is_none() {
             self.active.retain(|(_, other, _)| *other != id);
         }
         if self.active.is_empty() && self.behind.is_empty() {
@@ -149,14 +157,17 @@ impl LocalQueue {
         }
     }
 
-    /// Activates the first request that is not active, if it can be.
+    /// Activates a request that is not active, if one can be.
     pub(crate) fn admit(&mut self) -> Option<RequestId> {
-        let (&position, &(id, class)) = self.behind.first_key_value()?;
-        (self.precedes_head(position) || self.has_room_for(class)).then(|| {
-            self.behind.pop_first();
-            self.activate(id, position, class);
-            id
-        })
+        let position = self.next_to_admit()?;
+        let (id, class) = self.take_behind(position).expect("the request is behind");
+        self.activate(id, position, class);
+        Some(id)
+    }
+
+    /// Records that the request at `position` has given up.
+    pub(crate) fn record_give_up(&mut self, position: Position) {
+        self.patient_below = self.patient_below.max(position.serial);
     }
 
     /// Records that an attempt of an active request has failed.
@@ -174,24 +185,52 @@ impl LocalQueue {
     pub(crate) fn is_surplus(&self, id: RequestId) -> bool {
         let mut later = self.active.iter().skip(1);
         later.any(|(_, other, class)| *other == id && !class.has_one_place())
+            && self.active_patient() != Some(id)
     }
 
     /// Makes the [surplus](Self::is_surplus) request `id` inactive. It keeps its `position`.
     pub(crate) fn deactivate(&mut self, id: RequestId, position: Position) {
         let index = self.active().position(|other| other == id).expect("the request is active");
         let (.., class) = self.active.remove(index);
+        self.put_behind(id, position, class);
+    }
+
+    /// Returns the active request that has arrived first, if it is patient.
+    fn active_patient(&self) -> Option<RequestId> {
+        let (position, id, _) = self.active.iter().min_by_key(|(position, ..)| position.serial)?;
+        (position.serial < self.patient_below).then_some(*id)
+    }
+
+    /// Returns the position of the next request that becomes active, if any can.
+    fn next_to_admit(&self) -> Option<Position> {
+        let (&first, &(_, class)) = self.behind.first_key_value()?;
+        if self.precedes_head(first) || self.has_room_for(class) {
+            return Some(first);
+        }
+        let (&serial, &rank) = self.arrivals.first_key_value().expect("each request has arrived");
+        let is_needed = serial < self.patient_below && self.active_patient().is_none();
+        is_needed.then_some(Position { rank, serial })
+    }
+
+    fn put_behind(&mut self, id: RequestId, position: Position, class: SharingClass) {
         self.behind.insert(position, (id, class));
+        self.arrivals.insert(position.serial, position.rank);
+    }
+
+    fn take_behind(&mut self, position: Position) -> Option<(RequestId, SharingClass)> {
+        self.arrivals.remove(&position.serial);
+        self.behind.remove(&position)
     }
 
     /// Returns `true` if `position` has an inherited rank that is older than all active ones. A
     /// caller that retries with short timeouts would starve if each of its requests had to wait for
     /// a later one.
     fn precedes_head(&self, position: Position) -> bool {
-        self.active.first().is_some_and(|(rank, ..)| position.rank < *rank)
+        self.active.first().is_some_and(|(head, ..)| position.rank < head.rank)
     }
 
     fn has_room_for(&self, class: SharingClass) -> bool {
-        let is_compatible = |(.., other): &(Time, RequestId, SharingClass)| {
+        let is_compatible = |(.., other): &(Position, RequestId, SharingClass)| {
             (other.kind, other.size) == (class.kind, class.size)
                 && (class.terms.is_none() || other.terms != class.terms)
         };
@@ -201,8 +240,8 @@ impl LocalQueue {
     }
 
     fn activate(&mut self, id: RequestId, position: Position, class: SharingClass) {
-        let index = self.active.partition_point(|(rank, ..)| *rank <= position.rank);
-        self.active.insert(index, (position.rank, id, class));
+        let index = self.active.partition_point(|(other, ..)| other.rank <= position.rank);
+        self.active.insert(index, (position, id, class));
     }
 }
 

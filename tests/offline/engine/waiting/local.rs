@@ -213,3 +213,53 @@ fn waiter_retries_at_once_after_its_first_grant_with_too_little_validity() {
     world.granted();
     assert_eq!(world.engine.counts().attempts, 2);
 }
+
+/// A loop is out of the queues for a round trip at each timeout, and releases can fall in step with
+/// that. Each of its requests inherits a rank ahead of the patient one.
+#[test]
+fn patient_request_stays_queued_beside_loops_of_timeouts() {
+    let plain = watched("r");
+    let reader = Spec { kind: LockKind::Shared, max_holders: 100, ..plain };
+    let permit = Spec { kind: LockKind::Permit, max_holders: 2, ..plain };
+    for (spec, loops) in [reader, permit, plain].into_iter().flat_map(|it| [(it, 1), (it, 3)]) {
+        let mut world = World::new(3);
+        world.taken_until(world.now.after(secs(600)));
+        let ask = |world: &mut World, timeout| {
+            world.acquire(Spec { deadline: Some(world.now.after(timeout)), ..spec })
+        };
+        (0..loops).for_each(|_| _ = ask(&mut world, ms(100)));
+        round_trip(&mut world);
+        ask(&mut world, secs(60));
+        let mut timeouts = 0;
+        while timeouts < 5 * loops {
+            (0..3).for_each(|node| world.serve(node));
+            let is_queued = !world.entries(0).is_empty();
+            assert!(is_queued || timeouts < 3 * loops, "{:?} beside {loops}", spec.kind);
+            world.pass(ms(1));
+            (0..3).for_each(|node| world.deliver(node));
+            world.pass(Duration::ZERO);
+            for _ in std::mem::take(&mut world.events) {
+                timeouts += 1;
+                ask(&mut world, ms(100));
+            }
+        }
+        assert!(world.entries(0).len() <= loops + 1);
+    }
+}
+
+#[test]
+fn only_one_of_many_patient_requests_is_queued_beside_a_loop() {
+    let mut world = World::new(3);
+    world.taken_until(world.now.after(secs(600)));
+    let permit = Spec { kind: LockKind::Permit, max_holders: 50, ..watched("r") };
+    for turn in 0..5 {
+        world.acquire(Spec { deadline: Some(world.now.after(ms(100))), ..permit });
+        world.live(ms(1));
+        for _ in 0..20 {
+            world.acquire(Spec { deadline: Some(world.now.after(secs(60))), ..permit });
+        }
+        world.live(ms(50));
+        assert_eq!(world.entries(0).len(), if turn == 0 { 1 } else { 2 }, "turn {turn}");
+        world.live(ms(49));
+    }
+}
