@@ -369,7 +369,7 @@ fn session_stays_in_the_job_if_the_script_passes_its_signal_to_su() {
 fn signal_for_the_script_alone_does_not_cancel_one_for_the_group() {
     with_trapping_script(":", |servers, scratch, mut running| {
         if !shares_group(scratch, &running) {
-            return;
+            return println!("skipped: without /proc, the script is not in quorlock's group");
         }
         kill_process_group(group(&running), Signal::USR1).unwrap();
         scratch.line("trapped");
