@@ -297,22 +297,28 @@ fn stopped_command_gets_an_exit_request() {
     });
 }
 
-/// Runs a script that traps `TERM` and `USR1` with `handler`, and waits for a `su` that has started
-/// a service. The command of `su` exits once the file `end-leader` exists.
-fn with_trapping_script(handler: &str, check: impl Fn(&Servers, &Scratch, Running)) {
+/// Starts a service once the file `start` exists, and exits once the file `end-leader` does.
+const DEPLOY: &str = "until ! [ -e idle ] || [ -e start ]; do sleep 0.05; done; ./idle service &
+    while [ -e idle ] && ! [ -e end-leader ]; do sleep 0.05; done";
+
+/// Runs a script that traps signals with `handler`, and waits while `switch` runs `job`.
+fn with_trapping_script(
+    switch: &str,
+    job: &str,
+    handler: &str,
+    check: impl Fn(&Servers, &Scratch, Running),
+) {
     let args =
         "--forward-signals command r sh -c 'until [ -e deploy ]; do sleep 0.01; done; . ./deploy'";
     run_on_both_back_ends(args, |servers, scratch, running| {
         let script = format!(
-            "trap 'echo >trapped; {handler}' TERM USR1; echo $$ >script
-            {SU} './idle service & trap exit TERM; echo $$ >leader
-                while [ -e idle ] && ! [ -e end-leader ]; do sleep 0.05; done' &
+            "trap 'echo >trapped; {handler}' HUP TERM USR1; echo $$ >script
+            {switch} 'echo $$ >leader; {job}' &
             su=$!; while kill -0 $su; do wait $su; done; echo >returned
             while [ -e idle ] && ! [ -e end ]; do sleep 0.05; done"
         );
         fs::write(scratch.path("draft"), script).expect("a file");
         fs::rename(scratch.path("draft"), scratch.path("deploy")).expect("a file");
-        scratch.pid("service");
         scratch.pid("leader");
         // Otherwise quorlock scans only when it forwards a signal.
         if shares_group(scratch, &running) {
@@ -336,38 +342,102 @@ fn end_script(scratch: &Scratch, running: &Running) {
     scratch.end();
 }
 
+/// Lets [`DEPLOY`] start its service after the script has trapped a signal.
+fn start_service(scratch: &Scratch) {
+    scratch.line("trapped");
+    fs::write(scratch.path("start"), "").expect("a file");
+    scratch.pid("service");
+}
+
+/// Ends the script of [`with_trapping_script`], and asserts that the lock lasts exactly as long as
+/// the process that `./idle service` has started.
+fn assert_service_keeps_lock(servers: &Servers, scratch: &Scratch, mut running: Running) {
+    end_script(scratch, &running);
+    wait_until_kept(scratch, &mut running);
+    assert_eq!(keys(servers), 1);
+    assert!(is_running(scratch.pid("service")));
+    fs::write(scratch.path("end-service"), "").expect("a file");
+    assert_code(&running.output(), 0);
+    assert_eq!(keys(servers), 0);
+}
+
 #[test]
-fn signal_for_the_script_alone_keeps_no_service_in_the_job() {
-    for signal in [Signal::USR1, Signal::TERM] {
-        with_trapping_script(":", |servers, scratch, running| {
+fn signal_for_the_script_alone_keeps_no_later_service_in_the_job() {
+    with_trapping_script(SU, DEPLOY, ":", |servers, scratch, running| {
+        running.signal(Signal::USR1);
+        start_service(scratch);
+        fs::write(scratch.path("end-leader"), "").unwrap();
+        end_script(scratch, &running);
+        let is_kept = || scratch.told().contains("keeping the lock");
+        eventually("the end of the script", || keys(servers) == 0 || is_kept());
+        assert!(!is_kept());
+        assert_code(&running.output(), 0);
+        assert!(is_running(scratch.pid("service")));
+    });
+}
+
+/// `su` reaps its command and exits as usual, so nothing shows that the command was signalled.
+#[test]
+fn worker_keeps_the_lock_if_the_script_signals_the_command_of_su() {
+    let foreground = "./idle service; true";
+    let background = "trap \"exit 0\" TERM; ./idle service & wait";
+    for (switch, job, signal) in [
+        (SU, foreground, Signal::TERM),
+        (SU, foreground, Signal::USR1),
+        (SU, background, Signal::USR1),
+        ("runuser -s /bin/sh nobody -c", background, Signal::HUP),
+    ] {
+        with_trapping_script(switch, job, "kill $(cat leader)", |servers, scratch, running| {
+            scratch.pid("service");
             running.signal(signal);
-            scratch.line("trapped");
-            fs::write(scratch.path("end-leader"), "").unwrap();
-            end_script(scratch, &running);
-            let is_kept = || scratch.told().contains("keeping the lock");
-            eventually("the end of the script", || keys(servers) == 0 || is_kept());
-            assert!(!is_kept());
-            assert_code(&running.output(), 0);
-            assert!(is_running(scratch.pid("service")));
+            assert_service_keeps_lock(servers, scratch, running);
         });
     }
 }
 
+/// The script grants a period of grace, in which the command of `su` starts its next step.
+#[test]
+fn worker_that_starts_after_an_exit_request_keeps_the_lock() {
+    let handler = format!("{AWAIT_SERVICE}; kill $(cat leader)");
+    for signal in [Signal::TERM, Signal::HUP] {
+        with_trapping_script(SU, DEPLOY, &handler, |servers, scratch, running| {
+            running.signal(signal);
+            start_service(scratch);
+            assert_service_keeps_lock(servers, scratch, running);
+        });
+    }
+}
+
+const AWAIT_SERVICE: &str = "until ! [ -e idle ] || [ -s service ]; do sleep 0.01; done";
+
 #[test]
 fn session_stays_in_the_job_if_the_script_passes_its_signal_to_su() {
-    with_trapping_script("kill $su", |servers, scratch, mut running| {
+    let handler = format!("{AWAIT_SERVICE}; kill $su");
+    for signal in [Signal::TERM, Signal::USR1] {
+        with_trapping_script(SU, DEPLOY, &handler, |servers, scratch, running| {
+            running.signal(signal);
+            start_service(scratch);
+            assert_service_keeps_lock(servers, scratch, running);
+        });
+    }
+}
+
+/// A backup script restarts the service that it has stopped, even if it is interrupted.
+#[test]
+fn service_that_a_trap_starts_with_su_keeps_no_lock() {
+    let handler = format!("{SU} \"./idle daemon & sleep 1.5\"; kill $(cat leader)");
+    with_trapping_script(SU, DEPLOY, &handler, |servers, scratch, running| {
         running.signal(Signal::TERM);
         end_script(scratch, &running);
-        wait_until_kept(scratch, &mut running);
-        assert_eq!(keys(servers), 1);
-        fs::write(scratch.path("end-service"), "").unwrap();
         assert_code(&running.output(), 0);
+        assert_eq!(keys(servers), 0);
+        assert!(is_running(scratch.pid("daemon")));
     });
 }
 
 #[test]
 fn signal_for_the_script_alone_does_not_cancel_one_for_the_group() {
-    with_trapping_script(":", |servers, scratch, mut running| {
+    with_trapping_script(SU, DEPLOY, ":", |servers, scratch, running| {
         if !shares_group(scratch, &running) {
             return println!("skipped: without /proc, the script is not in quorlock's group");
         }
@@ -377,10 +447,8 @@ fn signal_for_the_script_alone_does_not_cancel_one_for_the_group() {
         std::thread::sleep(Duration::from_millis(1200));
         fs::remove_file(scratch.path("trapped")).unwrap();
         running.signal(Signal::USR1);
-        scratch.line("trapped");
+        start_service(scratch);
         fs::write(scratch.path("end-leader"), "").unwrap();
-        end_script(scratch, &running);
-        wait_until_kept(scratch, &mut running);
-        assert_eq!(keys(servers), 1);
+        assert_service_keeps_lock(servers, scratch, running);
     });
 }

@@ -161,7 +161,10 @@ Signals:
   resumes.
 
   After a signal that can end a process, the lock is kept until the command and
-  its descendants have exited. Further signals go to those that remain.
+  its descendants have exited. Further signals go to those that remain. That
+  includes what a su -c leaves behind if it was running at the signal. With
+  --forward-signals command, only HUP, INT, QUIT and TERM also cover a process
+  that starts under that su after the signal.
 
   If quorlock is killed with KILL, so are the command and the descendants that
   would receive a signal. The lock then expires.

@@ -148,9 +148,13 @@ impl Job {
             signals::set_job_wide(signal, false);
         }
         self.tracker.prepare_for(signal);
-        self.end.is_some()
-            || !recipients.include(self.shares_group())
-            || kill_process(self.pid, signal) != Err(Errno::PERM)
+        if self.end.is_some() || !recipients.include(self.shares_group()) {
+            return true;
+        }
+        if signals::can_terminate(signal) {
+            self.tracker.note_command_signal(signal);
+        }
+        kill_process(self.pid, signal) != Err(Errno::PERM)
     }
 
     /// Sends a stop signal to the command and its descendants.

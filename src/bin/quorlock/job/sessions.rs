@@ -5,20 +5,24 @@
 //! tells these cases apart, so quorlock is woken as soon as a leader is gone. A signal that arrives
 //! before quorlock has noticed that counts as the earlier event.
 //!
-//! A signal that only the command has received keeps no session, unless the command is the
-//! user-switching program or passes the signal on to it.
+//! A command that alone receives a signal may pass it on to a leader. That looks like the leader's
+//! own exit, because only the user-switching program learns its status. An exit request therefore
+//! keeps each session that exists at that time. Any other signal may only ask for a report, so it
+//! keeps a session only if a process from that time outlives the leader, or if the command passes
+//! the signal on to the program.
 
 use std::{collections::BTreeMap, task::Waker, time::Duration};
 
 use rustix::{
     io::Errno,
-    process::{Pid, test_kill_process_group},
+    process::{Pid, Signal, test_kill_process_group},
 };
 
 use crate::system::{
     exits,
     processes::{self, Process, raw},
-    ps, signals,
+    ps,
+    signals::{self, EXIT_REQUESTS},
 };
 
 /// The known sessions. They must be remembered, because the program can die before the session's
@@ -28,6 +32,8 @@ pub(super) struct Sessions {
     /// A session's ID is the PID of the process that started it, even after that has exited.
     states: BTreeMap<i32, State>,
     ending: Ending,
+    /// The processes of each session, except its leader, when the command was last signalled.
+    workers: Vec<(i32, Pid)>,
     /// The waker for the exit of a leader, unless quorlock has died.
     waker: Option<Waker>,
 }
@@ -56,13 +62,13 @@ enum State {
 
 impl Sessions {
     pub(super) fn new(waker: Option<Waker>) -> Self {
-        Self { states: BTreeMap::new(), ending: Ending::No, waker }
+        Self { states: BTreeMap::new(), ending: Ending::No, workers: Vec::new(), waker }
     }
 
     /// Restores the sessions of a job whose quorlock has died.
     pub(super) fn restore(ids: &[i32]) -> Self {
         let states = ids.iter().map(|&id| (id, State::Kept)).collect();
-        Self { states, ending: Ending::Yes, waker: None }
+        Self { states, ending: Ending::Yes, workers: Vec::new(), waker: None }
     }
 
     /// Returns the sessions that belong to the job.
@@ -109,7 +115,28 @@ impl Sessions {
     /// Keeps the session of `process`, if it has one that belongs to the job.
     pub(super) fn keep_for(&mut self, process: &Process) {
         if self.contains(process) {
-            self.states.insert(session_or_group(process), State::Kept);
+            let id = session_or_group(process);
+            self.states.insert(id, State::Kept);
+            if let Ending::Presumed(leaders) = &mut self.ending {
+                leaders.retain(|&leader| raw(leader) != id);
+            }
+        }
+    }
+
+    /// Records that only the command is about to receive `signal`, which can end a process.
+    /// `members` are the job's processes.
+    pub(super) fn note_command_signal<'a>(
+        &mut self,
+        signal: Signal,
+        members: impl Iterator<Item = &'a Process>,
+    ) {
+        self.workers.clear();
+        for process in members {
+            if EXIT_REQUESTS.contains(&signal) {
+                self.keep_for(process);
+            } else if self.contains(process) && !process.leads_session() && !process.is_zombie() {
+                self.workers.push((session_or_group(process), process.pid));
+            }
         }
     }
 
@@ -139,9 +166,8 @@ impl Sessions {
         }
         self.follow_signals();
         for id in finished {
-            if self.states[&id] != State::Kept {
-                self.states.insert(id, State::Ended);
-            }
+            let is_kept = self.states[&id] == State::Kept || has_worker(&self.workers, id);
+            self.states.insert(id, if is_kept { State::Kept } else { State::Ended });
         }
         true
     }
@@ -153,9 +179,14 @@ impl Sessions {
         self.states.retain(|&id, state| {
             let mut remaining = all.iter().filter(|process| session_or_group(process) == id);
             let lasts = match state {
-                State::Watched(_) | State::Unwatched => remaining.any(Process::leads_session),
                 State::Kept => remaining.next().is_some(),
                 State::Ended => false,
+                _ if remaining.any(Process::leads_session) => true,
+                _ if has_worker(&self.workers, id) => {
+                    *state = State::Kept;
+                    true
+                }
+                State::Watched(_) | State::Unwatched => false,
             };
             if !lasts {
                 ended.push(id);
@@ -201,6 +232,11 @@ impl Sessions {
             _ => State::Unwatched,
         }
     }
+}
+
+/// Returns `true` if one of `workers` is from the session `id` and still exists.
+fn has_worker(workers: &[(i32, Pid)], id: i32) -> bool {
+    workers.iter().any(|&(session, pid)| session == id && !exits::is_gone(pid))
 }
 
 /// Returns `true` if `program` sleeps although its child `leader` has exited. Both are from a scan.

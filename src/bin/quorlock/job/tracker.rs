@@ -43,6 +43,10 @@ pub(super) trait Tracker: Debug + 'static {
     /// Records the descendants that could not be found after the command has received `signal`.
     fn prepare_for(&mut self, signal: Signal);
 
+    /// Records that only the command is about to receive `signal`, which can end a process. Must
+    /// follow [`prepare_for`](Self::prepare_for).
+    fn note_command_signal(&mut self, signal: Signal);
+
     /// Sends `signal` to the job's processes among `recipients`. Returns `false` if quorlock lacks
     /// permission to signal the command.
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool;

@@ -143,6 +143,11 @@ impl Tracker for ProcTracker {
         self.update_sessions();
     }
 
+    fn note_command_signal(&mut self, signal: Signal) {
+        let members = self.members();
+        self.membership.sessions.note_command_signal(signal, members.iter().map(|it| &it.process));
+    }
+
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool {
         if signal == Signal::CONT {
             // Children come first, because `su` stops itself if it finds its child stopped.

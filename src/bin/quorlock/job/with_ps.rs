@@ -168,6 +168,11 @@ impl Tracker for PsTracker {
         self.record_scan(all);
     }
 
+    fn note_command_signal(&mut self, signal: Signal) {
+        let members = self.others.iter().map(|other| &other.process);
+        self.membership.sessions.note_command_signal(signal, members);
+    }
+
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool {
         self.prepare_for(signal);
         self.membership.note_signal(signal, &self.others);
