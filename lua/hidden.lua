@@ -1,7 +1,7 @@
 -- Finds the commands that some locks need and that the server hides from scripts. An ACL denial does not count.
 -- KEYS: an unused key, which is not created.
 -- Replies with the error "HIDDEN" followed by the commands' names. If there are none, replies 3 if a script can write a
--- wait queue without declaring its key, and otherwise 1.
+-- wait queue without declaring its key, 1 if it can write only a declared key, and 2 if it can write neither for now.
 local key, hidden = KEYS[1], ''
 local function try(name, ...)
   local reply = redis.pcall(name, ...)
@@ -22,5 +22,7 @@ if hidden ~= '' then
 end
 -- With lua-strict-key-accessing, Kvrocks lets a script read an undeclared key, but a write raises an error that only
 -- Lua's pcall catches. PEXPIRE changes nothing for an absent key, and a server whose memory is full accepts it.
-local queue = key .. ':wait-queue'
-return redis.pcall('PTTL', queue) == -2 and pcall(redis.call, 'PEXPIRE', queue, '1') and 3 or 1
+local function is_writable(name)
+  return redis.pcall('PTTL', name) == -2 and pcall(redis.call, 'PEXPIRE', name, '1')
+end
+return is_writable(key .. ':wait-queue') and 3 or is_writable(key) and 1 or 2

@@ -1,5 +1,13 @@
 //! Every end of a hold serves the queue, although the holder has never met contention.
 
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Instant,
+};
+
 use quorlock::{
     Fencing, LockRequest, Locker,
     internal::script::Script,
@@ -7,7 +15,7 @@ use quorlock::{
 };
 use test_support::{
     all_have, calls,
-    fake::{Act, Fake},
+    fake::{Act, Command, Fake},
     features::{REDIRECTION, can},
     reset_calls, send,
 };
@@ -164,14 +172,91 @@ fn release_of_every_kind_serves_the_queue_itself() {
     }
 }
 
+/// Releases locks until one release takes a single script.
+fn wait_until_release_takes_one_script(server: &Server, locker: &Locker, fault: &str) {
+    wait_until(&format!("a release takes one script after {fault}"), || {
+        let guard = locker.lock("r").acquire().unwrap();
+        let before = calls(server, "evalsha");
+        guard.release().unwrap();
+        // This read follows any second command of the release.
+        locker.is_locked("r").unwrap();
+        calls(server, "evalsha") == before + 1
+    });
+}
+
+#[test]
+fn refused_write_in_the_handshake_has_no_lasting_cost() {
+    let server = Server::start().unwrap();
+    let proxy = Fake::start(server.tcp_url(), |command| match &command[..] {
+        [_, name] if name == b"GETREDIR" => Act::Reply(b"-ERR unknown command\r\n".into()),
+        _ => Act::Forward,
+    });
+    server.command(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
+    let proxy = proxy.unwrap();
+    let locker = connect(test_support::unhurried().node(proxy.url()));
+    server.command(&["CONFIG", "SET", "min-replicas-to-write", "0"]).unwrap();
+    wait_until_release_takes_one_script(&server, &locker, "NOREPLICAS");
+    assert_eq!(proxy.connections(), 1);
+}
+
+/// The server refuses the test of undeclared keys in the handshake, and its first repetition.
+#[test]
+fn refused_script_in_the_handshake_has_no_lasting_cost() {
+    let server = Server::start().unwrap();
+    for code in ["BUSY", "LOADING", "MISCONF", "NOPERM", "OOM", "READONLY"] {
+        let probes = Arc::new(AtomicUsize::new(0));
+        let seen = Arc::clone(&probes);
+        let proxy = Fake::start(server.tcp_url(), move |command| match &command[..] {
+            [_, name] if name == b"GETREDIR" => Act::Reply(b"-ERR unknown command\r\n".into()),
+            _ if is_probe(command) && seen.fetch_add(1, Ordering::SeqCst) < 2 => {
+                Act::Reply(format!("-{code} not now\r\n").into())
+            }
+            _ => Act::Forward,
+        });
+        let proxy = proxy.unwrap();
+        let locker = connect(test_support::unhurried().node(proxy.url()));
+        wait_until_release_takes_one_script(&server, &locker, code);
+        assert_eq!((probes.load(Ordering::SeqCst), proxy.connections()), (3, 1), "{code}");
+    }
+}
+
+#[test]
+fn test_of_undeclared_keys_is_repeated_rarely_and_only_without_an_answer() {
+    for (reply, is_repeated) in [(":1", false), ("-HIDDEN HGET", false), ("-NOPERM no", true)] {
+        let server = Server::start().unwrap();
+        let probes = Arc::new(AtomicUsize::new(0));
+        let seen = Arc::clone(&probes);
+        let proxy = Fake::start(server.tcp_url(), move |command| match &command[..] {
+            [_, name] if name == b"GETREDIR" => Act::Reply(b"-ERR unknown command\r\n".into()),
+            _ if is_probe(command) => {
+                seen.fetch_add(1, Ordering::SeqCst);
+                Act::Reply(format!("{reply}\r\n").into())
+            }
+            _ => Act::Forward,
+        });
+        let proxy = proxy.unwrap();
+        let locker = connect(test_support::unhurried().node(proxy.url()));
+        let started = Instant::now();
+        for _ in 0..50 {
+            locker.lock("r").acquire().unwrap().release().unwrap();
+        }
+        let repeats = u64::try_from(probes.load(Ordering::SeqCst) - 1).unwrap();
+        assert_eq!(repeats > 0, is_repeated, "{reply}");
+        assert!(repeats <= 1 + started.elapsed().as_secs(), "{reply}: {repeats}");
+    }
+}
+
+/// Returns `true` if `command` calls `lua/hidden.lua`.
+fn is_probe(command: &Command) -> bool {
+    command.get(1).is_some_and(|script| script.windows(6).any(|it| it == b"HIDDEN"))
+}
+
 #[test]
 fn second_command_serves_the_queue_if_scripts_cannot_reach_undeclared_keys() {
     let server = Server::start().unwrap();
     let proxy = Fake::start(server.tcp_url(), |command| match &command[..] {
         [_, name] if name == b"GETREDIR" => Act::Reply(b"-ERR unknown command\r\n".into()),
-        [_, script, ..] if script.windows(6).any(|it| it == b"HIDDEN") => {
-            Act::Reply(b":1\r\n".into())
-        }
+        _ if is_probe(command) => Act::Reply(b":1\r\n".into()),
         [_, script, _, _, ..] if script == Script::Batch.digest() => {
             Act::Reply(b"-ERR script tried accessing undeclared key\r\n".into())
         }

@@ -25,6 +25,7 @@ use crate::{
             ballot::Ballot,
             batch::{self, Member, Outcome, Results},
             command::Invocation,
+            handshake::hidden_probe,
         },
     },
     types::Time,
@@ -53,6 +54,9 @@ pub(super) struct Batching {
     results: Option<Results>,
     /// The time before which no batch is sent, because the server has rejected one.
     resumes_at: Time,
+    /// The earliest time of the next test of the scripts' reach, and the latest wait for one.
+    retest_at: Time,
+    retest_interval: Duration,
     /// Buffers for the commands that are being rewritten.
     entries: Vec<Expected>,
     bytes: Vec<u8>,
@@ -88,6 +92,22 @@ impl Session {
             && self.connection.handshake().can_load_scripts()
             && !denied.contains(Permission::Evalsha)
             && self.current.batching.resumes_at <= now
+    }
+
+    /// Repeats the test of whether scripts reach the wait queues, if the server has refused it so
+    /// far. Until it succeeds, each release needs a second command.
+    pub(super) fn retest_reach(&mut self, now: Time) {
+        let Some(key) = self.connection.handshake().key_for_reach_test() else { return };
+        let is_useful = self.may_queue() && !self.identity().is_cluster_mode;
+        if !is_useful || now < self.current.batching.retest_at || !self.accepts_optional_commands()
+        {
+            return;
+        }
+        let key = key.to_vec();
+        let batching = &mut self.current.batching;
+        batching.retest_interval = (batching.retest_interval * 2).clamp(PAUSE, RETEST_INTERVAL_MAX);
+        batching.retest_at = now.after(batching.retest_interval);
+        self.send_args(Purpose::Reach, now.after(self.connect_timeout), &hidden_probe(&key));
     }
 
     /// Takes back the commands from the stream offset `start` on, and queues them again with the
@@ -286,3 +306,7 @@ const KEPT_BYTES_MAX: usize = 1 << 17;
 
 /// How long commands are sent one by one after the server has rejected a batch.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The longest interval between tests of the scripts' reach. A refusal can be permanent, and each
+/// one counts as an error on the server.
+const RETEST_INTERVAL_MAX: Duration = Duration::from_secs(60);

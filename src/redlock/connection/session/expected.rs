@@ -18,7 +18,7 @@ use crate::{
             ballot::{Ballot, ballot},
             clock,
             command::Invocation,
-            handshake::parse_auth_reply,
+            handshake::{Reach, parse_auth_reply},
             key_query,
             notification::{self, RemainingTtl},
             occupants::{self, Occupants},
@@ -57,6 +57,8 @@ pub enum Purpose {
     Login,
     /// A command that tests whether the ACL user has this permission.
     Permission(Permission),
+    /// A call of `lua/hidden.lua` on a connection that is already ready.
+    Reach,
     /// `PTTL` for the key of a lock that a caller is waiting for.
     Ttl(WaitQuery),
     /// A read of that key's holder.
@@ -211,6 +213,7 @@ impl Expected {
             Purpose::Permission(permission) => {
                 Output::Permission { permission, is_denied: acl::denies(permission, reply)? }
             }
+            Purpose::Reach => Output::Reach(Reach::parse(reply.kind())?),
             Purpose::Ttl(query) => {
                 Output::Ttl { query, remaining: notification::parse_pttl(reply)? }
             }
@@ -287,6 +290,8 @@ pub enum Output {
     /// The result of testing one ACL permission. `is_denied` is `None` if the test was
     /// inconclusive.
     Permission { permission: Permission, is_denied: Option<bool> },
+    /// The result of testing which keys a script can write.
+    Reach(Reach),
     /// A notice from a wait queue, published on the locker's channel.
     Message(Message),
     /// A reply that requires no action.

@@ -185,6 +185,7 @@ impl Session {
             Output::Permission { permission, is_denied } => {
                 self.record_probe(*permission, *is_denied);
             }
+            Output::Reach(reach) => self.connection.handshake_mut().set_reach(*reach),
             Output::Clock(micros) => self.clock_answered(now, *micros),
             // The server may have lost the script.
             Output::AlignmentFailed => self.record_miss(Script::Align),

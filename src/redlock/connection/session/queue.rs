@@ -268,6 +268,7 @@ impl Session {
         deadline: Time,
     ) {
         self.leave_queues(now, keys, Ticket::NONE, Caller::None, deadline);
+        self.retest_reach(now);
     }
 
     /// Asks whether anybody waits for `key`, which the node has granted to the attempt `lease`.

@@ -14,6 +14,7 @@
 
 mod fallbacks;
 mod identity;
+mod reach;
 mod refusal;
 mod steps;
 
@@ -21,6 +22,7 @@ use std::{collections::VecDeque, io, time::Duration};
 
 use bytes::BytesMut;
 
+pub(crate) use self::steps::hidden_probe;
 use self::{
     fallbacks::Fallbacks,
     refusal::{Refusal, config, refusal, server},
@@ -28,6 +30,7 @@ use self::{
 };
 pub use self::{
     identity::Identity,
+    reach::Reach,
     refusal::parse_auth_reply,
     steps::{HandshakeConfig, login},
 };
@@ -106,8 +109,8 @@ pub struct Handshake {
     /// is one server process and not a proxy that shares connections. Such a direct connection
     /// closes when the server process exits.
     is_direct: bool,
-    /// `true` if a script may write a key that its call does not declare.
-    reaches_undeclared_keys: bool,
+    /// The result of the latest test of the keys that a script can write.
+    reach: Reach,
     /// Whether the ACL denied reading `config.probe_key`, an unused key for testing permissions.
     is_read_denied: bool,
     /// Whether the ACL allowed deleting `config.probe_key`, an unused key for testing permissions.
@@ -232,7 +235,19 @@ impl Handshake {
     /// server that accepts a direct connection.
     #[inline]
     pub(crate) fn reaches_undeclared_keys(&self) -> bool {
-        self.is_direct || self.reaches_undeclared_keys
+        self.is_direct || self.reach == Reach::All
+    }
+
+    /// Returns the key for [`hidden_probe`], if that test must be repeated to decide
+    /// [`reaches_undeclared_keys`](Self::reaches_undeclared_keys).
+    pub(crate) fn key_for_reach_test(&self) -> Option<&[u8]> {
+        let is_open = !self.is_direct && self.reach == Reach::Unknown;
+        if is_open { self.config.probe_key.as_deref() } else { None }
+    }
+
+    /// Records the result of a repeated [`hidden_probe`].
+    pub(crate) fn set_reach(&mut self, reach: Reach) {
+        self.reach = reach;
     }
 
     /// Returns `true` unless the peer denies `SCRIPT LOAD`, or seems to lack it.
@@ -347,7 +362,7 @@ impl Handshake {
         self.refusal = None;
         self.capabilities = NodeCapabilities::default();
         self.is_direct = false;
-        self.reaches_undeclared_keys = false;
+        self.reach = Reach::Declared;
         self.is_sharded = false;
         self.is_cluster_down = false;
         self.is_read_denied = false;
@@ -368,6 +383,9 @@ impl Handshake {
             self.set_denied(permission, acl::denies(permission, reply)? == Some(true));
             self.clock = if permission == Permission::Time { parse_micros(reply) } else { None };
             self.answers_time |= self.clock.is_some();
+        }
+        if step == Step::Hidden {
+            self.reach = Reach::parse(reply.kind())?;
         }
         match reply.kind() {
             ReplyKind::Error(text) | ReplyKind::BulkError(text) => {
@@ -513,11 +531,10 @@ impl Handshake {
             | (Step::Hello, ReplyKind::Map(_) | ReplyKind::Array(_))
             // Some proxies reply `OK` to every `CLIENT` subcommand.
             | (Step::ClientInfo | Step::GetRedir, ReplyKind::Simple(_))
-            // `acl::denies` has checked the reply type.
-            | (Step::Probe(_), _)
+            // `acl::denies` or `Reach::parse` has checked the reply type.
+            | (Step::Probe(_) | Step::Hidden, _)
             | (Step::Read, ReplyKind::Null)
             | (Step::Expire, ReplyKind::Integer(0))
-            | (Step::Hidden, ReplyKind::Integer(1))
             | (Step::CrossSlot | Step::RunDigest | Step::RunSource, ReplyKind::Integer(1)) => {}
             (Step::Find(script), ReplyKind::Integer(1)) => found.cached_scripts |= script.bit(),
             (Step::Delete, ReplyKind::Integer(0)) => self.is_write_allowed = true,
@@ -525,7 +542,6 @@ impl Handshake {
             (Step::DelIfEq, ReplyKind::Integer(0)) => *delete_command = Some(Invocation::DelIfEq),
             // The length check keeps a later `INFO` reply from being taken for a digest.
             (Step::Load, ReplyKind::Bulk(digest)) if digest.len() <= 40 => {}
-            (Step::Hidden, ReplyKind::Integer(3)) => self.reaches_undeclared_keys = true,
             (Step::GetRedir, ReplyKind::Integer(_)) => self.is_direct = true,
             (Step::Track, ReplyKind::Simple(_)) => found.supports_tracking = true,
             (Step::Info, ReplyKind::Bulk(text) | ReplyKind::Verbatim(text)) => {

@@ -181,7 +181,7 @@ impl HandshakeConfig {
             }
         }
         if let Some(key) = &self.probe_key {
-            emit(Step::Hidden, &[b"EVAL", HIDDEN_SCRIPT.as_bytes(), b"1", key]);
+            emit(Step::Hidden, &hidden_probe(key));
         }
         if use_resp2 {
             emit(Step::ClientInfo, &[b"CLIENT", b"SETNAME", self.client_name.as_bytes()]);
@@ -319,6 +319,11 @@ pub fn login(credentials: &Credentials) -> Option<SmallVec<[&[u8]; 3]>> {
     let user = credentials.user.as_ref().map(|user| user.as_bytes());
     let user = user.filter(|user| *user != b"default");
     Some([Some(&b"AUTH"[..]), user, Some(password)].into_iter().flatten().collect())
+}
+
+/// Returns the call of `lua/hidden.lua` for the unused `key`.
+pub(crate) fn hidden_probe(key: &[u8]) -> [&[u8]; 4] {
+    [b"EVAL", HIDDEN_SCRIPT.as_bytes(), b"1", key]
 }
 
 const HIDDEN_SCRIPT: &str = include_str!(concat!(env!("OUT_DIR"), "/hidden.lua"));
