@@ -26,56 +26,40 @@
 //!   All other code indexes, so that a stale ID panics.
 
 mod acquire;
-mod backlog;
-mod cache;
 mod commands;
-mod connections;
-mod counters;
-mod diagnostics;
+mod contention;
 mod dispatch;
-mod ended;
 mod event;
 mod extend;
-mod flush;
-mod groups;
-mod guards;
-mod inquiry;
 mod leases;
-mod need;
-mod nudges;
-mod queue;
+mod nodes;
+mod observe;
 mod release;
 mod replies;
-mod resent;
 mod reuse;
-mod sessions;
 mod settle;
-mod shorten;
-mod slots;
-mod tie;
-mod timeout;
 mod timers;
-mod watch;
+mod tokens;
 
 use self::{
-    backlog::Backlog,
-    cache::{Cache, IdleLeases},
-    ended::EndedGuards,
+    contention::queue::Offers,
     event::Output,
-    groups::Groups,
-    guards::Guards,
-    inquiry::Inquiries,
     leases::Leases,
-    queue::Offers,
-    resent::ResentReleases,
-    watch::{Watches, Watching},
+    nodes::backlog::Backlog,
+    observe::inquiry::Inquiries,
+    observe::watch::{Watches, Watching},
+    reuse::cache::{Cache, IdleLeases},
+    reuse::groups::Groups,
+    tokens::ended::EndedGuards,
+    tokens::guards::Guards,
+    tokens::resent::ResentReleases,
 };
 pub use self::{
     event::{Event, Grant},
-    flush::ReleaseWait,
-    inquiry::{Inquiring, Occupancy, Question, Topic},
-    sessions::Sessions,
-    shorten::Stamped,
+    nodes::flush::ReleaseWait,
+    nodes::sessions::Sessions,
+    observe::inquiry::{Inquiring, Occupancy, Question, Topic},
+    tokens::shorten::Stamped,
 };
 pub use super::{
     lease::Reporting,
@@ -109,7 +93,7 @@ pub struct Engine {
     lease_timers: Timers,
     /// The number of given-up leases that still await replies from nodes.
     releasing: usize,
-    demand: need::Demand,
+    demand: nodes::need::Demand,
     /// The number of held locks that need an extension ahead of schedule, or may need one once a
     /// reply in flight arrives. A repaired or late node can vote only after an extension.
     spreading: usize,
@@ -156,7 +140,7 @@ impl Engine {
             leases: Leases::default(),
             lease_timers: Timers::default(),
             releasing: 0,
-            demand: need::Demand::new(),
+            demand: nodes::need::Demand::new(),
             spreading: 0,
             longest_lost_ttl: None,
             groups: Groups::new(waiters.locker()),

@@ -1,4 +1,4 @@
-//! Ends a holder's tenure: releases or detaches the lock, unless `reuse.rs` keeps it.
+//! Ends a holder's tenure: releases or detaches the lock, unless `reuse/` keeps it.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The leases of a reader group: its host, and those that are linked to the host. See
-//! `engine/groups/mod.rs`.
+//! `engine/reuse/groups/mod.rs`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A reader's hold on the entry of a host. See `engine/groups/mod.rs`.
+//! A reader's hold on the entry of a host. See `engine/reuse/groups/mod.rs`.
 
 use std::time::Duration;
 

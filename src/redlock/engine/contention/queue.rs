@@ -7,10 +7,10 @@ use std::{
 
 use smallvec::SmallVec;
 
-use super::{Engine, Event, dispatch::Serving};
 use crate::{
     redlock::{
         connection::session::{Caller, WaitQuery},
+        engine::{Engine, Event, dispatch::Serving},
         kind::LockKind,
         lease::{Lease, Ownership, Phase, Reporting, Via},
         util::{LeaseId, NodeId, NodeSet, RequestId},
@@ -22,7 +22,7 @@ use crate::{
 
 /// The tokens that this engine has offered to the nodes.
 #[derive(Debug, Default)]
-pub(super) struct Offers {
+pub(in crate::redlock::engine) struct Offers {
     /// The slab slot of each offered token's lease, for as long as that lease exists.
     leases: BTreeMap<Box<str>, u32>,
     /// The latest released tokens that were offered or came from a caller, each with its kind and
@@ -35,18 +35,23 @@ pub(super) struct Offers {
 }
 
 impl Offers {
-    pub(super) fn record_node_timeout(&mut self, node_timeout: Duration) {
+    pub(in crate::redlock::engine) fn record_node_timeout(&mut self, node_timeout: Duration) {
         self.node_timeout = self.node_timeout.max(node_timeout);
     }
 
     /// Forgets the lease of `token`, which is about to be freed.
-    pub(super) fn remove(&mut self, token: &Token) {
+    pub(in crate::redlock::engine) fn remove(&mut self, token: &Token) {
         self.leases.remove(token.as_str());
     }
 
     /// Records that `token` is being released, so that nobody relies on it any longer. Its key
     /// must stay until `keep_until`.
-    pub(super) fn release(&mut self, token: Token, kind: LockKind, keep_until: Time) {
+    pub(in crate::redlock::engine) fn release(
+        &mut self,
+        token: Token,
+        kind: LockKind,
+        keep_until: Time,
+    ) {
         if self.released.len() == REMEMBERED_MAX {
             self.released.pop_front();
         }
@@ -54,7 +59,7 @@ impl Offers {
     }
 
     /// Returns the kind of `token` and the end of its minimum hold time, if it was released recently.
-    pub(super) fn released(&self, token: &Token) -> Option<(LockKind, Time)> {
+    pub(in crate::redlock::engine) fn released(&self, token: &Token) -> Option<(LockKind, Time)> {
         self.released.iter().rev().find(|(other, _)| other == token).map(|(_, release)| *release)
     }
 }
@@ -62,7 +67,7 @@ impl Offers {
 // Sending.
 impl Engine {
     /// Sends a check for the waiting request `id`, and offers a token if it can.
-    pub(super) fn check(&mut self, now: Time, id: RequestId, step: Step) {
+    pub(in crate::redlock::engine) fn check(&mut self, now: Time, id: RequestId, step: Step) {
         if self.waiting().drop_placeholder(now, id) || self.has_outdated_offer(now, id) {
             self.withdraw_offer(now, id, self.nodes().collect());
         }
@@ -114,7 +119,7 @@ impl Engine {
     }
 
     /// Emits [`Event::Queued`] if request `id` has joined the queues, unless it `was_queued` before.
-    pub(super) fn report_joining(&mut self, id: RequestId, was_queued: bool) {
+    pub(in crate::redlock::engine) fn report_joining(&mut self, id: RequestId, was_queued: bool) {
         if self.output.includes_attempts && !was_queued && self.waiters.has_joined(id) {
             self.output.emit(Event::Queued { request: id });
         }
@@ -122,7 +127,11 @@ impl Engine {
 
     /// Records that request `heir` has taken over a placeholder, in which the nodes may store
     /// `offer`. That token is never used, but the heir must release it.
-    pub(super) fn pass_placeholder(&mut self, heir: RequestId, offer: Option<LeaseId>) {
+    pub(in crate::redlock::engine) fn pass_placeholder(
+        &mut self,
+        heir: RequestId,
+        offer: Option<LeaseId>,
+    ) {
         if let Some(offer) = offer {
             self.leases[offer].pass_offer(heir);
         }
@@ -149,7 +158,12 @@ impl Engine {
     ///
     /// The request's queue entries must be replaced or removed in the same write. `joined` contains
     /// the nodes on which that happens after the release.
-    pub(super) fn withdraw_offer(&mut self, now: Time, id: RequestId, joined: NodeSet) {
+    pub(in crate::redlock::engine) fn withdraw_offer(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        joined: NodeSet,
+    ) {
         if let Some(lease) = self.requests[id].replace_offer(None) {
             self.release_for_retry(now, lease, id, joined);
         }
@@ -161,7 +175,7 @@ impl Engine {
     /// A grant removes the waiter's entry, and a proxy can run a later waiter's call right after
     /// the release. Behind a proxy, the entry is therefore restored first. A server runs the
     /// commands that it reads together without a break, so there that call would only add load.
-    pub(super) fn release_for_retry(
+    pub(in crate::redlock::engine) fn release_for_retry(
         &mut self,
         now: Time,
         id: LeaseId,
@@ -181,7 +195,11 @@ impl Engine {
     ///
     /// If the lease is a withdrawn offer, the join that should keep its waiter's turn may have to
     /// be repeated too. Serving is then left to that waiter, which is made to check again.
-    pub(super) fn serving_of_repeat(&mut self, now: Time, id: LeaseId) -> Serving {
+    pub(in crate::redlock::engine) fn serving_of_repeat(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+    ) -> Serving {
         let lease = &self.leases[id];
         let Some(ticket) = lease.ticket() else {
             return Serving::Included;
@@ -210,7 +228,7 @@ impl Engine {
 
     /// Withdraws every open offer that was sent to `node`, whose connection has closed. A command
     /// that was lost with the connection may still store the offer, and a grant may have been lost.
-    pub(super) fn withdraw_offers_on(&mut self, now: Time, node: NodeId) {
+    pub(in crate::redlock::engine) fn withdraw_offers_on(&mut self, now: Time, node: NodeId) {
         let ids = self.offers.leases.values().map(|slot| self.leases.id_in(*slot));
         for id in ids.filter(|id| self.leases[*id].has_reached(node)).collect::<Vec<_>>() {
             match self.leases[id].phase() {
@@ -222,13 +240,13 @@ impl Engine {
     }
 
     /// Returns when the reply is overdue for a command that removes an ended request's entry.
-    pub(super) fn cleanup_deadline(&self, now: Time) -> Time {
+    pub(in crate::redlock::engine) fn cleanup_deadline(&self, now: Time) -> Time {
         now.after(self.settings.connect_timeout.max(self.offers.node_timeout))
     }
 
     /// Removes the entry of the held lock `id` from the queues that have not granted its token,
     /// whether or not they store the offer.
-    pub(super) fn leave_queue(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn leave_queue(&mut self, now: Time, id: LeaseId) {
         let lease = &self.leases[id];
         if let Some((ticket, offering)) = lease.ticket().zip(lease.offering()) {
             let overdue = lease.overdue(now, self.settings.connect_timeout);
@@ -243,7 +261,7 @@ impl Engine {
 // Receiving.
 impl Engine {
     /// Handles the reply of `node` to a call of the queue script for a waiter's check.
-    pub(super) fn handle_answer(
+    pub(in crate::redlock::engine) fn handle_answer(
         &mut self,
         now: Time,
         node: NodeId,
@@ -292,7 +310,12 @@ impl Engine {
     }
 
     /// Handles a notice that `node` has published on this locker's channel.
-    pub(super) fn handle_message(&mut self, now: Time, node: NodeId, message: &Message) {
+    pub(in crate::redlock::engine) fn handle_message(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        message: &Message,
+    ) {
         let key = &*message.key;
         let ticket = message.ticket;
         match message.notice {

@@ -13,16 +13,16 @@ use std::{
     time::Duration,
 };
 
-use super::need::Demand;
-use super::{
-    Event, Settings,
-    cache::IdleLeases,
-    watch::{POLL_INTERVAL, READ_INTERVAL},
-};
 use crate::{
     error::{AcquireError, Attempt, Ending, NodeError, Vote},
     redlock::{
         connection::session::{InquiryRead, ReadScope, Session},
+        engine::{
+            Event, Settings,
+            nodes::need::Demand,
+            observe::watch::{POLL_INTERVAL, READ_INTERVAL},
+            reuse::cache::IdleLeases,
+        },
         quarantines::Quarantines,
         quorum::Quorum,
         util::{InquiryId, InquiryTag, LeaseId, NodeId, NodeSet, Slab, Timers},
@@ -62,17 +62,17 @@ pub struct Occupancy {
 
 /// A holder's read of one of its keys, which makes `node` report that key's next change.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct HolderRead {
-    pub(super) lease: LeaseId,
-    pub(super) node: NodeId,
+pub(in crate::redlock::engine) struct HolderRead {
+    pub(in crate::redlock::engine) lease: LeaseId,
+    pub(in crate::redlock::engine) node: NodeId,
     /// `true` for the last key of the lock.
-    pub(super) is_last: bool,
+    pub(in crate::redlock::engine) is_last: bool,
     /// The time after which an unanswered command closes the connection.
-    pub(super) timeout: Duration,
+    pub(in crate::redlock::engine) timeout: Duration,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Inquiries {
+pub(in crate::redlock::engine) struct Inquiries {
     open: Slab<Inquiry, InquiryTag>,
     by_key: BTreeMap<Box<[u8]>, InquiryId>,
     timers: Timers,
@@ -117,23 +117,23 @@ struct Round {
 }
 
 impl Inquiries {
-    pub(super) fn next_due(&self) -> Option<Time> {
+    pub(in crate::redlock::engine) fn next_due(&self) -> Option<Time> {
         self.timers.next()
     }
 
     /// Returns `true` if a caller waits for the replies to a round.
-    pub(super) fn has_round(&self) -> bool {
+    pub(in crate::redlock::engine) fn has_round(&self) -> bool {
         self.open.values().any(|inquiry| inquiry.round.is_some())
     }
 
     /// Takes a timer that is due, and returns its inquiry.
-    pub(super) fn pop_due(&mut self, now: Time) -> Option<InquiryId> {
+    pub(in crate::redlock::engine) fn pop_due(&mut self, now: Time) -> Option<InquiryId> {
         let slot = self.timers.pop_due(now)?;
         Some(self.open.id_at(slot).expect("an inquiry's timer is reset when it is freed"))
     }
 
     /// Reads `key` for `holder`. Returns `false` if the read could not be sent.
-    pub(super) fn read_for_holder(
+    pub(in crate::redlock::engine) fn read_for_holder(
         &mut self,
         now: Time,
         session: &mut Session,
@@ -151,12 +151,15 @@ impl Inquiries {
     }
 
     /// Returns `true` if a caller waits for the inquiry `id`.
-    pub(super) fn is_awaited(&self, id: InquiryId) -> bool {
+    pub(in crate::redlock::engine) fn is_awaited(&self, id: InquiryId) -> bool {
         self.open.get(id).is_some_and(|inquiry| inquiry.holder.is_none())
     }
 
     /// Ends the inquiry `id` if it is a holder's read, and returns it with its key.
-    pub(super) fn take_holder_read(&mut self, id: InquiryId) -> Option<(Box<[u8]>, HolderRead)> {
+    pub(in crate::redlock::engine) fn take_holder_read(
+        &mut self,
+        id: InquiryId,
+    ) -> Option<(Box<[u8]>, HolderRead)> {
         let inquiry = self.open.get_mut(id)?;
         let holder = inquiry.holder.take()?;
         let key = std::mem::take(&mut inquiry.key);
@@ -165,14 +168,23 @@ impl Inquiries {
     }
 
     /// Records the `ttl` that `node` has reported for `read`, unless that round has ended.
-    pub(super) fn record_ttl(&mut self, node: NodeId, read: InquiryRead, ttl: RemainingTtl) {
+    pub(in crate::redlock::engine) fn record_ttl(
+        &mut self,
+        node: NodeId,
+        read: InquiryRead,
+        ttl: RemainingTtl,
+    ) {
         if let Some(round) = self.round_of(read) {
             round.ttls[node.index()] = ttl;
         }
     }
 
     /// Returns the TTL that `node` has reported for `read`.
-    pub(super) fn ttl(&mut self, node: NodeId, read: InquiryRead) -> RemainingTtl {
+    pub(in crate::redlock::engine) fn ttl(
+        &mut self,
+        node: NodeId,
+        read: InquiryRead,
+    ) -> RemainingTtl {
         match self.round_of(read) {
             Some(round) => round.ttls[node.index()],
             None => RemainingTtl::Unknown,
@@ -196,7 +208,12 @@ impl Inquiries {
 
     /// Schedules another round, because `key` may have become free. `None` stands for every key.
     /// The nodes in `untracked` will report no further change.
-    pub(super) fn key_changed(&mut self, now: Time, key: Option<&[u8]>, untracked: NodeSet) {
+    pub(in crate::redlock::engine) fn key_changed(
+        &mut self,
+        now: Time,
+        key: Option<&[u8]>,
+        untracked: NodeSet,
+    ) {
         for id in self.about(key) {
             self.open[id].outdate(untracked);
             self.timers.set(id.slot(), now);
@@ -204,7 +221,7 @@ impl Inquiries {
     }
 
     /// Marks the unanswered reads from `node` as unsent, because its connection has closed.
-    pub(super) fn disconnected(&mut self, now: Time, node: NodeId) {
+    pub(in crate::redlock::engine) fn disconnected(&mut self, now: Time, node: NodeId) {
         for inquiry in self.open.iter_mut() {
             inquiry.subscribing.remove(node);
             if let Some(round) = inquiry.round.as_mut().filter(|it| it.unanswered.contains(node)) {
@@ -252,16 +269,16 @@ impl Round {
 /// change a request or a lease.
 #[derive(Debug)]
 pub struct Inquiring<'a> {
-    pub(super) inquiries: &'a mut Inquiries,
-    pub(super) demand: &'a mut Demand,
-    pub(super) idle_leases: IdleLeases<'a>,
-    pub(super) sessions: &'a mut [Session],
-    pub(super) quarantines: &'a Quarantines,
-    pub(super) events: &'a mut VecDeque<Event>,
-    pub(super) settings: &'a Settings,
-    pub(super) quorum: Quorum,
+    pub(in crate::redlock::engine) inquiries: &'a mut Inquiries,
+    pub(in crate::redlock::engine) demand: &'a mut Demand,
+    pub(in crate::redlock::engine) idle_leases: IdleLeases<'a>,
+    pub(in crate::redlock::engine) sessions: &'a mut [Session],
+    pub(in crate::redlock::engine) quarantines: &'a Quarantines,
+    pub(in crate::redlock::engine) events: &'a mut VecDeque<Event>,
+    pub(in crate::redlock::engine) settings: &'a Settings,
+    pub(in crate::redlock::engine) quorum: Quorum,
     /// The round-trip time from which the default node timeout is derived.
-    pub(super) distance: Duration,
+    pub(in crate::redlock::engine) distance: Duration,
 }
 
 impl Inquiring<'_> {
@@ -301,7 +318,7 @@ impl Inquiring<'_> {
     }
 
     /// Fails all questions, because the locker is closing.
-    pub(super) fn close(&mut self) {
+    pub(in crate::redlock::engine) fn close(&mut self) {
         for inquiry in self.inquiries.open.iter_mut() {
             let callers = std::mem::take(&mut inquiry.callers).into_keys();
             let closed = |caller| Event::Answered { caller, result: Err(AcquireError::Closed) };
@@ -309,7 +326,7 @@ impl Inquiring<'_> {
         }
     }
 
-    pub(super) fn handle_key_state(
+    pub(in crate::redlock::engine) fn handle_key_state(
         &mut self,
         now: Time,
         node: NodeId,
@@ -363,7 +380,7 @@ impl Inquiring<'_> {
     }
 
     /// Starts and ends the rounds that are due. Then sets the inquiry's timer, or frees it.
-    pub(super) fn advance(&mut self, now: Time, id: InquiryId) {
+    pub(in crate::redlock::engine) fn advance(&mut self, now: Time, id: InquiryId) {
         let nodes = NodeSet::first_n(self.sessions.len());
         loop {
             let inquiry = &mut self.inquiries.open[id];

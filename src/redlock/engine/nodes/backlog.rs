@@ -6,9 +6,9 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use super::Engine;
 use crate::{
     redlock::{
+        engine::Engine,
         lease::{DeferredSend, Lease, Phase, Reporting},
         util::{LeaseId, NodeSet, RequestId, Timers},
     },
@@ -18,7 +18,7 @@ use crate::{
 /// The acquires, extensions and releases that are postponed until the nodes have fewer unanswered
 /// commands.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(in crate::redlock::engine) struct Backlog {
     /// The locks whose extension or release is postponed, ordered by the end of their validity.
     leases: Timers,
     /// The requests whose next acquire attempt is postponed, oldest first. An entry can be stale,
@@ -27,16 +27,16 @@ pub(super) struct Backlog {
 }
 
 impl Backlog {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::redlock::engine) fn is_empty(&self) -> bool {
         !self.has_leases() && self.requests.is_empty()
     }
 
-    pub(super) fn has_leases(&self) -> bool {
+    pub(in crate::redlock::engine) fn has_leases(&self) -> bool {
         self.leases.next().is_some()
     }
 
     /// Postpones the extension or release of a lock until the nodes are less congested.
-    pub(super) fn defer_lease(
+    pub(in crate::redlock::engine) fn defer_lease(
         &mut self,
         now: Time,
         id: LeaseId,
@@ -49,7 +49,7 @@ impl Backlog {
         self.leases.set(id.slot(), lease.valid_until());
     }
 
-    pub(super) fn remove_lease(&mut self, id: LeaseId) {
+    pub(in crate::redlock::engine) fn remove_lease(&mut self, id: LeaseId) {
         self.leases.clear(id.slot());
     }
 }
@@ -57,7 +57,7 @@ impl Backlog {
 impl Engine {
     /// Starts the next acquire attempt of a request, or postpones it if the nodes are congested or
     /// other postponed work is ahead of it.
-    pub(super) fn attempt_or_defer(&mut self, now: Time, id: RequestId) {
+    pub(in crate::redlock::engine) fn attempt_or_defer(&mut self, now: Time, id: RequestId) {
         if self.must_defer(now, id) {
             self.defer_request(now, id);
         } else {
@@ -66,7 +66,7 @@ impl Engine {
     }
 
     /// Returns `true` if an attempt of request `id` would have to be postponed.
-    pub(super) fn must_defer(&self, now: Time, id: RequestId) -> bool {
+    pub(in crate::redlock::engine) fn must_defer(&self, now: Time, id: RequestId) -> bool {
         let request = &self.requests[id];
         let is_congested =
             || self.sessions.is_congested(now, request.spec().node_timeout, Reporting::Awaited);
@@ -89,7 +89,11 @@ impl Engine {
     /// - If the request's time is up, the request fails.
     /// - If the nodes have caught up or have stopped replying, the attempt starts.
     /// - In any other case, the attempt is postponed again.
-    pub(super) fn recheck_deferred_request(&mut self, now: Time, id: RequestId) {
+    pub(in crate::redlock::engine) fn recheck_deferred_request(
+        &mut self,
+        now: Time,
+        id: RequestId,
+    ) {
         let request = &self.requests[id];
         if request.is_over(now) {
             self.time_out(now, id);
@@ -105,7 +109,7 @@ impl Engine {
     ///
     /// Extensions and releases alternate with new acquires, so that neither can starve the other.
     #[inline]
-    pub(super) fn drain_backlog(&mut self, now: Time) -> bool {
+    pub(in crate::redlock::engine) fn drain_backlog(&mut self, now: Time) -> bool {
         !self.backlog.is_empty() && self.drain(now)
     }
 
@@ -151,7 +155,7 @@ impl Engine {
     }
 
     /// Resumes the postponed extension or release of the lock that expires first.
-    pub(super) fn resume_deferred_lease(&mut self, now: Time) {
+    pub(in crate::redlock::engine) fn resume_deferred_lease(&mut self, now: Time) {
         let id = self.leases.id_in(self.backlog.leases.pop().expect("the backlog has a lease"));
         match self.leases[id].phase() {
             Phase::Releasing(_) => self.send_release(now, id, NodeSet::default()),

@@ -3,10 +3,10 @@
 //! The request reads all other slots in the same write as its second attempt, and then skips those
 //! that are taken. A missing reply only costs an attempt.
 
-use super::Engine;
 use crate::{
     redlock::{
         connection::session::Purpose,
+        engine::Engine,
         util::{NodeId, RequestId},
         wait::overdue,
         wire::occupants::{Occupants, Reservation},
@@ -17,7 +17,7 @@ use crate::{
 impl Engine {
     /// Reads the remaining slots of request `id`, if its second attempt is about to start.
     #[inline]
-    pub(super) fn survey_slots(&mut self, now: Time, id: RequestId) {
+    pub(in crate::redlock::engine) fn survey_slots(&mut self, now: Time, id: RequestId) {
         let request = &self.requests[id];
         if request.slots().needs_survey() {
             let overdue = overdue(now, request, &self.settings);
@@ -31,7 +31,7 @@ impl Engine {
     }
 
     /// Records the `occupants` that `node` has reported for `slot` of request `id`.
-    pub(super) fn handle_slot(
+    pub(in crate::redlock::engine) fn handle_slot(
         &mut self,
         node: NodeId,
         id: RequestId,

@@ -2,17 +2,17 @@
 
 use smallvec::SmallVec;
 
-use super::Engine;
 use crate::{
     redlock::{
-        rules::counter_start::propose_start, util::LeaseId, wire::command::encode_alignment,
+        engine::Engine, rules::counter_start::propose_start, util::LeaseId,
+        wire::command::encode_alignment,
     },
     types::Time,
 };
 
 impl Engine {
     /// Chooses the start that the attempt `id` proposes for a new counter.
-    pub(super) fn propose_counter_start(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn propose_counter_start(&mut self, now: Time, id: LeaseId) {
         let clocks = self.sessions.all.iter().filter_map(|session| session.clock_on_arrival(now));
         self.leases[id].set_counter_start(propose_start(&clocks.collect::<SmallVec<[u64; 16]>>()));
     }
@@ -20,7 +20,7 @@ impl Engine {
     /// Raises the counters that lag behind the highest one that the lock `id` has seen. No caller
     /// waits for that. Also reads the clocks again, because a node may have declined the start.
     #[inline(never)] // Keeps the settling of a plain pair small.
-    pub(super) fn align_counters(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn align_counters(&mut self, now: Time, id: LeaseId) {
         let lease = &mut self.leases[id];
         let Some((highest, nodes)) = lease.take_lagging() else {
             return;

@@ -22,9 +22,9 @@ mod members;
 use std::collections::{BTreeMap, HashMap};
 
 use self::group::{Group, Member};
-use super::leases::Leases;
 use crate::{
     redlock::{
+        engine::leases::Leases,
         keys::KeyHasher,
         lease::{Lease, Phase, Share},
         request::Request,
@@ -36,14 +36,14 @@ use crate::{
 
 /// The readers of one locker that share an entry, or would share the next one.
 #[derive(Debug)]
-pub(super) struct Groups {
+pub(in crate::redlock::engine) struct Groups {
     /// The groups, each under the ID of its first host.
     groups: BTreeMap<LeaseId, Box<Group>>,
     /// The part that each reader's ID plays, by slab slot.
     seats: BySlot<Seat>,
     /// The latest entries for each [name](Self::name).
     latest: HashMap<u64, Latest, KeyHasher>,
-    pub(super) token_reads: TokenReads,
+    pub(in crate::redlock::engine) token_reads: TokenReads,
 }
 
 /// The latest reader with an entry of its own, the latest host, and the latest attempt or offer.
@@ -65,45 +65,56 @@ struct Seat {
 
 // Members.
 impl Groups {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(in crate::redlock::engine) fn new(seed: u64) -> Self {
         let (groups, seats, token_reads) = Default::default();
         Self { groups, seats, latest: HashMap::with_hasher(KeyHasher(seed)), token_reads }
     }
 
     /// Returns the share of `id`, if that is a member without a lease.
-    pub(super) fn share(&self, id: LeaseId) -> Option<&Share> {
+    pub(in crate::redlock::engine) fn share(&self, id: LeaseId) -> Option<&Share> {
         self.find(id)?.find(id)?.share.as_ref()
     }
 
     /// Returns the host of `id`, if that is a member without a lease.
-    pub(super) fn host_of(&self, id: LeaseId) -> Option<LeaseId> {
+    pub(in crate::redlock::engine) fn host_of(&self, id: LeaseId) -> Option<LeaseId> {
         self.share(id)?;
         Some(self.find(id)?.host)
     }
 
     /// Iterates over the shares of the members that rely on `id`. There are none unless it is a host.
-    pub(super) fn shares_of(&self, id: LeaseId) -> impl Iterator<Item = &Share> {
+    pub(in crate::redlock::engine) fn shares_of(
+        &self,
+        id: LeaseId,
+    ) -> impl Iterator<Item = &Share> {
         let group = self.find(id).filter(|group| group.host == id);
         group.into_iter().flat_map(Group::members).filter_map(|(_, member)| member.share.as_ref())
     }
 
     /// Returns `true` if the guard of the member `id` has not ended.
-    pub(super) fn has_guard(&mut self, id: LeaseId) -> bool {
+    pub(in crate::redlock::engine) fn has_guard(&mut self, id: LeaseId) -> bool {
         self.of(id).member(id).ending.is_none()
     }
 
     /// Returns the members without a lease whose next extension is a separation.
-    pub(super) fn unseparated(&self) -> Vec<LeaseId> {
+    pub(in crate::redlock::engine) fn unseparated(&self) -> Vec<LeaseId> {
         self.select(|member| member.share.as_ref().is_some_and(Share::awaits_separation))
     }
 
     /// See [`Share::join_other_extensions`].
-    pub(super) fn join_other_extensions(&mut self, now: Time, id: LeaseId) -> bool {
+    pub(in crate::redlock::engine) fn join_other_extensions(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+    ) -> bool {
         self.of(id).share(id).join_other_extensions(now)
     }
 
     /// Prepares the extension of the host or linked lease `id` that is about to begin.
-    pub(super) fn prepare_extension(&mut self, id: LeaseId, leases: &mut Leases) {
+    pub(in crate::redlock::engine) fn prepare_extension(
+        &mut self,
+        id: LeaseId,
+        leases: &mut Leases,
+    ) {
         let group = self.of(id);
         if id != group.host {
             let (lease, host) = leases.pair(id, group.host);
@@ -114,12 +125,15 @@ impl Groups {
     }
 
     /// Returns the members of `host` that must be told that another request waits for the lock.
-    pub(super) fn signal(&mut self, host: LeaseId) -> impl Iterator<Item = LeaseId> + use<> {
+    pub(in crate::redlock::engine) fn signal(
+        &mut self,
+        host: LeaseId,
+    ) -> impl Iterator<Item = LeaseId> + use<> {
         self.of(host).signal().into_iter()
     }
 
     /// Forgets the reader `id`, which is about to be freed or has separated.
-    pub(super) fn forget(&mut self, id: LeaseId) {
+    pub(in crate::redlock::engine) fn forget(&mut self, id: LeaseId) {
         let Seat { group, name } = std::mem::take(self.seats.at(id.slot()));
         if let Some(key) = group {
             let group = self.groups.get_mut(&key).expect("a group outlasts its seats");
@@ -183,7 +197,12 @@ impl Groups {
     ///
     /// A host's successor is marked like a member, because its entry too is younger than its readers.
     #[inline]
-    pub(super) fn token_for(&self, request: &Request, leases: &Leases, random: Token) -> Token {
+    pub(in crate::redlock::engine) fn token_for(
+        &self,
+        request: &Request,
+        leases: &Leases,
+        random: Token,
+    ) -> Token {
         let Some(terms) = request.terms() else {
             return random;
         };
@@ -201,7 +220,7 @@ impl Groups {
 
     /// Records the attempt or offer `id` of `request`, if that is a reader that may share.
     #[inline]
-    pub(super) fn add_attempt(&mut self, request: &Request, id: LeaseId) {
+    pub(in crate::redlock::engine) fn add_attempt(&mut self, request: &Request, id: LeaseId) {
         if let Some(terms) = request.terms() {
             let name = self.name(request.key(), terms);
             self.latest.entry(name).or_default().attempt = Some(id);

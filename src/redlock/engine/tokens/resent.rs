@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use super::Engine;
 use crate::redlock::{
+    engine::Engine,
     lease::Lease,
     util::{LeaseId, NodeId},
 };
@@ -16,15 +16,15 @@ use crate::redlock::{
 /// The leases whose releases were resent, by the digits of the token that they look for. Those of
 /// one node are in the order in which they were first sent.
 #[derive(Debug, Default)]
-pub(super) struct ResentReleases(BTreeMap<Box<[u8]>, Vec<(NodeId, LeaseId)>>);
+pub(in crate::redlock::engine) struct ResentReleases(BTreeMap<Box<[u8]>, Vec<(NodeId, LeaseId)>>);
 
 impl ResentReleases {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::redlock::engine) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn add(&mut self, node: NodeId, id: LeaseId, lease: &Lease) {
+    pub(in crate::redlock::engine) fn add(&mut self, node: NodeId, id: LeaseId, lease: &Lease) {
         let releases = self.0.entry(lease.entry_on(node).as_bytes().into()).or_default();
         if !releases.contains(&(node, id)) {
             releases.push((node, id));
@@ -33,7 +33,7 @@ impl ResentReleases {
 
     /// Forgets the releases of the lease `id`, which is about to be freed.
     #[cold]
-    pub(super) fn remove(&mut self, id: LeaseId, lease: &Lease) {
+    pub(in crate::redlock::engine) fn remove(&mut self, id: LeaseId, lease: &Lease) {
         for token in lease.entries() {
             if let Some(releases) = self.0.get_mut(token.as_bytes()) {
                 releases.retain(|(_, other)| *other != id);
@@ -48,7 +48,11 @@ impl ResentReleases {
 impl Engine {
     /// Counts the grant that `node` has given the release `id` for the releases that it has
     /// overtaken.
-    pub(super) fn grant_overtaken_releases(&mut self, node: NodeId, id: LeaseId) {
+    pub(in crate::redlock::engine) fn grant_overtaken_releases(
+        &mut self,
+        node: NodeId,
+        id: LeaseId,
+    ) {
         let lease = &self.leases[id];
         // The grant of a linked lease does not tell which entry it has found.
         if lease.link().is_some() {

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::Engine;
 use crate::{
     redlock::{
+        engine::Engine,
         lease::{Lease, Phase},
         util::{LeaseId, NodeId, NodeSet},
     },

@@ -4,10 +4,10 @@
 //! reply, so it gets no nudge. A nudge could do harm there: a stalled TLS server misses a release
 //! that follows one if the client exits.
 
-use super::Engine;
 use crate::{
     redlock::{
         connection::session::Purpose,
+        engine::Engine,
         kind::Verb,
         util::{LeaseId, NodeId},
     },
@@ -16,7 +16,7 @@ use crate::{
 
 impl Engine {
     /// Queues the nudges that are due.
-    pub(super) fn nudge(&mut self, now: Time) {
+    pub(in crate::redlock::engine) fn nudge(&mut self, now: Time) {
         for node in self.nodes() {
             if self.sessions[node].nudge_at() <= now {
                 let is_routine = self.is_routine(node);

@@ -1,10 +1,10 @@
 //! Sends the second command of an extension that lowers an expiry. See `kind/stamp.rs`.
 
-use super::Engine;
 use crate::{
     error::{NodeError, Vote},
     redlock::{
-        connection::session::Command, lease::Phase, util::NodeId, wire::command::Invocation,
+        connection::session::Command, engine::Engine, lease::Phase, util::NodeId,
+        wire::command::Invocation,
     },
     types::Time,
 };
@@ -12,10 +12,10 @@ use crate::{
 /// A node's report that it has stamped a lock, and awaits the commit.
 #[derive(Clone, Copy, Debug)]
 pub struct Stamped {
-    pub(super) node: NodeId,
-    pub(super) command: Command,
-    pub(super) by: Invocation,
-    pub(super) stamp: u64,
+    pub(in crate::redlock::engine) node: NodeId,
+    pub(in crate::redlock::engine) command: Command,
+    pub(in crate::redlock::engine) by: Invocation,
+    pub(in crate::redlock::engine) stamp: u64,
 }
 
 impl Engine {
@@ -48,7 +48,7 @@ impl Engine {
         });
     }
 
-    pub(super) fn handle_stamp(&mut self, now: Time, stamped: Stamped) {
+    pub(in crate::redlock::engine) fn handle_stamp(&mut self, now: Time, stamped: Stamped) {
         let command = stamped.command;
         let lease = &mut self.leases[command.lease];
         let first_start = match lease.phase() {

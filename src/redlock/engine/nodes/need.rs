@@ -1,9 +1,9 @@
 //! Finds out how soon the engine's locks and callers [need](Need) a node.
 
-use super::Engine;
 use crate::{
     redlock::{
         connection::{Need, Urgency, needed_by_lock},
+        engine::Engine,
         lease::Share,
         util::{NodeId, NodeSet},
     },
@@ -12,7 +12,7 @@ use crate::{
 
 /// What callers have asked for, beyond the requests that are pending.
 #[derive(Debug)]
-pub(super) struct Demand {
+pub(in crate::redlock::engine) struct Demand {
     /// The earliest deadline of the calls that the driver has not heard of.
     new_deadline: Time,
     /// When a call last failed or was cancelled.
@@ -22,17 +22,17 @@ pub(super) struct Demand {
 }
 
 impl Demand {
-    pub(super) fn new() -> Self {
+    pub(in crate::redlock::engine) fn new() -> Self {
         Self { new_deadline: Time::NEVER, failed_at: Time::default(), wait_ends_at: None }
     }
 
     /// Records the start of a call that ends at `deadline`.
     #[inline]
-    pub(super) fn record_call(&mut self, deadline: Time) {
+    pub(in crate::redlock::engine) fn record_call(&mut self, deadline: Time) {
         self.new_deadline = self.new_deadline.min(deadline);
     }
 
-    pub(super) fn record_failure(&mut self, now: Time) {
+    pub(in crate::redlock::engine) fn record_failure(&mut self, now: Time) {
         self.failed_at = now;
     }
 }
@@ -94,7 +94,7 @@ impl Engine {
 
     /// Returns when `node` is needed, apart from requests. They fail at once if refused logins leave
     /// no quorum, so their deadlines must not hasten another login.
-    pub(super) fn login_needed_by(&self, now: Time, node: NodeId) -> Time {
+    pub(in crate::redlock::engine) fn login_needed_by(&self, now: Time, node: NodeId) -> Time {
         needed_by_lock(now, self.expiry_without(node))
             .min(self.demand.wait_ends_at.unwrap_or(Time::NEVER))
     }

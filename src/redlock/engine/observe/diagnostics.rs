@@ -5,9 +5,9 @@
 
 use smallvec::SmallVec;
 
-use super::Engine;
 use crate::{
     redlock::{
+        engine::Engine,
         kind::Sharing,
         util::{LeaseId, NodeSet, RequestId},
     },
@@ -17,7 +17,7 @@ use crate::{
 impl Engine {
     /// Returns the token for a new attempt or offer of request `id`.
     #[inline]
-    pub(super) fn new_token(&mut self, now: Time, id: RequestId) -> Token {
+    pub(in crate::redlock::engine) fn new_token(&mut self, now: Time, id: RequestId) -> Token {
         let request = &self.requests[id];
         let token = self.groups.token_for(request, &self.leases, self.random.token());
         // A reader's entry has the time of its grant. A permit's has the start of its wait.
@@ -29,7 +29,7 @@ impl Engine {
 
     /// Returns `true` if request `id` has an offer without a grant, whose date is too old for a lock
     /// that begins now.
-    pub(super) fn has_outdated_offer(&self, now: Time, id: RequestId) -> bool {
+    pub(in crate::redlock::engine) fn has_outdated_offer(&self, now: Time, id: RequestId) -> bool {
         let Some(offer) = self.requests[id].offer() else {
             return false;
         };
@@ -43,7 +43,12 @@ impl Engine {
 
     /// Writes the hold records of the lock `id` to `nodes`, if its release leaves it there.
     #[inline]
-    pub(super) fn send_hold_records(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
+    pub(in crate::redlock::engine) fn send_hold_records(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        nodes: NodeSet,
+    ) {
         if self.settings.label.is_empty() || self.leases[id].keep_until() <= now {
             return;
         }

@@ -5,7 +5,6 @@ use std::{
     time::Duration,
 };
 
-use super::{SendWindow, Settings};
 use crate::{
     config::Credentials,
     error::{Attempt, NodeError, Vote},
@@ -14,6 +13,7 @@ use crate::{
             LateHandshake,
             session::{Closing, Session},
         },
+        engine::{SendWindow, Settings},
         lease::Reporting,
         quorum::{Quorum, Tally, Verdict},
         util::{NodeId, NodeSet},
@@ -25,22 +25,22 @@ use crate::{
 /// One session for each node, and the connections that the driver must open or close.
 #[derive(Debug)]
 pub struct Sessions {
-    pub(super) all: Vec<Session>,
-    pub(super) quorum: Quorum,
+    pub(in crate::redlock::engine) all: Vec<Session>,
+    pub(in crate::redlock::engine) quorum: Quorum,
     send_window: SendWindow,
     /// The nodes without a configured node timeout. Their distance can raise the default, and they
     /// are awaited through a short stall.
-    pub(super) adaptive: NodeSet,
+    pub(in crate::redlock::engine) adaptive: NodeSet,
     /// For each node whose connection attempt waits for a DNS lookup, the error that says so.
-    pub(super) lookups: Vec<Option<NodeError>>,
-    pub(super) connects: NodeSet,
-    pub(super) closes: NodeSet,
+    pub(in crate::redlock::engine) lookups: Vec<Option<NodeError>>,
+    pub(in crate::redlock::engine) connects: NodeSet,
+    pub(in crate::redlock::engine) closes: NodeSet,
     /// The nodes whose connection state has changed.
-    pub(super) changes: NodeSet,
+    pub(in crate::redlock::engine) changes: NodeSet,
 }
 
 impl Sessions {
-    pub(super) fn new(
+    pub(in crate::redlock::engine) fn new(
         settings: &Settings,
         handshakes: impl IntoIterator<Item = HandshakeConfig>,
         now: Time,
@@ -61,7 +61,9 @@ impl Sessions {
         }
     }
 
-    pub(super) fn nodes(&self) -> impl ExactSizeIterator<Item = NodeId> + Clone + use<> {
+    pub(in crate::redlock::engine) fn nodes(
+        &self,
+    ) -> impl ExactSizeIterator<Item = NodeId> + Clone + use<> {
         NodeId::all(u8::try_from(self.all.len()).unwrap_or(u8::MAX))
     }
 
@@ -97,7 +99,7 @@ impl Sessions {
     /// Returns the round-trip time from which the default node timeout is derived.
     ///
     /// The farthest node decides, because a quorum needs it as soon as a closer one fails.
-    pub(super) fn distance(&self) -> Duration {
+    pub(in crate::redlock::engine) fn distance(&self) -> Duration {
         let distances = self.adaptive.map(|node| self[node].distance());
         distances.max().unwrap_or_default()
     }
@@ -167,7 +169,7 @@ impl Sessions {
 
     /// Explains each vote whose command still waits for a connection. The reason is a DNS lookup
     /// or, if the other nodes have already failed the `attempt`, the node's last error.
-    pub(super) fn explain_unconnected(&self, attempt: &mut Attempt) {
+    pub(in crate::redlock::engine) fn explain_unconnected(&self, attempt: &mut Attempt) {
         let is_outage = attempt.lacks_quorum();
         let explain = |(node, vote): (NodeId, &Vote)| {
             let session = &self[node];
@@ -242,7 +244,7 @@ impl Sessions {
 
     /// Returns another connected node that has the same identifier as `node`, if any.
     /// `field` selects which of the server's identifiers to compare, such as its run ID.
-    pub(super) fn twin(
+    pub(in crate::redlock::engine) fn twin(
         &self,
         node: NodeId,
         field: fn(&Identity) -> Option<&str>,
@@ -270,7 +272,7 @@ impl Sessions {
     ///
     /// If a caller waits for the outcome, a connected node that has been silent for `node_timeout`
     /// does not count as full. Otherwise that node could keep delaying the command.
-    pub(super) fn is_congested(
+    pub(in crate::redlock::engine) fn is_congested(
         &self,
         now: Time,
         node_timeout: Duration,
@@ -301,7 +303,12 @@ impl Sessions {
     ///
     /// A request's last full attempt is due one node timeout before the deadline. Its timer fires a
     /// little late, so three quarters of that time must suffice.
-    pub(super) fn is_overdue(&self, now: Time, node: NodeId, node_timeout: Duration) -> bool {
+    pub(in crate::redlock::engine) fn is_overdue(
+        &self,
+        now: Time,
+        node: NodeId,
+        node_timeout: Duration,
+    ) -> bool {
         self[node].is_unresponsive(now, node_timeout - node_timeout / 4)
     }
 
@@ -326,7 +333,7 @@ impl Sessions {
     }
 }
 
-/// The three steps of [`write_output`](super::Engine::write_output) for one node, between which a
+/// The three steps of [`write_output`](crate::redlock::engine::Engine::write_output) for one node, between which a
 /// simulated network can act.
 #[cfg(feature = "internals")]
 impl Sessions {

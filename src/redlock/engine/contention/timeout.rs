@@ -6,10 +6,10 @@
 //! key share it. A missing reply does not outweigh that evidence if the deadline left the node too
 //! little time.
 
-use super::Engine;
 use crate::{
     error::{AcquireError, Attempt, Ending, NodeError, Vote},
     redlock::{
+        engine::Engine,
         kind::LockKind,
         quorum::Verdict,
         request::{Obstacle, Request},
@@ -36,7 +36,12 @@ impl Engine {
     }
 
     /// Adds the cause of a quarantine to the `error` of request `id`, if it lacks a quorum.
-    pub(super) fn explain_quarantine(&self, now: Time, id: RequestId, error: &mut AcquireError) {
+    pub(in crate::redlock::engine) fn explain_quarantine(
+        &self,
+        now: Time,
+        id: RequestId,
+        error: &mut AcquireError,
+    ) {
         let (AcquireError::NoQuorum(attempt) | AcquireError::DeadlineExceeded(Some(attempt))) =
             error
         else {
@@ -60,7 +65,12 @@ impl Engine {
     /// held it until its guard expired during the request.
     ///
     /// The holder may be another task, so this changes only the message.
-    pub(super) fn explain_own_lock(&mut self, now: Time, id: RequestId, error: &mut AcquireError) {
+    pub(in crate::redlock::engine) fn explain_own_lock(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        error: &mut AcquireError,
+    ) {
         let (AcquireError::Contended(attempt) | AcquireError::DeadlineExceeded(Some(attempt))) =
             error
         else {
@@ -86,7 +96,7 @@ impl Engine {
     ///
     /// If nothing is known about the lock yet, the request first waits for as long as its own
     /// attempt could have taken. This gives the nodes time to reply to the request ahead of it.
-    pub(super) fn time_out(&mut self, now: Time, id: RequestId) {
+    pub(in crate::redlock::engine) fn time_out(&mut self, now: Time, id: RequestId) {
         let error = self.timeout_error(now, id);
         let request = &mut self.requests[id];
         if request.has_time_left(now) {
@@ -106,7 +116,7 @@ impl Engine {
 
     /// Adds to the failed `attempt` of request `id` what its votes do not show, and returns the
     /// verdict to act on.
-    pub(super) fn review_failure(
+    pub(in crate::redlock::engine) fn review_failure(
         &mut self,
         now: Time,
         id: RequestId,
@@ -179,7 +189,11 @@ impl Engine {
     /// Returns the votes for a timeout of request `id`, which had no attempt refused.
     ///
     /// A request that has only waited in the local queue reports the limit that the first has met.
-    pub(super) fn substitute_attempt(&mut self, now: Time, id: RequestId) -> Option<Attempt> {
+    pub(in crate::redlock::engine) fn substitute_attempt(
+        &mut self,
+        now: Time,
+        id: RequestId,
+    ) -> Option<Attempt> {
         let states = self.node_states(now, &self.requests[id]);
         if !states.lacks_quorum() {
             if let Some(attempt) = self.saved_attempt(id, &states) {

@@ -14,10 +14,10 @@ use std::{
 
 use smallvec::SmallVec;
 
-use super::{Engine, Event};
 use crate::{
     error::{LostReason, OwnGuard},
     redlock::{
+        engine::{Engine, Event},
         kind::Sharing,
         lease::{Lease, Ownership, Phase},
         util::{BySlot, LeaseId, RequestId, names},
@@ -27,7 +27,7 @@ use crate::{
 
 /// An index of the guards' slab slots by token and by key.
 #[derive(Debug, Default)]
-pub(super) struct Guards {
+pub(in crate::redlock::engine) struct Guards {
     /// Pairs of the hash of a token or key, and a slot.
     index: BTreeSet<(u64, u32)>,
     /// The hashes under which each slot is in `index`.
@@ -69,14 +69,18 @@ impl Guards {
 impl Engine {
     /// Records the new guard of `id`.
     #[inline]
-    pub(super) fn add_guard(&mut self, id: LeaseId) {
+    pub(in crate::redlock::engine) fn add_guard(&mut self, id: LeaseId) {
         self.guards.outdate(id.slot());
     }
 
     /// Returns the state of this locker's guard for one of the keys of `request`, if it has one
     /// that was valid during that request. A released guard does not count, because its holder was
     /// not waiting for the request.
-    pub(super) fn own_guard(&mut self, now: Time, request: RequestId) -> Option<OwnGuard> {
+    pub(in crate::redlock::engine) fn own_guard(
+        &mut self,
+        now: Time,
+        request: RequestId,
+    ) -> Option<OwnGuard> {
         let requested_at = self.requests[request].requested_at();
         let valid_until = self.own_validity(now, request)?;
         if now < valid_until {
@@ -118,7 +122,7 @@ impl Engine {
     /// Records that the guard `id` has expired, so that the requests for its keys can name it after
     /// its lease is freed.
     #[cold]
-    pub(super) fn record_expiry(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn record_expiry(&mut self, now: Time, id: LeaseId) {
         if self.requests.used() == 0 {
             return self.guards.expiries.clear();
         }
@@ -139,7 +143,12 @@ impl Engine {
 
     /// Records that `id` is about to adopt `token`, which another guard may still have.
     #[cold]
-    pub(super) fn add_adoption(&mut self, now: Time, id: LeaseId, token: Token) {
+    pub(in crate::redlock::engine) fn add_adoption(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        token: Token,
+    ) {
         self.add_guard(id);
         self.guards.has_duplicates |= self.guards_with(token).len() > 1;
         self.end_downgraded_guards(now, id);
@@ -148,7 +157,7 @@ impl Engine {
     /// Ends the exclusive guards whose key the adoption or extension of `id` is about to turn into
     /// a read lock.
     #[inline]
-    pub(super) fn end_downgraded_guards(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn end_downgraded_guards(&mut self, now: Time, id: LeaseId) {
         if !self.guards.has_duplicates || self.leases[id].kind().sharing() != Sharing::Readers {
             return;
         }
@@ -163,7 +172,7 @@ impl Engine {
     ///
     /// If one of them has requested a longer TTL since, cancels the commit instead. A slow node's
     /// stamp would otherwise undo that extension.
-    pub(super) fn shorten_other_guards(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn shorten_other_guards(&mut self, now: Time, id: LeaseId) {
         if !self.guards.has_duplicates || !self.leases[id].may_shorten() {
             return;
         }
@@ -181,7 +190,12 @@ impl Engine {
 
     /// Ends the other guards whose lock the guard of `id` is about to release.
     #[inline]
-    pub(super) fn end_other_guards(&mut self, now: Time, id: LeaseId, owner: Ownership<'_>) {
+    pub(in crate::redlock::engine) fn end_other_guards(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        owner: Ownership<'_>,
+    ) {
         if self.guards.has_duplicates {
             self.end_guards(now, owner, Some(id));
         }
@@ -189,7 +203,12 @@ impl Engine {
 
     /// Ends the guards from which a release for `owner` takes a key. This is a step of its own.
     #[cold]
-    pub(super) fn end_guards(&mut self, now: Time, owner: Ownership<'_>, except: Option<LeaseId>) {
+    pub(in crate::redlock::engine) fn end_guards(
+        &mut self,
+        now: Time,
+        owner: Ownership<'_>,
+        except: Option<LeaseId>,
+    ) {
         for id in self.guards_with(owner.token) {
             let lease = self.lease_behind(id);
             if Some(id) == except || !lease.is_released_by(owner, &self.settings.key_prefix) {
@@ -224,7 +243,7 @@ impl Engine {
     }
 
     /// Records the guard of `id`, which has lost its lock, if another guard may have its token.
-    pub(super) fn record_lost_guard(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn record_lost_guard(&mut self, now: Time, id: LeaseId) {
         if self.guards.has_duplicates {
             let lease = &self.leases[id];
             self.ended.add(id, *lease.token(), (lease.held_since(), now));

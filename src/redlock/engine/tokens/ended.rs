@@ -10,15 +10,14 @@ use std::{
     mem,
 };
 
-use super::Engine;
 use crate::{
-    redlock::{lease::Ownership, util::LeaseId},
+    redlock::{engine::Engine, lease::Ownership, util::LeaseId},
     types::{Time, Token},
 };
 
 /// The ended guards that their callers have yet to release or detach.
 #[derive(Debug, Default)]
-pub(super) struct EndedGuards {
+pub(in crate::redlock::engine) struct EndedGuards {
     guards: BTreeMap<LeaseId, EndedGuard>,
     /// The records of their tokens, by the token's digits.
     tokens: BTreeMap<Box<[u8]>, TokenRecord>,
@@ -47,7 +46,12 @@ struct MinHold {
 }
 
 impl EndedGuards {
-    pub(super) fn add(&mut self, id: LeaseId, token: Token, tenure: (Time, Time)) {
+    pub(in crate::redlock::engine) fn add(
+        &mut self,
+        id: LeaseId,
+        token: Token,
+        tenure: (Time, Time),
+    ) {
         if self.guards.insert(id, EndedGuard { token, tenure }).is_none() {
             self.tokens.entry(token.as_bytes().into()).or_default().guards += 1;
         }
@@ -55,7 +59,7 @@ impl EndedGuards {
 
     /// Forgets the guard `id`, if it has ended.
     #[inline]
-    pub(super) fn remove(&mut self, id: LeaseId) {
+    pub(in crate::redlock::engine) fn remove(&mut self, id: LeaseId) {
         let Some(EndedGuard { token, .. }) = self.guards.remove(&id) else {
             return;
         };
@@ -67,25 +71,29 @@ impl EndedGuards {
     }
 
     #[cfg(feature = "internals")]
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::redlock::engine) fn len(&self) -> usize {
         self.guards.len()
     }
 
     /// Returns the start of the hold of `id` and the end of its validity, if that guard has ended.
     #[inline]
-    pub(super) fn tenure(&self, id: LeaseId) -> Option<(Time, Time)> {
+    pub(in crate::redlock::engine) fn tenure(&self, id: LeaseId) -> Option<(Time, Time)> {
         Some(self.guards.get(&id)?.tenure)
     }
 
     /// Returns the end of the minimum hold that the guard `id` must leave on `resource`, if any.
-    pub(super) fn hold_on(&self, id: LeaseId, resource: &[u8]) -> Option<Time> {
+    pub(in crate::redlock::engine) fn hold_on(&self, id: LeaseId, resource: &[u8]) -> Option<Time> {
         let token = self.guards.get(&id)?.token;
         Some(self.tokens[token.as_bytes()].holds.get(resource)?.until)
     }
 
     /// Returns until when the guard `id` must leave all resources of `owner` locked, if at all.
     #[inline]
-    pub(super) fn common_hold(&self, id: LeaseId, owner: Ownership<'_>) -> Option<Time> {
+    pub(in crate::redlock::engine) fn common_hold(
+        &self,
+        id: LeaseId,
+        owner: Ownership<'_>,
+    ) -> Option<Time> {
         self.guards.get(&id)?;
         owner.resources().map(|resource| self.hold_on(id, resource)).min()?
     }
@@ -94,7 +102,7 @@ impl EndedGuards {
 impl Engine {
     /// Removes the keys from the recovered lease `release` that the guard `id` must leave locked
     /// for longer than its others. An earlier release has covered those.
-    pub(super) fn skip_longer_holds(
+    pub(in crate::redlock::engine) fn skip_longer_holds(
         &mut self,
         now: Time,
         id: LeaseId,
@@ -112,7 +120,7 @@ impl Engine {
     /// Records that `release` leaves the resources of `owner` locked until `until`, if an ended
     /// guard has the same token.
     #[inline]
-    pub(super) fn share_hold(
+    pub(in crate::redlock::engine) fn share_hold(
         &mut self,
         now: Time,
         owner: Ownership<'_>,

@@ -1,9 +1,9 @@
 //! Settles a split vote for a request that cannot wait, by the rule in `rules/tie.rs`.
 
-use super::Engine;
 use crate::{
     redlock::{
         connection::session::{Caller, Purpose},
+        engine::Engine,
         kind::Sharing,
         lease::{Lease, Phase, TieStep},
         util::{LeaseId, NodeId, NodeSet, RequestId},
@@ -20,7 +20,12 @@ impl Engine {
     /// Chooses and returns the next step of the contended attempt `id` of request `by`. Also takes
     /// that step, unless it is `TieStep::Fail`.
     #[inline(never)] // Keeps the settling of a plain pair small.
-    pub(super) fn settle_tie(&mut self, now: Time, id: LeaseId, by: RequestId) -> TieStep {
+    pub(in crate::redlock::engine) fn settle_tie(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        by: RequestId,
+    ) -> TieStep {
         let distance = self.sessions.distance();
         let nodes = self.nodes();
         let sessions = &self.sessions;
@@ -99,7 +104,7 @@ impl Engine {
 
     /// Leaves the wait queues that the attempt `id` has joined in a tie.
     #[inline]
-    pub(super) fn end_tie(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn end_tie(&mut self, now: Time, id: LeaseId) {
         if self.leases[id].is_queued_for_tie() {
             let nodes = self.leases[id].take_tie_queues();
             self.leave_tie_queues(now, id, nodes);
@@ -117,7 +122,7 @@ impl Engine {
     }
 
     /// Returns `true` if `ticket` belongs to an attempt that is still in a tie.
-    pub(super) fn is_leading_tie(&self, ticket: Ticket) -> bool {
+    pub(in crate::redlock::engine) fn is_leading_tie(&self, ticket: Ticket) -> bool {
         if !ticket.is_of_try() {
             return false;
         }
@@ -151,7 +156,12 @@ impl Engine {
     }
 
     /// Records the `occupants` that `node` has reported to the attempt `id`, unless that has ended.
-    pub(super) fn handle_occupants(&mut self, node: NodeId, id: LeaseId, occupants: &Occupants) {
+    pub(in crate::redlock::engine) fn handle_occupants(
+        &mut self,
+        node: NodeId,
+        id: LeaseId,
+        occupants: &Occupants,
+    ) {
         if let Some(Phase::Acquiring { .. }) = self.leases.get(id).map(Lease::phase) {
             self.leases[id].record_occupants(node, occupants);
         }

@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{Engine, watch::interpret};
 use crate::{
     error::{NodeError, Vote},
     redlock::{
         connection::session::{Caller, Closing, InquiryRead, Output, Purpose, Reading},
+        engine::{Engine, observe::watch::interpret},
         lease::Phase,
         quorum::Verdict,
         rules::QuarantinePolicy,
@@ -222,7 +222,7 @@ impl Engine {
 
     /// Handles the timer of the connection to `node`: resends a release, checks the server's role,
     /// closes the connection if it has stopped replying, or reconnects.
-    pub(super) fn session_timeout(&mut self, now: Time, node: NodeId) {
+    pub(in crate::redlock::engine) fn session_timeout(&mut self, now: Time, node: NodeId) {
         self.sessions[node].extend_missed_deadline(now);
         if !self.sessions[node].is_due(now) {
             return;

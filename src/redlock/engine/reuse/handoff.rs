@@ -6,9 +6,11 @@
 
 use smallvec::SmallVec;
 
-use super::{Engine, Event, acquire::Source, cache::IdleLeases, release::count_release};
 use crate::{
     redlock::{
+        engine::{
+            Engine, Event, acquire::Source, release::count_release, reuse::cache::IdleLeases,
+        },
         lease::{Reporting, Reuse, ReuseRule},
         request::Spec,
         util::{LeaseId, NodeId, NodeSet, RequestId},
@@ -28,7 +30,12 @@ impl Engine {
 
     /// Applies [`ReuseRule`] to lease `id`, which the request `next` wants.
     #[inline]
-    pub(super) fn reuse(&self, now: Time, id: LeaseId, next: Option<RequestId>) -> Reuse {
+    pub(in crate::redlock::engine) fn reuse(
+        &self,
+        now: Time,
+        id: LeaseId,
+        next: Option<RequestId>,
+    ) -> Reuse {
         // Most releases end here, before any fact is gathered.
         if next.is_none() && !self.leases[id].is_cached() {
             return Reuse::Release;
@@ -36,7 +43,7 @@ impl Engine {
         self.reuse_rule(now, id, next).decide()
     }
 
-    pub(super) fn reuse_rule(
+    pub(in crate::redlock::engine) fn reuse_rule(
         &self,
         now: Time,
         id: LeaseId,
@@ -68,7 +75,7 @@ impl Engine {
     /// Hands lease `id` to the local waiter `next`, or keeps it idle. Returns `false` if it must be
     /// released instead.
     #[inline]
-    pub(super) fn try_reuse(
+    pub(in crate::redlock::engine) fn try_reuse(
         &mut self,
         now: Time,
         id: LeaseId,
@@ -98,7 +105,7 @@ impl Engine {
     /// Hands an idle lease to request `id`, which is about to ask the nodes, and returns `true` on
     /// success. Releases the idle leases of its keys that it cannot use.
     #[inline(never)] // Keeps the start of other requests short.
-    pub(super) fn take_idle(&mut self, now: Time, id: RequestId) -> bool {
+    pub(in crate::redlock::engine) fn take_idle(&mut self, now: Time, id: RequestId) -> bool {
         let keys = self.requests[id].keys();
         let watched: SmallVec<[_; 2]> =
             keys.flat_map(|key| self.watches.watchers(&self.leases, Some(key))).collect();

@@ -7,13 +7,13 @@ use std::{
 
 use smallvec::SmallVec;
 
-use super::{
-    Event, Settings,
-    inquiry::{HolderRead, Inquiries},
-};
 use crate::{
     redlock::{
         connection::session::{ReadKind, Reading, Session, Watcher},
+        engine::{
+            Event, Settings,
+            observe::inquiry::{HolderRead, Inquiries},
+        },
         kind::Sharing,
         lease::Lease,
         rules::Watch,
@@ -26,7 +26,7 @@ use crate::{
 
 /// The watched leases, by slab slot.
 #[derive(Debug, Default)]
-pub(super) struct Watches {
+pub(in crate::redlock::engine) struct Watches {
     by_slot: BTreeMap<u32, Watched>,
     /// The hash of each watched name, with the slot of its lease.
     by_name: BTreeSet<(u64, u32)>,
@@ -35,12 +35,12 @@ pub(super) struct Watches {
 
 /// The watch of one lease, which lasts through its handoffs.
 #[derive(Debug, Default)]
-pub(super) struct Watched {
-    pub(super) watch: Watch,
+pub(in crate::redlock::engine) struct Watched {
+    pub(in crate::redlock::engine) watch: Watch,
     scope: Scope,
     signal: Signal,
     /// When to release the lease if it is still idle.
-    pub(super) idle_until: Time,
+    pub(in crate::redlock::engine) idle_until: Time,
     /// The time of the lease's timer, which only moves earlier until it fires. Otherwise each cache
     /// hit would change the event loop's deadline, and wake its thread.
     due: Option<Time>,
@@ -80,21 +80,21 @@ enum Signal {
 
 impl Watches {
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(in crate::redlock::engine) fn is_empty(&self) -> bool {
         self.by_slot.is_empty()
     }
 
-    pub(super) fn contains(&self, id: LeaseId) -> bool {
+    pub(in crate::redlock::engine) fn contains(&self, id: LeaseId) -> bool {
         self.by_slot.contains_key(&id.slot())
     }
 
     /// Returns the watch of lease `id` if it detects waiters.
-    pub(super) fn get(&self, id: LeaseId) -> Option<&Watched> {
+    pub(in crate::redlock::engine) fn get(&self, id: LeaseId) -> Option<&Watched> {
         self.by_slot.get(&id.slot()).filter(|watched| watched.scope == Scope::Waiters)
     }
 
     /// Returns the nodes on which any watch has not found the lock `id`.
-    pub(super) fn absent(&self, id: LeaseId) -> NodeSet {
+    pub(in crate::redlock::engine) fn absent(&self, id: LeaseId) -> NodeSet {
         self.by_slot.get(&id.slot()).map(|watched| watched.absent).unwrap_or_default()
     }
 
@@ -107,7 +107,7 @@ impl Watches {
     }
 
     /// Returns the leases that may watch `name`, or all watched leases if it is `None`.
-    pub(super) fn watchers(
+    pub(in crate::redlock::engine) fn watchers(
         &self,
         leases: &Slab<Lease, LeaseTag>,
         name: Option<&[u8]>,
@@ -122,35 +122,35 @@ impl Watches {
         }
     }
 
-    pub(super) fn has_fired(&self, id: LeaseId) -> bool {
+    pub(in crate::redlock::engine) fn has_fired(&self, id: LeaseId) -> bool {
         self.get(id).is_some_and(|watched| watched.signal == Signal::Fired)
     }
 
     /// Turns off the wanted signal of lease `id`, whose holder has ended.
-    pub(super) fn disarm(&mut self, id: LeaseId) {
+    pub(in crate::redlock::engine) fn disarm(&mut self, id: LeaseId) {
         if let Some(watched) = self.get_mut(id) {
             watched.signal = Signal::Off;
         }
     }
 
     /// Ends the watches on `node`, whose connection has closed.
-    pub(super) fn disconnected(&mut self, node: NodeId) {
+    pub(in crate::redlock::engine) fn disconnected(&mut self, node: NodeId) {
         self.by_slot.values_mut().for_each(|watched| watched.watch.disconnected(node));
     }
 
-    pub(super) fn next_due(&self) -> Option<Time> {
+    pub(in crate::redlock::engine) fn next_due(&self) -> Option<Time> {
         self.timers.next()
     }
 
     /// Takes a timer that is due, and returns the slab slot of its lease.
-    pub(super) fn pop_due(&mut self, now: Time) -> Option<u32> {
+    pub(in crate::redlock::engine) fn pop_due(&mut self, now: Time) -> Option<u32> {
         let slot = self.timers.pop_due(now)?;
         self.at(slot).due = None;
         Some(slot)
     }
 
     /// Makes the timer of lease `id` fire no later than `at`.
-    pub(super) fn wake_by(&mut self, id: LeaseId, at: Time) {
+    pub(in crate::redlock::engine) fn wake_by(&mut self, id: LeaseId, at: Time) {
         let watched = self.at(id.slot());
         if watched.due.is_none_or(|due| at < due) {
             watched.due = Some(at);
@@ -161,19 +161,19 @@ impl Watches {
 
 /// A temporary value that runs the watches. It reads the nodes and signals holders, but cannot
 /// change a lease. The engine marks a lease after each event that concerns its watch.
-pub(super) struct Watching<'a> {
-    pub(super) watches: &'a mut Watches,
-    pub(super) inquiries: &'a mut Inquiries,
-    pub(super) leases: &'a Slab<Lease, LeaseTag>,
-    pub(super) waiters: &'a Waiters,
-    pub(super) sessions: &'a mut [Session],
-    pub(super) events: &'a mut VecDeque<Event>,
-    pub(super) settings: &'a Settings,
+pub(in crate::redlock::engine) struct Watching<'a> {
+    pub(in crate::redlock::engine) watches: &'a mut Watches,
+    pub(in crate::redlock::engine) inquiries: &'a mut Inquiries,
+    pub(in crate::redlock::engine) leases: &'a Slab<Lease, LeaseTag>,
+    pub(in crate::redlock::engine) waiters: &'a Waiters,
+    pub(in crate::redlock::engine) sessions: &'a mut [Session],
+    pub(in crate::redlock::engine) events: &'a mut VecDeque<Event>,
+    pub(in crate::redlock::engine) settings: &'a Settings,
 }
 
 impl Watching<'_> {
     /// Watches the lock `id` for its current holder.
-    pub(super) fn arm(&mut self, id: LeaseId) {
+    pub(in crate::redlock::engine) fn arm(&mut self, id: LeaseId) {
         let nodes = NodeSet::first_n(self.sessions.len());
         let watched = self.open_for_waiters(id);
         if watched.signal != Signal::Off {
@@ -187,7 +187,7 @@ impl Watching<'_> {
     }
 
     /// Watches the lease `id`, which may be idle until `until`.
-    pub(super) fn watch_idle(&mut self, id: LeaseId, until: Time) {
+    pub(in crate::redlock::engine) fn watch_idle(&mut self, id: LeaseId, until: Time) {
         self.open_for_waiters(id).idle_until = until;
     }
 
@@ -206,7 +206,7 @@ impl Watching<'_> {
 
     /// Returns the watch of the held lock `id`. If there is none, creates one that detects
     /// deletion.
-    pub(super) fn open(&mut self, id: LeaseId) -> &mut Watched {
+    pub(in crate::redlock::engine) fn open(&mut self, id: LeaseId) -> &mut Watched {
         let lease = &self.leases[id];
         let Watches { by_slot, by_name, .. } = &mut *self.watches;
         by_slot.entry(id.slot()).or_insert_with(|| {
@@ -218,7 +218,7 @@ impl Watching<'_> {
 
     /// Fires the signal of lease `id` if a request waits for it in the local queue. Only the waiters
     /// for an exclusive lock stay out of the nodes' queues.
-    pub(super) fn signal_local_waiter(&mut self, id: LeaseId) {
+    pub(in crate::redlock::engine) fn signal_local_waiter(&mut self, id: LeaseId) {
         let lease = &self.leases[id];
         if lease.kind().is_exclusive() && self.waiters.next_for(lease).is_some() {
             self.signal(id);
@@ -237,7 +237,7 @@ impl Watching<'_> {
     }
 
     /// Reads the nodes on which the watch of lease `id` is outdated, or sets the timer for that.
-    pub(super) fn read_outdated(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn read_outdated(&mut self, now: Time, id: LeaseId) {
         match self.watches.at(id.slot()).scope {
             Scope::Deletion => self.read_for_deletion(now, id),
             Scope::Waiters => self.read_for_waiters(now, id),
@@ -335,7 +335,7 @@ impl Watching<'_> {
     }
 
     /// Ends the watch of lease `id`, and deletes its empty queues unless its release does so.
-    pub(super) fn close(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn close(&mut self, now: Time, id: LeaseId) {
         let watched = self.watches.by_slot.remove(&id.slot()).expect("the lease is watched");
         for hash in watched.keys.iter().chain(&watched.queues) {
             self.watches.by_name.remove(&(*hash, id.slot()));
@@ -365,7 +365,7 @@ impl Watching<'_> {
 impl Watching<'_> {
     /// Records the reply of `node` to a read for lease `id`. If that node lacks the lock, returns all
     /// nodes that are known to lack it.
-    pub(super) fn record_reading(
+    pub(in crate::redlock::engine) fn record_reading(
         &mut self,
         node: NodeId,
         id: LeaseId,
@@ -392,7 +392,12 @@ impl Watching<'_> {
     }
 
     /// Handles a change of the key `name` on `node`, or of any key if it is `None`.
-    pub(super) fn key_changed(&mut self, now: Time, node: NodeId, name: Option<&[u8]>) {
+    pub(in crate::redlock::engine) fn key_changed(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        name: Option<&[u8]>,
+    ) {
         for id in self.watches.watchers(self.leases, name) {
             let lease = &self.leases[id];
             let watched = self.watches.at(id.slot());
@@ -418,7 +423,7 @@ impl Watching<'_> {
     }
 
     /// Keeps the watch that has caused an oversized reply from closing the next connection too.
-    pub(super) fn skip_oversized_read(&mut self, node: NodeId) {
+    pub(in crate::redlock::engine) fn skip_oversized_read(&mut self, node: NodeId) {
         let id = self.sessions[node.index()].next_reader().and_then(|id| self.leases.latest(id));
         if let Some(watched) = id.and_then(|id| self.watches.get_mut(id)) {
             watched.unreadable.insert(node);
@@ -427,7 +432,11 @@ impl Watching<'_> {
 }
 
 /// Returns what the `state` of a key shows to the holder of `lease`.
-pub(super) fn interpret(lease: &Lease, read: HolderRead, state: &KeyState) -> Reading {
+pub(in crate::redlock::engine) fn interpret(
+    lease: &Lease,
+    read: HolderRead,
+    state: &KeyState,
+) -> Reading {
     let ours = RivalId::of(lease.token().as_bytes());
     let is_ours = |token: &str| RivalId::of(token.as_bytes()) == ours;
     let failed = Reading { is_last: read.is_last, ..Reading::default() };
@@ -459,7 +468,7 @@ fn watcher(now: Time, id: LeaseId, lease: &Lease, kind: ReadKind, settings: &Set
 
 /// The interval within which a watch reads a node only once. Every reader of a shared lock changes
 /// its key, and would otherwise cause a read by each of the others.
-pub(super) const READ_INTERVAL: Duration = Duration::from_millis(10);
+pub(in crate::redlock::engine) const READ_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The interval within which a reader or permit holder reads a node only once to detect deletion.
 /// It bounds the cost of the other holders' changes, and the time for which a deletion goes unseen.
@@ -470,4 +479,4 @@ const LIST_READ_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval at which a key is read if no notification is expected.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(in crate::redlock::engine) const POLL_INTERVAL: Duration = Duration::from_millis(250);
