@@ -145,38 +145,58 @@ impl Engine {
         if self.requests[id].is_over(now) {
             return self.time_out(now, id);
         }
+        let slot = self.interrupt_wait(now, id);
+        let lease = self.begin_lease(now, id, slot);
+        let nodes = NodeSet::first_n(self.sessions.all.len());
+        let targets = self.exclude_quarantined(now, lease, id, nodes);
+        self.announce_attempt(now, lease, id, targets);
+        self.broadcast(now, lease, self.leases[lease].acquire_verb(), targets);
+        if self.requests[id].spec().deadline.is_some() {
+            self.waiting().attempt_sent(now, id);
+        }
+    }
+
+    /// Withdraws what request `id` has left on the nodes while it waited. Returns the slot to try, if
+    /// it needs any one of several and knows which is best.
+    #[inline]
+    fn interrupt_wait(&mut self, now: Time, id: RequestId) -> Option<usize> {
         if self.requests[id].spec().deadline.is_some() {
             self.waiting().drop_placeholder(now, id);
         }
         self.withdraw_offer(now, id, self.nodes().collect());
         self.survey_slots(now, id);
-        let slot = self.waiting().attempt_started(now, id);
-        let nodes = NodeSet::first_n(self.sessions.all.len());
-        let token = self.new_token(now, id);
-        let request = &mut self.requests[id];
-        let (lease_id, lease) = self.leases.allocate();
-        self.groups.add_attempt(request, lease_id);
-        request.begin_attempt(lease_id, slot, || self.random.number());
-        lease.begin(now, id, request, token, &self.settings);
+        self.waiting().attempt_started(now, id)
+    }
+
+    /// Creates the lease for an attempt of request `by`, with a new token. Its validity starts `now`.
+    #[inline]
+    fn begin_lease(&mut self, now: Time, by: RequestId, slot: Option<usize>) -> LeaseId {
+        let token = self.new_token(now, by);
+        let request = &mut self.requests[by];
+        let (id, lease) = self.leases.allocate();
+        self.groups.add_attempt(request, id);
+        request.begin_attempt(id, slot, || self.random.number());
+        lease.begin(now, by, request, token, &self.settings);
         self.stats.attempts += 1;
-        let verb = lease.acquire_verb();
-        let token = *lease.token();
-        let has_deadline = request.spec().deadline.is_some();
         if lease.needs_agreement() {
-            self.propose_counter_start(now, lease_id);
+            self.propose_counter_start(now, id);
         }
-        let targets = self.exclude_quarantined(now, lease_id, id, nodes);
-        if verb == Verb::Adopt {
-            self.add_adoption(now, lease_id, token);
+        id
+    }
+
+    /// Makes the attempt `id` of request `by` known before it is sent: to the other guards of an
+    /// adopted token, and to the wait queues of `targets`, in which a waiter claims its turn.
+    #[inline]
+    fn announce_attempt(&mut self, now: Time, id: LeaseId, by: RequestId, targets: NodeSet) {
+        let lease = &self.leases[id];
+        let token = *lease.token();
+        if lease.acquire_verb() == Verb::Adopt {
+            self.add_adoption(now, id, token);
         }
-        if has_deadline {
-            let was_queued = self.waiters.has_joined(id);
-            self.waiting().claim(now, id, token, targets);
-            self.report_joining(id, was_queued);
-        }
-        self.broadcast(now, lease_id, verb, targets);
-        if has_deadline {
-            self.waiting().attempt_sent(now, id);
+        if self.requests[by].spec().deadline.is_some() {
+            let was_queued = self.waiters.has_joined(by);
+            self.waiting().claim(now, by, token, targets);
+            self.report_joining(by, was_queued);
         }
     }
 
@@ -256,20 +276,26 @@ impl Engine {
         let source = if lease.is_offer() { Source::Queue } else { Source::Attempt };
         let sharing = lease.kind().sharing();
         lease.acquired(now, attempt.elapsed);
-        // The client that made this request wait will probably want the lock again.
-        if matches!(self.requests[by].obstacle(), Obstacle::Holder(_)) {
-            lease.forbid_idling();
-        }
-        // The nodes no longer have an earlier lock on these keys, or it has been adopted.
-        for earlier in self.waiting().holders_of(id) {
-            self.leases[earlier].forbid_reuse();
-        }
+        self.restrict_reuse(id, by);
         self.end_tie(now, id);
         self.count_votes(&attempt);
         if sharing == Sharing::Readers {
             self.share_grant(now, id, by);
         }
         self.grant(now, id, by, attempt, source);
+    }
+
+    /// Limits the local reuse of the lock that request `by` has just acquired with lease `id`.
+    #[inline]
+    fn restrict_reuse(&mut self, id: LeaseId, by: RequestId) {
+        // The client that made this request wait will probably want the lock again.
+        if matches!(self.requests[by].obstacle(), Obstacle::Holder(_)) {
+            self.leases[id].forbid_idling();
+        }
+        // The nodes no longer have an earlier lock on these keys, or it has been adopted.
+        for earlier in self.waiting().holders_of(id) {
+            self.leases[earlier].forbid_reuse();
+        }
     }
 
     /// Releases the keys of the failed `attempt` of lease `id`, and retries or fails request `by`.
@@ -283,22 +309,8 @@ impl Engine {
     ) {
         self.leases[id].name_conflicts(&mut attempt, &self.settings);
         let verdict = self.review_failure(now, by, verdict, &mut attempt);
-        self.count_votes(&attempt);
-        match verdict {
-            Verdict::Won => self.stats.expired += 1,
-            Verdict::Contended => self.stats.contended += 1,
-            Verdict::NoQuorum | Verdict::Open => self.stats.no_quorum += 1,
-        }
-        self.requests[by].end_attempt(attempt.elapsed);
-        // After an offer, the request's next join or its leave serves the queues.
-        let joined = if self.leases[id].is_offer() {
-            // The permit that the nodes have granted may have been one too many.
-            let lists = self.leases[id].full_lists(self.requests[by].spec().max_holders);
-            self.waiting().semaphore_is_full(now, by, lists);
-            self.nodes().collect()
-        } else {
-            self.waiting().joins_after(now, by, &attempt)
-        };
+        self.record_failure(by, verdict, &attempt);
+        let joined = self.plan_joins(now, id, by, &attempt);
         self.release_for_retry(now, id, by, joined);
         if verdict == Verdict::Contended {
             self.recall_for_try(now, by);
@@ -307,6 +319,30 @@ impl Engine {
         if !(attempt.has_met_limit() && self.try_join(now, by)) {
             self.retry_or_fail(now, by, verdict, attempt);
         }
+    }
+
+    /// Ends the `attempt` of request `id`, and counts its `verdict` in the statistics.
+    fn record_failure(&mut self, id: RequestId, verdict: Verdict, attempt: &Attempt) {
+        self.count_votes(attempt);
+        match verdict {
+            Verdict::Won => self.stats.expired += 1,
+            Verdict::Contended => self.stats.contended += 1,
+            Verdict::NoQuorum | Verdict::Open => self.stats.no_quorum += 1,
+        }
+        self.requests[id].end_attempt(attempt.elapsed);
+    }
+
+    /// Prepares request `by` to wait after the failed `attempt` of lease `id`. Returns the nodes
+    /// whose queues its next command serves, so that the attempt's release need not.
+    fn plan_joins(&mut self, now: Time, id: LeaseId, by: RequestId, attempt: &Attempt) -> NodeSet {
+        if !self.leases[id].is_offer() {
+            return self.waiting().joins_after(now, by, attempt);
+        }
+        // The permit that the nodes have granted may have been one too many.
+        let lists = self.leases[id].full_lists(self.requests[by].spec().max_holders);
+        self.waiting().semaphore_is_full(now, by, lists);
+        // After an offer, the request either joins again or leaves.
+        self.nodes().collect()
     }
 
     /// Makes other lockers' caches return the locks that request `id` was refused. A try joins no
