@@ -1,6 +1,7 @@
 //! Scenario tests of the protocol engine against model nodes, without sockets or real time.
 //!
 //! Each test sets up one situation with the `World` harness and checks how the engine responds.
+//! `redlock.rs` introduces both, with the steps of the algorithm.
 
 mod acquire;
 mod adopt;
@@ -24,6 +25,7 @@ mod mixed_ttls;
 mod nudges;
 mod permits;
 mod redirects;
+mod redlock;
 mod release;
 mod repair;
 mod replies;
