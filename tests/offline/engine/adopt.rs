@@ -7,10 +7,13 @@ use quorlock::{
         kind::LockKind,
         lease::Ownership,
         request::Spec,
+        script::Script,
         token::Token,
     },
 };
-use test_support::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, ttl, votes, watched};
+use test_support::world::{
+    Command, KEY, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, ttl, votes, watched,
+};
 
 /// Returns three nodes that hold a detached lock "r", and the lock's token.
 fn left() -> (World, Token) {
@@ -283,6 +286,39 @@ fn interrupted_adoption_is_repeated() {
     world.live(ms(1));
     assert_eq!(world.granted().token, token);
     assert_eq!(world.holders("r"), vec![Some(token.to_string()); 3]);
+}
+
+/// A grant counts only for the attempt that it answers, so the holder does not know that the node
+/// has the key.
+#[test]
+fn repair_after_a_failed_repeat_of_an_adoption_keeps_the_key() {
+    let change = |settings: &mut Settings| settings.repair = true;
+    let mut world = World::with_settings(World::greetings(3), change).connected();
+    let first = world.acquired("r");
+    world.engine.detach(world.now, first.lease);
+    adopt(&mut world, first.token, watched("r"));
+    world.serve(0);
+    (1..3).for_each(|node| world.cut(node));
+    world.live_on(&[1, 2], ms(1));
+    let grant = world.granted();
+    world.nodes[0].instead = Some(Box::new(|_| Some(b"-ERR something went wrong\r\n".into())));
+    world.answer(0);
+    world.nodes[0].instead = None;
+    let key = world.nodes[0].keys[KEY].clone();
+    world.take_logs();
+
+    world.pass(secs(1));
+    world.extended_by_all(grant.lease).unwrap();
+    let is_repair = |command: &Command| command[1] == Script::Repair.digest();
+    assert!(world.nodes[0].take_log().iter().any(is_repair));
+    assert_eq!(world.nodes[0].keys[KEY], key);
+
+    // The node votes again after one more extension by the others.
+    world.extended_by_all(grant.lease).unwrap();
+    world.extended_by(grant.lease, &[0, 1]).unwrap();
+    world.release(grant.lease);
+    world.settle();
+    assert_eq!(world.holders("r"), [None, None, None]);
 }
 
 #[test]

@@ -22,6 +22,23 @@ impl World {
         }
     }
 
+    /// Records an error reply on link `l` to a script for token `t`, if it answers an adoption.
+    ///
+    /// A client ignores the replies to an attempt that it has repeated. If the repeat fails, it
+    /// does not know that the node has the lock, and may repair it.
+    pub(super) fn note_script_error(&mut self, l: usize, t: usize) {
+        let n = self.links[l].node;
+        if self.precedes_adoption(l, t) || self.has_passed_on(self.links[l].client, t) {
+            return;
+        }
+        let token = &mut self.oracle.tokens[t];
+        let (link, ungranted) = &mut token.ungranted_adoptions[n];
+        if *link == l && *ungranted > 0 {
+            *ungranted -= 1;
+            token.failed_adoption |= u8::from(*ungranted == 0) << n;
+        }
+    }
+
     /// Returns `true` if `command` of client `c` dates from before it passed token `t` on.
     pub(super) fn is_from_previous_owner(&self, c: usize, t: usize, command: Command) -> bool {
         let parts = self.oracle.tokens[t].parts_released();

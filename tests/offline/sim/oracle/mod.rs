@@ -195,8 +195,11 @@ pub struct Token {
     /// The nodes whose grant the client may have rejected, because it took them for replicas.
     discarded: u8,
     /// For each node, the latest link that has carried the adoption, and the number of attempts on
-    /// that link whose grant has not been read.
+    /// that link for which neither a grant nor an error has been read.
     ungranted_adoptions: [(usize, u8); NODES_MAX],
+    /// The nodes that have answered the latest attempt of the adoption with an error, and have not
+    /// been repaired since.
+    failed_adoption: u8,
     /// Whether a quorum had denied the lock before a repair. A loss is permanent.
     lost: bool,
     /// The nodes that denied the lock and were then repaired, by the number of extensions that have
@@ -276,6 +279,7 @@ impl Token {
 
     /// Records a repair on the node `bit`.
     fn repaired(&mut self, bit: u8, quorum: u32) {
+        self.failed_adoption &= !bit;
         self.lost |= self.is_denied(quorum);
         self.repaired_denials[0] |=
             bit & (self.heard_denied | self.heard_refused | self.retried_refusals);

@@ -107,9 +107,10 @@ impl World {
                 && link.client_open
                 && link.to_come(t).any(|command| command.sets())
         };
-        // Only the latest attempt of an adoption counts, and its link may have closed.
+        // Only the latest attempt of an adoption counts, and it may have failed or lost its link.
         let (link, ungranted) = token.ungranted_adoptions[n];
-        let is_superseded = ungranted > 0 && !self.links[link].client_open;
+        let is_cut = ungranted > 0 && !self.links[link].client_open;
+        let is_superseded = is_cut || token.failed_adoption & bit != 0;
         if is_released || is_there && !is_superseded {
             let what = format!("c{c} puts t{t} back, released: {is_released}");
             self.violated(Check::Extension, what);
@@ -131,6 +132,7 @@ impl World {
         if token.adopted && token.holders == 0 && !was_decided_earlier {
             let (link, ungranted) = token.ungranted_adoptions[n];
             token.ungranted_adoptions[n] = (l, if link == l { ungranted + 1 } else { 1 });
+            token.failed_adoption &= !(1 << n);
         }
         if excused {
             return; // A full socket may have delayed the command.
@@ -239,6 +241,7 @@ impl World {
             Said::Stamped(t) if self.precedes_adoption(l, t) => {
                 self.oracle.tokens[t].stamped_before_adoption |= 1 << self.links[l].node;
             }
+            Said::ScriptFailed(t) => self.note_script_error(l, t),
             Said::Refused(_) => self.allow_for_tie(self.links[l].client),
             Said::Granted(t)
             | Said::Admitted(t, _)
