@@ -98,13 +98,13 @@ impl World {
         self.end_round(c);
     }
 
-    /// Makes the requests of the callers of process `p`, once its locker is connected.
+    /// Makes the requests of the callers of process `p`, once its locker is connected
+    /// or at once if the process is eager.
     pub fn start_connected_callers(&mut self, p: usize) {
         for c in 0..self.callers.len() {
             let caller = &self.callers[c];
             let is_due = caller.habit.process == p && matches!(caller.state, State::Connecting);
-            if is_due && self.engine(p).nodes().all(|node| self.engine(p).sessions().is_ready(node))
-            {
+            if is_due && (self.plan.processes[p].is_eager || self.is_connected(p)) {
                 self.request(c);
             }
         }
@@ -147,13 +147,8 @@ impl World {
         let Habit { process: p, lock, patience, .. } = self.callers[c].habit;
         self.trace(|| format!("c{c} of p{p} requests {lock:?}, {patience:?}"));
         let (now, ttl, host) = (self.time(), self.ttl(), &self.plan.processes[p]);
-        let timeout = match patience {
-            Patience::Patient => Some(PATIENCE),
-            Patience::Impatient { timeout, .. }
-            | Patience::Once { timeout }
-            | Patience::Unfit { timeout } => Some(timeout),
-            Patience::Trying { .. } => None,
-        };
+        let timeout =
+            if patience == Patience::Patient { Some(PATIENCE) } else { patience.timeout() };
         let half_trip = Duration::from_nanos(*host.delays.iter().min().unwrap());
         let keep_alive = KeepAliveParams {
             ttl,
@@ -205,9 +200,12 @@ impl World {
         self.trace(|| format!("c{c} fails: {error}"));
         self.observe_failed_try(c);
         self.oracle.outages += u64::from(error.is_unavailable());
+        let is_timeout = matches!(error, AcquireError::DeadlineExceeded(_));
+        if is_timeout {
+            self.observe_timeout(c);
+        }
         let caller = &mut self.callers[c];
         caller.failures += 1;
-        let is_timeout = matches!(error, AcquireError::DeadlineExceeded(_));
         match caller.habit.patience {
             Patience::Impatient { gap, .. } if is_timeout => self.retry(c, gap),
             Patience::Once { .. } if is_timeout => self.end_round(c),
@@ -256,6 +254,11 @@ impl World {
         let host = &self.plan.processes[p];
         let configured = if host.is_adaptive { 0 } else { 8 * host.delays.iter().max().unwrap() };
         Duration::from_nanos(configured.max(50 * MS))
+    }
+
+    fn is_connected(&mut self, p: usize) -> bool {
+        let engine = self.engine(p);
+        engine.nodes().all(|node| engine.sessions().is_ready(node))
     }
 
     fn requester(&self, p: usize, request: RequestId) -> usize {

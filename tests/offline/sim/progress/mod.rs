@@ -11,6 +11,7 @@
 //! `PROGRESS=… make replay` replays one schedule with a trace.
 
 mod caller;
+mod delays;
 mod node;
 mod oracle;
 pub mod overload;
@@ -63,6 +64,15 @@ fn every_scene_makes_progress() {
 fn every_scene_makes_progress_beside_caches() {
     let seeds = (CACHING..CACHING + Scene::CYCLE).filter(|seed| Scene::of(*seed) != Scene::Steady);
     seeds.for_each(|seed| assert!(hold(seed) > 0, "nothing is granted in schedule {seed}"));
+}
+
+/// Each fault of these scenes needs several draws to coincide, so one cycle rarely has it.
+#[test]
+fn waits_keep_their_times() {
+    let is_timed = |seed: &u64| matches!(Scene::of(*seed), Scene::Hiccup | Scene::Standby);
+    for seed in (0..20 * Scene::CYCLE).filter(is_timed) {
+        hold(seed);
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use quorlock::internal::{queue::CONTENTION_SUFFIX, script::Script, time::Time};
 
 use super::{
-    plan::{Service, index_of},
+    plan::{SECOND, Service, index_of},
     world::{Event, World},
 };
 use crate::sim::{
@@ -119,6 +119,7 @@ impl World {
         let node = &mut self.nodes[self.links[l].node];
         node.busy_until = node.busy_until.max(self.now) + scripts * self.plan.script_time;
         let at = node.busy_until;
+        self.observe_backlog(at - self.now);
         self.at(at, Event::Run(l, bytes));
     }
 
@@ -162,6 +163,7 @@ impl World {
         let reply = match &command {
             Command::Hello if is_resp2 => b"-ERR unknown command `HELLO`\r\n".into(),
             Command::Subscribe { channel } => node.server.pubsub.subscribe(l, channel),
+            Command::Time if self.plan.answers_time => time_reply(now),
             Command::Track(track) => link.tracking.apply(*track).into(),
             _ => node.execute(now, &command, keys),
         };
@@ -231,6 +233,13 @@ impl World {
             self.send(l, Event::ToProcess(l, bytes));
         }
     }
+}
+
+/// Returns the reply to `TIME`.
+fn time_reply(now: Time) -> Vec<u8> {
+    let seconds = (now.as_nanos() / SECOND).to_string();
+    let micros = (now.as_nanos() % SECOND / 1000).to_string();
+    format!("*2\r\n${}\r\n{seconds}\r\n${}\r\n{micros}\r\n", seconds.len(), micros.len()).into()
 }
 
 /// Returns the keys that a command names.

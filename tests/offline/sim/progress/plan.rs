@@ -15,6 +15,8 @@ pub struct Plan {
     pub permits: u32,
     pub hand_overs: u32,
     pub has_queue: bool,
+    /// Whether the handshakes read the nodes' clocks. If not, a waiter does with the queue script.
+    pub answers_time: bool,
     pub tries_max: u32,
     /// How long a node takes to run a script. Other commands take no time.
     pub script_time: u64,
@@ -51,6 +53,8 @@ pub struct Host {
     pub lease_cache: u64,
     /// Whether the holders ask for the wanted signal.
     pub watches: bool,
+    /// Whether the callers make their requests without waiting for the locker to connect.
+    pub is_eager: bool,
 }
 
 /// The behaviour of one caller, which requests, holds and releases one lock in a loop.
@@ -100,6 +104,32 @@ pub enum Fault {
     Drain(usize),
     /// This many clients subscribe to every channel of every node.
     Patterns(usize),
+    /// A node runs no commands, but its kernel still accepts connections and bytes.
+    Stall(usize),
+    /// Each message to or from a node takes longer by `delay`.
+    SlowLink {
+        node: usize,
+        delay: u64,
+    },
+    /// The stall or the slow link of a node ends.
+    Recover(usize),
+    /// From now on, each message takes longer by `delay`, and by up to `jitter`.
+    Lag {
+        delay: u64,
+        jitter: u64,
+    },
+}
+
+impl Patience {
+    /// Returns the timeout of each request, if the caller can reach it.
+    pub fn timeout(self) -> Option<u64> {
+        match self {
+            Self::Impatient { timeout, .. } | Self::Once { timeout } | Self::Unfit { timeout } => {
+                Some(timeout)
+            }
+            Self::Patient | Self::Trying { .. } => None,
+        }
+    }
 }
 
 impl Host {
@@ -113,15 +143,26 @@ impl Host {
             is_local: false,
             lease_cache: 0,
             watches: false,
+            is_eager: false,
         }
     }
 }
 
 impl Plan {
-    /// Returns the longest round trip between any process and any node.
+    /// Returns the longest round trip between any process and any node, unless that node is
+    /// stalled or has a slow link.
     pub fn round_trip(&self) -> u64 {
         let delay = self.processes.iter().flat_map(|host| &host.delays).max().unwrap_or(&0);
-        2 * (delay + delay / JITTER_SHARE)
+        2 * (delay + delay / JITTER_SHARE) + self.lag()
+    }
+
+    /// Returns the most that a lasting lag adds to a round trip.
+    pub fn lag(&self) -> u64 {
+        let lag = |(_, fault): &(u64, Fault)| match fault {
+            Fault::Lag { delay, jitter } => 2 * (delay + jitter),
+            _ => 0,
+        };
+        self.faults.iter().map(lag).max().unwrap_or(0)
     }
 
     /// Returns `true` if a node may be unable to publish a notice to a waiter.

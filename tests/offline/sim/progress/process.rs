@@ -84,7 +84,9 @@ impl World {
             wait_queue: self.plan.has_queue,
             send_window: SendWindow::default(),
         };
-        let handshake = HandshakeConfig { tracking: true, ..HandshakeConfig::default() };
+        // The handshake reads the clock as one of its permission probes.
+        let probe_key = self.plan.answers_time.then(|| b"probe".as_slice().into());
+        let handshake = HandshakeConfig { tracking: true, probe_key, ..HandshakeConfig::default() };
         let handshakes = vec![handshake; self.nodes.len()];
         let mut engine = Engine::new(settings, handshakes, self.random.bytes(), self.time());
         engine.nodes().for_each(|node| engine.sessions_mut()[node].set_nudges(true));

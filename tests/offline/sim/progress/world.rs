@@ -6,6 +6,7 @@ use quorlock::internal::time::Time;
 
 use super::{
     caller::Caller,
+    delays::Delays,
     node::Node,
     oracle::{AUDIT, Check, Oracle, Violation},
     plan::{Fault, JITTER_SHARE, Plan, SECOND},
@@ -26,6 +27,7 @@ pub struct World {
     /// The number of the plan's faults that are still to come.
     pub faults_left: usize,
     pub is_traced: bool,
+    pub delays: Delays,
     events: BTreeMap<(u64, u64), Event>,
     count: u64,
 }
@@ -89,6 +91,7 @@ impl World {
             oracle: Oracle::new(&plan),
             faults_left: plan.faults.len(),
             is_traced,
+            delays: Delays::new(plan.nodes.len()),
             events: BTreeMap::new(),
             count: 0,
             plan,
@@ -129,13 +132,14 @@ impl World {
     /// Delivers `event` at the other end of link `l`, after all earlier ones in that direction.
     pub fn send(&mut self, l: usize, event: Event) {
         let link = &mut self.links[l];
+        let extra = self.delays.draw(link.node, &mut self.random);
         let delay = self.plan.processes[link.process].delays[link.node];
         let (direction, trips) = match event {
             Event::Connected(_) => (1, 2),
             Event::ToProcess(..) => (1, 1),
             _ => (0, 1),
         };
-        let at = self.now + trips * delay + self.random.below(delay / JITTER_SHARE);
+        let at = self.now + trips * (delay + extra) + self.random.below(delay / JITTER_SHARE);
         let at = at.max(link.arrivals[direction]);
         link.arrivals[direction] = at;
         self.at(at, event);
@@ -159,10 +163,19 @@ impl World {
             Some((_, Life::Killed { .. })) => return,
             _ => {}
         }
+        if let Event::Closed(l) | Event::Run(l, _) | Event::ToNode(l, _) = event {
+            if let Some(postponed) = self.delays.postponed(self.links[l].node) {
+                return postponed.push(event);
+            }
+        }
         match event {
             Event::Act(c) => self.act(c),
             Event::Audit => {
-                (0..self.nodes.len()).for_each(|n| self.expire_keys(n));
+                for n in 0..self.nodes.len() {
+                    if self.delays.postponed(n).is_none() {
+                        self.expire_keys(n);
+                    }
+                }
                 self.audit();
                 self.at(self.now + AUDIT, Event::Audit);
             }
@@ -192,6 +205,14 @@ impl World {
             Fault::Patterns(count) => {
                 self.nodes.iter_mut().for_each(|node| node.server.pubsub.patterns = count);
             }
+            Fault::Stall(n) => self.delays.stall(n),
+            Fault::SlowLink { node, delay } => self.delays.slow_down(node, delay),
+            Fault::Recover(n) => {
+                for event in self.delays.recover(n, self.now) {
+                    self.handle(event);
+                }
+            }
+            Fault::Lag { delay, jitter } => self.delays.set_lag(delay, jitter),
         }
         self.observe_memory();
     }

@@ -2,7 +2,7 @@
 
 use quorlock::internal::kind::LockKind;
 
-use super::{BLOCK, CALL, Check, POLL, Wait};
+use super::{BLOCK, CALL, Check, POLL, Wait, isolation::OVERSIGHT_MAX};
 use crate::sim::progress::{
     caller::Caller,
     plan::{Lock, MS, Patience, SECOND},
@@ -23,6 +23,7 @@ impl World {
         };
         let outage_until = self.oracle.outage_until.unwrap_or(0);
         let since = free_since.max(wait.since).max(running_since).max(outage_until);
+        let since = since.max(self.recovered_at());
         if since >= self.now {
             return;
         }
@@ -30,7 +31,10 @@ impl World {
         let earlier = if wait.reservation.0 == since { wait.reservation.1 } else { 0 };
         let reservation = self.reservations(c, since).max(earlier);
         self.callers[c].wait = Some(Wait { reservation: (since, reservation), ..wait });
-        let (idle, bound) = (self.now - since, self.idle_bound(c, free_since));
+        // A request that is held back still looks at its lock from time to time.
+        let oversight = self.held_back_until(c).saturating_sub(since).min(OVERSIGHT_MAX);
+        let idle = self.now - since;
+        let bound = self.idle_bound(c, free_since) + oversight;
         if idle > bound + reservation {
             let (idle, bound) = (idle / MS, (bound + reservation) / MS);
             let what = format!("c{c} waits for a lock that is free for {idle} ms, over {bound} ms");

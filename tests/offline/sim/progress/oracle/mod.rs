@@ -1,9 +1,11 @@
 //! The checks of a progress schedule, and the observations that they share.
 //!
-//! Each bound follows from the documented design, and none is fitted to measurements. The design's
-//! constants are repeated here, so that a mutant cannot move a bound along with the behaviour.
+//! Each bound follows from a promise or the documented design, and none is fitted to measurements.
+//! No constant is imported, so that a mutant cannot move a bound along with the behaviour.
 
+mod deadline;
 mod idle;
+mod isolation;
 mod order;
 mod rates;
 mod rest;
@@ -32,6 +34,8 @@ pub enum Check {
     Exclusion,
     /// A free lock that a live, fit waiter wants stays idle for a bounded time.
     Idle,
+    /// A timeout comes at its deadline.
+    Deadline,
     /// One of any number of simultaneous tries gets a free lock.
     Tie,
     /// Later requests overtake a waiter a bounded number of times.
@@ -68,6 +72,10 @@ pub struct Oracle {
     pub rates: Rates,
     /// The longest round trip of the schedule, which is the unit of most bounds.
     round_trip: u64,
+    /// The longest time for which a node has kept a pipeline waiting behind scripts.
+    backlog_max: u64,
+    /// The requests that have timed out, oldest first.
+    timeouts: Vec<isolation::Timeout>,
     keys: [Key; KEYS_MAX],
     streaks: HashMap<String, Streak>,
     /// For a pair of processes, when a waiter of the first last left and thereby served the second.
@@ -135,6 +143,7 @@ impl World {
     pub fn audit(&mut self) {
         self.find_stranded_keys();
         (0..self.callers.len()).for_each(|c| self.check_idle_time(c));
+        (0..self.callers.len()).for_each(|c| self.check_lateness(c));
         (0..self.callers.len()).for_each(|c| self.check_wanted(c));
         self.check_failed_tries();
         self.compare_rates();
@@ -154,7 +163,8 @@ impl World {
             }
         }
         let wait = Wait { since: self.now, ..Wait::default() };
-        self.callers[c].wait.get_or_insert(wait).requested_at = self.now;
+        let wait = self.callers[c].wait.get_or_insert(wait);
+        wait.requested_at = self.now;
     }
 
     pub fn observe_grant(&mut self, c: usize, hold: &Hold) {

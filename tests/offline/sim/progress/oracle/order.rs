@@ -81,14 +81,15 @@ impl World {
         else {
             return;
         };
-        let is_queued = matches!(habit.patience, Patience::Patient | Patience::Impatient { .. });
+        let is_queued = !matches!(habit.patience, Patience::Trying { .. } | Patience::Unfit { .. });
         // A waiter that has met an outage avoids the queues for a while, and races instead.
         let is_racing = self.oracle.outage_until.is_some_and(|until| wait.since <= until);
         let running_since = self.running_since(c);
         let Some(running_since) = running_since.filter(|_| is_queued && !is_racing) else {
             return;
         };
-        let joined_at = wait.requested_at.max(running_since) + self.step();
+        let unhindered_at = self.recovered_at().max(self.held_back_until(c));
+        let joined_at = wait.requested_at.max(running_since).max(unhindered_at) + self.step();
         let is_later = since > wait.since.max(wait.forfeited_at) + self.step();
         let overtakes = &mut wait.overtakes;
         let is_present = self.now > joined_at.max(overtakes.counted_at + self.absence(c));

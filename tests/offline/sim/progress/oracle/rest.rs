@@ -18,7 +18,7 @@ impl World {
             return;
         };
         let mut callers = self.callers.iter().filter(|caller| caller.habit.process == p);
-        let since = callers.try_fold(since, |since, caller| {
+        let since = callers.try_fold(since.max(self.recovered_at()), |since, caller| {
             let is_resting = matches!(caller.state, State::Pausing | State::Exiting | State::Done);
             is_resting.then_some(since.max(caller.rested_at))
         });
@@ -36,6 +36,7 @@ impl World {
         }
         // The lockers clean up, the last reservation lapses, and the nodes notice its expiry.
         let done_since = *self.oracle.done_since.get_or_insert(self.now);
+        let done_since = done_since.max(self.recovered_at());
         if self.now < done_since + self.plan.lease_cache() + self.step() + BLOCK + AUDIT {
             return;
         }
@@ -48,6 +49,8 @@ impl World {
         // A join creates the lock's key before the waiter tracks it. If joins fail, the waiter
         // tracks a key that may be absent, and has no queue to leave.
         let has_filled = self.plan.fills_memory();
+        // A waiter whose attempts keep timing out polls without an entry, too.
+        let has_polled = has_filled || self.delays.disturbed_until(self.now).is_some();
         for n in 0..self.nodes.len() {
             let (node, now) = (&self.nodes[n], time(self.now));
             let keys = node.server.keys.iter().map(|(name, (_, until))| ("key", name, *until));
@@ -59,7 +62,7 @@ impl World {
                 matches!(self.processes[self.links[*l].process].life, Life::Killed { .. })
             };
             let names =
-                node.tracked.iter().filter(|it| !(has_filled && index_of(&it.name).is_some()));
+                node.tracked.iter().filter(|it| !(has_polled && index_of(&it.name).is_some()));
             // The same goes for a holder that has tracked the absent queue of a full node.
             let may_be_absent = |name: &[u8]| index_of(name).is_some() || has_filled;
             let names =

@@ -73,7 +73,8 @@ impl World {
             // It joins only after the requests ahead of it on its own locker.
             let peers = self.rivals(other).map(|it| &self.callers[it]);
             let peers = peers.filter(|it| it.habit.process == habit.process);
-            let mut since = wait.requested_at;
+            let mut since = wait.requested_at.max(self.recovered_at());
+            since = since.max(self.held_back_until(other));
             for peer in peers {
                 // An earlier request that could share `lock` is itself no reason for the signal.
                 let is_ahead = peer.wait.is_some_and(|it| it.requested_at < wait.requested_at);

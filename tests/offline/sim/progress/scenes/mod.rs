@@ -3,6 +3,8 @@
 //! A scene arranges the callers so that one threat to progress is likely. The nodes, distances,
 //! lock kinds, ACLs and bystanders are random in every scene, so that the threats also combine.
 
+mod timing;
+
 use quorlock::internal::kind::LockKind::{self, AnySlot, Exclusive, MultiResource, Permit, Shared};
 
 use super::plan::{Fault, Habit, Host, KEYS_MAX, Lock, MS, Patience, Plan, SECOND, Service};
@@ -34,6 +36,10 @@ pub enum Scene {
     ManyNames,
     /// Clients in different zones try at the same moment, once or in a loop.
     Tie,
+    /// A stall or a slow link comes and goes during a wait, or during the connect before it.
+    Hiccup,
+    /// A locker keeps timing out on a stuck lock while replies lag, and waits for another lock.
+    Standby,
     /// Callers of all kinds and faults of all kinds, at random times.
     Crowd,
 }
@@ -51,6 +57,8 @@ impl Scene {
         match (seed % Self::CYCLE) as usize {
             0 => Steady,
             30 | 34 | 35 => Tie,
+            24 | 37 => Hiccup,
+            27 | 38 => Standby,
             39 => Barging,
             index => arranged.repeat(3).get(index - 1).copied().unwrap_or(Crowd),
         }
@@ -72,6 +80,8 @@ pub fn draw(scene: Scene, random: &mut Random) -> Plan {
         Scene::LongHold => stage.long_hold(),
         Scene::ManyNames => stage.many_names(),
         Scene::Tie => stage.tie(),
+        Scene::Hiccup => stage.hiccup(),
+        Scene::Standby => stage.standby(),
         Scene::Crowd => stage.crowd(),
     }
     if !matches!(scene, Scene::Steady | Scene::Tie) && stage.random.permille(250) {
@@ -342,6 +352,7 @@ impl<'a> Stage<'a> {
         self.plan.processes.push(Host {
             lease_cache: 0,
             watches: false,
+            is_eager: false,
             delays: vec![delay; self.plan.nodes.len()],
             has_channels: !self.random.permille(self.denials),
             is_adaptive: self.random.coin(),
