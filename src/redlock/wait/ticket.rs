@@ -16,6 +16,14 @@ use crate::{
     types::Time,
 };
 
+#[cfg(feature = "internals")]
+impl super::Waiters {
+    /// Returns the ticket that request `id` has now, without creating one.
+    pub(crate) fn ticket_of(&self, id: RequestId) -> Option<Ticket> {
+        self.by_request.get(id.slot())?.presence.ticket
+    }
+}
+
 impl Waiting<'_> {
     /// Returns the ticket of request `id`. Creates it if the clocks of the `usable` nodes are known
     /// well enough.

@@ -66,6 +66,12 @@ impl Offers {
 
 // Sending.
 impl Engine {
+    /// Returns the ticket of the pending request `id`, if it has one.
+    #[cfg(feature = "internals")]
+    pub fn ticket_of(&self, id: RequestId) -> Option<Ticket> {
+        self.waiters.ticket_of(id)
+    }
+
     /// Sends a check for the waiting request `id`, and offers a token if it can.
     pub(in crate::redlock::engine) fn check(&mut self, now: Time, id: RequestId, step: Step) {
         if self.waiting().drop_placeholder(now, id) || self.has_outdated_offer(now, id) {

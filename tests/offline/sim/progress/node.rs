@@ -175,7 +175,7 @@ impl World {
         self.output(l, &reply);
         for (receiver, push) in self.nodes[n].server.pubsub.take_pushes() {
             self.trace(|| format!("    to p{}: {}", self.links[receiver].process, text(&push)));
-            self.observe_notice(self.links[l].process, words, self.links[receiver].process);
+            self.observe_notice(&command, self.links[receiver].process);
             self.output(receiver, &push);
         }
         // A script can also change the queues of other slots.
@@ -187,7 +187,7 @@ impl World {
                 || !keys.is_empty() && node.state(now, &tracked.name, tracked.role) != tracked.state
         });
         for receiver in notified {
-            self.observe_notice(self.links[l].process, words, receiver);
+            self.observe_notice(&command, receiver);
         }
         // The queue script reads the lock's TTL last.
         if is_tracked && is_queue_call {

@@ -153,6 +153,7 @@ impl World {
         while let Some(event) = self.engine(p).poll_event() {
             self.deliver(p, event);
         }
+        self.observe_tickets(p);
         while let Some(node) = self.engine(p).sessions_mut().poll_close() {
             self.close(p, node.index());
         }

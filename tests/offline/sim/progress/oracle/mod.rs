@@ -13,11 +13,11 @@ mod ties;
 mod watch;
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     fmt,
 };
 
-use quorlock::internal::kind::LockKind;
+use quorlock::internal::{kind::LockKind, queue::Ticket};
 
 use self::rates::Rates;
 use super::{
@@ -78,8 +78,8 @@ pub struct Oracle {
     timeouts: Vec<isolation::Timeout>,
     keys: [Key; KEYS_MAX],
     streaks: HashMap<String, Streak>,
-    /// For a pair of processes, when a waiter of the first last left and thereby served the second.
-    let_in_at: HashMap<(usize, usize), u64>,
+    /// For a ticket and a process, when the ticket last left a queue and thereby served the process.
+    let_in_at: BTreeMap<(Ticket, usize), u64>,
     /// The process of each token, if that process stops at some time.
     owners: HashMap<Vec<u8>, usize>,
     /// The latest time at which too many nodes were full, or `u64::MAX` while they are.
@@ -113,6 +113,8 @@ pub struct Wait {
     since: u64,
     /// The start of the latest request.
     requested_at: u64,
+    /// The latest ticket of that request.
+    ticket: Option<Ticket>,
     /// The time at which the caller lost its rank to a grant that had expired, or zero.
     forfeited_at: u64,
     /// The start of the current idle time, and the longest reservation that may explain it.
@@ -165,6 +167,7 @@ impl World {
         let wait = Wait { since: self.now, ..Wait::default() };
         let wait = self.callers[c].wait.get_or_insert(wait);
         wait.requested_at = self.now;
+        wait.ticket = None;
     }
 
     pub fn observe_grant(&mut self, c: usize, hold: &Hold) {

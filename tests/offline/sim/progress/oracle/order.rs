@@ -5,7 +5,8 @@
 
 use quorlock::internal::kind::LockKind;
 
-use super::{CALL, Check, POLL, Streak};
+use super::{CALL, Check, POLL, Streak, Wait};
+use crate::sim::model::{command::Command, queue::Operation};
 use crate::sim::progress::{
     caller::{Caller, Hold, State},
     plan::{Lock, Patience, SECOND},
@@ -42,25 +43,41 @@ impl World {
         }
     }
 
-    /// Records that the command `words` of process `p` has made a node notify process `receiver`.
-    pub fn observe_notice(&mut self, p: usize, words: &[&[u8]], receiver: usize) {
-        // A ticket of zeros only serves the queue.
-        let leaves = |it: &[&[u8]]| it[0] == b"leave" && it[1].iter().any(|digit| *digit != b'0');
-        if words.windows(2).any(leaves) {
-            self.oracle.let_in_at.insert((p, receiver), self.now);
+    /// Records the tickets that the requests of process `p` have now.
+    pub fn observe_tickets(&mut self, p: usize) {
+        let Some(engine) = &self.processes[p].engine else {
+            return;
+        };
+        for caller in self.callers.iter_mut().filter(|caller| caller.habit.process == p) {
+            if let (State::Requesting(id), Some(wait)) = (caller.state, &mut caller.wait) {
+                wait.ticket = engine.ticket_of(id).or(wait.ticket);
+            }
+        }
+    }
+
+    /// Records that `command` has made a node notify process `receiver`.
+    pub fn observe_notice(&mut self, command: &Command, receiver: usize) {
+        let Command::Queue(call) = command else {
+            return;
+        };
+        if call.operation == Operation::Leave {
+            self.oracle.let_in_at.insert((call.ticket, receiver), self.now);
         }
     }
 
     /// Returns `true` if `waiter` has given up, and its leave has let in the `winner`. A nearby
     /// winner learns of that before the waiter's request ends.
     fn has_let_in(&self, waiter: usize, winner: usize) -> bool {
-        let [waiter, winner] = [waiter, winner].map(|c| &self.callers[c]);
-        let at = self.oracle.let_in_at.get(&(waiter.habit.process, winner.habit.process));
-        let is_during =
-            |caller: &Caller| caller.wait.zip(at).is_some_and(|(wait, at)| wait.requested_at < *at);
-        matches!(waiter.habit.patience, Patience::Impatient { .. })
-            && is_during(waiter)
-            && is_during(winner)
+        let Some(Wait { ticket: Some(ticket), .. }) = self.callers[waiter].wait else {
+            return false;
+        };
+        let winner = &self.callers[winner];
+        let Some(&left_at) = self.oracle.let_in_at.get(&(ticket, winner.habit.process)) else {
+            return false;
+        };
+        // A waiter also leaves a queue to join another, or to make way on its own locker.
+        self.may_give_up_at(waiter, left_at)
+            && winner.wait.is_some_and(|wait| wait.requested_at < left_at)
     }
 
     /// Restarts the waits of process `p` whose lock it was granted while it was frozen, from
