@@ -1,9 +1,17 @@
-//! Simulates lockers that contend for locks, and checks that they make progress.
+//! Simulates lockers that contend for locks, and checks their progress against the clock.
 //!
-//! Unlike the main schedules, these have a reliable network and exact clocks, so that every delay
-//! is the protocol's own and has a bound. [`scenes`] draws the callers and the disturbances, and
-//! [`oracle`] has the checks and derives their bounds. The nodes are `testing::model` servers, and
-//! nothing here depends on how the scripts or the waiters work.
+//! Unlike the main schedules, these have exact clocks and lose no message, so that every delay has
+//! a known cause and a bound. [`scenes`] draws the callers and the faults: stopped processes, full
+//! or stalled nodes, slow links and a lasting lag. The nodes are `testing::model` servers.
+//!
+//! The [`oracle`] checks that a timeout comes at its deadline, that a free lock is taken promptly,
+//! that no waiter is overtaken for long, and that timeouts on one lock do not delay requests for
+//! another. It also checks exclusion, ties, the wanted signal, recovery, and what idle lockers send
+//! and leave behind.
+//!
+//! It judges what the callers see, but looks further to explain a delay or an overtake. It finds
+//! the tokens of stopped processes in the nodes' keys, follows watches and leaves on the wire, and
+//! asks each engine for the tickets of its requests.
 //!
 //! Throughout, `p` is the index of a process, `c` of a caller, `n` of a node, `l` of a connection
 //! and `k` of a key. Times are in nanoseconds.
