@@ -78,7 +78,7 @@ pub struct Oracle {
     timeouts: Vec<isolation::Timeout>,
     keys: [Key; KEYS_MAX],
     streaks: HashMap<String, Streak>,
-    /// For a ticket and a process, when the ticket last left a queue and thereby served the process.
+    /// For a ticket and a process, when a leave with that ticket last served the process.
     let_in_at: BTreeMap<(Ticket, usize), u64>,
     /// The process of each token, if that process stops at some time.
     owners: HashMap<Vec<u8>, usize>,

@@ -141,7 +141,7 @@ impl Stage<'_> {
     }
 }
 
-/// When the wait begins. The other callers have their locks by then, and a retry loop has timed out.
+/// When the wait begins. By then the holders have their locks, and a retry loop has timed out.
 const WAIT_START: u64 = 800 * MS;
 
 /// The longest one-way delay in these scenes. The oracle's bounds grow with the round trip, and
