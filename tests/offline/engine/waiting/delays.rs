@@ -126,6 +126,29 @@ fn stall_of_the_first_handshakes_does_not_end_a_wait() {
     });
 }
 
+/// Such a waiter pauses while replies are late, and no notice tells it that they no longer are.
+#[test]
+fn polling_waiter_notices_the_end_of_a_delay_within_a_second() {
+    for seconds in 2..10 {
+        let mut world = World::with_settings(World::greetings(3), |it| it.wait_queue = false);
+        world.pass(Duration::ZERO);
+        world.pass(ms(1));
+        world.settle();
+        world.taken_until(world.now.after(secs(60)));
+        let deadline = Some(world.now.after(secs(60)));
+        world.acquire(Spec { deadline, node_timeout: secs(1), ..watched("r") });
+        for _ in 0..seconds {
+            world.extended_until(world.now.after(secs(60)));
+            (0..3).for_each(|node| world.deliver(node));
+            let end = world.now.after(secs(1));
+            live_slowly(&mut world, ms(400), end);
+        }
+        (0..3).for_each(|node| world.delete(node, "r"));
+        world.live(ms(1010));
+        assert_eq!(world.engine.counts().acquired, 1, "after {seconds} s");
+    }
+}
+
 /// The further attempt is cut short by the deadline, so only the joins have been refused.
 #[test]
 fn timeout_on_a_lasting_slow_link_keeps_its_votes_and_its_limit() {
