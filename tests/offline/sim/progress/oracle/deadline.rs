@@ -13,10 +13,7 @@ impl World {
         let Some(deadline) = self.deadline(c) else {
             return;
         };
-        // During a fault, a round trip can take longer than the time that is left.
-        let is_disturbed =
-            self.delays.disturbed_until(self.now).is_some_and(|until| self.now <= until);
-        if !is_disturbed && !self.may_give_up_at(c, self.now) {
+        if self.now + EARLY_MAX < deadline {
             let early = (deadline - self.now) / MS;
             self.violated(Check::Deadline, format!("c{c} times out {early} ms early"));
         }
@@ -65,6 +62,9 @@ impl World {
         MARGIN_MIN.max(2 * (self.oracle.round_trip + self.oracle.backlog_max))
     }
 }
+
+/// The most by which a timeout may precede its deadline (G21), whatever the distance or the fault.
+const EARLY_MAX: u64 = 100 * MS;
 
 /// The margin of a timeout on a fast network: a few tens of milliseconds.
 const MARGIN_MIN: u64 = 50 * MS;
