@@ -147,6 +147,11 @@ impl Session {
         self.current.queue.unanswered_leaves().any(|(_, other)| other == ticket)
     }
 
+    /// Returns `true` if a call is unanswered whose reply goes to `caller`.
+    pub fn has_queue_call_of(&self, caller: Caller) -> bool {
+        self.current.queue.pending.iter().any(|call| call.caller == caller)
+    }
+
     /// Sends `call`, unless the node cannot have a queue for its key. Returns `true` if it was sent.
     pub fn call_queue(
         &mut self,

@@ -131,6 +131,21 @@ fn request_awaits_a_slow_node_that_could_complete_its_grant() {
     world.granted();
 }
 
+/// The `leave` for such a node is sent after its handshake, and no request gets the reply.
+#[test]
+fn request_does_not_await_a_node_that_was_reconnecting_when_it_left() {
+    let mut world = behind_a_queued_holder();
+    world.acquire(waiter(&world, TIMEOUT));
+    world.live(TIMEOUT - ms(11));
+    world.cut(1);
+    world.live_on(&[0, 2], Duration::ZERO);
+    world.release_as_other(0);
+    world.pass(ms(3));
+    [1, 0, 2, 1].into_iter().for_each(|node| world.answer(node));
+    world.pass(ms(1));
+    assert!(world.not_acquired().is_contended());
+}
+
 #[test]
 fn waiter_that_was_paused_beyond_its_deadline_times_out_at_once() {
     let mut world = behind_a_queued_holder();
