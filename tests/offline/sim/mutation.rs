@@ -38,6 +38,7 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
                 progress::rejoin::run()?;
                 progress::placeholder::run()?;
                 progress::overload::run()?;
+                progress::patient::run()?;
                 progress::surge::run()?;
                 scenes::run()?;
             }

@@ -23,6 +23,7 @@ mod delays;
 mod node;
 mod oracle;
 pub mod overload;
+pub mod patient;
 pub mod placeholder;
 mod plan;
 pub mod pools;
