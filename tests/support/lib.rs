@@ -32,6 +32,8 @@ pub mod preload;
 #[cfg(unix)]
 pub mod resolver;
 #[cfg(unix)]
+pub mod scenes;
+#[cfg(unix)]
 mod servers;
 #[cfg(unix)]
 pub mod stalls;

@@ -4,4 +4,5 @@ mod caller;
 mod counters;
 mod local;
 mod proxy;
+mod scenes;
 mod shared;

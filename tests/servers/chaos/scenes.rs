@@ -1,0 +1,21 @@
+//! A short run of the scenes that check waits against the clock. `make load` has the long one.
+
+use quorlock::testing::Server;
+use test_support::{
+    features::{SHARD_CHANNELS, lacks},
+    scenes::Run,
+};
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_waits_keep_their_promises() {
+    // The scenes need commands of Redis 7, which also introduced shard channels.
+    if lacks(&Server::start().unwrap(), SHARD_CHANNELS) {
+        return;
+    }
+    // The fewest scenes that have every value, at a pace that leaves the cores to other tests.
+    match (Run { scenes: 40, at_once: 10 }).check() {
+        Ok(report) => println!("{report}"),
+        Err(summary) => panic!("{summary}"),
+    }
+}

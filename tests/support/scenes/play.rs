@@ -1,0 +1,172 @@
+//! Plays one scene on real servers, and records when each of its events really happened.
+
+use std::{
+    ops::Range,
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    thread::{self, Scope, ScopedJoinHandle},
+    time::Instant,
+};
+
+use quorlock::{AcquireError, Locker, testing::Server};
+
+use super::{
+    HOLD,
+    holder::{self, Freed, Held},
+    scene::{DELAY_START, Fault, HEAD_START, Holder, Line, Scene, Traffic, Wait},
+    sleep_until,
+    stage::Stage,
+    traffic,
+};
+use crate::{patient_shared, stalls, unhurried};
+
+pub(super) struct Record {
+    pub(super) start: Instant,
+    pub(super) fault_end: Option<Instant>,
+    /// The requests of the traffic that have ended as it intends.
+    pub(super) traffic: usize,
+    /// The periods in which this process did not run.
+    pub(super) stalls: Vec<Range<Instant>>,
+    pub(super) waits: Vec<WaitRecord>,
+}
+
+pub(super) struct WaitRecord {
+    pub(super) freed: Freed,
+    pub(super) own: Request,
+    /// The request that was first in line, if the wait was second.
+    pub(super) ahead: Option<Request>,
+}
+
+pub(super) struct Request {
+    pub(super) asked_at: Instant,
+    pub(super) deadline: Instant,
+    pub(super) ended_at: Instant,
+    /// When the request released its lock, or why it got none.
+    pub(super) result: Result<Instant, AcquireError>,
+}
+
+/// What the waits of a scene share.
+#[derive(Clone, Copy)]
+struct Cast<'a> {
+    start: Instant,
+    servers: &'a [Server],
+    /// The lockers of holders, rivals and earlier waiters.
+    others: &'a [Locker; 2],
+}
+
+/// Sets its flag when it is dropped, so that a panic also ends the threads of a scope.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, SeqCst);
+    }
+}
+
+pub(super) fn play(scene: &Scene) -> Record {
+    let stage = &Stage::start(scene);
+    let servers = &stage.servers[..];
+    let others = &[(); 2].map(|()| patient_shared(stage.servers.tcp_urls()));
+    let holder = unhurried().nodes(stage.servers.tcp_urls()).connect().expect("healthy nodes");
+    let _stuck = traffic::hold_stuck_locks(scene, &holder);
+    let is_over = &AtomicBool::new(false);
+    thread::scope(|scope| {
+        let ending = SetOnDrop(is_over);
+        let held: Vec<_> = scene.waits.iter().map(|it| Held::take(it, &holder, servers)).collect();
+        if !scene.is_delay_new {
+            begin_delay(scope, stage, is_over);
+        }
+        if scene.connects_in_fault {
+            stage.begin_fault();
+        }
+        let lockers = connect(scene, stage);
+        let start = Instant::now();
+        let cast = Cast { start, servers, others };
+        let stalls = scope.spawn(|| stalls::record(is_over));
+        let busy_locker = lockers[0].clone();
+        let traffic = scope.spawn(move || traffic::run(scene, &busy_locker, is_over));
+        let mut waits = Vec::new();
+        for ((wait, held), locker) in scene.waits.iter().zip(held).zip(lockers) {
+            waits.push(scope.spawn(move || cast.play_wait(wait, held, &locker)));
+        }
+        if scene.is_delay_new {
+            sleep_until(start + DELAY_START);
+            begin_delay(scope, stage, is_over);
+        }
+        if !scene.connects_in_fault {
+            sleep_until(start + scene.period.start);
+            stage.begin_fault();
+        }
+        stage.end_fault_at(start + scene.period.end);
+        let fault_end = (scene.fault != Fault::None).then(Instant::now);
+        let waits = waits.into_iter().map(join).collect();
+        // Even if all waits end early, the traffic gets the time to show that it works.
+        sleep_until(start + scene.period.end + super::verdict::RECOVERY + scene.traffic_patience);
+        drop(ending);
+        Record { start, fault_end, traffic: join(traffic), stalls: join(stalls), waits }
+    })
+}
+
+fn begin_delay<'s>(scope: &'s Scope<'s, '_>, stage: &'s Stage<'_>, is_over: &'s AtomicBool) {
+    stage.begin_delay();
+    for server in stage.servers.iter() {
+        scope.spawn(|| stage.run_neighbour(server, is_over));
+    }
+}
+
+/// Returns the locker of each wait, with default settings.
+fn connect(scene: &Scene, stage: &Stage<'_>) -> Vec<Locker> {
+    let connect = || {
+        let locker = Locker::builder().nodes(stage.urls()).connect_lazily().expect("valid URLs");
+        if !scene.connects_in_fault {
+            locker.ready(super::FOREVER).expect("healthy nodes");
+        }
+        locker
+    };
+    match scene.traffic {
+        Traffic::None => scene.waits.iter().map(|_| connect()).collect(),
+        _ => vec![connect(); scene.waits.len()],
+    }
+}
+
+impl Cast<'_> {
+    fn play_wait(self, wait: &Wait, mut held: Held, locker: &Locker) -> WaitRecord {
+        let is_over = &AtomicBool::new(false);
+        let asks_at = self.start + wait.asks_at;
+        thread::scope(|scope| {
+            let _ending = SetOnDrop(is_over);
+            if wait.holder == Holder::Rivals {
+                for rival in self.others {
+                    scope.spawn(move || holder::take_turns(wait, rival, self.start, is_over));
+                }
+            }
+            let ask = |locker, at| scope.spawn(move || self.ask(wait, locker, at));
+            let ahead = match wait.line {
+                Line::First => None,
+                Line::BehindOtherLocker => Some(ask(&self.others[0], asks_at - HEAD_START)),
+                Line::BehindOwnLocker => Some(ask(locker, asks_at - HEAD_START)),
+            };
+            let own = ask(locker, asks_at);
+            let freed = held.give_up(wait, self.start, self.servers);
+            WaitRecord { freed, own: join(own), ahead: ahead.map(join) }
+        })
+    }
+
+    fn ask(self, wait: &Wait, locker: &Locker, at: Instant) -> Request {
+        sleep_until(at);
+        let asked_at = Instant::now();
+        let deadline = asked_at.max(self.start + wait.deadline);
+        let request = wait.kind.request(locker, &wait.name).ttl(wait.ttl);
+        let result = request.timeout(deadline - asked_at).acquire();
+        let ended_at = Instant::now();
+        let result = result.map(|guard| {
+            thread::sleep(HOLD);
+            drop(guard);
+            Instant::now()
+        });
+        Request { asked_at, deadline, ended_at, result }
+    }
+}
+
+fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
