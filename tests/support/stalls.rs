@@ -1,11 +1,10 @@
-//! Separates a wrong order or a late result from a stalled machine.
+//! Separates a wrong order from a stalled machine.
 //!
 //! The order is only guaranteed if each waiter responds to its turn within 300 ms.
 //! `tests/compat` includes this file, so it may use only the standard library.
 
 use std::{
     fmt::Debug,
-    ops::Range,
     panic::{self, AssertUnwindSafe},
     sync::atomic::{AtomicBool, Ordering::SeqCst},
     thread,
@@ -44,20 +43,13 @@ pub fn repeat_if_stalled(mut test: impl FnMut()) {
     }
 }
 
-/// Returns the periods by which a sleeping thread woke up late, until `is_done`.
-pub(crate) fn record(is_done: &AtomicBool) -> Vec<Range<Instant>> {
-    const TICK: Duration = Duration::from_millis(10);
-    let mut stalls = Vec::new();
-    let mut woke_at = Instant::now();
-    while !is_done.load(SeqCst) {
-        let due = woke_at + TICK;
-        thread::sleep(TICK);
-        woke_at = Instant::now();
-        stalls.push(due..woke_at);
-    }
-    stalls
-}
-
 fn longest_stall(is_done: &AtomicBool) -> Duration {
-    record(is_done).iter().map(|stall| stall.end - stall.start).max().unwrap_or_default()
+    const TICK: Duration = Duration::from_millis(10);
+    let mut longest = Duration::ZERO;
+    while !is_done.load(SeqCst) {
+        let start = Instant::now();
+        thread::sleep(TICK);
+        longest = longest.max(start.elapsed().saturating_sub(TICK));
+    }
+    longest
 }

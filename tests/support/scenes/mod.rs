@@ -13,6 +13,7 @@
 mod holder;
 mod kind;
 mod play;
+mod probe;
 mod report;
 mod scene;
 mod stage;
@@ -51,7 +52,7 @@ const FOREVER: Duration = secs(120);
 const HOLD: Duration = ms(20);
 /// The time after which a play counts as hung. The longest deadline is below 20 s.
 const PLAY_TIME_MAX: Duration = secs(90);
-/// The most plays of one scene. A wait that is late in each is wrong, whatever has stalled.
+/// The most plays of one scene. A wait that a stall disturbs in each remains unchecked.
 const PLAYS_MAX: usize = 3;
 /// The interval between the first scenes, so that their servers do not all start at once.
 const STAGGER: Duration = ms(200);
@@ -82,11 +83,8 @@ impl Run {
         if report.wrong > 0 {
             return Err(format!("{report} from SEED={first}"));
         }
-        let rare = report.rare_values();
-        if only.is_none() && !rare.is_empty() {
-            return Err(format!(
-                "too few waits were checked from SEED={first}: {rare:?}; {report}"
-            ));
+        if let (None, Err(gap)) = (only, report.check_coverage()) {
+            return Err(format!("{report} from SEED={first}; {gap}"));
         }
         Ok(report)
     }
@@ -148,10 +146,12 @@ fn print_failures(scene: &Scene, verdicts: &[Verdict]) {
     for (index, (wait, verdict)) in scene.waits.iter().zip(verdicts).enumerate() {
         let complaint = match verdict {
             Verdict::Kept | Verdict::Unchecked => continue,
-            Verdict::Disturbed(complaint) => &format!("late in {PLAYS_MAX} plays; {complaint}"),
-            Verdict::Wrong(complaint) => complaint,
+            Verdict::Disturbed(complaint) => {
+                format!("unchecked after {PLAYS_MAX} plays: {complaint}")
+            }
+            Verdict::Wrong(complaint) => format!("WRONG: {complaint}"),
         };
-        text += &format!("  wait {index}: {wait}\n    WRONG: {complaint}\n");
+        text += &format!("  wait {index}: {wait}\n    {complaint}\n");
     }
     if !text.is_empty() {
         eprintln!("{}\n{text}{}", heading(scene), replay(scene));

@@ -10,22 +10,24 @@ use std::{
 use quorlock::{AcquireError, Locker, testing::Server};
 
 use super::{
-    HOLD,
+    FOREVER, HOLD,
     holder::{self, Freed, Held},
+    probe,
     scene::{DELAY_START, Fault, HEAD_START, Holder, Line, Scene, Traffic, Wait},
     sleep_until,
     stage::Stage,
     traffic,
+    verdict::RECOVERY,
 };
-use crate::{patient_shared, stalls, unhurried};
+use crate::{patient_shared, unhurried};
 
 pub(super) struct Record {
     pub(super) start: Instant,
     pub(super) fault_end: Option<Instant>,
     /// The requests of the traffic that have ended as it intends.
     pub(super) traffic: usize,
-    /// The periods in which this process did not run.
-    pub(super) stalls: Vec<Range<Instant>>,
+    /// The round trips of the probes that were sent after the fault.
+    pub(super) probes: Vec<Range<Instant>>,
     pub(super) waits: Vec<WaitRecord>,
 }
 
@@ -49,7 +51,7 @@ pub(super) struct Request {
 struct Cast<'a> {
     start: Instant,
     servers: &'a [Server],
-    /// The lockers of holders, rivals and earlier waiters.
+    /// The lockers of rivals and earlier waiters, which have a long node timeout.
     others: &'a [Locker; 2],
 }
 
@@ -81,7 +83,8 @@ pub(super) fn play(scene: &Scene) -> Record {
         let lockers = connect(scene, stage);
         let start = Instant::now();
         let cast = Cast { start, servers, others };
-        let stalls = scope.spawn(|| stalls::record(is_over));
+        let probe = |port| scope.spawn(move || probe::run(port, is_over));
+        let probes: Vec<_> = stage.ports().into_iter().map(probe).collect();
         let busy_locker = lockers[0].clone();
         let traffic = scope.spawn(move || traffic::run(scene, &busy_locker, is_over));
         let mut waits = Vec::new();
@@ -100,9 +103,13 @@ pub(super) fn play(scene: &Scene) -> Record {
         let fault_end = (scene.fault != Fault::None).then(Instant::now);
         let waits = waits.into_iter().map(join).collect();
         // Even if all waits end early, the traffic gets the time to show that it works.
-        sleep_until(start + scene.period.end + super::verdict::RECOVERY + scene.traffic_patience);
+        sleep_until(start + scene.period.end + RECOVERY + scene.traffic_patience);
         drop(ending);
-        Record { start, fault_end, traffic: join(traffic), stalls: join(stalls), waits }
+        let mut probes: Vec<_> = probes.into_iter().flat_map(join).collect();
+        if let Some(end) = fault_end {
+            probes.retain(|probe| end < probe.start);
+        }
+        Record { start, fault_end, traffic: join(traffic), probes, waits }
     })
 }
 
@@ -115,10 +122,12 @@ fn begin_delay<'s>(scope: &'s Scope<'s, '_>, stage: &'s Stage<'_>, is_over: &'s 
 
 /// Returns the locker of each wait, with default settings.
 fn connect(scene: &Scene, stage: &Stage<'_>) -> Vec<Locker> {
+    let urls: Vec<_> =
+        stage.ports().iter().map(|port| format!("redis://127.0.0.1:{port}")).collect();
     let connect = || {
-        let locker = Locker::builder().nodes(stage.urls()).connect_lazily().expect("valid URLs");
+        let locker = Locker::builder().nodes(&urls).connect_lazily().expect("valid URLs");
         if !scene.connects_in_fault {
-            locker.ready(super::FOREVER).expect("healthy nodes");
+            locker.ready(FOREVER).expect("healthy nodes");
         }
         locker
     };

@@ -15,7 +15,7 @@ pub struct Report {
     pub waits: usize,
     /// The waits that have broken a promise.
     pub wrong: usize,
-    /// The waits whose lock did not become free in good time, because their scene ran late.
+    /// The waits that a stall has disturbed in each play, or whose lock was freed too late.
     pub unchecked: usize,
     /// The additional plays of scenes that a stall has disturbed.
     pub repeats: usize,
@@ -26,6 +26,9 @@ pub struct Report {
 /// Each value must occur in one of this many waits. The rarest is drawn for about one in nine, so
 /// chance does not push it below this even in a short run.
 const WAITS_PER_CHECK: usize = 40;
+/// One of this many waits may be unchecked. A locker that starves healthy locks makes about three
+/// times as many late, so it fails even on a machine that stalls all the time.
+const WAITS_PER_UNCHECKED: usize = 100;
 const FIRST_CONNECT: &str = "a fault during the first connect";
 
 impl Report {
@@ -36,8 +39,8 @@ impl Report {
             self.waits += 1;
             match verdict {
                 Verdict::Kept => self.count_checked(scene, wait),
-                Verdict::Unchecked => self.unchecked += 1,
-                Verdict::Disturbed(_) | Verdict::Wrong(_) => {
+                Verdict::Unchecked | Verdict::Disturbed(_) => self.unchecked += 1,
+                Verdict::Wrong(_) => {
                     self.wrong += 1;
                     self.count_checked(scene, wait);
                 }
@@ -45,8 +48,19 @@ impl Report {
         }
     }
 
+    /// Fails if too few waits were checked, overall or with some value.
+    pub(super) fn check_coverage(&self) -> Result<(), String> {
+        if self.unchecked > self.waits / WAITS_PER_UNCHECKED {
+            return Err("too many waits were unchecked".to_owned());
+        }
+        match &self.rare_values()[..] {
+            [] => Ok(()),
+            values => Err(format!("too few waits were checked with {}", values.join(", "))),
+        }
+    }
+
     /// Returns the values that too few checked waits had.
-    pub(super) fn rare_values(&self) -> Vec<String> {
+    fn rare_values(&self) -> Vec<String> {
         let mut values = vec![FIRST_CONNECT.to_owned()];
         values.extend(NODES.map(label));
         values.extend(FAULTS.map(label));

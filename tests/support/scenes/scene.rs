@@ -264,7 +264,7 @@ impl fmt::Display for Wait {
         let Self { kind, ttl, asks_at, frees_at, deadline, .. } = self;
         let line = match self.line {
             Line::First => "first in line",
-            Line::BehindOtherLocker => "behind another locker",
+            Line::BehindOtherLocker => "behind another locker with a long node timeout",
             Line::BehindOwnLocker => "behind a request of its own locker",
         };
         write!(

@@ -44,11 +44,11 @@ impl<'a> Stage<'a> {
         Self { scene, network: needs_proxies.then(|| proxies(&servers)), servers }
     }
 
-    /// Returns the URLs for the lockers under test. All others bypass the proxies.
-    pub(super) fn urls(&self) -> Vec<String> {
+    /// Returns the nodes' ports for the lockers under test. All others bypass the proxies.
+    pub(super) fn ports(&self) -> Vec<u16> {
         match &self.network {
-            Some(network) => network.urls(),
-            None => self.servers.tcp_urls(),
+            Some(network) => network.iter().map(Proxy::port).collect(),
+            None => self.servers.iter().map(Server::port).collect(),
         }
     }
 

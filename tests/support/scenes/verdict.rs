@@ -17,9 +17,9 @@ pub(super) const PROMPT: Duration = ms(500);
 /// The time after a fault from which [`PROMPT`] counts. A locker may wait a second to reconnect,
 /// and remembers very late replies for as long.
 pub(super) const RECOVERY: Duration = ms(1300);
-/// The shortest stall of this process that can explain a late result. With a lasting delay on top,
-/// it makes replies so late that a locker may take the nodes for severely overloaded.
-const STALL_MIN: Duration = ms(20);
+/// The shortest round trip of a probe that can explain a late result. From about this delay on, a
+/// locker takes the nodes for severely overloaded. No lasting delay reaches it on an idle machine.
+const STALL_MIN: Duration = ms(25);
 
 /// The verdicts, from the best to the worst.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -27,7 +27,7 @@ pub(super) enum Verdict {
     Kept,
     /// The scene ran so late that the lock was not free in good time.
     Unchecked,
-    /// The result was late, but this process has stalled at the time.
+    /// The result was late, but the machine has stalled at the time.
     Disturbed(String),
     Wrong(String),
 }
@@ -101,16 +101,16 @@ impl Case<'_> {
         if lateness <= bound {
             return Verdict::Kept;
         }
-        let complaint = format!("{lateness:.2?} after {event}");
         // A stall is a fault too, so it has the same time for recovery. One that began after the
         // bound had passed explains nothing.
-        let stalls = self.record.stalls.iter();
-        let stalls = stalls.filter(|it| due < it.end + RECOVERY && it.start < due + bound);
-        match stalls.map(|it| it.end - it.start).max() {
-            Some(stall) if stall >= STALL_MIN => Verdict::Disturbed(
-                self.describe(&format!("{complaint}, with a stall of {stall:.0?}")),
-            ),
-            _ => self.wrong(&complaint),
+        let probes = self.record.probes.iter();
+        let probes = probes.filter(|it| due < it.end + RECOVERY && it.start < due + bound);
+        let slowest = probes.map(|it| it.end - it.start).max().unwrap_or_default();
+        let complaint = format!("{lateness:.2?} after {event} (slowest probe: {slowest:.1?})");
+        if slowest >= STALL_MIN {
+            Verdict::Disturbed(self.describe(&complaint))
+        } else {
+            self.wrong(&complaint)
         }
     }
 
