@@ -1,5 +1,5 @@
 //! Checks that no lock collapses under load, fails to recover, or costs the nodes more than in the
-//! baseline release. Fails if a law, a target or exclusion is broken.
+//! baseline release. Fails if a law, a target, a promise about waits or exclusion is broken.
 //!
 //! Run `make load`, or `scripts/load.sh [--list] [FILTER]...`. A filter consists of words joined by
 //! hyphens, and selects the rows whose names have all of them. For example, `permits-10x50,zones`
@@ -21,6 +21,7 @@ mod process;
 #[allow(unused_imports)] // Its unit test is not built without a harness.
 #[path = "../peers/src/bin/contention/relay/mod.rs"]
 mod relay;
+mod scenes;
 mod steal;
 #[path = "../support/mod.rs"]
 mod support;
@@ -43,9 +44,10 @@ use crate::{
 };
 
 /// The time within which optional samples are taken. It must exceed the time of the required ones,
-/// which is about 850 s, or no result is ever measured further.
-const BUDGET: Duration = Duration::from_secs(1000);
-/// The time that is reserved for repeating a target. The longest one takes this long.
+/// which is about 1,060 s, or no result is ever measured further.
+const BUDGET: Duration = Duration::from_secs(1210);
+/// The time that is reserved for repeating a target. The longest one takes this long, apart from
+/// the scenes, which run first and are never repeated.
 const TARGET_TIME: Duration = Duration::from_secs(24);
 
 fn main() -> Result<()> {
@@ -62,10 +64,10 @@ fn main() -> Result<()> {
     let filters: Vec<_> = filters.flat_map(|list| list.split(',')).collect();
     let is_selected = |name: &str| filters.is_empty() || filters.iter().any(|it| matches(it, name));
     let (cells, targets) = if is_test() {
-        (vec![cells::CELLS_TEST], [targets::TARGETS_TEST, surges::SURGES_TEST])
+        (vec![cells::CELLS_TEST], vec![targets::TARGETS_TEST, surges::SURGES_TEST])
     } else {
         let cells = vec![cells::CELLS, cells::CELLS_BATCH, cells::CELLS_FAILOVER];
-        (cells, [targets::TARGETS, surges::SURGES])
+        (cells, vec![scenes::SCENES, targets::TARGETS, surges::SURGES])
     };
     let targets: Vec<_> =
         targets.into_iter().flatten().filter(|(name, _)| is_selected(name)).collect();
