@@ -14,7 +14,7 @@ fn long_waits_keep_their_promises() {
         return;
     }
     // The fewest scenes that have every value, at a pace that leaves the cores to other tests.
-    match (Run { scenes: 40, at_once: 10 }).check() {
+    match (Run { scenes: 40, at_once: 8 }).check() {
         Ok(report) => println!("{report}"),
         Err(summary) => panic!("{summary}"),
     }

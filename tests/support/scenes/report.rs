@@ -26,9 +26,10 @@ pub struct Report {
 /// Each value must occur in one of this many waits. The rarest is drawn for about one in nine, so
 /// chance does not push it below this even in a short run.
 const WAITS_PER_CHECK: usize = 40;
-/// One of this many waits may be unchecked. A locker that starves healthy locks makes about three
-/// times as many late, so it fails even on a machine that stalls all the time.
-const WAITS_PER_UNCHECKED: usize = 100;
+/// The most waits of a run that may be unchecked. A locker that starves healthy locks makes about
+/// ten waits of a short run late, so it fails even on a machine that stalls all the time. A long
+/// run is for an idle machine, and gets no more.
+const UNCHECKED_MAX: usize = 3;
 const FIRST_CONNECT: &str = "a fault during the first connect";
 
 impl Report {
@@ -50,8 +51,8 @@ impl Report {
 
     /// Fails if too few waits were checked, overall or with some value.
     pub(super) fn check_coverage(&self) -> Result<(), String> {
-        if self.unchecked > self.waits / WAITS_PER_UNCHECKED {
-            return Err("too many waits were unchecked".to_owned());
+        if self.unchecked > UNCHECKED_MAX {
+            return Err("too many waits were unchecked; is the machine busy?".to_owned());
         }
         match &self.rare_values()[..] {
             [] => Ok(()),

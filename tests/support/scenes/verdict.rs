@@ -18,7 +18,7 @@ pub(super) const PROMPT: Duration = ms(500);
 /// and remembers very late replies for as long.
 pub(super) const RECOVERY: Duration = ms(1300);
 /// The shortest round trip of a probe that can explain a late result. From about this delay on, a
-/// locker takes the nodes for severely overloaded. No lasting delay reaches it on an idle machine.
+/// locker takes the nodes for severely overloaded. The lasting delays alone stay below 20 ms.
 const STALL_MIN: Duration = ms(25);
 
 /// The verdicts, from the best to the worst.
