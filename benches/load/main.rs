@@ -21,6 +21,7 @@ mod process;
 #[allow(unused_imports)] // Its unit test is not built without a harness.
 #[path = "../peers/src/bin/contention/relay/mod.rs"]
 mod relay;
+mod saturation;
 mod scenes;
 mod steal;
 #[path = "../support/mod.rs"]

@@ -13,7 +13,7 @@ use crate::{
         Deployment,
         Nodes::{self, Cluster, Single, Three},
     },
-    phase,
+    phase, saturation,
     support::samples::millis,
     surge::{
         self, Figures, Phase, cores,
@@ -30,12 +30,14 @@ pub const SURGES: &[Target] = &[
     ("surge-plain-single-keys", |row| check(KEYS, Single, 0.85, row)),
     ("surge-plain-single-patient", |row| check(PATIENT_KEYS, Single, 0.85, row)),
     ("surge-plain-single-one", |row| check(ONE_LOCK, Single, 0.85, row)),
+    ("surge-plain-single-full", full_core),
     ("surge-fenced-single", |row| check(FENCED, Single, 0.85, row)),
     ("surge-readers-single", |row| check(READERS, Single, 0.85, row)),
     ("surge-permits-single", |row| check(PERMITS, Single, 0.85, row)),
     ("surge-slots-single", |row| check(SLOTS, Single, 0.85, row)),
     ("surge-order-single", |row| check(ORDERS, Single, 0.65, row)),
     ("surge-plain-three", |row| check(on_three(KEYS), Three, 0.7, row)),
+    ("surge-plain-three-names", many_names),
     ("surge-fenced-three", |row| check(on_three(FENCED), Three, 0.7, row)),
     ("surge-readers-three", |row| check(on_three(READERS), Three, 0.7, row)),
     ("surge-permits-three", |row| check(on_three(PERMITS), Three, 0.7, row)),
@@ -57,6 +59,8 @@ pub const SURGES_TEST: &[Target] = &[("surge-plain-single", |row| {
 const FENCED: Load = Load { kind: Kind::Fenced, names: 20, rate: 4000.0, ..KEYS };
 const READERS: Load = Load { kind: Kind::Readers, ..FENCED };
 
+/// The share of its rate that a calibrated surge must reach. The rate has a wider margin.
+const DEMAND_MIN: f64 = 0.9;
 /// The largest share of the requests that may report an outage.
 const OUTAGES_MAX: f64 = 0.01;
 /// The longest median time of a neighbour's read.
@@ -69,14 +73,70 @@ const CALM: f64 = 0.4;
 /// The smallest share of the calm demand that must be served again after the surge.
 const RECOVERY_MIN: f64 = 0.95;
 
+/// What a surge must achieve.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// The smallest share of the ideal queue's grants.
+    ratio_min: f64,
+    neighbour_max: Duration,
+    recovery_min: f64,
+    /// The share of its rate that the surge must reach, if it proves nothing otherwise.
+    demand_min: Option<f64>,
+}
+
+impl Limits {
+    fn usual(ratio_min: f64) -> Self {
+        Self {
+            ratio_min,
+            neighbour_max: NEIGHBOUR_MAX,
+            recovery_min: RECOVERY_MIN,
+            demand_min: None,
+        }
+    }
+
+    fn calibrated(ratio_min: f64) -> Self {
+        Self { demand_min: Some(DEMAND_MIN), ..Self::usual(ratio_min) }
+    }
+}
+
 /// Reduces `load` for three nodes, which each run every command and share one core.
 fn on_three(load: Load) -> Load {
     let names = (load.names * 2).div_ceil(5);
     Load { lockers: load.lockers.min(100), names, rate: load.rate * 0.4, ..load }
 }
 
+/// Checks a surge that overloads one server on any machine, unless the lockers hold it back.
+fn full_core(row: &mut Row) -> Result<()> {
+    // With fewer locks, the grants alone leave most of the core to the waste.
+    let load = Load { names: 20, ..KEYS };
+    let rate = saturation::rate(load, Single, 1.0)?;
+    check_limits(Load { rate, ..load }, Single, Limits::calibrated(0.85), row)
+}
+
+/// Checks a surge in which a locker seldom asks for a lock again, so that its own timeouts do not
+/// tell it which requests are futile. Only very late replies do.
+fn many_names(row: &mut Row) -> Result<()> {
+    // The hold gives these locks the capacity of the other surges on three nodes.
+    let load = Load { names: 500, hold: Duration::from_millis(500), ..KEYS };
+    // The waste really costs about twice its lower bound. More would fill the clients' core.
+    let rate = saturation::rate(load, Three, 0.5)?;
+    let limits = Limits {
+        // The backlog must grow to 25 ms before the lockers hold back requests for other locks.
+        neighbour_max: Duration::from_millis(25),
+        // A hold outlasts a timeout, so even an ideal queue serves only 0.8 of the calm demand.
+        recovery_min: 0.75,
+        ..Limits::calibrated(0.7)
+    };
+    check_limits(Load { rate, ..load }, Three, limits, row)
+}
+
 /// Checks that `load` on `nodes` gets `ratio_min` of the ideal queue's grants.
 fn check(load: Load, nodes: Nodes, ratio_min: f64, row: &mut Row) -> Result<()> {
+    check_limits(load, nodes, Limits::usual(ratio_min), row)
+}
+
+fn check_limits(load: Load, nodes: Nodes, limits: Limits, row: &mut Row) -> Result<()> {
+    let Limits { ratio_min, neighbour_max, recovery_min, demand_min } = limits;
     let calm_rate = load.capacity() * CALM;
     let steady = |rate, length| Phase { rate, length, cancels: false, starts_patiently: false };
     // A surge reaches its steady state, and is gone, after about one timeout.
@@ -104,8 +164,15 @@ fn check(load: Load, nodes: Nodes, ratio_min: f64, row: &mut Row) -> Result<()> 
     row.at_least("with cancels", cancels.rate / ideal, ratio_min * allowance);
     row.at_most("outages in %", 100.0 * timeouts.outages.max(cancels.outages), 100.0 * OUTAGES_MAX);
     let neighbour = timeouts.neighbour.median().max(cancels.neighbour.median());
-    row.at_most("neighbour in ms", millis(neighbour), millis(NEIGHBOUR_MAX));
-    row.at_least("calm", calm.rate / calm_rate, RECOVERY_MIN);
+    row.at_most("neighbour in ms", millis(neighbour), millis(neighbour_max));
+    row.at_least("calm", calm.rate / calm_rate, recovery_min);
+    if let Some(share) = demand_min {
+        row.at_least(
+            "requests/s",
+            timeouts.demand.min(cancels.demand).round(),
+            (load.rate * share).round(),
+        );
+    }
     row.note(format!("server CPU {:.2}", timeouts.cpu));
     row.require(timeouts.patient_grants + cancels.patient_grants == 1, "patient request");
     Ok(())

@@ -67,6 +67,8 @@ pub struct Phase {
 
 /// What has happened during one phase.
 pub struct Figures {
+    /// The requests per second, which fall short of the phase's rate if the clients are too slow.
+    pub demand: f64,
     /// The grants per second.
     pub rate: f64,
     /// The share of the requests that reported an outage.
@@ -198,6 +200,7 @@ impl<'a> Meter<'a> {
         let seconds = std::mem::replace(&mut self.read_at, Instant::now()).elapsed().as_secs_f64();
         let cpu_before = std::mem::replace(&mut self.cpu, server_cpu(self.servers)?);
         Ok(Figures {
+            demand: f64::from(counts.requests) / seconds,
             rate: f64::from(counts.grants) / seconds,
             outages: f64::from(counts.outages) / f64::from(counts.requests),
             patient_grants: counts.patient_grants,
