@@ -63,8 +63,10 @@ bench-contention: setup
 	scripts/bench-contention.sh $(if $(CELLS),cells=$(CELLS)) $(if $(CONTENDERS),contenders=$(CONTENDERS)) \
 		$(if $(SECONDS),seconds=$(SECONDS))
 
-# Checks every lock kind under load for collapse, recovery and cost beside a fixed release, in a quarter of an hour.
+# Checks every lock kind under load for collapse, recovery and cost beside a fixed release, and single waits against the
+# clock, in about 20 minutes.
 # ONLY=permits-10x50,zones selects rows by the words of their names, which `scripts/load.sh --list` prints.
+# With ONLY=scenes, SEED=… repeats a run, and SCENE=… plays one scene.
 load: setup
 	scripts/load.sh $(ONLY)
 
