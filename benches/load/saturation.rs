@@ -21,8 +21,8 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 /// A TTL that outlasts all samples.
 const TTL: Duration = Duration::from_secs(60);
 
-/// Returns the request rate at which the requests that `load`'s locks cannot serve would take at
-/// least `waste` of the core of `nodes`, if each joined the queues. The grants' cost comes on top.
+/// Returns the request rate at which the requests that `load`'s locks cannot serve would take
+/// `waste` cores on `nodes`, if each joined the queues. The grants' cost comes on top.
 pub fn rate(load: Load, nodes: Nodes, waste: f64) -> Result<f64> {
     let cost = cores::apart(|| Deployment::start(nodes), |nodes| cost_of_giving_up(&nodes))?;
     Ok(load.capacity() + waste / cost.as_secs_f64())
@@ -30,8 +30,8 @@ pub fn rate(load: Load, nodes: Nodes, waste: f64) -> Result<f64> {
 
 /// Returns the servers' CPU time for a waiter that joins a queue and times out.
 ///
-/// The result does not depend on the budget, which needs an earlier timeout of the same locker. It
-/// is a lower bound, because these waiters share their system calls and those of a surge do not.
+/// The result does not depend on the budget, which needs an earlier timeout of the same locker. The
+/// waiters share their system calls, as they do on a server that has a backlog.
 fn cost_of_giving_up(nodes: &Deployment) -> Result<Duration> {
     let holder = patient_shared(nodes.zones[0].split(' '));
     let hold = |name| holder.lock(resource(name)).ttl(TTL).acquire();

@@ -59,7 +59,12 @@ pub const SURGES_TEST: &[Target] = &[("surge-plain-single", |row| {
 const FENCED: Load = Load { kind: Kind::Fenced, names: 20, rate: 4000.0, ..KEYS };
 const READERS: Load = Load { kind: Kind::Readers, ..FENCED };
 
-/// The share of its rate that a calibrated surge must reach. The rate has a wider margin.
+/// The cores that the futile requests of [`full_core`] would take. A server survives exactly one.
+const FULL_CORE_WASTE: f64 = 1.25;
+/// The same for [`many_names`], whose grants on three nodes take the rest of the core. The servers
+/// survive 0.5 without the rule for very late replies.
+const MANY_NAMES_WASTE: f64 = 0.8;
+/// The share of its rate that a calibrated surge must reach, so that it is still an overload.
 const DEMAND_MIN: f64 = 0.9;
 /// The largest share of the requests that may report an outage.
 const OUTAGES_MAX: f64 = 0.01;
@@ -107,10 +112,13 @@ fn on_three(load: Load) -> Load {
 
 /// Checks a surge that overloads one server on any machine, unless the lockers hold it back.
 fn full_core(row: &mut Row) -> Result<()> {
-    // With fewer locks, the grants alone leave most of the core to the waste.
-    let load = Load { names: 20, ..KEYS };
-    let rate = saturation::rate(load, Single, 1.0)?;
-    check_limits(Load { rate, ..load }, Single, Limits::calibrated(0.85), row)
+    // With this many names, few requests wait behind another of their locker, which costs less.
+    // The hold keeps the grants' own share of the core small.
+    let load = Load { names: 100, hold: Duration::from_millis(100), ..KEYS };
+    let rate = saturation::rate(load, Single, FULL_CORE_WASTE)?;
+    // A timeout lasts only two holds, so a few calm requests time out in any queue.
+    let limits = Limits { recovery_min: 0.9, ..Limits::calibrated(0.85) };
+    check_limits(Load { rate, ..load }, Single, limits, row)
 }
 
 /// Checks a surge in which a locker seldom asks for a lock again, so that its own timeouts do not
@@ -118,8 +126,7 @@ fn full_core(row: &mut Row) -> Result<()> {
 fn many_names(row: &mut Row) -> Result<()> {
     // The hold gives these locks the capacity of the other surges on three nodes.
     let load = Load { names: 500, hold: Duration::from_millis(500), ..KEYS };
-    // The waste really costs about twice its lower bound. More would fill the clients' core.
-    let rate = saturation::rate(load, Three, 0.5)?;
+    let rate = saturation::rate(load, Three, MANY_NAMES_WASTE)?;
     let limits = Limits {
         // The backlog must grow to 25 ms before the lockers hold back requests for other locks.
         neighbour_max: Duration::from_millis(25),
