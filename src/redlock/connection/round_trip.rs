@@ -84,14 +84,17 @@ impl RoundTripTimer {
         self.latest.is_some().then_some(self.shortest)
     }
 
-    /// Returns how long a command that is sent at `now` will probably take.
-    ///
-    /// That is the shorter of the latest two round trips, because a single long one shows only a
-    /// stall that is over. It is at least the age of the command being timed.
+    /// Returns the shorter of the latest two round trips, because a single long one shows only a
+    /// stall that is over.
+    pub(crate) fn sustained(&self) -> Duration {
+        Duration::from_nanos(self.latest.into_iter().chain(self.previous).min().unwrap_or(0))
+    }
+
+    /// Returns how long a command that is sent at `now` will probably take: the
+    /// [sustained](Self::sustained) round trip, or the age of the command being timed.
     pub(crate) fn current(&self, now: Time) -> Duration {
-        let answered = self.latest.into_iter().chain(self.previous).min().unwrap_or(0);
-        let unanswered = self.timed.map_or(0, |(_, sent)| now.nanos_since(sent));
-        Duration::from_nanos(answered.max(unanswered))
+        let unanswered = self.timed.map_or(Duration::ZERO, |(_, sent)| now.since(sent));
+        self.sustained().max(unanswered)
     }
 
     /// Returns the latest round-trip time.

@@ -21,11 +21,20 @@ impl Session {
 
     /// Returns by how much a reply at `now` takes longer than twice the node's distance.
     pub fn reply_delay(&self, now: Time) -> Duration {
+        self.beyond_distance(self.current_round_trip(now))
+    }
+
+    /// Returns the [delay](Self::reply_delay) that both of the latest two round trips have had.
+    pub fn sustained_delay(&self) -> Duration {
+        self.beyond_distance(self.connection.timer().sustained())
+    }
+
+    fn beyond_distance(&self, round_trip: Duration) -> Duration {
         let mut distance = self.distance();
         if let Some(lowest) = self.current.lowest_distance {
             distance = distance.min(lowest.distance);
         }
-        self.current_round_trip(now).saturating_sub(distance * 2)
+        round_trip.saturating_sub(distance * 2)
     }
 
     /// Keeps the present distance for [`reply_delay`](Self::reply_delay), unless a lower one is

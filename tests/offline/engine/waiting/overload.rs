@@ -332,6 +332,19 @@ fn request_is_throttled_until_it_has_outlived_the_waiter_that_gave_up() {
     }
 }
 
+#[test]
+fn one_very_late_reply_is_no_severe_overload() {
+    let mut world = after_timeouts(1, secs(1), LATE);
+    world.acquire(spec("other"));
+    world.pass(VERY_LATE);
+    request(&mut world, 0, secs(10));
+    round_trips(&mut world, 3, LATE);
+    world.take_logs();
+    (1..LOCKS).for_each(|index| _ = request(&mut world, index, secs(10)));
+    round_trips(&mut world, 3, LATE);
+    assert_eq!(take_joins(&mut world), LOCKS - 1);
+}
+
 /// Such a waiter leaves the queues after half of its timeout.
 #[test]
 fn request_does_not_outlive_a_waiter_with_the_same_short_timeout() {
