@@ -136,9 +136,7 @@ fn play_and_judge(scene: &Scene) -> Vec<Verdict> {
         record
     });
     match watch(PLAY_TIME_MAX, what.clone(), || panic::catch_unwind(play)) {
-        Ok(record) => {
-            record.waits.iter().map(|wait| verdict::judge(scene, &record, wait)).collect()
-        }
+        Ok(record) => record.waits.iter().map(|wait| verdict::judge(&record, wait)).collect(),
         Err(_) => panic!("cannot play {what}"),
     }
 }

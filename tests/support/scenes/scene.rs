@@ -168,16 +168,6 @@ impl Scene {
             period,
         }
     }
-
-    /// Returns the longest round trip that the lasting delay can cause.
-    pub(super) fn lasting_round_trip(&self) -> Duration {
-        match self.delay {
-            Delay::None => Duration::ZERO,
-            Delay::Route => self.delay_length,
-            // A command can be delayed on its way to the server, and so can its reply.
-            Delay::Jitter | Delay::SlowLog | Delay::SlowNeighbour => self.delay_length * 2,
-        }
-    }
 }
 
 impl Wait {

@@ -7,7 +7,6 @@ use quorlock::AcquireError;
 use super::{
     holder::Freed,
     play::{Record, Request, WaitRecord},
-    scene::Scene,
 };
 use crate::ms;
 
@@ -18,12 +17,9 @@ pub(super) const PROMPT: Duration = ms(500);
 /// The time after a fault from which [`PROMPT`] counts. A locker may wait a second to reconnect,
 /// and remembers very late replies for as long.
 pub(super) const RECOVERY: Duration = ms(1300);
-/// The shortest round trip of a probe that can explain a late result. A locker takes a delay of
-/// 25 ms for a severe overload, and a probe can miss 10 ms of it during its pause.
-const STALL_MIN: Duration = ms(15);
-/// By how much a stall must exceed the longest round trip that the lasting delay alone can cause.
-/// The proxies' threads and timers add less on an idle machine.
-const STALL_MARGIN: Duration = ms(5);
+/// The shortest round trip of a probe that can explain a late result. From about this delay on, a
+/// locker takes the nodes for severely overloaded. The lasting delays alone stay below 20 ms.
+const STALL_MIN: Duration = ms(25);
 
 /// The verdicts, from the best to the worst.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -37,11 +33,9 @@ pub(super) enum Verdict {
 }
 
 /// Judges `wait`, including the request that was ahead of it.
-pub(super) fn judge(scene: &Scene, record: &Record, wait: &WaitRecord) -> Verdict {
-    let stall_min = STALL_MIN.max(scene.lasting_round_trip() + STALL_MARGIN);
-    let judge = |subject, request, other| {
-        Case { record, stall_min, subject, request, other }.judge(&wait.freed)
-    };
+pub(super) fn judge(record: &Record, wait: &WaitRecord) -> Verdict {
+    let judge =
+        |subject, request, other| Case { record, subject, request, other }.judge(&wait.freed);
     let own = judge("it", &wait.own, wait.ahead.as_ref());
     match &wait.ahead {
         Some(ahead) => own.max(judge("the request ahead of it", ahead, Some(&wait.own))),
@@ -51,7 +45,6 @@ pub(super) fn judge(scene: &Scene, record: &Record, wait: &WaitRecord) -> Verdic
 
 struct Case<'a> {
     record: &'a Record,
-    stall_min: Duration,
     subject: &'a str,
     request: &'a Request,
     /// The other request in the same line.
@@ -114,7 +107,7 @@ impl Case<'_> {
         let probes = probes.filter(|it| due < it.end + RECOVERY && it.start < due + bound);
         let slowest = probes.map(|it| it.end - it.start).max().unwrap_or_default();
         let complaint = format!("{lateness:.2?} after {event} (slowest probe: {slowest:.1?})");
-        if slowest >= self.stall_min {
+        if slowest >= STALL_MIN {
             Verdict::Disturbed(self.describe(&complaint))
         } else {
             self.wrong(&complaint)
