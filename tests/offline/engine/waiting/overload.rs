@@ -345,6 +345,22 @@ fn one_very_late_reply_is_no_severe_overload() {
     assert_eq!(take_joins(&mut world), LOCKS - 1);
 }
 
+/// If the surge goes on, their joins must not stall the nodes before the replies can show that.
+#[test]
+fn requests_join_gradually_when_a_severe_overload_ends() {
+    let mut world = after_timeouts(1, secs(2), VERY_LATE);
+    (1..LOCKS).for_each(|index| _ = request(&mut world, index, secs(10)));
+    round_trips(&mut world, 2, VERY_LATE);
+    let mut joins = take_joins(&mut world);
+    for _ in 0..10 {
+        (0..7).for_each(|_| measure(&mut world, LATE));
+        let more = take_joins(&mut world);
+        assert!(more <= 5, "{more} in a tenth of a second");
+        joins += more;
+    }
+    assert_eq!(joins, LOCKS - 1);
+}
+
 /// Such a waiter leaves the queues after half of its timeout.
 #[test]
 fn request_does_not_outlive_a_waiter_with_the_same_short_timeout() {
