@@ -59,11 +59,12 @@ pub const SURGES_TEST: &[Target] = &[("surge-plain-single", |row| {
 const FENCED: Load = Load { kind: Kind::Fenced, names: 20, rate: 4000.0, ..KEYS };
 const READERS: Load = Load { kind: Kind::Readers, ..FENCED };
 
-/// The cores that the futile requests of [`full_core`] would take. A server survives exactly one.
-const FULL_CORE_WASTE: f64 = 1.25;
+/// The cores that the futile requests of [`full_core`] would take. A server without the
+/// budget survives somewhat more than one, because a backlog makes each request cheaper.
+const FULL_CORE_WASTE: f64 = 1.5;
 /// The same for [`many_names`], whose grants on three nodes take the rest of the core. The servers
-/// survive 0.5 without the rule for very late replies.
-const MANY_NAMES_WASTE: f64 = 0.8;
+/// survive 0.8 without the rule for very late replies.
+const MANY_NAMES_WASTE: f64 = 1.2;
 /// The share of its rate that a calibrated surge must reach, so that it is still an overload.
 const DEMAND_MIN: f64 = 0.9;
 /// The largest share of the requests that may report an outage.
