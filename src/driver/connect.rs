@@ -5,8 +5,10 @@ use std::{io, sync::Arc, time::Duration};
 use super::{
     Driver, clock,
     clusters::{Clusters, endpoint},
-    files::{PasswordFile, tls_clients},
-    link::LinkConfig,
+    link::{
+        LinkConfig,
+        files::{PasswordFile, tls_clients},
+    },
     sentinels,
 };
 use crate::{

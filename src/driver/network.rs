@@ -9,9 +9,11 @@ use mio::{Token, Waker, event::Event};
 
 use super::{
     clock,
-    files::{FileContents, FileReader},
-    link::{Link, LinkConfig, NODE_BITS, State},
-    resolve::Resolver,
+    link::{
+        Link, LinkConfig, NODE_BITS, State,
+        files::{FileContents, FileReader},
+        resolve::Resolver,
+    },
     rotation::{self, Rotations},
     sentinels::MasterStatus,
     socket::Target,

@@ -21,9 +21,7 @@ use crate::{
     config::{Address, Config, Host, NodeConfig},
     driver::{
         clock,
-        files::credentials,
-        race::Race,
-        resolve::resolve_within,
+        link::{files::credentials, race::Race, resolve::resolve_within},
         socket::{Socket, Target},
         system::{BlockingUnixStream, connect_unix},
         tls::{Client, encryption, explained},

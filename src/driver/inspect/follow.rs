@@ -21,7 +21,7 @@ use crate::{
     config::Config,
     driver::{
         connect::{handshake_config, probe_key},
-        files::{credentials, read_timeout_error},
+        link::files::{credentials, read_timeout_error},
         sentinels::resolve_master,
     },
     error::NodeError,

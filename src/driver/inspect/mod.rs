@@ -26,7 +26,7 @@ use self::{
     masters::{Master, follow_redirect, is_redirect, masters, on_each_master, unowned},
     queues::Queue,
 };
-use super::{connect::probe_key, files::read_timeout_error, sentinels::resolve_master};
+use super::{connect::probe_key, link::files::read_timeout_error, sentinels::resolve_master};
 use crate::{
     config::{Config, NodeConfig},
     error::NodeError,

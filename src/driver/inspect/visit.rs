@@ -22,8 +22,7 @@ use crate::{
     driver::{
         clock,
         connect::{handshake_config, probe_key},
-        files::credentials,
-        resolve::resolve_within,
+        link::{files::credentials, resolve::resolve_within},
     },
     error::NodeError,
     redlock::{

@@ -15,10 +15,8 @@ pub(super) use self::master_state::{Master, MasterState, MasterStatus};
 use self::master_state::{MasterPublisher, Refresh};
 use super::{
     clock,
-    files::PasswordFile,
-    link::LinkConfig,
+    link::{LinkConfig, files::PasswordFile, resolve::pending_lookup},
     network::{IoEvent, Network},
-    resolve::pending_lookup,
     tls::Client,
 };
 use crate::{

@@ -4,7 +4,7 @@
 //! overloaded server, that only adds a handshake and repeats the commands. Two facts show that a
 //! server is slow instead of dead: it replies late, or it accepts a new connection. Both lengthen
 //! the time for replies. The second is weak, so the driver cuts its time short if the node is
-//! needed (`driver/silence.rs`). The time to open a transport stays the same, so the end of a
+//! needed (`driver/link/silence.rs`). The time to open a transport stays the same, so the end of a
 //! network outage is noticed as quickly.
 //!
 //! A TLS handshake that is answered late shows a server that is busy with those of other clients.

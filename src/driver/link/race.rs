@@ -9,16 +9,16 @@ use std::{io, net::SocketAddr, time::Duration};
 
 use mio::{Registry, Token};
 
-use super::socket::{Socket, Target};
 use crate::{
     config::{Address, Host},
+    driver::socket::{Socket, Target},
     redlock::connection::Urgency,
     types::Time,
 };
 
 /// The concurrent connection attempts to the addresses of one node.
 #[derive(Debug)]
-pub(super) struct Race {
+pub(crate) struct Race {
     /// The addresses not yet tried, in reverse order.
     waiting: Vec<Target>,
     /// The attempts in progress, oldest first.
@@ -41,7 +41,7 @@ pub(super) struct Race {
 impl Race {
     /// Prepares connection attempts to `targets`, staggered so that all of them start within
     /// `timeout`.
-    pub(super) fn new(
+    pub(crate) fn new(
         node: &Address,
         mut targets: Vec<Target>,
         now: Time,
@@ -65,19 +65,19 @@ impl Race {
     }
 
     /// Postpones a race that has not begun to `now`.
-    pub(super) fn starting_at(self, now: Time) -> Self {
+    pub(crate) fn starting_at(self, now: Time) -> Self {
         Self { next_at: now, repeat_at: now.after(self.repeat_delay), ..self }
     }
 
     /// Returns when to start another attempt, or `None` if there will be none.
-    pub(super) fn next_at(&self, urgency: Urgency) -> Option<Time> {
+    pub(crate) fn next_at(&self, urgency: Urgency) -> Option<Time> {
         let next_address = (!self.waiting.is_empty()).then_some(self.next_at);
         Time::earliest(next_address, self.next_repeat(urgency))
     }
 
     /// Starts the connection attempts that are due. Fails if every address has been tried and has
     /// failed.
-    pub(super) fn connect(
+    pub(crate) fn connect(
         &mut self,
         now: Time,
         urgency: Urgency,
@@ -106,7 +106,7 @@ impl Race {
 
     /// Handles a readiness event for the mio `token`. Returns the socket with that token, and its
     /// address, if it is one of the connection attempts in progress and has now connected.
-    pub(super) fn finish(&mut self, token: Token, registry: &Registry) -> Option<(Target, Socket)> {
+    pub(crate) fn finish(&mut self, token: Token, registry: &Registry) -> Option<(Target, Socket)> {
         // An event may outlive its socket (RUSTSEC-2024-0019).
         let index = self.in_progress.iter().position(|(_, socket)| socket.token() == token)?;
         match self.in_progress[index].1.finish_connect(registry) {
@@ -125,7 +125,7 @@ impl Race {
     }
 
     /// Closes the sockets of all attempts in progress.
-    pub(super) fn close(self, registry: &Registry) {
+    pub(crate) fn close(self, registry: &Registry) {
         self.in_progress.into_iter().for_each(|(_, socket)| socket.close(registry));
     }
 

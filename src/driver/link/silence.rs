@@ -12,8 +12,8 @@ use std::{io, time::Duration};
 
 use mio::{Registry, Token};
 
-use super::{socket::Target, transport::Transport};
 use crate::{
+    driver::{socket::Target, transport::Transport},
     redlock::connection::{Need, SILENCE_MAX},
     types::Time,
 };

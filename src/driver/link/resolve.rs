@@ -17,42 +17,42 @@ use std::{
 
 use mio::Waker;
 
-use super::clock;
 use crate::{
     config::{Address, Host},
+    driver::clock,
     error::NodeError,
     types::Time,
 };
 
 /// A host name and the result of looking it up. The addresses have no port yet.
-pub(super) type Resolved = (Arc<str>, Result<Vec<SocketAddr>, NodeError>);
+pub(crate) type Resolved = (Arc<str>, Result<Vec<SocketAddr>, NodeError>);
 
 /// A non-blocking host name resolver for one event loop.
 #[derive(Debug)]
-pub(super) struct Resolver {
+pub(crate) struct Resolver {
     waker: Arc<Waker>,
     results: (Sender<Resolved>, Receiver<Resolved>),
 }
 
 impl Resolver {
     /// Creates a resolver that wakes `waker` whenever a lookup finishes.
-    pub(super) fn new(waker: Arc<Waker>) -> Self {
+    pub(crate) fn new(waker: Arc<Waker>) -> Self {
         Self { waker, results: channel() }
     }
 
     /// Returns the addresses of `host` if they are cached. Otherwise returns `None`, and
     /// [`poll`](Self::poll) delivers the result of the lookup later.
-    pub(super) fn resolve(&self, host: &str) -> io::Result<Option<Vec<SocketAddr>>> {
+    pub(crate) fn resolve(&self, host: &str) -> io::Result<Option<Vec<SocketAddr>>> {
         subscribe(host, &self.results.0, Some(&self.waker))
     }
 
-    pub(super) fn poll(&self) -> Option<Resolved> {
+    pub(crate) fn poll(&self) -> Option<Resolved> {
         self.results.1.try_recv().ok()
     }
 }
 
 /// Resolves `host`, blocking for at most `timeout`.
-pub(super) fn resolve_within(timeout: Duration, host: &str) -> Result<Vec<SocketAddr>, NodeError> {
+pub(crate) fn resolve_within(timeout: Duration, host: &str) -> Result<Vec<SocketAddr>, NodeError> {
     let (sender, results) = channel();
     match subscribe(host, &sender, None)? {
         Some(addresses) => Ok(addresses),
@@ -62,7 +62,7 @@ pub(super) fn resolve_within(timeout: Duration, host: &str) -> Result<Vec<Socket
 
 /// Returns the error for a connection attempt to `address` that times out now, if the lookup of one
 /// of its host names is still in progress.
-pub(super) fn pending_lookup(address: &Address) -> Option<NodeError> {
+pub(crate) fn pending_lookup(address: &Address) -> Option<NodeError> {
     let servers = match address {
         Address::Service(service) => &service.sentinels[..],
         Address::Cluster(seeds) => seeds,
@@ -83,7 +83,7 @@ pub(super) fn pending_lookup(address: &Address) -> Option<NodeError> {
 
 /// Returns the error for a lookup of `host` that takes too long. Its kind is not `TimedOut`, which
 /// reports take to mean a file that cannot be read.
-pub(super) fn timeout_error(host: &str) -> NodeError {
+pub(crate) fn timeout_error(host: &str) -> NodeError {
     io::Error::other(format!("timed out waiting for the DNS lookup of {host}")).into()
 }
 

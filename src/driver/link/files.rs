@@ -16,37 +16,37 @@ use std::{
 
 use mio::Waker;
 
-use super::{system::is_pipe, tls::Client};
 use crate::{
     config::{Builder, Config, Credentials, FileKind, NodeConfig, Secret, Tls},
+    driver::{system::is_pipe, tls::Client},
     error::{ConfigError, ConnectError, NodeError},
     redlock::util::NodeId,
 };
 
 /// Reads files on helper threads for an event loop.
 #[derive(Debug)]
-pub(super) struct FileReader {
+pub(crate) struct FileReader {
     waker: Arc<Waker>,
     results: (Sender<FileContents>, Receiver<FileContents>),
 }
 
 /// The result of reading one node's password and certificate files.
 #[derive(Debug)]
-pub(super) struct FileContents {
-    pub(super) node: NodeId,
-    pub(super) credentials: Option<Result<Credentials, NodeError>>,
-    pub(super) tls: Option<Client>,
+pub(crate) struct FileContents {
+    pub(crate) node: NodeId,
+    pub(crate) credentials: Option<Result<Credentials, NodeError>>,
+    pub(crate) tls: Option<Client>,
 }
 
 impl FileReader {
     /// Creates a reader that wakes `waker` whenever a read finishes.
-    pub(super) fn new(waker: Arc<Waker>) -> Self {
+    pub(crate) fn new(waker: Arc<Waker>) -> Self {
         Self { waker, results: channel() }
     }
 
     /// Starts to read a node's password and certificate files on a new thread. [`poll`](Self::poll)
     /// returns the result, unless the read blocks for ever.
-    pub(super) fn read(
+    pub(crate) fn read(
         &self,
         node: NodeId,
         password_file: Option<PasswordFile>,
@@ -64,21 +64,21 @@ impl FileReader {
         thread::Builder::new().name("quorlock-read".into()).spawn(read).map(drop)
     }
 
-    pub(super) fn poll(&self) -> Option<FileContents> {
+    pub(crate) fn poll(&self) -> Option<FileContents> {
         self.results.1.try_recv().ok()
     }
 }
 
 /// Returns the error for a connection attempt that timed out while its password or certificate
 /// files were being read.
-pub(super) fn read_timeout_error() -> NodeError {
+pub(crate) fn read_timeout_error() -> NodeError {
     let text = "timed out reading the password or certificate files";
     io::Error::new(io::ErrorKind::TimedOut, text).into()
 }
 
 /// Builds the TLS client for each node that uses TLS. Blocks while the configured certificate files
 /// are read. The time limit is the longest connect timeout of any node.
-pub(super) fn tls_clients(config: &Config) -> Result<Vec<Option<Client>>, ConnectError> {
+pub(crate) fn tls_clients(config: &Config) -> Result<Vec<Option<Client>>, ConnectError> {
     let load = |nodes: &[NodeConfig]| {
         let client = |node: &NodeConfig| {
             node.tls.as_ref().map(|tls| Client::new(tls, node.address())).transpose()
@@ -149,27 +149,27 @@ impl Builder {
 
 /// Returns a node's current credentials, reading its password file if it has one. This can block
 /// indefinitely.
-pub(super) fn credentials(node: &NodeConfig) -> Result<Credentials, NodeError> {
+pub(crate) fn credentials(node: &NodeConfig) -> Result<Credentials, NodeError> {
     PasswordFile::of(node).map_or_else(|| Ok(node.credentials.clone()), |file| file.credentials())
 }
 
 /// Credentials whose password is in a file.
 #[derive(Clone, Debug)]
-pub(super) struct PasswordFile {
+pub(crate) struct PasswordFile {
     user: Option<Secret>,
-    pub(super) file: PathBuf,
+    pub(crate) file: PathBuf,
     /// The password that the connection was last given.
-    pub(super) current: Option<Secret>,
+    pub(crate) current: Option<Secret>,
 }
 
 impl PasswordFile {
-    pub(super) fn of(node: &NodeConfig) -> Option<Self> {
+    pub(crate) fn of(node: &NodeConfig) -> Option<Self> {
         let file = node.password_file.clone()?;
         Some(Self { user: node.credentials.user.clone(), file, current: None })
     }
 
     /// Records that the file contains `password`. Returns the credentials if they have changed.
-    pub(super) fn rotate(&mut self, password: Secret) -> Option<Credentials> {
+    pub(crate) fn rotate(&mut self, password: Secret) -> Option<Credentials> {
         let previous = self.current.replace(password);
         (previous != self.current)
             .then(|| Credentials { user: self.user.clone(), password: self.current.clone() })

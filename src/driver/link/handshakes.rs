@@ -13,16 +13,16 @@ use std::{io, time::Duration};
 
 use mio::{Registry, Token};
 
-use super::{socket::Target, tls::Client, transport::Transport};
 use crate::{
     config::Address,
+    driver::{socket::Target, tls::Client, transport::Transport},
     error::NodeError,
     redlock::connection::{Need, SILENCE_MAX, SLOWNESS_MAX},
     types::Time,
 };
 
 #[derive(Debug)]
-pub(super) struct TlsHandshakes {
+pub(crate) struct TlsHandshakes {
     /// At most two handshakes, oldest first.
     all: Vec<TlsHandshake>,
     connect_timeout: Duration,
@@ -60,7 +60,7 @@ impl TlsHandshakes {
     }
 
     /// Iterates over the mio tokens of the handshakes, oldest first.
-    pub(super) fn tokens(&self) -> impl Iterator<Item = Token> {
+    pub(crate) fn tokens(&self) -> impl Iterator<Item = Token> {
         self.all.iter().map(|handshake| handshake.transport.socket.token())
     }
 

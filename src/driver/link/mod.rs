@@ -1,17 +1,25 @@
 //! The connection state of one server, from reading its password file to an open transport.
 
+pub(super) mod files;
+mod handshakes;
+pub(super) mod race;
+pub(super) mod resolve;
+mod silence;
+
 use std::{io, mem, net::SocketAddr, sync::Arc, time::Duration};
 
 use mio::{Registry, Token, Waker};
 
-use super::{
-    clock,
+use self::{
     files::{PasswordFile, read_timeout_error},
     handshakes::TlsHandshakes,
     race::Race,
     resolve::{pending_lookup, timeout_error},
-    sentinels::{Master, MasterState, MasterStatus},
     silence::{Canary, Silence},
+};
+use super::{
+    clock,
+    sentinels::{Master, MasterState, MasterStatus},
     socket::{Socket, Target},
     tls::{Client, explained},
     transport::Transport,
@@ -233,7 +241,7 @@ impl Link {
         self.end_silence(registry);
     }
 
-    /// Returns `true` if the mio `token` belongs to the [canary](super::silence).
+    /// Returns `true` if the mio `token` belongs to the [canary](silence).
     pub(super) fn is_canary(&self, token: Token) -> bool {
         self.silence.as_ref().is_some_and(|silence| silence.is_canary(token))
     }
