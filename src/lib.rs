@@ -125,7 +125,7 @@ pub mod internal {
         driver::{IoCounts, clock},
         redlock::{
             cluster,
-            connection::session,
+            connection::{LateHandshake, Need, redial, session},
             engine,
             kind::{self, script, semaphore},
             lease, quorum, request,

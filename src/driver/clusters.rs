@@ -70,7 +70,7 @@ impl Clusters {
             for (server, link) in cluster.router.servers().zip(&cluster.links) {
                 cluster.router.set_pending_lookup(server, network.pending_lookup(*link));
             }
-            cluster.router.set_urgency(network.urgency);
+            cluster.router.set_urgent(engine.is_urgent());
             if cluster.router.poll_timeout().is_some_and(|due| due <= now) {
                 cluster.router.set_routine(engine.is_routine(cluster.node));
                 cluster.router.handle_timeout(now);

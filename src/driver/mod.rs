@@ -339,7 +339,6 @@ impl Driver {
                 self.nodes.queue_failed(clock::now(), node.index(), stats, error);
             }
         }
-        self.network.urgency = self.engine.urgency();
         while let Some(node) = self.engine.sessions_mut().poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),
@@ -348,7 +347,7 @@ impl Driver {
                 }
             }
         }
-        self.network.hasten(self.engine.take_new_deadline());
+        self.network.hasten(self.engine.take_latest_need());
         if self.clusters.is_empty() {
             self.engine
                 .write_output(clock::now(), |node, bytes, _| self.network.write(node, bytes));

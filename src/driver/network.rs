@@ -19,12 +19,13 @@ use super::{
     socket::Target,
     system::Selector,
     tls::explained,
+    transport::READS_PER_EVENT,
 };
 use crate::{
     config::{Address, Credentials, Host},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, Need, Urgency},
+        connection::{Closing, Need, redial::Stage},
         util::NodeId,
     },
     types::Time,
@@ -44,8 +45,6 @@ pub(super) struct Network {
     waker: Arc<Waker>,
     links: Vec<Link>,
     connect_timeout: Duration,
-    /// Selects whether unanswered connects to an unreachable server are repeated.
-    pub(super) urgency: Urgency,
     /// Socket readiness that has been polled but not yet handled.
     ready: VecDeque<Readiness>,
     /// Readiness of sockets in a TLS handshake. Handshakes are CPU-intensive, so they are handled
@@ -126,7 +125,6 @@ impl Network {
             resolver: Resolver::new(waker.clone()),
             waker,
             connect_timeout,
-            urgency: Urgency::Low,
             ready: VecDeque::with_capacity(EVENTS_PER_POLL),
             handshakes: VecDeque::new(),
             handshake_budget: 0,
@@ -171,7 +169,7 @@ impl Network {
 
     /// Returns how long the TLS handshake with `node` took, if it outlived its connection attempt.
     pub(super) fn tls_delay(&self, node: NodeId) -> Option<Duration> {
-        self.links[node.index()].tls_delay
+        self.links[node.index()].redial.tls_delay
     }
 
     /// Returns `true` if events are waiting to be handled, or if the last poll may have left some
@@ -184,7 +182,7 @@ impl Network {
     /// Returns the time at which [`connect_due`](Self::connect_due) should next be called, to open
     /// or close a socket.
     pub(super) fn timeout(&self) -> Option<Time> {
-        self.links.iter().filter_map(|link| link.next_at(self.urgency)).min()
+        self.links.iter().filter_map(Link::next_at).min()
     }
 
     /// Polls the sockets, blocking for at most `timeout`. [`next`](Self::next) returns the
@@ -310,10 +308,10 @@ impl Network {
     /// Starts to connect to `node`, whose connection must be closed. First reads its password and
     /// certificate files if [`Link::wants_files`] requires that.
     ///
-    /// `need` takes the time since which the link has been down.
-    pub(super) fn open(&mut self, node: NodeId, need: impl FnOnce(Time) -> Need) {
+    /// `need` takes the time since which the link has been down, if deadlines matter.
+    pub(super) fn open(&mut self, node: NodeId, need: impl FnOnce(Option<Time>) -> Need) {
         let link = &mut self.links[node.index()];
-        link.begin_attempt(clock::now(), need);
+        link.redial.begin_attempt(clock::now(), link.master_state.is_some(), need);
         if !link.wants_files() {
             return self.continue_connect(node);
         }
@@ -328,16 +326,16 @@ impl Network {
     }
 
     /// Asks the sentinels of `node` for its master. See [`open`](Self::open) for `need`.
-    pub(super) fn ask_sentinels(&mut self, node: NodeId, need: impl FnOnce(Time) -> Need) {
-        self.links[node.index()].ask_sentinels(self.urgency, need);
+    pub(super) fn ask_sentinels(&mut self, node: NodeId, need: impl FnOnce(Option<Time>) -> Need) {
+        self.links[node.index()].ask_sentinels(need);
     }
 
-    /// Brings the next connections forward as far as a new call with `deadline` needs them.
+    /// Brings the next connections forward as far as the `latest` calls need them.
     #[inline]
-    pub(super) fn hasten(&mut self, deadline: Time) {
+    pub(super) fn hasten(&mut self, latest: Need) {
         for index in 0..self.links.len() {
             let link = &mut self.links[index];
-            if !link.works() && link.hasten(deadline, self.urgency) {
+            if !link.redial.works() && link.hasten(latest) {
                 let node = link.node;
                 self.queue.push_back((node, IoEvent::Restarted));
                 self.connect(node);
@@ -351,7 +349,7 @@ impl Network {
     fn continue_connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         link.lookup_error = None;
-        match link.follow_master(self.urgency) {
+        match link.follow_master() {
             Ok(Some(false)) => {}
             Ok(Some(true)) => {
                 let master = link.address.to_string().into();
@@ -391,10 +389,10 @@ impl Network {
         for index in 0..self.links.len() {
             let link = &mut self.links[index];
             let node = link.node;
-            if link.next_at(self.urgency).is_none_or(|at| clock::now() < at) {
+            if link.next_at().is_none_or(|at| clock::now() < at) {
                 continue;
             }
-            if link.must_replace(clock::now()) {
+            if let State::Open(_) = link.state {
                 self.close(node, Closing::Graceful);
                 self.queue.push_back((node, IoEvent::Replaced));
             } else if let Some(why) = link.report_suspension(clock::now()) {
@@ -582,7 +580,7 @@ impl Network {
     fn check_master(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
         if let Some(why) = link.untrusted_master_error() {
-            if !link.suspend(self.urgency) {
+            if !link.suspend() {
                 self.disconnected(node, why);
             }
         }
@@ -611,8 +609,8 @@ impl Network {
     #[cold]
     fn handle_connecting(&mut self, node: NodeId, readiness: Readiness) {
         let link = &mut self.links[node.index()];
-        if link.is_canary(readiness.token) {
-            let delay = link.read_canary(self.selector.registry());
+        if link.tokens(Stage::Canary).any(|it| it == readiness.token) {
+            let delay = link.read_canary(readiness.token, self.selector.registry());
             self.queue.extend(delay.map(|delay| (node, IoEvent::AnsweredLate(delay))));
         } else if link.is_in_tls_handshake(readiness.token) {
             self.handshakes.push_back(readiness);
@@ -659,7 +657,7 @@ impl Network {
     #[inline]
     fn read(&mut self, node: NodeId, readiness: Readiness) -> Option<usize> {
         // A connection can be suspended only before its first reply.
-        if !self.links[node.index()].works() {
+        if !self.links[node.index()].redial.works() {
             self.check_master(node);
         }
         let State::Open(transport) = &mut self.links[node.index()].state else {
@@ -705,11 +703,11 @@ impl Network {
     /// is in progress.
     fn connect(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
-        if let Err(error) = link.connect(clock::now(), self.urgency, self.selector.registry()) {
+        if let Err(error) = link.connect(clock::now(), self.selector.registry()) {
             return self.disconnected(node, error);
         }
         // The events of a TLS handshake are ignored between two attempts.
-        self.handshakes.extend(link.handshakes.tokens().map(Readiness::readable));
+        self.handshakes.extend(link.tokens(Stage::TlsHandshake).map(Readiness::readable));
     }
 
     /// Stops using the connection to `node` and queues a `Disconnected` event with `error`.
@@ -767,6 +765,3 @@ const EVENTS_PER_POLL: usize = 16;
 /// Size of the read buffer. Most replies are a few bytes, and the replies to the connection
 /// handshake usually fit too.
 const INPUT_BYTES: usize = 16 * 1024;
-/// Maximum number of reads for one readiness event, which limits how long one peer can occupy the
-/// loop. A connection that needs more is closed.
-const READS_PER_EVENT: u32 = 256;

@@ -5,15 +5,18 @@ use std::io;
 use mio::Registry;
 
 use super::{
-    socket::Socket,
-    tls::{Channel, explained},
+    socket::{Socket, Target},
+    tls::{Channel, Client, explained},
 };
-use crate::error::NodeError;
+use crate::{config::Address, error::NodeError};
 
 /// A byte stream to one server, either plain or encrypted.
 #[derive(Debug)]
 pub(super) struct Transport {
     pub(super) socket: Socket,
+    /// The server, whose certificate is expected. Several may share one `target`.
+    pub(super) address: Address,
+    pub(super) target: Target,
     pub(super) tls: Option<Channel>,
     /// `true` once any data has been read from the connection, not counting the TLS handshake.
     pub(super) has_received: bool,
@@ -23,8 +26,34 @@ pub(super) struct Transport {
 }
 
 impl Transport {
-    pub(super) fn new(socket: Socket) -> Self {
-        Self { socket, tls: None, has_received: false, write_error: None }
+    pub(super) fn new(socket: Socket, address: Address, target: Target) -> Self {
+        Self { socket, address, target, tls: None, has_received: false, write_error: None }
+    }
+
+    /// Advances the TLS handshake. Returns `true` if it has finished.
+    pub(super) fn handshake(&mut self, client: &Client, registry: &Registry) -> io::Result<bool> {
+        self.socket.on_writable();
+        let channel = match &mut self.tls {
+            Some(channel) => channel,
+            none => none.insert(client.channel()?),
+        };
+        channel.handshake(&mut self.socket, registry)
+    }
+
+    /// Reads one byte from an abandoned connection. Returns `false` if the server may still reply.
+    pub(super) fn has_reply(&mut self, registry: &Registry) -> io::Result<bool> {
+        // A few TLS records, such as session tickets, precede a reply.
+        for _ in 0..READS_PER_EVENT {
+            match self.read(&mut [0]) {
+                Ok((0, _)) => break,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    return self.socket.rearm(registry).map(|()| false);
+                }
+                result => return result.map(|_| true),
+            }
+        }
+        Err(io::ErrorKind::UnexpectedEof.into())
     }
 
     /// Reads once. Returns the number of bytes read and whether more may be available.
@@ -68,3 +97,7 @@ impl Transport {
         false
     }
 }
+
+/// Maximum number of reads for one readiness event, which limits how long one peer can occupy the
+/// loop. A connection that needs more is closed.
+pub(super) const READS_PER_EVENT: u32 = 256;

@@ -28,7 +28,7 @@ use crate::{
     },
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Input, Untracked, Urgency},
+        connection::{Input, Untracked},
         wire::{
             cluster::map::LIMITS,
             handshake::{Handshake, HandshakeConfig, Progress},
@@ -367,14 +367,15 @@ fn connect(
     let mut poll = Poll::new()?;
     let mut events = Events::with_capacity(addresses.len());
     let mut sockets = 0;
+    let repeats = true; // The caller waits for the connection.
     loop {
         let open = |target: &Target| {
             sockets += 1;
             Socket::connect(target, poll.registry(), Token(sockets))
         };
-        race.connect(clock::now(), Urgency::High, open).map_err(node_error)?;
+        race.connect(clock::now(), repeats, open).map_err(node_error)?;
         let mut timeout = time_left_or_timeout(deadline)?;
-        if let Some(next_at) = race.next_at(Urgency::High) {
+        if let Some(next_at) = race.next_at(repeats) {
             timeout = timeout.min(next_at.since(clock::now()));
         }
         match poll.poll(&mut events, Some(timeout)) {

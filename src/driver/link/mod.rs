@@ -1,10 +1,13 @@
-//! The connection state of one server, from reading its password file to an open transport.
+//! Opens the connection to one server, and holds its sockets.
+//!
+//! A user gets connections that follow a changed password, certificate, address or master without a
+//! restart. A hung mount, resolver or address delays no other node. An attempt reads the [`files`],
+//! [`resolve`]s the host name, and lets its addresses [`race`]. [`Redial`] decides when a silent
+//! server gets another connection.
 
 pub(super) mod files;
-mod handshakes;
 pub(super) mod race;
 pub(super) mod resolve;
-mod silence;
 
 use std::{io, mem, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -12,10 +15,8 @@ use mio::{Registry, Token, Waker};
 
 use self::{
     files::{PasswordFile, read_timeout_error},
-    handshakes::TlsHandshakes,
     race::Race,
     resolve::{pending_lookup, timeout_error},
-    silence::{Canary, Silence},
 };
 use super::{
     clock,
@@ -28,7 +29,10 @@ use crate::{
     config::{Address, Host},
     error::NodeError,
     redlock::{
-        connection::{Closing, Need, Urgency},
+        connection::{
+            Closing, Need,
+            redial::{Kept, Redial, Stage},
+        },
         util::NodeId,
     },
     types::Time,
@@ -59,20 +63,8 @@ pub(super) struct Link {
     master: Option<Master>,
     pub(super) state: State,
     pub(super) tls: Option<Client>,
-    pub(super) handshakes: TlsHandshakes,
-    /// How soon the client needs the connection of the current attempt.
-    need: Need,
-    /// When the first attempt since the last reply started, unless the link works.
-    down_since: Option<Time>,
-    /// Set if a connection was abandoned without any reply, and none has arrived since.
-    silence: Option<Silence>,
-    /// When the latest connection was opened.
-    opened_at: Time,
-    /// When to replace the open connection unless it receives a reply.
-    replace_at: Option<Time>,
+    pub(super) redial: Redial<Transport>,
     connect_timeout: Duration,
-    /// How long the TLS handshake of the open connection took, if it outlived its attempt.
-    pub(super) tls_delay: Option<Duration>,
     pub(super) password_file: Option<PasswordFile>,
     /// `true` while a thread is reading the password and certificate files, for the current
     /// connection attempt or an earlier one.
@@ -88,8 +80,6 @@ pub(super) struct Link {
     /// count rotates the order in which a host's addresses are tried, so that an address that
     /// accepts connections but never replies cannot shut out the others.
     failures: usize,
-    /// `true` if the last attempt to open a socket has failed or timed out.
-    is_unreachable: bool,
     /// The address to which the host name led in the last successful connection attempt.
     last_target: Option<Target>,
     /// Set if the current connection goes to `last_target`, because the lookup has failed or hangs.
@@ -136,22 +126,15 @@ impl Link {
             master_state,
             master: None,
             state: State::Closed,
+            redial: Redial::new(connect_timeout, tls.is_some()),
             tls,
-            handshakes: TlsHandshakes::new(connect_timeout),
-            need: Need::NONE,
-            down_since: None,
-            silence: None,
-            opened_at: Time::default(),
-            replace_at: None,
             connect_timeout,
-            tls_delay: None,
             was_read: password_file.is_none(),
             password_file,
             is_being_read: false,
             node,
             sockets: 0,
             failures: 0,
-            is_unreachable: false,
             last_target: None,
             lookup_error: None,
         }
@@ -175,36 +158,22 @@ impl Link {
         Ok(())
     }
 
-    /// Records the start of a connection attempt at `now`. `need` takes the start of the first
-    /// attempt since the last reply.
-    pub(super) fn begin_attempt(&mut self, now: Time, need: impl FnOnce(Time) -> Need) {
-        // Finding the need takes time, and a port that refuses connections does not depend on it.
-        let may_be_silent =
-            self.silence.is_some() || self.tls.is_some() || self.master_state.is_some();
-        self.need = match self.down_since {
-            Some(since) if may_be_silent => need(since),
-            _ => Need::NONE,
-        };
-        self.down_since.get_or_insert(now);
-    }
-
-    /// Adds the `deadline` of a new call to the need of the current attempt. Returns `true` if that
+    /// Adds the need of the `latest` calls to that of the current attempt. Returns `true` if that
     /// makes another TLS handshake due, for which the caller must [`connect`](Self::connect).
     #[cold]
-    pub(super) fn hasten(&mut self, deadline: Time, urgency: Urgency) -> bool {
-        let before = self.need;
-        self.need = before.with_deadline(deadline);
-        if self.need == before {
+    pub(super) fn hasten(&mut self, latest: Need) -> bool {
+        let now = clock::now();
+        // An open connection that has a time to be replaced needs nothing else.
+        if !self.redial.hasten(now, latest)
+            || matches!(self.state, State::Open(_) if self.redial.replace_at.is_some())
+        {
             return false;
         }
-        let now = clock::now();
-        if self.replace_at.is_some() {
-            self.schedule_replacement(now);
-        } else if let Some(master_state) = &self.master_state {
-            master_state.refresh(urgency, self.need);
+        if let Some(master_state) = &self.master_state {
+            master_state.refresh(self.redial.need);
         }
         match mem::replace(&mut self.state, State::Closed) {
-            State::Resumed(race) if self.handshakes.is_another_due(now, self.need) => {
+            State::Resumed(race) if self.redial.is_socket_due(now) => {
                 self.state = State::Connecting(race.starting_at(now));
                 true
             }
@@ -215,57 +184,36 @@ impl Link {
         }
     }
 
-    /// Returns `true` if the server has replied on the current connection.
-    #[inline]
-    pub(super) fn works(&self) -> bool {
-        self.down_since.is_none()
-    }
-
-    /// Sets when to replace the open connection, if an earlier one has received nothing.
-    fn schedule_replacement(&mut self, now: Time) {
-        if let Some(silence) = &self.silence {
-            let interval = silence.interval(now, self.need, self.tls.is_some());
-            self.replace_at = Some(self.opened_at.after(interval.max(self.connect_timeout)));
-        }
-    }
-
-    /// Returns `true` if the open connection has been silent for longer than the need allows.
-    pub(super) fn must_replace(&self, now: Time) -> bool {
-        self.replace_at.is_some_and(|at| at <= now)
-    }
-
     /// Records the first reply on the open connection.
     #[cold]
     pub(super) fn record_reply(&mut self, registry: &Registry) {
-        self.down_since = None;
-        self.end_silence(registry);
+        close_all(self.redial.end_outage(), registry);
     }
 
-    /// Returns `true` if the mio `token` belongs to the [canary](silence).
-    pub(super) fn is_canary(&self, token: Token) -> bool {
-        self.silence.as_ref().is_some_and(|silence| silence.is_canary(token))
+    /// Iterates over the mio tokens of the sockets that are silent at `stage`, oldest first.
+    pub(super) fn tokens(&self, stage: Stage) -> impl Iterator<Item = Token> {
+        self.redial.kept(stage).map(|it| it.stream.socket.token())
     }
 
-    /// Reads from the canary. Returns the server's delay if it has answered.
-    pub(super) fn read_canary(&mut self, registry: &Registry) -> Option<Duration> {
-        let delay = self.silence.as_mut()?.read(clock::now(), registry)?;
-        self.end_silence(registry);
-        Some(delay)
-    }
-
-    fn end_silence(&mut self, registry: &Registry) {
-        self.replace_at = None;
-        if let Some(mut silence) = self.silence.take() {
-            silence.close(registry);
+    /// Reads from the canary with the mio `token`. Returns the server's delay if it has answered.
+    pub(super) fn read_canary(&mut self, token: Token, registry: &Registry) -> Option<Duration> {
+        let canary = self.redial.find(|it| it.socket.token() == token)?;
+        let delay = clock::now().since(canary.opened_at);
+        match canary.stream.has_reply(registry) {
+            Ok(true) => {
+                close_all(self.redial.end_silence(), registry);
+                return Some(delay);
+            }
+            Ok(false) => {}
+            Err(_) => close_all(self.redial.take(|it| it.stage == Stage::Canary), registry),
         }
+        None
     }
 
     /// Closes all sockets without changing their registrations.
     pub(super) fn drop_sockets(&mut self) {
         self.state = State::Closed;
-        self.handshakes.drop_sockets();
-        self.silence = None;
-        self.replace_at = None;
+        self.redial.take(|_| true);
     }
 
     /// Returns `true` if a connection attempt should wait for the password and certificate files to
@@ -300,11 +248,11 @@ impl Link {
     ///
     /// Returns `Some(true)` if the address changed, and `Some(false)` if it did not or the node has
     /// no sentinels. Returns `None` if no master has been confirmed recently.
-    pub(super) fn follow_master(&mut self, urgency: Urgency) -> Result<Option<bool>, NodeError> {
+    pub(super) fn follow_master(&mut self) -> Result<Option<bool>, NodeError> {
         let Some(master_state) = &self.master_state else {
             return Ok(Some(false));
         };
-        let Some(master) = master_state.refresh(urgency, self.need) else {
+        let Some(master) = master_state.refresh(self.redial.need) else {
             return Ok(None);
         };
         let is_same = self.address == master.address;
@@ -325,19 +273,15 @@ impl Link {
         (!is_trusted && !is_unused()).then(|| self.no_master_error())
     }
 
-    /// Suspends a connection to an unconfirmed master, if that master was late with the TLS
-    /// handshake and has yet to reply. Returns `false` if the caller must disconnect instead.
-    ///
-    /// The crowd that delays a master also delays its sentinels. Without this, each client would
-    /// make the master repeat the handshake.
+    /// Suspends a connection to an unconfirmed master, if it [may be](Redial::may_suspend). Returns
+    /// `false` if the caller must disconnect instead.
     #[cold]
-    pub(super) fn suspend(&mut self, urgency: Urgency) -> bool {
+    pub(super) fn suspend(&mut self) -> bool {
         let master_state = self.master_state.as_ref().expect("the node has sentinels");
         match mem::replace(&mut self.state, State::Closed) {
             State::Open(transport)
-                if self.tls_delay.is_some()
-                    && !transport.has_received
-                    && master_state.refresh(urgency, self.need).is_none() =>
+                if self.redial.may_suspend()
+                    && master_state.refresh(self.redial.need).is_none() =>
             {
                 self.state = State::Suspended { transport, ask_at: clock::now() };
                 true
@@ -359,9 +303,9 @@ impl Link {
     }
 
     /// Asks the sentinels for the master as urgently as a new connection attempt would.
-    pub(super) fn ask_sentinels(&mut self, urgency: Urgency, need: impl FnOnce(Time) -> Need) {
-        self.begin_attempt(clock::now(), need);
-        self.master_state.as_ref().expect("the node has sentinels").refresh(urgency, self.need);
+    pub(super) fn ask_sentinels(&mut self, need: impl FnOnce(Option<Time>) -> Need) {
+        self.redial.begin_attempt(clock::now(), true, need);
+        self.master_state.as_ref().expect("the node has sentinels").refresh(self.redial.need);
     }
 
     /// Resumes the suspended connection, and returns its mio token. Fails if the `master` that the
@@ -463,40 +407,33 @@ impl Link {
         timeout: Duration,
         registry: &Registry,
     ) {
-        self.handshakes.close_expired(now, registry);
-        self.handshakes.keep_only(&self.address, &targets, registry);
+        close_all(self.redial.take_expired(now), registry);
+        let is_astray = |Kept { stream, stage, .. }: &Kept<Transport>| {
+            let leads_there = stream.address == self.address && targets.contains(&stream.target);
+            *stage == Stage::TlsHandshake && !leads_there
+        };
+        close_all(self.redial.take(is_astray), registry);
         let race = Race::new(&self.address, targets, now, timeout);
-        let is_due = self.handshakes.is_another_due(now, self.need);
+        let is_due = self.redial.is_socket_due(now);
         self.state = if is_due { State::Connecting(race) } else { State::Resumed(race) };
     }
 
-    /// Returns the urgency of the current attempt. The first after a working connection is urgent
-    /// for every client, because a single lost packet must not fail it.
-    fn attempt_urgency(&self, client: Urgency) -> Urgency {
-        if self.is_unreachable { client } else { Urgency::High }
-    }
-
     /// Returns when to call [`connect`](Self::connect), to open or close a socket.
-    pub(super) fn next_at(&self, urgency: Urgency) -> Option<Time> {
+    pub(super) fn next_at(&self) -> Option<Time> {
         let next_socket = match &self.state {
-            State::Open(_) => return self.replace_at,
+            State::Open(_) => return self.redial.replace_at,
             State::Suspended { ask_at, .. } => return Some(*ask_at),
-            State::Connecting(race) => race.next_at(self.attempt_urgency(urgency)),
+            State::Connecting(race) => race.next_at(self.redial.repeats_connects()),
             State::Resolving { fallback_at } => self.last_target.is_some().then_some(*fallback_at),
             _ => None,
         };
-        Time::earliest(next_socket, self.handshakes.expires_at())
+        Time::earliest(next_socket, self.redial.expires_at())
     }
 
     /// Opens sockets to those of the host's addresses that are due to be tried, and closes expired
     /// TLS handshakes. Fails if every address has failed.
-    pub(super) fn connect(
-        &mut self,
-        now: Time,
-        urgency: Urgency,
-        registry: &Registry,
-    ) -> Result<(), NodeError> {
-        self.handshakes.close_expired(now, registry);
+    pub(super) fn connect(&mut self, now: Time, registry: &Registry) -> Result<(), NodeError> {
+        close_all(self.redial.take_expired(now), registry);
         if let (State::Resolving { fallback_at }, Address::Tcp { host: Host::Name(name), .. }) =
             (&self.state, &self.address)
         {
@@ -504,11 +441,10 @@ impl Link {
                 self.fall_back(timeout_error(name), now, registry)?;
             }
         }
-        let urgency = self.attempt_urgency(urgency);
         let State::Connecting(race) = &mut self.state else {
             return Ok(());
         };
-        let result = race.connect(now, urgency, |target| {
+        let result = race.connect(now, self.redial.repeats_connects(), |target| {
             self.sockets += 1;
             let token = Token((self.sockets << NODE_BITS) | self.node.index());
             Socket::connect(target, registry, token)
@@ -527,32 +463,27 @@ impl Link {
         };
         self.close(registry);
         self.record_reached(target.clone());
-        let transport = Transport::new(socket);
+        let transport = Transport::new(socket, self.address.clone(), target);
         if self.tls.is_some() {
-            self.handshakes.start(clock::now(), self.address.clone(), target, transport, registry);
+            close_all(self.redial.start_handshake(clock::now(), transport), registry);
             self.state = State::Handshaking;
         } else {
-            self.open(transport, None, registry);
+            self.open(transport, clock::now(), registry);
         }
         true
     }
 
-    /// Ends the connection attempt with `transport`, and closes its other sockets. A `tls_delay`
-    /// shows a slow server, whose connection must not be replaced early.
-    fn open(&mut self, transport: Transport, tls_delay: Option<Duration>, registry: &Registry) {
-        self.handshakes.close_all(registry);
-        self.tls_delay = tls_delay;
-        self.opened_at = clock::now();
-        if tls_delay.is_none() {
-            self.schedule_replacement(self.opened_at);
-        }
+    /// Ends the attempt with a `transport` that connected at `started_at`, and closes its other
+    /// sockets.
+    fn open(&mut self, transport: Transport, started_at: Time, registry: &Registry) {
+        close_all(self.redial.record_open(clock::now(), started_at), registry);
         if let State::Connecting(race) = mem::replace(&mut self.state, State::Open(transport)) {
             race.close(registry);
         }
     }
 
     fn record_reached(&mut self, target: Target) {
-        self.is_unreachable = false;
+        self.redial.is_unreachable = false;
         self.last_target = Some(target);
     }
 
@@ -561,7 +492,7 @@ impl Link {
     pub(super) fn is_in_tls_handshake(&self, token: Token) -> bool {
         let knows_targets =
             matches!(self.state, State::Connecting(_) | State::Resumed(_) | State::Handshaking);
-        knows_targets && self.handshakes.tokens().any(|it| it == token)
+        knows_targets && self.tokens(Stage::TlsHandshake).any(|it| it == token)
     }
 
     /// Advances the TLS handshake with the mio `token`. Returns `true` if it has finished and the
@@ -573,15 +504,20 @@ impl Link {
     ) -> Result<bool, NodeError> {
         let client = self.tls.as_ref().expect("only a link with TLS has handshakes");
         let is_newest = matches!(self.state, State::Resumed(_) | State::Handshaking)
-            && self.handshakes.tokens().last() == Some(token);
-        let handshake = match self.handshakes.advance(token, client, registry).map_err(explained) {
-            Ok(Some(handshake)) => handshake,
-            Err(error) if is_newest || error.is_permanent() => return Err(error),
-            Ok(None) | Err(_) => return Ok(false),
-        };
-        let delay = handshake.delay(clock::now());
-        self.record_reached(handshake.target);
-        self.open(handshake.transport, delay, registry);
+            && self.tokens(Stage::TlsHandshake).last() == Some(token);
+        let has_token = |it: &Transport| it.socket.token() == token;
+        let handshake = self.redial.find(has_token).expect("the handshake is open");
+        let result = handshake.stream.handshake(client, registry);
+        if let Ok(false) = result {
+            return Ok(false);
+        }
+        let ended = self.redial.take(|it| has_token(&it.stream)).remove(0);
+        if let Err(error) = result.map_err(explained) {
+            ended.stream.socket.close(registry);
+            return if is_newest || error.is_permanent() { Err(error) } else { Ok(false) };
+        }
+        self.record_reached(ended.stream.target.clone());
+        self.open(ended.stream, ended.opened_at, registry);
         Ok(true)
     }
 
@@ -602,7 +538,6 @@ impl Link {
 
     /// Stops using the connection, or ends the attempt to establish it.
     pub(super) fn fail(&mut self, registry: &Registry) {
-        self.replace_at = None;
         match mem::replace(&mut self.state, State::Closed) {
             State::Open(transport) => self.state = State::Failed(transport),
             state => {
@@ -619,7 +554,6 @@ impl Link {
     /// place of a generic timeout. The causes covered are a wait for the password or certificate
     /// files, for the sentinels, for a DNS lookup, and for the first TLS reply.
     pub(super) fn close(&mut self, registry: &Registry) -> Option<NodeError> {
-        self.replace_at = None;
         match mem::replace(&mut self.state, State::Closed) {
             State::Closed => {}
             State::Resolving { .. } => return pending_lookup(&self.address),
@@ -630,21 +564,18 @@ impl Link {
             }
             State::ReadingFiles => return Some(read_timeout_error()),
             State::Connecting(race) => {
-                self.is_unreachable = true;
+                self.redial.is_unreachable = true;
                 race.close(registry);
                 return self.lookup_error.clone();
             }
-            State::Resumed(_) => return self.handshakes.end_attempt(),
-            State::Handshaking => {
-                self.failures += 1;
-                return self.handshakes.end_attempt();
+            state @ (State::Resumed(_) | State::Handshaking) => {
+                self.failures += usize::from(matches!(state, State::Handshaking));
+                let newest = self.redial.kept(Stage::TlsHandshake).last()?;
+                return newest.stream.tls.as_ref()?.timeout_error();
             }
             State::Open(transport) if !transport.has_received => {
                 self.failures += 1;
-                let target = self.last_target.clone();
-                let abandoned = Canary { transport, target, opened_at: self.opened_at };
-                let silence = self.silence.get_or_insert_with(|| Silence::new(self.opened_at));
-                silence.offer(abandoned, self.connect_timeout, registry);
+                close_all(self.redial.abandon(transport, |a, b| a.target == b.target), registry);
             }
             State::Open(transport) | State::Failed(transport) => {
                 self.failures += usize::from(!transport.has_received);
@@ -653,6 +584,10 @@ impl Link {
         }
         None
     }
+}
+
+fn close_all(kept: impl IntoIterator<Item = Kept<Transport>>, registry: &Registry) {
+    kept.into_iter().for_each(|it| it.stream.socket.close(registry));
 }
 
 /// Number of low bits of a mio token that hold the index of the server connection. The higher bits

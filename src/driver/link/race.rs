@@ -12,7 +12,7 @@ use mio::{Registry, Token};
 use crate::{
     config::{Address, Host},
     driver::socket::{Socket, Target},
-    redlock::connection::Urgency,
+    redlock::connection::URGENT_MAX,
     types::Time,
 };
 
@@ -50,12 +50,12 @@ impl Race {
         targets.reverse();
         let shares = u32::try_from(targets.len() + 1).unwrap_or(u32::MAX);
         // A longer timeout indicates a more distant server.
-        let repeat_delay = (timeout / (REPEATS_MAX + 1)).max(DELAY_MAX);
+        let repeat_delay = (timeout / (REPEATS_MAX + 1)).max(URGENT_MAX);
         Self {
             waiting: targets,
             in_progress: Vec::new(),
             next_at: now,
-            delay: (timeout / shares).min(DELAY_MAX),
+            delay: (timeout / shares).min(URGENT_MAX),
             repeats: 0,
             repeat_at: now.after(repeat_delay),
             repeat_delay,
@@ -69,10 +69,11 @@ impl Race {
         Self { next_at: now, repeat_at: now.after(self.repeat_delay), ..self }
     }
 
-    /// Returns when to start another attempt, or `None` if there will be none.
-    pub(crate) fn next_at(&self, urgency: Urgency) -> Option<Time> {
+    /// Returns when to start another attempt, or `None` if there will be none. Unanswered
+    /// addresses are tried again only if the caller `repeats` them.
+    pub(crate) fn next_at(&self, repeats: bool) -> Option<Time> {
         let next_address = (!self.waiting.is_empty()).then_some(self.next_at);
-        Time::earliest(next_address, self.next_repeat(urgency))
+        Time::earliest(next_address, self.next_repeat(repeats))
     }
 
     /// Starts the connection attempts that are due. Fails if every address has been tried and has
@@ -80,10 +81,10 @@ impl Race {
     pub(crate) fn connect(
         &mut self,
         now: Time,
-        urgency: Urgency,
+        repeats: bool,
         mut socket: impl FnMut(&Target) -> io::Result<Socket>,
     ) -> io::Result<()> {
-        if self.next_repeat(urgency).is_some_and(|at| at <= now) {
+        if self.next_repeat(repeats).is_some_and(|at| at <= now) {
             self.repeat(now, &mut socket);
         }
         while self.in_progress.is_empty() || self.next_at <= now {
@@ -129,8 +130,8 @@ impl Race {
         self.in_progress.into_iter().for_each(|(_, socket)| socket.close(registry));
     }
 
-    fn next_repeat(&self, urgency: Urgency) -> Option<Time> {
-        (urgency == Urgency::High && self.repeats < REPEATS_MAX).then_some(self.repeat_at)
+    fn next_repeat(&self, repeats: bool) -> Option<Time> {
+        (repeats && self.repeats < REPEATS_MAX).then_some(self.repeat_at)
     }
 
     /// Starts one more attempt to each address that has not answered.
@@ -174,9 +175,5 @@ fn no_address() -> io::Error {
 }
 
 /// The most extra attempts to one address. They divide the default connect timeout into intervals
-/// of [`DELAY_MAX`].
+/// of [`URGENT_MAX`].
 const REPEATS_MAX: u32 = 3;
-
-/// The longest delay between connection attempts to two addresses of a host, as recommended by RFC
-/// 8305.
-const DELAY_MAX: Duration = Duration::from_millis(250);

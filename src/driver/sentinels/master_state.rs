@@ -17,11 +17,7 @@ use mio::Waker;
 
 use super::census::Census;
 use crate::{
-    config::Address,
-    driver::clock,
-    error::NodeError,
-    redlock::connection::{Need, Urgency},
-    types::Time,
+    config::Address, driver::clock, error::NodeError, redlock::connection::Need, types::Time,
 };
 
 /// A handle for reading the master that a node's sentinels report. The monitor thread, which
@@ -40,17 +36,10 @@ struct Shared {
     listener: OnceLock<Arc<Waker>>,
     /// Wakes the monitor thread, which queries the sentinels.
     monitor: OnceLock<Arc<Waker>>,
-    /// Set if the monitor thread should query the sentinels immediately.
-    refresh_request: Mutex<Option<Refresh>>,
+    /// Set if the monitor thread should query the sentinels immediately, for this need.
+    refresh_request: Mutex<Option<Need>>,
     census: Mutex<Census>,
     census_updated: Condvar,
-}
-
-/// A request for an immediate query of the sentinels.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Refresh {
-    pub(super) urgency: Urgency,
-    pub(super) need: Need,
 }
 
 /// What is currently known about a Sentinel node's master.
@@ -110,7 +99,7 @@ impl MasterState {
 
     /// Makes the monitor thread query the sentinels immediately. This method does not wait for the
     /// result. It returns the current master, if the sentinels have confirmed it recently enough.
-    pub(in crate::driver) fn refresh(&self, urgency: Urgency, need: Need) -> Option<Master> {
+    pub(in crate::driver) fn refresh(&self, need: Need) -> Option<Master> {
         let mut status = self.0.status();
         let (master, why) = match &*status {
             MasterStatus::Master(master) if master.is_trusted() => (Some(master.clone()), None),
@@ -122,7 +111,7 @@ impl MasterState {
             *status = MasterStatus::Pending(why);
         }
         drop(status);
-        *self.0.refresh_request() = Some(Refresh { urgency, need });
+        *self.0.refresh_request() = Some(need);
         self.0.wake_monitor();
         master
     }
@@ -180,7 +169,7 @@ impl MasterPublisher {
     }
 
     /// Takes the request for an immediate query of the sentinels, if there is one.
-    pub(super) fn take_refresh_request(&self) -> Option<Refresh> {
+    pub(super) fn take_refresh_request(&self) -> Option<Need> {
         self.0.upgrade()?.refresh_request().take()
     }
 
@@ -232,7 +221,7 @@ impl Shared {
         self.census.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn refresh_request(&self) -> MutexGuard<'_, Option<Refresh>> {
+    fn refresh_request(&self) -> MutexGuard<'_, Option<Need>> {
         self.refresh_request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -11,8 +11,8 @@ mod master_state;
 use std::{borrow::Cow, io, thread, time::Duration};
 
 pub(crate) use self::census::Census;
+use self::master_state::MasterPublisher;
 pub(super) use self::master_state::{Master, MasterState, MasterStatus};
-use self::master_state::{MasterPublisher, Refresh};
 use super::{
     clock,
     link::{LinkConfig, files::PasswordFile, resolve::pending_lookup},
@@ -23,7 +23,7 @@ use crate::{
     config::{Address, NodeConfig},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, LateHandshake, Need, Patience, Urgency},
+        connection::{Closing, LateHandshake, Need, Patience},
         rules::{MasterReports, STALE_MASTER_WINDOW},
         util::NodeId,
         wire::failover::sentinel::{Details, HostPort, Sentinel, SentinelMessage},
@@ -108,7 +108,7 @@ struct SentinelMonitor {
     next_at: Time,
     /// The latest request for the master, and when it lapses. A client renews its request with
     /// each connection attempt.
-    request: Option<(Refresh, Time)>,
+    request: Option<(Need, Time)>,
 }
 
 /// The monitor's connection to one sentinel.
@@ -181,16 +181,16 @@ impl SentinelMonitor {
             if let Some(request) = request {
                 // The request must outlast a query that is outstanding.
                 self.request = Some((request, now.after(self.timeout.saturating_mul(2))));
-                self.network.hasten(request.need.by);
             }
             self.request.take_if(|(_, until)| *until <= now);
-            self.network.urgency = self.request.map_or(Urgency::Low, |(it, _)| it.urgency);
+            let need = self.request.map_or(Need::NONE, |(need, _)| need);
+            self.network.hasten(Need { by: request.map_or(Time::NEVER, |new| new.by), ..need });
             if request.is_some() || now >= self.next_at {
-                self.query_all(now);
+                self.query_all(now, need);
             }
             let has_timed_out = self.expire_queries(now);
             if now >= self.next_at {
-                self.query_all(now);
+                self.query_all(now, need);
             }
             self.network.connect_due();
             for Peer { node, sentinel, .. } in &mut self.peers {
@@ -201,7 +201,7 @@ impl SentinelMonitor {
                 publisher.publish(verdict);
             }
             // The next query follows the verdict, which would otherwise never report a timeout.
-            if has_timed_out && self.network.urgency == Urgency::High {
+            if has_timed_out && need.is_urgent {
                 self.next_at = now;
             }
             let deadlines = self.peers.iter().filter_map(|peer| peer.deadline);
@@ -213,9 +213,8 @@ impl SentinelMonitor {
         }
     }
 
-    fn query_all(&mut self, now: Time) {
+    fn query_all(&mut self, now: Time, need: Need) {
         self.next_at = now.after(QUERY_INTERVAL);
-        let need = self.request.map_or(Need::NONE, |(it, _)| it.need);
         for peer in self.peers.iter_mut().filter(|peer| peer.deadline.is_none()) {
             let deadline = now.after(self.timeout);
             if peer.is_connected {

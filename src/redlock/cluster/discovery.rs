@@ -110,7 +110,7 @@ impl Cluster {
     pub(super) fn disconnect(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
         if !server.is_disconnected() {
-            server.reset(now, self.urgency);
+            server.reset(now, self.is_urgent);
             self.actions.push_back(IoAction::Close(id));
         }
     }
@@ -139,7 +139,7 @@ impl Cluster {
         self.is_timer_stale = true;
         let server = &mut self.servers[id.index()];
         self.is_interrupted |= server.is_master() && server.is_ready();
-        let is_in_doubt = server.failed(now, error, self.urgency);
+        let is_in_doubt = server.failed(now, error, self.is_urgent);
         self.actions.push_back(IoAction::Close(id));
         match self.stage {
             Stage::Closed => {}

@@ -48,7 +48,7 @@ use crate::{
     config::{Credentials, RestartGuard},
     error::{NodeError, ProtocolError},
     redlock::{
-        connection::{Closing, Input, LateHandshake, State, Urgency},
+        connection::{Closing, Input, LateHandshake, State},
         rules::{KeyTtl, KeyTtls, QuarantinePolicy},
         wire::{
             cluster::{map::parse_shards, probe::Step},
@@ -91,7 +91,7 @@ pub struct Cluster {
     /// The round-trip time to the farthest server.
     distance: Duration,
     stage: Stage,
-    urgency: Urgency,
+    is_urgent: bool,
     /// Whether nobody waits for the outstanding replies, so that they need no nudge.
     is_routine: bool,
     /// The known servers, indexed by [`ServerId`].
@@ -193,12 +193,12 @@ impl Cluster {
         self.adaptive_ttl = Some(ttl);
     }
 
-    /// Sets how soon an unreachable server is tried again.
-    pub(crate) fn set_urgency(&mut self, urgency: Urgency) {
+    /// Sets whether an unreachable server is tried again soon.
+    pub(crate) fn set_urgent(&mut self, is_urgent: bool) {
         // A command that may wait for a whole connection attempt learns why its server is
         // unavailable only during the backoff.
         let needs_backoff = self.node_timeout() >= self.settings.connect_timeout;
-        self.urgency = if needs_backoff { Urgency::Low } else { urgency };
+        self.is_urgent = is_urgent && !needs_backoff;
     }
 
     /// Sets whether the next timeouts omit their nudges, because nobody waits for a reply.

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     error::NodeError,
     redlock::{
-        connection::{Closing, Connection, LateEffect, Patience, Pending, State, Urgency},
+        connection::{Closing, Connection, LateEffect, Patience, Pending, State},
         util::hash_slot::key_in_slots,
         wire::{
             cluster::{
@@ -345,10 +345,10 @@ impl Server {
     ///
     /// Returns `true` if a command from the node's `Session` was still awaiting this server's
     /// reply. That command may or may not have run.
-    pub(super) fn failed(&mut self, now: Time, error: NodeError, urgency: Urgency) -> bool {
+    pub(super) fn failed(&mut self, now: Time, error: NodeError, is_urgent: bool) -> bool {
         let error = self.connection.diagnose(error);
         let is_in_doubt = self.purposes().any(|it| matches!(it, Purpose::Command(_)));
-        self.reset(now, urgency);
+        self.reset(now, is_urgent);
         let backoff = self.connection.backoff_mut();
         let is_timeout = matches!(error, NodeError::Timeout);
         self.is_unreachable |= backoff.has_failed() || is_timeout;
@@ -362,9 +362,9 @@ impl Server {
 
     /// Discards the connection's state and sets when the next attempt is due, without counting a
     /// failure.
-    pub(super) fn reset(&mut self, now: Time, urgency: Urgency) {
+    pub(super) fn reset(&mut self, now: Time, is_urgent: bool) {
         let delay = self.connection.backoff_mut().jittered_delay(now);
-        let delay = self.connection.adapt_delay(now, delay, urgency);
+        let delay = self.connection.adapt_delay(now, delay, is_urgent);
         self.last_closing = self.closing();
         self.connection.close(now.after(delay));
         self.disconnected_at = now;

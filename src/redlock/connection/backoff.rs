@@ -5,15 +5,6 @@ use std::time::Duration;
 use super::need::interval_before;
 use crate::{error::NodeError, types::Time};
 
-/// How soon a client needs to notice that a server is reachable again.
-#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum Urgency {
-    #[default]
-    Low,
-    /// The client holds a lock, is acquiring one, or waits for its nodes.
-    High,
-}
-
 /// Exponential backoff between connection attempts.
 #[derive(Debug)]
 pub(crate) struct Backoff {
@@ -125,9 +116,9 @@ const MIN: Duration = Duration::from_millis(25);
 /// `Backoff::delay_range` also resets the backoff if a connection stayed ready for this long.
 const MAX: Duration = Duration::from_millis(900);
 
-/// The longest interval between attempts to reach a server with [`Urgency::High`]. It equals the
-/// interval at which the driver repeats an unanswered connect.
-const URGENT_MAX: Duration = Duration::from_millis(250);
+/// The longest interval between attempts to reach a server for an urgent [need](super::Need). It is
+/// the delay between two connects that RFC 8305 recommends.
+pub(crate) const URGENT_MAX: Duration = Duration::from_millis(250);
 
 /// The starting value of the exponential reconnect delay after an authentication or configuration
 /// error.

@@ -14,17 +14,21 @@ use crate::types::Time;
 
 /// How soon a client needs a node that it cannot use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Need {
+pub struct Need {
     /// When the node is needed at the latest.
     pub(crate) by: Time,
     /// `true` if a call has failed during the outage, or a release is pending.
     pub(crate) is_overdue: bool,
     /// `true` if a caller waits for the connection itself.
     pub(crate) is_awaited: bool,
+    /// `true` if the client holds a lock, is acquiring one, or waits for its nodes. It then tries
+    /// an unreachable server several times a second, even if the other nodes suffice.
+    pub(crate) is_urgent: bool,
 }
 
 impl Need {
-    pub(crate) const NONE: Self = Self { by: Time::NEVER, is_overdue: false, is_awaited: false };
+    pub(crate) const NONE: Self =
+        Self { by: Time::NEVER, is_overdue: false, is_awaited: false, is_urgent: false };
 
     /// Adds the `deadline` of a call that has started during the outage.
     pub(crate) fn with_deadline(self, deadline: Time) -> Self {

@@ -3,8 +3,8 @@
 //! A silent connection is replaced after the connect timeout, because it may be dead. On an
 //! overloaded server, that only adds a handshake and repeats the commands. Two facts show that a
 //! server is slow instead of dead: it replies late, or it accepts a new connection. Both lengthen
-//! the time for replies. The second is weak, so the driver cuts its time short if the node is
-//! needed (`driver/link/silence.rs`). The time to open a transport stays the same, so the end of a
+//! the time for replies. The second is weak, so [`Redial`](super::redial::Redial) cuts it
+//! short if the node is needed. The time to open a transport stays the same, so the end of a
 //! network outage is noticed as quickly.
 //!
 //! A TLS handshake that is answered late shows a server that is busy with those of other clients.
@@ -23,7 +23,7 @@ pub(crate) struct Patience {
 
 /// A handshake that has outlived its connection attempt, and how long it has taken.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum LateHandshake {
+pub enum LateHandshake {
     /// The commands that set up a connection, which is no longer in use.
     Resp(Duration),
     Tls(Duration),
@@ -96,12 +96,12 @@ impl Patience {
 
 /// The longest time before a silent server gets a new connection, in connect timeouts. It bounds an
 /// idle client's recovery from a proxy that accepts a connection and never serves it.
-pub(crate) const SILENCE_MAX: u32 = 8;
+pub(super) const SILENCE_MAX: u32 = 8;
 
 /// The longest time for a TLS handshake, and for a reply after a late one, in connect timeouts.
 /// Redis 7.0 performs up to 1,000 handshakes before it reads a command, which takes half a minute
 /// on a tenth of a core.
-pub(crate) const SLOWNESS_MAX: u32 = 64;
+pub(super) const SLOWNESS_MAX: u32 = 64;
 
 /// The factor by which a reply may be slower than a late TLS handshake. A client near the front of
 /// a crowd waits for the handshakes of all the others.

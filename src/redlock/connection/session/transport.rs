@@ -6,7 +6,7 @@ use super::{Closing, Expected, Purpose, Session, scripts::ScriptCache};
 use crate::{
     error::NodeError,
     redlock::{
-        connection::{LateEffect, Patience, State, Urgency, backoff::attempt_before},
+        connection::{LateEffect, Patience, State, backoff::attempt_before},
         util::LeaseId,
         wire::handshake::NodeCapabilities,
     },
@@ -178,7 +178,7 @@ impl Session {
         &mut self,
         now: Time,
         error: &NodeError,
-        urgency: Urgency,
+        is_urgent: bool,
     ) -> (Duration, Duration) {
         if std::mem::take(&mut self.needs_login) {
             return (Duration::ZERO, Duration::ZERO); // The credentials have changed since.
@@ -188,7 +188,7 @@ impl Session {
         if error.is_permanent() {
             return (min, max);
         }
-        let max = self.connection.adapt_delay(now, max, urgency);
+        let max = self.connection.adapt_delay(now, max, is_urgent);
         (min.min(max / 2), max)
     }
 }

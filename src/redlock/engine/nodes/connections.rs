@@ -87,7 +87,7 @@ impl Engine {
 
     /// Reports that the driver has closed a silent connection to `node`, because a new one is
     /// needed.
-    pub(crate) fn handle_replaced(&mut self, now: Time, node: NodeId) {
+    pub fn handle_replaced(&mut self, now: Time, node: NodeId) {
         self.end_connection(now, node, NodeError::Timeout, Next::AtOnce);
     }
 
@@ -96,10 +96,10 @@ impl Engine {
         self.sessions.connects.remove(node);
         self.sessions.changes.insert(node);
         let error = self.sessions[node].diagnose(error);
-        let urgency = self.urgency();
+        let is_urgent = self.is_urgent();
         let (min, max) = match next {
             Next::AtOnce => (Duration::ZERO, Duration::ZERO),
-            Next::AfterBackoff => self.sessions[node].backoff_range(now, &error, urgency),
+            Next::AfterBackoff => self.sessions[node].backoff_range(now, &error, is_urgent),
         };
         let retry_at = now.after(self.random.delay(min, max));
         let was_ready = self.sessions[node].is_ready();

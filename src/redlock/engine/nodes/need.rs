@@ -2,7 +2,7 @@
 
 use crate::{
     redlock::{
-        connection::{Need, Urgency, needed_by_lock},
+        connection::{Need, needed_by_lock},
         engine::Engine,
         lease::Share,
         util::{NodeId, NodeSet},
@@ -38,13 +38,19 @@ impl Demand {
 }
 
 impl Engine {
-    /// Returns the need for `node`, which has been down `since`. This visits every request and lock.
-    pub(crate) fn need(&self, now: Time, node: NodeId, since: Time) -> Need {
+    /// Returns the need for `node`, which has been down `since`. This visits every request and
+    /// lock. Without `since`, it finds out only whether the need is urgent.
+    pub fn need(&self, now: Time, node: NodeId, since: Option<Time>) -> Need {
+        let is_urgent = self.is_urgent();
+        let Some(since) = since else {
+            return Need { is_urgent, ..Need::NONE };
+        };
         let is_releasing = self.releases().any(|id| self.pending_nodes(id).contains(node));
         let mut need = Need {
             by: self.login_needed_by(now, node),
             is_overdue: self.demand.failed_at > since || is_releasing,
             is_awaited: self.demand.wait_ends_at.is_some(),
+            is_urgent,
         };
         for request in self.requests.values() {
             let deadline = request.final_deadline().unwrap_or(Time::NEVER);
@@ -57,10 +63,11 @@ impl Engine {
         if self.inquiries.has_round() { need.with_deadline(since) } else { need }
     }
 
-    /// Takes the earliest deadline of the calls that have started since the last time.
+    /// Takes the need of the calls that have started since the last time.
     #[inline]
-    pub(crate) fn take_new_deadline(&mut self) -> Time {
-        std::mem::replace(&mut self.demand.new_deadline, Time::NEVER)
+    pub fn take_latest_need(&mut self) -> Need {
+        let by = std::mem::replace(&mut self.demand.new_deadline, Time::NEVER);
+        Need { by, is_urgent: self.is_urgent(), ..Need::NONE }
     }
 
     /// Records that a caller waits for a connected quorum until `deadline`.
@@ -86,10 +93,9 @@ impl Engine {
         }
     }
 
-    /// Returns how soon the end of a network outage must be noticed.
-    pub(crate) fn urgency(&self) -> Urgency {
-        let is_busy = self.leases.used() > self.releasing || self.demand.wait_ends_at.is_some();
-        if is_busy { Urgency::High } else { Urgency::Low }
+    /// See [`Need::is_urgent`].
+    pub(crate) fn is_urgent(&self) -> bool {
+        self.leases.used() > self.releasing || self.demand.wait_ends_at.is_some()
     }
 
     /// Returns when `node` is needed, apart from requests. They fail at once if refused logins leave

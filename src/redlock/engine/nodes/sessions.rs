@@ -129,12 +129,12 @@ impl Sessions {
     }
 
     /// Reports that `node` has answered a handshake after its timeout.
-    pub(crate) fn record_late(&mut self, now: Time, node: NodeId, handshake: LateHandshake) {
+    pub fn record_late(&mut self, now: Time, node: NodeId, handshake: LateHandshake) {
         self[node].record_late(now, handshake);
     }
 
     /// Reports that the attempt to open the transport to `node` has begun anew.
-    pub(crate) fn handle_restarted(&mut self, now: Time, node: NodeId) {
+    pub fn handle_restarted(&mut self, now: Time, node: NodeId) {
         self[node].restart_connecting(now);
     }
 
