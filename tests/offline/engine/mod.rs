@@ -24,6 +24,7 @@ mod min_hold;
 mod mixed_ttls;
 mod nudges;
 mod permits;
+mod reconnecting;
 mod redirects;
 mod redlock;
 mod release;
