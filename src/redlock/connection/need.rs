@@ -5,11 +5,13 @@
 //! the time that is left.
 //!
 //! Short calls that follow each other would always be in a hurry, and a slow server would never
-//! catch up with them. Once a call has failed, the deadlines of new calls therefore do not count.
-//! The interval is then an eighth of the outage so far.
+//! catch up with them. After a call has failed, the deadlines of new calls therefore do not count
+//! for [`SILENCE_MAX`] connect timeouts, in which even an idle client reconnects. For the rest of
+//! the outage, the interval is at most an eighth of its length so far.
 
 use std::time::Duration;
 
+use super::patience::SILENCE_MAX;
 use crate::types::Time;
 
 /// How soon a client needs a node that it cannot use.
@@ -19,6 +21,8 @@ pub struct Need {
     pub(crate) by: Time,
     /// `true` if a call has failed during the outage, or a release is pending.
     pub(crate) is_overdue: bool,
+    /// When the deadlines of new calls count again, after a failed one.
+    pub(crate) deadlines_count_at: Time,
     /// `true` if a caller waits for the connection itself.
     pub(crate) is_awaited: bool,
     /// `true` if the client holds a lock, is acquiring one, or waits for its nodes. It then tries
@@ -27,12 +31,27 @@ pub struct Need {
 }
 
 impl Need {
-    pub(crate) const NONE: Self =
-        Self { by: Time::NEVER, is_overdue: false, is_awaited: false, is_urgent: false };
+    pub(crate) const NONE: Self = Self {
+        by: Time::NEVER,
+        is_overdue: false,
+        deadlines_count_at: Time::from_nanos(0),
+        is_awaited: false,
+        is_urgent: false,
+    };
+
+    /// Adds the latest call that has failed during the outage.
+    pub(crate) fn with_failure(self, failed_at: Time, connect_timeout: Duration) -> Self {
+        let deadlines_count_at = failed_at.after(connect_timeout.saturating_mul(SILENCE_MAX));
+        Self { is_overdue: true, deadlines_count_at, ..self }
+    }
 
     /// Adds the `deadline` of a call that has started during the outage.
-    pub(crate) fn with_deadline(self, deadline: Time) -> Self {
-        if self.is_overdue { self } else { Self { by: self.by.min(deadline), ..self } }
+    pub(crate) fn with_deadline(self, now: Time, deadline: Time) -> Self {
+        if now < self.deadlines_count_at {
+            self
+        } else {
+            Self { by: self.by.min(deadline), ..self }
+        }
     }
 
     /// Returns the longest time between two connections, in an outage that began at `since`.

@@ -94,7 +94,7 @@ impl<S> Redial<S> {
     /// Adds the need of the `latest` calls. Returns `true` if the server is now needed sooner.
     pub fn hasten(&mut self, now: Time, latest: Need) -> bool {
         let before = self.need.by;
-        self.need = Need { is_urgent: latest.is_urgent, ..self.need.with_deadline(latest.by) };
+        self.need = Need { is_urgent: latest.is_urgent, ..self.need.with_deadline(now, latest.by) };
         if self.need.by < before {
             self.replace_at = self.replacement_time(now);
         }

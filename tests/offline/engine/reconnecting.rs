@@ -6,6 +6,8 @@ use std::{fmt::Write, io, time::Duration};
 
 use quorlock::internal::{
     LateHandshake,
+    engine::Reporting,
+    ids::LeaseId,
     redial::{Redial, Stage},
     request::Spec,
     time::Time,
@@ -23,7 +25,7 @@ const TIMELINES: &[(Transport, Port, Caller, &str)] = &[
     (Plain, Silent(3400), Constant, "0.0 1.0 2.0 3.0 4.0 -> 4.0"),
     (Plain, Silent(20400), Idle, "0.0 1.0 3.0 7.0 14.1 21.9 -> 21.9"),
     (Plain, Silent(20400), Holder, "0.0 1.0 3.0 6.3 9.3 11.8 14.1 16.0 17.7 19.2 20.2 21.4 -> 21.4"),
-    (Plain, Silent(20400), Sparse, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.2 12.7 14.2 16.0 18.0 20.2 22.7 -> 22.7"),
+    (Plain, Silent(20400), Sparse, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.0 12.4 13.9 15.7 17.6 19.8 20.8 -> 20.8"),
     (Plain, Silent(20400), Constant, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.2 12.7 14.2 16.0 18.0 20.2 22.7 -> 22.7"),
     (Plain, Slow(2500), Idle, "0.0 1.0 -> 3.5"),
     (Plain, Slow(2500), Holder, "0.0 1.0 -> 3.5"),
@@ -39,7 +41,7 @@ const TIMELINES: &[(Transport, Port, Caller, &str)] = &[
     (Tls, Silent(3400), Constant, "0.0 1.0 2.0 3.0 4.0 -> 4.0"),
     (Tls, Silent(20400), Idle, "0.0 1.0 5.0 13.0 21.0 -> 21.0"),
     (Tls, Silent(20400), Holder, "0.0 1.0 4.0 6.0 8.0 10.0 12.0 14.0 15.0 16.0 17.0 18.0 19.0 20.0 21.0 -> 21.0"),
-    (Tls, Silent(20400), Sparse, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.0 12.0 13.0 14.0 15.0 17.0 19.0 21.0 -> 21.0"),
+    (Tls, Silent(20400), Sparse, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.0 12.0 13.0 14.0 15.0 17.0 19.0 20.5 -> 20.5"),
     (Tls, Silent(20400), Constant, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.0 12.0 13.0 14.0 15.0 17.0 19.0 21.0 -> 21.0"),
     (Tls, Slow(2500), Idle, "0.0 1.0 -> 5.0"),
     (Tls, Slow(2500), Holder, "0.0 1.0 -> 5.0"),
@@ -59,6 +61,39 @@ fn connections_follow_their_timelines() {
         }
     }
     assert!(differences.is_empty(), "these timelines have changed:\n{differences}");
+}
+
+#[test]
+fn failed_call_does_not_delay_the_connection_for_a_much_later_one() {
+    late_call_succeeds_after(|outage, _| {
+        outage.call(ms(500));
+        outage.run_until(secs(2));
+        outage.world.not_acquired();
+    });
+}
+
+#[test]
+fn pending_release_does_not_delay_the_connection_for_a_call() {
+    late_call_succeeds_after(|outage, held| {
+        outage.world.engine.release(outage.world.now, held, Reporting::Unawaited);
+    });
+}
+
+/// Makes a call just after a silence of which an eighth is longer than the call waits.
+fn late_call_succeeds_after(event: fn(&mut Outage, LeaseId)) {
+    for transport in [Plain, Tls] {
+        for silence in (40_000..45_500).step_by(550) {
+            let mut world = World::new(1);
+            let held = world.acquired_by(Spec { ttl: ttl(secs(600)), ..spec("held") }).lease;
+            let mut outage = Outage::begin(world, transport, Silent(silence));
+            outage.run_until(secs(1));
+            event(&mut outage, held);
+            outage.run_until(ms(silence + 1000));
+            outage.call(secs(2));
+            outage.run_until(ms(silence + 3000));
+            outage.world.granted();
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -146,6 +181,12 @@ impl Outage {
     fn call(&mut self, timeout: Duration) {
         let now = self.world.now;
         self.world.engine.acquire(now, Spec { deadline: Some(now.after(timeout)), ..spec("r") });
+    }
+
+    fn run_until(&mut self, elapsed: Duration) {
+        while self.elapsed() < elapsed {
+            self.tick();
+        }
     }
 
     /// Runs one iteration of the event loop, and lets [`TICK`] pass.

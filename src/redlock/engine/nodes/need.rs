@@ -48,19 +48,23 @@ impl Engine {
         let is_releasing = self.releases().any(|id| self.pending_nodes(id).contains(node));
         let mut need = Need {
             by: self.login_needed_by(now, node),
-            is_overdue: self.demand.failed_at > since || is_releasing,
+            is_overdue: is_releasing,
             is_awaited: self.demand.wait_ends_at.is_some(),
             is_urgent,
+            ..Need::NONE
         };
+        if self.demand.failed_at > since {
+            need = need.with_failure(self.demand.failed_at, self.settings.connect_timeout);
+        }
         for request in self.requests.values() {
             let deadline = request.final_deadline().unwrap_or(Time::NEVER);
             if request.requested_at() <= since {
                 need.by = need.by.min(deadline);
             } else {
-                need = need.with_deadline(deadline);
+                need = need.with_deadline(now, deadline);
             }
         }
-        if self.inquiries.has_round() { need.with_deadline(since) } else { need }
+        if self.inquiries.has_round() { need.with_deadline(now, since) } else { need }
     }
 
     /// Takes the need of the calls that have started since the last time.
