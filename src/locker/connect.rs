@@ -146,8 +146,7 @@ impl Locker {
         Connecting::begin(&self.handle, timeout, timeout, limit)
     }
 
-    /// Retries the unconnected nodes as promptly as a new locker would, for a caller that waits
-    /// for the `remaining` time. Unlike a new locker, this keeps the handshakes in progress.
+    /// Retries the unconnected nodes at once, for a caller that waits for the `remaining` time.
     #[doc(hidden)]
     #[cfg(feature = "cli")]
     pub fn __restart_backoff(&self, remaining: Duration) {

@@ -27,17 +27,8 @@ impl Session {
         }
     }
 
-    /// Makes the next connection attempt due at `now`, unless the last error was permanent.
+    /// Makes the next connection attempt due at `now`.
     pub fn skip_backoff(&mut self, now: Time) {
-        if !self.last_error.is_permanent() {
-            self.connection.retry_by(now);
-        }
-    }
-
-    /// Forgets the failed attempts, and makes the next one due at `now` after any error.
-    #[cfg(feature = "cli")]
-    pub(crate) fn restart_backoff(&mut self, now: Time) {
-        self.connection.backoff_mut().record_success();
         self.connection.retry_by(now);
     }
 

@@ -48,7 +48,9 @@ impl ReleaseWait {
         if timeout > PATIENCE_MIN {
             let pending = unconfirmed.iter().map(|id| engine.pending_nodes(*id));
             for node in pending.fold(NodeSet::default(), |all, nodes| all | nodes) {
-                engine.sessions[node].skip_backoff(now);
+                if !engine.sessions[node].last_error().is_permanent() {
+                    engine.sessions[node].skip_backoff(now);
+                }
             }
         }
         // Two connect timeouts are enough to detect a dead connection and to replace it.

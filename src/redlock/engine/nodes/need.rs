@@ -87,13 +87,12 @@ impl Engine {
         self.demand.wait_ends_at = None;
     }
 
-    /// Retries the disconnected nodes at once, and then as promptly as new ones. This counts as a
-    /// call that ends at `deadline`.
+    /// Retries the disconnected nodes at once. This counts as a call that ends at `deadline`.
     #[cfg(feature = "cli")]
     pub fn restart_backoff(&mut self, now: Time, deadline: Time) {
         self.demand.record_call(deadline);
         for session in &mut self.sessions.all {
-            session.restart_backoff(now);
+            session.skip_backoff(now);
         }
     }
 
