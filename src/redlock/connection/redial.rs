@@ -3,13 +3,13 @@
 //! A client cannot tell a slow server from a hung one, or from a proxy that will never serve the
 //! connection. It therefore keeps the oldest silent connection, which a slow server answers first,
 //! and replaces the newest as soon as the [need](Need) for the node demands. Without a need, the
-//! interval grows to [`SILENCE_MAX`] connect timeouts. A connection can be silent at two stages:
+//! interval grows to `SILENCE_MAX` connect timeouts. A connection can be silent at two stages:
 //!
 //! - **The TLS handshake.** A server pays for it even if the client has left, so it outlives its
 //!   attempt, and a later attempt can finish it.
-//! - **The first reply.** The connection's owner gives the first its whole
-//!   [patience](super::Patience), and then abandons it. It stays open as a *canary*: a reply on it
-//!   shows that the server answers, and how late. The current connection is then left alone.
+//! - **The first reply.** The connection's owner gives the first its whole `Patience`, and then
+//!   abandons it. It stays open as a *canary*: a reply on it shows that the server answers, and how
+//!   late. The current connection is then left alone.
 
 use std::time::Duration;
 
