@@ -156,8 +156,8 @@ impl Engine {
         }
     }
 
-    /// Withdraws what request `id` has left on the nodes while it waited. Returns the slot to try, if
-    /// it needs any one of several and knows which is best.
+    /// Withdraws what request `id` has left on the nodes while it waited. Returns the slot to try,
+    /// if it needs any one of several and knows which is best.
     #[inline]
     fn interrupt_wait(&mut self, now: Time, id: RequestId) -> Option<usize> {
         if self.requests[id].spec().deadline.is_some() {
@@ -168,7 +168,8 @@ impl Engine {
         self.waiting().attempt_started(now, id)
     }
 
-    /// Creates the lease for an attempt of request `by`, with a new token. Its validity starts `now`.
+    /// Creates the lease for an attempt of request `by`, with a new token. Its validity starts
+    /// `now`.
     #[inline]
     fn begin_lease(&mut self, now: Time, by: RequestId, slot: Option<usize>) -> LeaseId {
         let token = self.new_token(now, by);

@@ -58,7 +58,8 @@ const PLAYS_MAX: usize = 3;
 const STAGGER: Duration = ms(200);
 
 impl Run {
-    /// Plays the scenes, and prints each wrong wait to stderr. The servers must be Redis 7 or later.
+    /// Plays the scenes, and prints each wrong wait to stderr. The servers must be Redis 7 or
+    /// later.
     ///
     /// # Errors
     ///

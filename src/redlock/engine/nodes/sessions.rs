@@ -333,8 +333,8 @@ impl Sessions {
     }
 }
 
-/// The three steps of [`write_output`](crate::redlock::engine::Engine::write_output) for one node, between which a
-/// simulated network can act.
+/// The three steps of [`write_output`](crate::redlock::engine::Engine::write_output) for one node,
+/// between which a simulated network can act.
 #[cfg(feature = "internals")]
 impl Sessions {
     /// Merges the releases and extensions that are queued for `node` into batches.
