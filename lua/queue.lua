@@ -41,8 +41,8 @@ local time = redis.call('TIME')
 local micros = time[1] .. string.sub('00000' .. time[2], -6)
 if not stored and not ARGV[4] then
   local marker = KEYS[3] and redis.pcall('GET', KEYS[3])
-  -- The queue's own marker outlasts a queue that has expired.
-  if marker == 'queue' then
+  -- The queue's own marker outlasts a queue that has expired, so a waiter that leaves deletes it.
+  if marker == 'queue' and not is_only_serving then
     redis.pcall('DEL', KEYS[3])
   end
   return micros .. (marker == '1' and ' wanted' or ' left')

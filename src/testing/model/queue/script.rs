@@ -43,7 +43,7 @@ impl QueueCall {
             if is_leaving {
                 server.untracked.push(self.queue.clone());
             }
-            if self.has_marker {
+            if is_leaving && self.has_marker {
                 server.queue_markers.remove(&self.key);
             }
             let is_wanted = self.has_marker && server.contention_markers.contains(&self.key);
