@@ -163,10 +163,17 @@ impl Obstacle {
         match (&*self, &news) {
             (_, Self::Unknown) | (Self::Holder(_), Self::Holder(None) | Self::EarlierHolder) => {}
             (Self::Unknown, _) => *self = news,
+            (Self::Holder(Some(_)), Self::Holder(Some(attempt))) if is_undecided(attempt) => {}
             (_, Self::Nodes(attempt)) if attempt.is_cut_short() => {}
             _ => *self = news,
         }
     }
+}
+
+/// Returns `true` if `attempt` has ended before a quorum had any result.
+fn is_undecided(attempt: &Attempt) -> bool {
+    let pending = attempt.votes.iter().filter(|vote| matches!(vote, Vote::Pending));
+    pending.count() >= attempt.quorum()
 }
 
 impl Request {
@@ -442,8 +449,8 @@ impl Request {
     /// deadline. Returns `None` if it is too late to retry, or if there is no deadline.
     ///
     /// The result is normally one node timeout before the deadline. Once that time has passed, the
-    /// margin before the deadline shrinks to twice the duration of the previous attempt, but at
-    /// least `LAST_ATTEMPT_MIN`.
+    /// margin before the deadline shrinks to the duration of the previous attempt, and as much
+    /// again for jitter, up to `JITTER_MAX`. It is at least `LAST_ATTEMPT_MIN`.
     pub fn latest_retry(&self, now: Time) -> Option<Time> {
         self.latest_retry_after(now, self.elapsed)
     }
@@ -457,7 +464,7 @@ impl Request {
     fn latest_retry_after(&self, now: Time, elapsed: Duration) -> Option<Time> {
         let deadline = self.spec.deadline?;
         let node_timeout = self.spec.node_timeout;
-        let short = (elapsed * 2).max(LAST_ATTEMPT_MIN).min(node_timeout);
+        let short = (elapsed + elapsed.min(JITTER_MAX)).max(LAST_ATTEMPT_MIN).min(node_timeout);
         let starts = [node_timeout, short].map(|length| deadline.before(length));
         starts.into_iter().find(|start| now < *start)
     }
@@ -509,9 +516,12 @@ const FIRST_ATTEMPT_MIN: Duration = Duration::from_millis(50);
 /// timeout replaces this minimum.
 const LAST_ATTEMPT_MIN: Duration = Duration::from_millis(10);
 
-/// The most by which a timeout precedes its deadline. A request ends about one round trip early, so
-/// only nodes on another continent are sent a further attempt that is unlikely to finish.
-const EARLY_MAX: Duration = Duration::from_millis(100);
+/// The most by which a request's last step may be slower than expected, and still end in time.
+const JITTER_MAX: Duration = Duration::from_millis(50);
+
+/// The most by which a timeout precedes its deadline. Only a last step that is faster than expected
+/// by more than [`JITTER_MAX`] leaves more time, so a steady distance causes no further step.
+const EARLY_MAX: Duration = JITTER_MAX.saturating_mul(2);
 
 #[cfg(test)]
 mod tests {

@@ -116,10 +116,7 @@ impl Waiting<'_> {
     /// - After its last attempt, a waiter cannot answer a call. If requests time out more often than
     ///   once per round trip, one such waiter would always be first, and the lock would stay idle.
     pub(crate) fn attempt_sent(&mut self, now: Time, id: RequestId) {
-        let (request, waiter) = self.parts(id);
-        // Leaving too early costs a join, but leaving too late blocks the queue.
-        let longest = waiter.history.round_trip * 2;
-        if waiter.has_relayed_turn() || request.is_last_attempt(now, longest) {
+        if self.waiter(id).has_relayed_turn() || self.is_last_attempt(now, id) {
             self.occupy(now, id, KeySet::default());
         }
     }

@@ -5,10 +5,11 @@ use std::time::Duration;
 use quorlock::internal::{
     kind::{LockKind, Sharing},
     names,
+    queue::Ticket,
     request::Spec,
     time::Time,
 };
-use test_support::world::{Rival, World, ms, secs, ttl, watched};
+use test_support::world::{Rival, World, ms, queue_call, secs, ttl, watched};
 
 use super::tickets::serve_handshake;
 
@@ -147,6 +148,38 @@ fn polling_waiter_notices_the_end_of_a_delay_within_a_second() {
         world.live(ms(1010));
         assert_eq!(world.engine.counts().acquired, 1, "after {seconds} s");
     }
+}
+
+/// A request that went on after its last step would keep a loop out of the queues for longer.
+#[test]
+fn distant_waiter_takes_one_last_step() {
+    for round_trip in [40, 60, 90, 120, 250].map(ms) {
+        for_each_kind(|spec| {
+            let mut world = connected_in(round_trip);
+            let deadline = wait_through(&mut world, spec, round_trip, 3000);
+            assert!(deadline.since(world.now) <= EARLY_MAX);
+            assert!(world.not_acquired().is_contended());
+            let calls = world.nodes[0].take_log().iter().filter_map(queue_call).collect::<Vec<_>>();
+            let joins = calls.iter().rposition(|call| call.waiter().is_some()).unwrap();
+            let leaves = calls[..joins].iter().filter(|call| call.ticket != Ticket::NONE);
+            let leaves = leaves.filter(|call| call.waiter().is_none()).count();
+            assert_eq!(leaves, 0, "{:?}, {round_trip:?}", spec.kind);
+            assert_eq!(world.engine.counts().attempts, 2, "{:?}, {round_trip:?}", spec.kind);
+        });
+    }
+}
+
+/// One refusal of three would not explain the timeout.
+#[test]
+fn further_attempt_that_is_cut_short_keeps_the_earlier_votes() {
+    let mut world = connected_in(ms(250));
+    world.acquire(Spec { deadline: Some(world.now.after(ms(400))), ..watched("r") });
+    (0..3).for_each(|node| world.serve(node));
+    world.pass(ms(250));
+    (0..3).for_each(|node| world.deliver(node));
+    world.answer(0);
+    world.pass(ms(150));
+    assert_eq!(world.not_acquired().attempt().unwrap().refused(), 2);
 }
 
 /// The further attempt is cut short by the deadline, so only the joins have been refused.
