@@ -361,9 +361,12 @@ impl Builder {
     ///
     /// - An acquire or adoption uses a longer TTL than before. This can put a recently restarted
     ///   node back into quarantine. A TTL above both one minute and [`ttl`](Self::ttl) counts only
-    ///   for the request's own resources.
+    ///   for the request's own resources. The locker remembers such TTLs for up to 16,384 unused
+    ///   resources.
     /// - An extension exceeds the TTL of its request. This lengthens the quarantine for all
-    ///   resources, but only on nodes that restart later.
+    ///   resources, but only on nodes that restart later. After one extension to an hour, a restart
+    ///   can therefore stop all of this locker's new locks for an hour. [Keep-alive](KeepAlive)
+    ///   with a short TTL avoids that.
     ///
     /// This setting does not limit a [minimum hold time](crate::LockGuard::at_least).
     pub fn ttl_max(mut self, ttl: Duration) -> Self {
@@ -423,6 +426,14 @@ impl Builder {
     /// The queue serves the waiters of all processes in order of arrival. A writer in the queue
     /// therefore blocks the readers that arrive after it. Other Redlock libraries do not join the
     /// queue, so they rarely find the lock free while it has waiters.
+    ///
+    /// A release grants the lock to the next waiters in one round trip. The handoff takes one more
+    /// round trip in each of these cases:
+    ///
+    /// - The waiter has not contacted the nodes in the last 0.5 s, or it waits for `lock_all` or
+    ///   for any of several slots.
+    /// - On several nodes, the lock is a permit beside other holders or has a
+    ///   [`Confirmed`](Fencing::Confirmed) fencing token.
     ///
     /// If the queue is disabled, this locker's waiters race for the lock after each release. There
     /// is no order between processes and no writer priority, and libraries that poll get a fair
@@ -512,6 +523,10 @@ impl Builder {
     /// The check limits the delay if a notification never arrives, for example after `SWAPDB` or
     /// because of a server bug. A lost connection is detected without this check. While the lock
     /// stays held, the interval grows to at most six times this value.
+    ///
+    /// A waiter also checks the lock when the holder extends it and when its TTL ends. A wait queue
+    /// lives for up to 15 times this value, but at least 5 s, and a waiter renews its entry within
+    /// half of that time.
     ///
     /// The default is 5 s. The valid range is 10 ms to 1 h.
     pub fn recheck(mut self, time: Duration) -> Self {

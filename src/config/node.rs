@@ -41,8 +41,10 @@ use super::{
 /// to [`password`](Self::password). TLS URLs also accept `ca`, `pin`, `cert`, `key` and
 /// `server_name`. [Durations](crate::parse_duration) need a unit, as in `200ms` or `3s`.
 ///
-/// URLs that were written for other Redis clients are accepted if their meaning is unambiguous:
-/// see [`manual::defaults`](crate::manual::defaults#node-urls).
+/// Unambiguous spellings of other Redis clients also work: surrounding quotes, `redis+unix://`,
+/// `password=`, `username=`, `ssl=true`, `ssl_ca_certs=`, `ssl_cert_reqs=required` and
+/// `protocol=3`. Options that disable certificate verification are errors. So is a bare
+/// `host:port`, because it does not state whether the server expects TLS.
 ///
 /// # Sentinel and Cluster
 ///

@@ -18,6 +18,10 @@
 /// quarantine, its votes on extensions may be ignored too. Every policy except `Off` quarantines
 /// such a node, even if the locker has never connected to it before.
 ///
+/// A failover that lost nothing is quarantined too, because a client cannot prove that nothing was
+/// lost. Replication IDs and offsets show what the new master has received, but not what the old
+/// one has granted to other clients since. `docs/operating.md` lists ways to shorten the pause.
+///
 /// The locker reads the uptime from `INFO server` each time it connects. If the ACL user may not
 /// run that command, a standalone node is trusted and
 /// [`NodeStats::identified`](crate::NodeStats::identified) is `false`.

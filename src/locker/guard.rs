@@ -406,8 +406,12 @@ impl LockGuard {
     /// log without that cost.
     ///
     /// A reader that [shares an entry](crate::manual::lock_types#many-readers) gets its own in the
-    /// background. An adoption or release with the token waits a third of a second for that entry,
-    /// and reports `NotHeld` if this locker has not reached the nodes by then.
+    /// background, even beyond the limit of 100 entries. An adoption or release with the token
+    /// waits a third of a second for that entry, and reports `NotHeld` if this locker has not
+    /// reached the nodes by then. Retry that call, or set `hand_overs(0)`.
+    ///
+    /// If more than one reader in 16 calls this method or `into_token`, the locker stops sharing
+    /// entries, and the limit of 100 applies to its readers.
     pub fn token(&self) -> &Token {
         self.reveal_token();
         &self.state.token
@@ -450,7 +454,8 @@ impl LockGuard {
     ///
     /// Other readers can then acquire the lock, and no writer can acquire it in between. There is
     /// no matching upgrade, because two readers that both waited to upgrade would deadlock. To
-    /// write again, release the lock and request a new one.
+    /// write again, release the lock, acquire it exclusively and read again. If all writers use
+    /// fencing and the new token is the reader's plus one, no writer came in between.
     ///
     /// After this call, treat the guard as a read lock even if the nodes did not confirm the
     /// downgrade. The guard keeps the writer's fencing token, which is lower than those of all

@@ -62,6 +62,9 @@ impl LockRequest<'_, Locker> {
     /// timeout](crate::Builder::node_timeout). [Fencing](LockRequest::fencing), semaphores, slots
     /// and a closed connection can add more round trips, which also have that timeout. If the nodes
     /// have a backlog of unanswered commands, the attempt is queued until that backlog shrinks.
+    ///
+    /// A [tie](crate::manual::waiting#simultaneous-tries) between simultaneous tries takes longer.
+    /// Its winner can need five round trips.
     #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LockGuard, AcquireError> {
         self.begin_single_attempt(CallerKind::Blocking).wait()
