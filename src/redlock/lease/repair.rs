@@ -20,8 +20,9 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
     timer: RepairTimer,
-    /// The last answer of [`Lease::update_spreading`]: `true` if the lock needed an extension ahead
-    /// of schedule so that more nodes could vote.
+    /// Whether the lock needed an early extension, to let more nodes vote, when
+    /// [`Lease::update_spreading`] last ran. The engine counts such locks, and adjusts its count
+    /// when this value changes.
     was_spreading: bool,
 }
 

@@ -83,7 +83,8 @@ impl Model {
         }
     }
 
-    /// Returns `true` if `action` stays within the bounds of client `c`.
+    /// Returns `true` if client `c` has not used up its allowance for `action`. Each client's role
+    /// limits its tokens, refreshes, extensions and repairs, which keeps the state space finite.
     pub fn is_in_bounds(&self, client: &Client, c: usize, action: Action) -> bool {
         let role = &self.clients[c];
         match action {

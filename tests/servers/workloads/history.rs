@@ -166,7 +166,8 @@ pub fn disorders(fenced: &[Fenced]) -> Vec<[&Fenced; 2]> {
 pub enum Line {
     Claim(Claim),
     Fenced(Fenced),
-    /// Ends all earlier claims of this token.
+    /// The client stopped relying on the lock with this `token` at time `at`. Each claim that was
+    /// logged earlier for the token ends at that time, unless it has already ended.
     LetGo {
         token: String,
         at: u64,

@@ -58,6 +58,10 @@ impl Session {
     }
 }
 
-/// How long the lowest distance is kept. It outlasts several default timeouts, the first of which
-/// reveals an overload. A longer route on the same connection looks like a backlog for this long.
+/// How long a session keeps its lowest distance (shortest round trip) as the baseline for late
+/// replies, before a higher one may replace it.
+///
+/// A locker detects an overload only after a waiter has timed out, so the baseline must last for
+/// several default timeouts. The drawback is that if the connection's network route becomes slower,
+/// the node seems overloaded for this long.
 const LOWEST_LIFETIME: Duration = Duration::from_secs(60);

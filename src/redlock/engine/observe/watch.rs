@@ -65,7 +65,8 @@ enum Scope {
     /// Only the deletion of the lock. The watch creates no queue and polls no node.
     #[default]
     Deletion,
-    /// Waiters too.
+    /// The deletion of the lock, and requests that wait for it. The watch also reads the lock's
+    /// wait queues.
     Waiters,
 }
 

@@ -19,7 +19,8 @@ pub enum Refusal {
     ReadOnly,
 }
 
-/// Whether a command would write to the keys that a node currently has.
+/// The effect that a command would have if the node ran it now. A read-only replica rejects a
+/// script only if it reaches a write, which depends on the node's current data.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Does {
     Nothing,
