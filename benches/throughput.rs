@@ -38,12 +38,13 @@ fn main() -> Result<()> {
     let mut section = Section::new("throughput", "Capacity");
     section.paragraph(format!(
         "{CALLERS} tokio tasks or threads share one `Locker` and take plain locks on distinct \
-         resources. `Builder::runtime` uses tasks. The baseline pipelines as many locks in one \
-         loop. Each figure is the median of {slices} alternating runs of {} ms, including the \
-         ratio of a run's rate to the baseline's. CPU times are per pair and server. They are \
-         lowest with many callers, whose commands wake a server together. Other lock kinds, lower \
-         rates and separate lockers cost more, which `make load` measures. For contended locks, \
-         see [Server cost of waiting](#server-cost-of-waiting).",
+         resources. The `Builder::runtime` row uses tasks. The baseline pipelines {CALLERS} locks \
+         in one loop.\n\n\
+         Each figure is the median of {slices} alternating runs of {} ms. The ratio compares each \
+         run's rate with the baseline's. CPU times are per pair and server.\n\n\
+         Many callers minimize CPU times, because their commands wake a server together. \
+         `make load` measures the higher cost of other lock kinds, lower rates and separate \
+         lockers. For contended locks, see [Server cost of waiting](#server-cost-of-waiting).",
         SLICE.as_millis()
     ));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;

@@ -16,11 +16,12 @@ use crate::{
 /// Appends the method and the tables for the cells.
 pub fn grants(section: &mut Section, contenders: &[Contender], results: &[(Cell, Vec<Tally>)]) {
     section.paragraph(format!(
-        "Each contender has its own Redis server with one replica, on loopback. A load names its \
-         clients × the threads of each, its locks, and the time for which a thread holds one. A \
-         thread awaits its release and asks again at once. With {} locks, it first pauses for a \
-         mean of {} ms and draws a lock at random. The contenders alternate in {TURNS} turns, each \
-         after a warm-up. The run fails if a lock has more holders than it admits.",
+        "Each contender has its own Redis server with one replica, on loopback. The contenders \
+         alternate in {TURNS} turns, each after a warm-up. The run fails if a lock has too many \
+         holders.\n\n\
+         Each row names its load: clients × threads per client, locks, and hold time. A thread \
+         awaits its release and requests the lock again at once. With {} locks, it first pauses \
+         for {} ms on average and picks a random lock.",
         Cell::KEYS.keys,
         millis(Cell::KEYS.pause)
     ));
