@@ -8,6 +8,9 @@
 //! catch up with them. After a call has failed, the deadlines of new calls therefore do not count
 //! for [`SILENCE_MAX`] connect timeouts, in which even an idle client reconnects. For the rest of
 //! the outage, the interval is at most an eighth of its length so far.
+//!
+//! That last limit also applies while a release is pending. Without TLS, a caller that waits for
+//! the connection itself, as `ready` does, gets a new one after each connect timeout.
 
 use std::time::Duration;
 

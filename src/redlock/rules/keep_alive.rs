@@ -3,6 +3,8 @@
 //! If the only node fails over, its new master can extend a lock only while that lock outlasts the
 //! [`STALE_MASTER_WINDOW`] (see `rules/quarantine.rs`). That part of the TTL is of no use in an
 //! outage, so the default interval and all advice on TTLs leave it out.
+//!
+//! A repair takes two round trips, or three for a permit.
 
 use std::time::Duration;
 

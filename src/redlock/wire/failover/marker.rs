@@ -6,6 +6,11 @@
 //! A master that restarts empty loses its marker. A new client then detects the restart only if
 //! `SENTINEL MASTER` shows that the address was named over five seconds before the process started.
 //! A new master that starts so late is quarantined too. A cluster offers no such evidence.
+//!
+//! A promoted replica that has never synchronized looks like a server that was always a master, so
+//! a new client may not quarantine it.
+//!
+//! A plain node's marker has two reserved suffixes, so that no lock can have its name.
 
 use std::time::Duration;
 
