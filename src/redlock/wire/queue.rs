@@ -11,6 +11,14 @@
 //! A reply is `MICROSECONDS NOTICE`, with the server's time. A published message is
 //! `TICKET NOTICE`, a line feed and the lock's key. An empty message only tests whether the locker
 //! is connected.
+//!
+//! A waiter's *offer* is a token with which a node can grant the lock directly. A waiter without
+//! one is called, and *claims* its turn. A called waiter for a choice of slots keeps the mode `xN`
+//! in its claim, so the claim counts as a copy and is removed with the others. A permit's waiter
+//! may lower the N of its mode to the node's number of holders, to wait until one leaves.
+//!
+//! The queue's string holds 1,500 to 3,000 waiters, depending on their labels. A ticket is the same
+//! on all nodes. Behind an exclusive holder, a waiter with pub/sub runs about one script in 10 s.
 
 use std::{fmt, io::Write, str, time::Duration};
 
