@@ -11,6 +11,17 @@
 //!
 //! After `ASK`, these apply to both the owner and the importing server, because either may have
 //! lost the key. A reply is held while evidence is missing.
+//!
+//! These sequences leave no evidence, and can give a second holder the cluster's vote.
+//! `docs/sentinel-and-cluster.md` tells operators how to avoid them.
+//!
+//! - A master is replaced, resynchronized and promoted again within half a second.
+//! - A replaced master is cut off with another master and a client. The masters vouch for each
+//!   other until `cluster-node-timeout`.
+//! - Slots leave a promoted replica before any client has reached it.
+//! - Slots move to a master that fails over, and return before a client notices.
+//! - A delayed command arrives while its slot is migrating back to the same master, or reaches the
+//!   target of a cancelled migration. It can also miss a held key or leave one behind.
 
 use std::time::Duration;
 

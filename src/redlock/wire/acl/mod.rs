@@ -2,6 +2,9 @@
 //!
 //! [`FEATURES`] is the only such table. The handshake, the session and `quorlock check` read it.
 //! Tests compare it with `docs/acl.md` and with the commands that the Lua scripts call.
+//!
+//! Without `+getrange`, a locker takes a denied read for a free lock. In a surge, every request for
+//! a busy lock then joins the wait queue, and the server runs several times as many scripts.
 
 mod denied;
 mod permission;

@@ -2,6 +2,9 @@
 //!
 //! A notification is only a reason to query again. Its content is ignored, because it may concern
 //! another service or arrive late.
+//!
+//! Redis 5 sentinels leave subscribed connections open in a failover, which breaks assumption A3'.
+//! Servers on which waiters subscribe therefore need newer sentinels.
 
 use std::{collections::VecDeque, time::Duration};
 
