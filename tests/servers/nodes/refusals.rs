@@ -304,6 +304,27 @@ fn user_without_script_permissions_is_rejected_with_the_reason() {
     assert_eq!(calls(&servers[0], "set"), ours);
 }
 
+/// The handshake cannot test `SET` without writing a key.
+#[test]
+fn hint_for_a_user_without_commands_names_every_rule_that_a_lock_needs() {
+    let servers = Servers::start(1).unwrap();
+    if lacks(&servers[0], ACL) {
+        return;
+    }
+    let url = servers[0].tcp_url().replace("//", "//q:pw@");
+    for granted in ["", " +@scripting"] {
+        let user = format!("ACL SETUSER q reset on >pw ~* -@all{granted}");
+        on_all(&servers, &user.split(' ').collect::<Vec<_>>());
+        let error = unhurried().node(&url).connect().unwrap_err().to_string();
+        let words = error.split([' ', '(', ')', ';']);
+        for rule in words.filter(|word| word.starts_with('+')) {
+            on_all(&servers, &["ACL", "SETUSER", "q", rule]);
+        }
+        let locker = unhurried().node(&url).connect().expect(&error);
+        locker.lock("r").try_acquire().expect(&error).release().expect(&error);
+    }
+}
+
 /// The permission is revoked after the lock was acquired.
 #[test]
 fn node_that_denies_a_release_has_no_vote_until_permission_returns() {

@@ -52,10 +52,17 @@ impl Denied {
         let cause = if forbidden.is_empty() {
             "it may be an unsupported proxy".into()
         } else {
-            format!("{LACKS} {}", rules(forbidden.into_iter().chain(self.of(&LOCKS))))
+            let rules = rules(forbidden.into_iter().chain(self.of(&LOCKS)));
+            format!("{LACKS} {rules}{}", self.untested_hint())
         };
         let what = "the server rejects scripts (EVAL, EVALSHA), which are needed to release a lock";
         NodeError::Config(format!("{what}; {cause}").into())
+    }
+
+    /// Returns the end of a message about a user that lacks some of [`LOCKS`]. The handshake does
+    /// not test `SET`, which would create a key.
+    pub fn untested_hint(&self) -> &'static str {
+        if self.of(&LOCKS).next().is_some() { "; it may also lack +set" } else { "" }
     }
 
     /// Records the commands in an error reply of `lua/hidden.lua`. Ignores any other error.

@@ -599,7 +599,7 @@ impl Handshake {
             refused => format!("use {} ({})", refused.join(", "), rules(denied.of(&LOCKS))),
         };
         let text = format!("the user may not {what}, which is needed to extend and release a lock");
-        Some(NodeError::Auth(text.into()))
+        Some(NodeError::Auth((text + denied.untested_hint()).into()))
     }
 
     /// Returns an error that names the missing permissions, if the ACL caused the error reply
