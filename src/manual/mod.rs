@@ -58,7 +58,7 @@ pub mod testing {}
 #[doc = include_str!("faq.md")]
 pub mod faq {}
 
-/// Recipes for scheduled jobs, cache fills, fast takeover, credentials and shutdown.
+/// Recipes for scheduled jobs, cache fills, several permits, takeover, credentials and shutdown.
 ///
 #[doc = include_str!("links.md")]
 #[doc = ""]

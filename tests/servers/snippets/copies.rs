@@ -153,14 +153,3 @@ fn settings() -> Outcome {
     let locker = quorlock::Builder::from(settings).connect()?;
     Ok(())
 }
-
-#[rustfmt::skip]
-#[cfg(feature = "tls")]
-fn tls() -> Outcome {
-    use quorlock::{Locker, Tls};
-
-    let tls = Tls::new().ca("/etc/redis/ca.pem").server_name("locks.internal");
-    let nodes = ["rediss://10.0.0.1", "rediss://10.0.0.2", "rediss://10.0.0.3"];
-    let locker = Locker::builder().nodes(nodes).tls(tls).connect()?;
-    Ok(())
-}

@@ -1,0 +1,171 @@
+//! Tests the recipe "Several permits at once" of `src/manual/howto.md`, on a copy of its code.
+
+use std::{
+    process::Stdio,
+    sync::atomic::{AtomicU32, Ordering::SeqCst},
+    thread,
+    time::{Duration, Instant},
+};
+
+use quorlock::{AcquireError, LockGuard, Locker, testing::Servers};
+use test_support::{block_on, child, eventually, markdown::Page, ms, secs, unhurried};
+
+#[rustfmt::skip]
+mod recipe {
+    use std::time::Instant;
+    use quorlock::{AcquireError, KeepAlive, LockGuard, Locker};
+
+    const GPUS: u32 = 8;
+
+    pub fn take_gpus(locker: &Locker, count: u32, deadline: Instant) -> Result<Vec<LockGuard>, AcquireError> {
+        assert!(count <= GPUS, "this job would only block the others");
+        let keep_alive = KeepAlive::default();
+        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).deadline(deadline).acquire()?;
+        let mut permits = Vec::new();
+        for _ in 0..count {
+            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).deadline(deadline).acquire()?);
+        }
+        Ok(permits)
+    }
+
+    pub async fn take_gpus_async(locker: &Locker, count: u32, deadline: Instant) -> Result<Vec<LockGuard>, AcquireError> {
+        assert!(count <= GPUS, "this job would only block the others");
+        let keep_alive = KeepAlive::default();
+        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).deadline(deadline).await?;
+        let mut permits = Vec::new();
+        for _ in 0..count {
+            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).deadline(deadline).await?);
+        }
+        Ok(permits)
+    }
+}
+
+type Take = fn(&Locker, u32, Instant) -> Result<Vec<LockGuard>, AcquireError>;
+
+/// The recipe for threads, and the one for async code.
+const FORMS: [Take; 2] = [recipe::take_gpus, |locker, count, deadline| {
+    block_on(recipe::take_gpus_async(locker, count, deadline))
+}];
+
+const TTL: Duration = secs(3);
+
+/// The variable that passes the nodes to a child process.
+const NODES: &str = "QUORLOCK_TEST_NODES";
+
+fn connect(urls: impl IntoIterator<Item: AsRef<str>>) -> Locker {
+    unhurried().nodes(urls).ttl(TTL).connect().unwrap()
+}
+
+fn distant_deadline() -> Instant {
+    Instant::now() + secs(60)
+}
+
+fn permits_taken(locker: &Locker) -> usize {
+    locker.confirmed_holders("gpus").unwrap().len()
+}
+
+#[test]
+fn copy_matches_the_page() {
+    let words = |code: &str| {
+        code.split_whitespace().filter(|word| *word != "pub").collect::<Vec<_>>().join(" ")
+    };
+    let page = Page::read("src/manual/howto.md");
+    let code = page.code("rust").find(|code| code.contains("fn take_gpus")).unwrap();
+    let is_copied = words(include_str!("permits.rs")).contains(&words(code));
+    assert!(is_copied, "copy to permits.rs:\n{code}");
+}
+
+/// All jobs keep asking until the last one has had its turns, so a large job never runs alone.
+#[test]
+fn jobs_of_all_sizes_take_turns_within_the_limit() {
+    const SIZES: [u32; 8] = [1, 1, 1, 1, 3, 3, 3, 8];
+    const TURNS: u32 = 10;
+
+    for (nodes, take) in [1, 3].into_iter().flat_map(|nodes| FORMS.map(|take| (nodes, take))) {
+        let servers = Servers::start(nodes).unwrap();
+        let lockers = SIZES.map(|_| connect(servers.tcp_urls()));
+        let turns = SIZES.map(|_| AtomicU32::new(0));
+        let in_use = AtomicU32::new(0);
+        let deadline = distant_deadline();
+        let run_job = |job: usize| {
+            let size = SIZES[job];
+            while turns.iter().any(|it| it.load(SeqCst) < TURNS) {
+                assert!(Instant::now() < deadline, "a job starves: {turns:?}");
+                let permits = take(&lockers[job], size, deadline).unwrap();
+                assert_eq!(permits.len(), size as usize);
+                let others = in_use.fetch_add(size, SeqCst);
+                thread::sleep(ms(20));
+                in_use.fetch_sub(size, SeqCst);
+                assert!(others + size <= 8, "{size} permits were granted beside {others}");
+                turns[job].fetch_add(1, SeqCst);
+            }
+        };
+        thread::scope(|scope| {
+            for job in 0..SIZES.len() {
+                scope.spawn(move || run_job(job));
+            }
+        });
+        let most = turns.iter().map(|it| it.load(SeqCst)).max().unwrap();
+        assert!(most <= 2 * TURNS, "{nodes} nodes: {turns:?}");
+    }
+}
+
+#[test]
+fn job_keeps_the_gate_and_its_first_permits_beyond_their_ttl() {
+    let servers = FORMS.map(|_| Servers::start(3).unwrap());
+    let check = |servers: &Servers, take: Take| {
+        let [first, second] = [(); 2].map(|()| connect(servers.tcp_urls()));
+        let running = take(&first, 6, distant_deadline()).unwrap();
+        thread::scope(|scope| {
+            let waiting = scope.spawn(|| take(&second, 3, distant_deadline()).unwrap());
+            eventually("the job has two permits", || permits_taken(&first) == 8);
+            thread::sleep(TTL + ms(500));
+            assert!(first.is_locked("gpus/gate").unwrap());
+            drop(running);
+            let permits = waiting.join().unwrap();
+            assert_eq!(permits.iter().filter(|it| it.is_valid()).count(), 3);
+            eventually("the gate is free", || !first.is_locked("gpus/gate").unwrap());
+        });
+    };
+    thread::scope(|scope| {
+        for (servers, take) in servers.iter().zip(FORMS) {
+            scope.spawn(move || check(servers, take));
+        }
+    });
+}
+
+/// The TTL outlasts the test, so only a release can free the gate and the permits.
+#[test]
+fn timeout_releases_the_gate_and_the_first_permits() {
+    for take in FORMS {
+        let servers = Servers::start(3).unwrap();
+        let builder = unhurried().nodes(servers.tcp_urls()).ttl(secs(600));
+        let [first, second] = [(); 2].map(|()| builder.clone().connect().unwrap());
+        let _running = take(&first, 6, distant_deadline()).unwrap();
+        let error = take(&second, 3, Instant::now() + ms(500)).unwrap_err();
+        assert!(matches!(error, AcquireError::DeadlineExceeded(_)), "{error}");
+        assert_eq!(take(&first, 2, distant_deadline()).unwrap().len(), 2);
+    }
+}
+
+#[test]
+fn job_that_dies_halfway_leaves_nothing_taken() {
+    if child::is_child() {
+        let locker = connect(std::env::var(NODES).unwrap().split(' '));
+        let outcome = recipe::take_gpus(&locker, 3, distant_deadline());
+        panic!("the job was not killed: {outcome:?}");
+    }
+    let servers = Servers::start(3).unwrap();
+    let locker = connect(servers.tcp_urls());
+    let running = recipe::take_gpus(&locker, 6, distant_deadline()).unwrap();
+    let mut command = child::again();
+    command.env(NODES, servers.tcp_urls().join(" ")).stdout(Stdio::null());
+    let mut job = command.spawn().unwrap();
+    eventually("the job has two permits", || permits_taken(&locker) == 8);
+    job.kill().unwrap();
+    job.wait().unwrap();
+    assert!(locker.is_locked("gpus/gate").unwrap());
+
+    drop(running);
+    assert_eq!(recipe::take_gpus(&locker, 8, distant_deadline()).unwrap().len(), 8);
+}
