@@ -119,7 +119,7 @@ windows() {
 
 # Runs the server tests on this system, with the poller for Windows.
 relay() {
-    make setup-tests && scripts/setup.sh cargo-nextest || return
+    make setup-all && scripts/setup.sh cargo-nextest || return
     PATH=$PATH:$PWD/.tools/bin QUORLOCK_SERVER=${QUORLOCK_SERVER:-$(cat .tools/server)} RUSTFLAGS='--cfg quorlock_relay' \
         cargo nextest run --target-dir "$CARGO_TARGET_DIR/relay" --all-features --lib --test servers --test portable
 }

@@ -58,15 +58,22 @@ totals() { # result file...
         END { printf "%d passed, %d failed, %d skipped\n", passed - skipped, failed, skipped }' "$@"
 }
 
+# Whether `make setup-all` has installed the programs that only some tests need.
+has_all_programs=true
+
 # Prints the skipped tests and the totals. In CI as root, fails if a test lacked a program that
-# scripts/setup.sh could have installed.
+# scripts/setup.sh should have installed.
 summarize() { # result file...
     local skipped status=0
     skipped=$(skips "$@")
     [ -z "$skipped" ] || printf '\nskipped:\n%s\n' "$skipped"
-    if [ "${CI:-}" = true ] && [ "$(id -u)" = 0 ] && grep -qE 'is missing|there is no ' <<<"$skipped"; then
-        printf '\nscripts/setup.sh should have installed what is missing\n'
-        status=1
+    if grep -qE 'is missing|there is no ' <<<"$skipped"; then
+        if [ "$has_all_programs" = false ]; then
+            printf '\n"make test-all" installs the missing programs\n'
+        elif [ "${CI:-}" = true ] && [ "$(id -u)" = 0 ]; then
+            printf '\nscripts/setup.sh should have installed what is missing\n'
+            status=1
+        fi
     fi
     printf '\n%s\n' "$(totals "$@")"
     return $status

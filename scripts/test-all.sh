@@ -26,4 +26,6 @@ step wait_for_background
 step nextest "$results/alone.xml" "${long[@]}" -E "$alone"
 # These flags reuse the libraries that `make test` has built.
 step cargo test --workspace --all-features --bench load -- --test
+# This fails if a unit test that starts a server is missing from the target's list.
+step make test-quick PROGRAMS=--lib
 finish "$results"/*.xml

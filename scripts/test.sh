@@ -11,6 +11,7 @@ cd "$(dirname "$0")/.."
 . scripts/results.sh
 results=target/test
 profile=${1:-default}
+[ "$profile" != default ] || has_all_programs=false
 packages=(--workspace --all-features)
 
 # Runs the examples that have no tests of their own. Each fails if it does not show what it claims.

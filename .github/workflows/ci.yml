@@ -49,7 +49,7 @@ jobs:
         run: |
           brew install valkey cargo-nextest openssl@3 prometheus stunnel
           echo "$(brew --prefix openssl@3)/bin" >>"$GITHUB_PATH"
-      - run: make test
+      - run: make setup-all test
       - name: Fail if a test lacked one of those packages
         run: |
           . scripts/results.sh

@@ -256,7 +256,7 @@ pub fn programs() -> Vec<PathBuf> {
     let tools = PathBuf::from(files::ROOT).join(".tools/bin");
     let programs = ["valkey-server", "redis-server-5"].map(|name| tools.join(name));
     for missing in programs.iter().filter(|program| !program.exists()) {
-        println!("skipped: {} is missing (scripts/setup.sh fetches it)", missing.display());
+        println!("skipped: {} is missing (`make setup-all` fetches it)", missing.display());
     }
     programs.into_iter().filter(|program| program.exists()).collect()
 }
