@@ -19,21 +19,10 @@ replace() { # name, table, row, column
     readme=$(sed -E "s/$marker(-?[0-9]+(\.[0-9]+)?|$no_figure)?/$marker$figure/g" <<<"$readme")
 }
 
-replace_waits() { # name, row
-    replace "$1-mean" 'half load' "$2" 'mean wait (ms)'
-    replace "$1-p99" 'half load' "$2" 'p99 (ms)'
-}
-
-replace_waits postgres PostgreSQL
-replace_waits one-node 'quorlock, 1 node'
-replace_waits five-nodes quorlock
-replace_waits rslock rslock
 for contender in quorlock rslock; do
+    replace "$contender-mean" 'half load' "$contender" 'mean wait (ms)'
+    replace "$contender-p99" 'half load' "$contender" 'p99 (ms)'
     replace "$contender-server-cpu" 'server CPU per grant (µs)' '50 × 1, one lock, 2 ms' "$contender"
-done
-replace ideal-surge 'grants/s in a surge' '200 % demand' 'ideal queue'
-for contender in quorlock rslock; do
-    replace "$contender-surge" 'grants/s in a surge' '200 % demand' "$contender"
     replace "$contender-surge-cpu" 'server CPU in a surge (% of a core)' '200 % demand' "$contender"
 done
 # The chart's healthy node has the same rate.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the command and adds the library as a user would, outside the checkout, and takes a lock
-# with each. The sources are the packaged crate and a git URL of the last commit. The git commands
-# are read from README.md.
+# with each. The sources are the packaged crate, and a clone and a git URL of the last commit. The
+# commands for the last two are read from README.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 root=$PWD
@@ -29,6 +29,15 @@ readme_command() { # subcommand
     QUORLOCK_GIT=file://$root bash -euc "$line"
 }
 
+# Runs the README's block of commands for a clone, in a new one.
+readme_clone_commands() {
+    local block
+    block=$(sed -n '/^\$ cargo install --path/,/^```/s/^\$ //p' "$root/README.md")
+    [ -n "$block" ] || fail "README.md has no block with cargo install --path"
+    git clone --quiet "$root" "$work/clone"
+    (cd "$work/clone" && bash -euc "$block")
+}
+
 check_links() { # unpacked crate
     local target
     while read -r target; do
@@ -49,6 +58,11 @@ check_library() { # name of a new package, command that adds the dependency...
     cd "$work/$1"
     shift
     "$@"
+    check_package
+}
+
+# Takes a lock from the package in the current directory.
+check_package() {
     cat >src/main.rs <<'RUST'
 use std::{env, error::Error, time::Duration};
 
@@ -81,4 +95,10 @@ cd "$work"
 CARGO_INSTALL_ROOT=$work/from-git readme_command install
 check_command from-git
 check_library git-user readme_command add
-echo 'install-check: the command and the library work from the package and from git'
+
+cd "$work"
+CARGO_INSTALL_ROOT=$work/from-clone readme_clone_commands
+check_command from-clone
+cd hello
+check_package
+echo 'install-check: the command and the library work from the package, from git and from a clone'

@@ -1,11 +1,16 @@
-//! Distributed locks over N independent Redis or Valkey masters, in one network round trip.
+//! Distributed locks on Redis or Valkey, in one network round trip.
+//!
+//! One *node* is enough to start. A node is a single server, a Sentinel service or a Redis Cluster
+//! (see [`NodeConfig`]). To keep locking while one fails, use three or five independent nodes.
 //!
 //! quorlock implements the [Redlock algorithm]. To acquire a lock, it writes
-//! `SET key token NX PX ttl` to all N servers, called *nodes*, before it reads any reply. The
-//! attempt succeeds as soon as a *quorum* of N/2+1 nodes has granted the lock, and fails as soon as
-//! a quorum is impossible. A dead, silent or slow minority does not change the outcome, and delays
-//! only contended attempts and [`Fencing::Confirmed`]. With N = 1, this is the plain
-//! single-instance lock.
+//! `SET key token NX PX ttl` to all N nodes before it reads any reply. The attempt succeeds as soon
+//! as a *quorum* of N/2+1 nodes has granted the lock, and fails as soon as a quorum is impossible.
+//! A dead, silent or slow minority does not change the outcome, and delays only contended attempts
+//! and [`Fencing::Confirmed`].
+//!
+//! [Waiters take turns](manual::waiting). They queue on the nodes in order of arrival, and are
+//! notified when the lock is free.
 //!
 //! A lock expires after its *TTL*, 10 s by default. **Work that can take longer needs
 //! [`KeepAlive`]**, which extends the lock while you hold it.
@@ -31,6 +36,25 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! Async code awaits the same request. The futures work on any executor:
+//!
+//! ```
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let servers = quorlock::testing::Servers::start(1)?;
+//! # let url = servers.patient_urls().remove(0);
+//! use quorlock::{KeepAlive, Locker};
+//!
+//! let locker = Locker::connect_async([url]).await?; // "redis://127.0.0.1:6379"
+//! let guard = locker.lock("orders/42").keep_alive(KeepAlive::default()).await?;
+//!
+//! // `run` cancels the work if the lock is lost, and releases the lock afterwards.
+//! let total = guard.run(async { 40 + 2 }).await?;
+//! assert_eq!(total, 42);
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! The holder may rely on the lock for its *validity*, which is the TTL minus the elapsed time and
 //! an allowance for [clock drift](Drift). Without keep-alive, [`LockGuard::extend`] renews it. A
 //! failed operation reports the vote of each node in an [`Attempt`].
@@ -38,7 +62,7 @@
 //! # Choosing a locker
 //!
 //! - [`Locker`] suits most programs. It is shared between threads and tasks, and offers both
-//!   blocking methods and futures for any executor, as in `locker.lock("orders/42").await`.
+//!   blocking methods and futures.
 //! - [`LocalLocker`] serves a single thread and has the lowest latency.
 //! - [`ShardedLocker`] spreads resources over several groups of nodes for higher throughput.
 //!
@@ -71,9 +95,12 @@
 //!   nodes.
 //! - [`manual::lock_types`], [`manual::fencing`], [`manual::waiting`], [`manual::lease_cache`],
 //!   [`manual::leader_election`] and [`manual::testing`] each explain one topic.
-//! - [`manual::howto`] has recipes for scheduled jobs, cache fills, fast takeover and shutdown.
+//! - [`manual::howto`] has recipes for scheduled jobs, cache fills, several permits and shutdown.
 //! - [`manual::guarantees`] states each guarantee and its assumptions.
 //! - [`manual::defaults`] describes the configuration: node URLs, files and every setting.
+//!
+//! Paths such as `docs/operating.md` name the pages on deployment and operation. They are in the
+//! repository and in the crate's source package.
 //!
 //! [Redlock algorithm]: https://redis.io/docs/latest/develop/clients/patterns/distributed-locks/
 //!
