@@ -1,6 +1,17 @@
 //! Checks that no lock collapses under load, fails to recover, or costs the nodes more than in the
 //! baseline release. Fails if a law, a target, a promise about waits or exclusion is broken.
 //!
+//! The check has four parts:
+//!
+//! - A *cell* ([`cells`]) combines a lock kind, a node type, a number of callers and an event, such
+//!   as a stall or a failover. It must keep the three [`laws`].
+//! - The [`targets`] are loads with limits of their own.
+//! - The [`surges`] send requests at random times, whether or not earlier ones were served.
+//! - The [`scenes`] check single waits against the clock.
+//!
+//! A failed cell, target or surge is repeated if steal time can explain the failure. Other
+//! processes on the machine are not detected.
+//!
 //! Run `make load`, or `scripts/load.sh [--list] [FILTER]...`. A filter consists of words joined by
 //! hyphens, and selects the rows whose names have all of them. For example, `permits-10x50,zones`
 //! selects one cell and two targets. `--list` only prints the names.

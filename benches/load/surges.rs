@@ -1,7 +1,12 @@
 //! Surges on every lock kind and node type: far more requests than the locks can serve.
 //!
 //! The demand goes from calm to a surge, in whose second half every other request is cancelled,
-//! and back. The grants are compared with those of an ideal queue on one server.
+//! and back. The grants are compared with those of an ideal queue on one server. A surge must not
+//! report outages or delay another client's reads.
+//!
+//! Two surges take their rate from the servers' measured cost of a timeout, so that they overload
+//! any machine. `surge-full` fails without the join budget, and `surge-names` without its rule for
+//! very late replies.
 
 use std::time::Duration;
 

@@ -24,6 +24,23 @@
 //!   acts on the marked leases (`settle.rs`).
 //! - A stale ID is normal only from a caller (`commands.rs`) or in a reply, and is checked there.
 //!   All other code indexes, so that a stale ID panics.
+//!
+//! # The path of one acquire
+//!
+//! 1. `LockRequest::try_acquire` validates the request into a `Spec`, before any I/O.
+//! 2. [`Engine::acquire`] creates a `Request`. It may wait in the local queue or, if a quorum of
+//!    nodes is congested, in the backlog.
+//! 3. `Engine::begin_attempt` creates a `Lease`, and appends its command to each session's outbox.
+//!    A connecting session parks the command, and one in backoff fails its vote.
+//! 4. The driver writes once to each node, sleeps, and passes the received bytes to
+//!    [`Engine::handle_input`].
+//! 5. The session pairs each reply with the oldest expected one. A reply of the wrong shape closes
+//!    the connection.
+//! 6. `Lease::record_vote` updates the node's state, and `Engine::settle` checks `Lease::verdict`.
+//!    With a quorum and validity left, `Engine::grant` emits [`Event::Acquired`].
+//!
+//! A fenced lock uses a script in step 3, which also increments a counter. It may need a second
+//! round, as may a permit.
 
 mod acquire;
 mod commands;

@@ -4,6 +4,28 @@
 //! state or admission rule of its own. Leases and the engine read the profile through [`LockKind`]
 //! and keep per-lock data in a [`KindState`]. They never match on a particular kind. Only the
 //! table in `keys/` and the ACL table in `wire/acl/` do.
+//!
+//! # Adding a kind
+//!
+//! 1. Write its scripts in `lua/`, with a header and `-- include` lines as in `lua/acquire.lua`,
+//!    and list them in `lua/build/main.rs` and `script.rs`. `lua/constants.lua` names the shared
+//!    offsets and flags. Each verb needs replies of a distinct shape. Add the arguments to
+//!    `wire/command.rs`, and any new reply to `wire/ballot.rs`.
+//! 2. Add a [`LockKind`] variant, and a module with its `Profile`. State in its header why it
+//!    excludes what it must. If a quorum of grants is not enough, put the admission rule there and
+//!    connect it through [`KindState`], as the semaphore does.
+//! 3. Add the commands that it needs to `wire/acl/mod.rs`. Tests compare that table with the
+//!    scripts and the documented users.
+//! 4. Choose its `Sharing`, by which `lua/queue/front.lua` decides whose turn it is.
+//! 5. Add the constructor to both lockers, and its limits to `lock_request/mod.rs`. If it stores a
+//!    new format, teach `wire/queries/key_list.rs` to read it, and document it in
+//!    `docs/formats.md`.
+//! 6. Model the scripts in `testing/model/`, which is compared with a real server. Then add the
+//!    kind to `tests/offline/holders_model` and `tests/offline/sim`, with a mutant for each new
+//!    rule.
+//!
+//! A kind with its own admission rule or local shortcut also needs changes to the engine and the
+//! lease.
 
 pub mod exclusive;
 mod multi;

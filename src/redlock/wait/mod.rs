@@ -14,6 +14,34 @@
 //! - **Claim.** Any other waiter is called, while the nodes briefly reserve the lock. It then sends
 //!   a claim and an ordinary acquire.
 //!
+//! The diagram shows one node, on which A has an offer and B has none.
+//!
+//! ```text
+//!  Holder                 Node                     A                   B
+//!    │                     │◀───── join, offer ────│                   │
+//!    │                     │◀───── join ───────────────────────────────│
+//!    │───── release ──────▶│ writes A's token      │                   │
+//!    │                     │────── grant ─────────▶│ holds the lock    │
+//!    │                     │                       │ with a quorum     │
+//!    │                     │◀───── release ────────│                   │
+//!    │                     │ reserves the lock     │                   │
+//!    │                     │────── call ──────────────────────────────▶│
+//!    │                     │◀───── claim, acquire ─────────────────────│
+//!
+//!  If the join of B is older, but reaches the node after the grant to A:
+//!
+//!    │                     │◀───── join ───────────────────────────────│
+//!    │                     │────── yield ─────────▶│ has no quorum     │
+//!    │                     │◀───── release, join ──│                   │
+//!    │                     │────── call ──────────────────────────────▶│
+//! ```
+//!
+//! A release that finds its token serves the queue in its own script (`lua/serve.lua`). A call of
+//! the queue script follows in the same write if that script cannot be used, or if the command is a
+//! downgrade or leaves a minimum hold (`Engine::send`). The two common steps have short paths with
+//! the same results, because a script pays on each call for every function that it defines:
+//! `lua/queue/join.lua` and `lua/queue/handoff.lua`.
+//!
 //! A waiter that cannot use the queue checks with `PTTL`, and races for the lock.
 //!
 //! Two rules bound the cost of waiters that give up: [`deadline`] keeps a timeout cheap, and

@@ -3,9 +3,14 @@
 //! A scene combines a fault that ends, a lasting delay, other traffic of the same locker, and
 //! several waits. Each wait must keep these promises:
 //!
-//! - A timeout comes at its deadline.
-//! - A lock that becomes free in good time, or that others pass around, is acquired promptly.
+//! - A timeout comes within 0.15 s of its deadline.
+//! - A lock that becomes free in good time, or that others pass around, is acquired within 0.5 s,
+//!   counted from 1.3 s after a fault.
 //! - Both hold although the locker's requests for other locks time out.
+//!
+//! A scene is played again only if a result was late while a probe measured a stall. A wait that is
+//! late in three such plays counts as unchecked, and a run fails with more than three of those.
+//! The scenes need Redis 7 or later.
 //!
 //! `SEED` sets the first seed of a run, and `SCENE` plays only the scene with that seed. A seed
 //! fixes the scene but not the timing of its threads, so a race may need several replays.

@@ -1,6 +1,6 @@
 //! The read-only query for the entries of a wait queue.
 //!
-//! `lua/queue/entries.lua` defines the format. The key may contain arbitrary bytes, so this parser
+//! `docs/formats.md` defines the format. The key may contain arbitrary bytes, so this parser
 //! ignores malformed entries, as the script does. It never keeps an entry's offer, which contains a
 //! lock token.
 
