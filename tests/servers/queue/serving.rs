@@ -240,7 +240,8 @@ fn test_of_undeclared_keys_is_repeated_rarely_and_only_without_an_answer() {
         for _ in 0..50 {
             locker.lock("r").acquire().unwrap().release().unwrap();
         }
-        let repeats = u64::try_from(probes.load(Ordering::SeqCst) - 1).unwrap();
+        let probes = u64::try_from(probes.load(Ordering::SeqCst)).unwrap();
+        let repeats = probes - test_support::handshake_passes(&server);
         assert_eq!(repeats > 0, is_repeated, "{reply}");
         assert!(repeats <= 1 + started.elapsed().as_secs(), "{reply}: {repeats}");
     }
