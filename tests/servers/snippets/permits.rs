@@ -12,15 +12,16 @@ use test_support::{block_on, child, eventually, markdown::Page, ms, secs, unhurr
 
 #[rustfmt::skip]
 mod recipe {
-    use std::time::Instant;
+    use std::time::{Duration, Instant};
     use quorlock::{AcquireError, KeepAlive, LockGuard, Locker};
 
     const GPUS: u32 = 8;
 
-    pub fn take_gpus(locker: &Locker, count: u32, deadline: Instant) -> Result<Vec<LockGuard>, AcquireError> {
+    pub fn take_gpus(locker: &Locker, count: u32, timeout: Duration) -> Result<Vec<LockGuard>, AcquireError> {
         assert!(count <= GPUS, "this job would only block the others");
         let keep_alive = KeepAlive::default();
-        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).deadline(deadline).acquire()?;
+        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).acquire()?;
+        let deadline = Instant::now() + timeout;
         let mut permits = Vec::new();
         for _ in 0..count {
             permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).deadline(deadline).acquire()?);
@@ -28,10 +29,11 @@ mod recipe {
         Ok(permits)
     }
 
-    pub async fn take_gpus_async(locker: &Locker, count: u32, deadline: Instant) -> Result<Vec<LockGuard>, AcquireError> {
+    pub async fn take_gpus_async(locker: &Locker, count: u32, timeout: Duration) -> Result<Vec<LockGuard>, AcquireError> {
         assert!(count <= GPUS, "this job would only block the others");
         let keep_alive = KeepAlive::default();
-        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).deadline(deadline).await?;
+        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).await?;
+        let deadline = Instant::now() + timeout;
         let mut permits = Vec::new();
         for _ in 0..count {
             permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).deadline(deadline).await?);
@@ -40,14 +42,15 @@ mod recipe {
     }
 }
 
-type Take = fn(&Locker, u32, Instant) -> Result<Vec<LockGuard>, AcquireError>;
+type Take = fn(&Locker, u32, Duration) -> Result<Vec<LockGuard>, AcquireError>;
 
 /// The recipe for threads, and the one for async code.
-const FORMS: [Take; 2] = [recipe::take_gpus, |locker, count, deadline| {
-    block_on(recipe::take_gpus_async(locker, count, deadline))
+const FORMS: [Take; 2] = [recipe::take_gpus, |locker, count, timeout| {
+    block_on(recipe::take_gpus_async(locker, count, timeout))
 }];
 
 const TTL: Duration = secs(3);
+const PATIENCE: Duration = secs(60);
 
 /// The variable that passes the nodes to a child process.
 const NODES: &str = "QUORLOCK_TEST_NODES";
@@ -56,8 +59,16 @@ fn connect(urls: impl IntoIterator<Item: AsRef<str>>) -> Locker {
     unhurried().nodes(urls).ttl(TTL).connect().unwrap()
 }
 
-fn distant_deadline() -> Instant {
-    Instant::now() + secs(60)
+/// Runs `check` for both forms at the same time, each with two lockers on its own three nodes.
+fn with_both_forms(check: fn([Locker; 2], Take)) {
+    thread::scope(|scope| {
+        for take in FORMS {
+            scope.spawn(move || {
+                let servers = Servers::start(3).unwrap();
+                check([(); 2].map(|()| connect(servers.tcp_urls())), take);
+            });
+        }
+    });
 }
 
 fn permits_taken(locker: &Locker) -> usize {
@@ -86,12 +97,12 @@ fn jobs_of_all_sizes_take_turns_within_the_limit() {
         let lockers = SIZES.map(|_| connect(servers.tcp_urls()));
         let turns = SIZES.map(|_| AtomicU32::new(0));
         let in_use = AtomicU32::new(0);
-        let deadline = distant_deadline();
+        let deadline = Instant::now() + PATIENCE;
         let run_job = |job: usize| {
             let size = SIZES[job];
             while turns.iter().any(|it| it.load(SeqCst) < TURNS) {
                 assert!(Instant::now() < deadline, "a job starves: {turns:?}");
-                let permits = take(&lockers[job], size, deadline).unwrap();
+                let permits = take(&lockers[job], size, PATIENCE).unwrap();
                 assert_eq!(permits.len(), size as usize);
                 let others = in_use.fetch_add(size, SeqCst);
                 thread::sleep(ms(20));
@@ -112,25 +123,31 @@ fn jobs_of_all_sizes_take_turns_within_the_limit() {
 
 #[test]
 fn job_keeps_the_gate_and_its_first_permits_beyond_their_ttl() {
-    let servers = FORMS.map(|_| Servers::start(3).unwrap());
-    let check = |servers: &Servers, take: Take| {
-        let [first, second] = [(); 2].map(|()| connect(servers.tcp_urls()));
-        let running = take(&first, 6, distant_deadline()).unwrap();
-        thread::scope(|scope| {
-            let waiting = scope.spawn(|| take(&second, 3, distant_deadline()).unwrap());
-            eventually("the job has two permits", || permits_taken(&first) == 8);
-            thread::sleep(TTL + ms(500));
-            assert!(first.is_locked("gpus/gate").unwrap());
-            drop(running);
-            let permits = waiting.join().unwrap();
-            assert_eq!(permits.iter().filter(|it| it.is_valid()).count(), 3);
-            eventually("the gate is free", || !first.is_locked("gpus/gate").unwrap());
-        });
-    };
-    thread::scope(|scope| {
-        for (servers, take) in servers.iter().zip(FORMS) {
-            scope.spawn(move || check(servers, take));
-        }
+    with_both_forms(|[first, second], take| {
+        let running = take(&first, 6, PATIENCE).unwrap();
+        let waiting = thread::spawn(move || take(&second, 3, PATIENCE).unwrap());
+        eventually("the job has two permits", || permits_taken(&first) == 8);
+        thread::sleep(TTL + ms(500));
+        assert!(first.is_locked("gpus/gate").unwrap());
+        drop(running);
+        let permits = waiting.join().unwrap();
+        assert_eq!(permits.iter().filter(|it| it.is_valid()).count(), 3);
+        eventually("the gate is free", || !first.is_locked("gpus/gate").unwrap());
+    });
+}
+
+/// Under overload, every job spends most of its timeout at the gate.
+#[test]
+fn wait_for_the_gate_leaves_time_for_the_permits() {
+    with_both_forms(|[first, second], take| {
+        let running = take(&first, 1, PATIENCE).unwrap();
+        let gate = first.lock("gpus/gate").ttl(PATIENCE).acquire().unwrap();
+        let waiting = thread::spawn(move || take(&second, 8, secs(5)).unwrap());
+        thread::sleep(secs(3));
+        drop(gate);
+        thread::sleep(secs(3));
+        drop(running);
+        assert_eq!(waiting.join().unwrap().len(), 8);
     });
 }
 
@@ -141,10 +158,10 @@ fn timeout_releases_the_gate_and_the_first_permits() {
         let servers = Servers::start(3).unwrap();
         let builder = unhurried().nodes(servers.tcp_urls()).ttl(secs(600));
         let [first, second] = [(); 2].map(|()| builder.clone().connect().unwrap());
-        let _running = take(&first, 6, distant_deadline()).unwrap();
-        let error = take(&second, 3, Instant::now() + ms(500)).unwrap_err();
+        let _running = take(&first, 6, PATIENCE).unwrap();
+        let error = take(&second, 3, ms(500)).unwrap_err();
         assert!(matches!(error, AcquireError::DeadlineExceeded(_)), "{error}");
-        assert_eq!(take(&first, 2, distant_deadline()).unwrap().len(), 2);
+        assert_eq!(take(&first, 2, PATIENCE).unwrap().len(), 2);
     }
 }
 
@@ -152,12 +169,12 @@ fn timeout_releases_the_gate_and_the_first_permits() {
 fn job_that_dies_halfway_leaves_nothing_taken() {
     if child::is_child() {
         let locker = connect(std::env::var(NODES).unwrap().split(' '));
-        let outcome = recipe::take_gpus(&locker, 3, distant_deadline());
+        let outcome = recipe::take_gpus(&locker, 3, PATIENCE);
         panic!("the job was not killed: {outcome:?}");
     }
     let servers = Servers::start(3).unwrap();
     let locker = connect(servers.tcp_urls());
-    let running = recipe::take_gpus(&locker, 6, distant_deadline()).unwrap();
+    let running = recipe::take_gpus(&locker, 6, PATIENCE).unwrap();
     let mut command = child::again();
     command.env(NODES, servers.tcp_urls().join(" ")).stdout(Stdio::null());
     let mut job = command.spawn().unwrap();
@@ -167,5 +184,5 @@ fn job_that_dies_halfway_leaves_nothing_taken() {
     assert!(locker.is_locked("gpus/gate").unwrap());
 
     drop(running);
-    assert_eq!(recipe::take_gpus(&locker, 8, distant_deadline()).unwrap().len(), 8);
+    assert_eq!(recipe::take_gpus(&locker, 8, PATIENCE).unwrap().len(), 8);
 }
