@@ -1,5 +1,9 @@
 //! Shared test helpers: fake servers, fault proxies, an adjustable clock, child processes and
 //! functions that connect lockers and query servers.
+//!
+//! A late reply adds a `TIME` to the command stream. Count such nudges apart, and call
+//! `await_nudges` before you read a byte offset. Users cannot turn nudges off, so call
+//! `set_nudges(false)` only for exact counts, or in addition to a run with nudges.
 
 #[cfg(unix)]
 mod acceptor;
