@@ -174,13 +174,15 @@ fn release_of_every_kind_serves_the_queue_itself() {
 
 /// Releases locks until one release takes a single script.
 fn wait_until_release_takes_one_script(server: &Server, locker: &Locker, fault: &str) {
+    // On newer servers, the first of two commands is a native delete.
+    let commands = || ["evalsha", "delex", "delifeq"].map(|name| calls(server, name));
     wait_until(&format!("a release takes one script after {fault}"), || {
         let guard = locker.lock("r").acquire().unwrap();
-        let before = calls(server, "evalsha");
+        let [scripts, delex, delifeq] = commands();
         guard.release().unwrap();
         // This read follows any second command of the release.
         locker.is_locked("r").unwrap();
-        calls(server, "evalsha") == before + 1
+        commands() == [scripts + 1, delex, delifeq]
     });
 }
 
