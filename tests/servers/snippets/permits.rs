@@ -21,10 +21,11 @@ mod recipe {
         assert!(count <= GPUS, "this job would only block the others");
         let keep_alive = KeepAlive::default();
         let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).acquire()?;
-        let deadline = Instant::now() + timeout;
+        let start = Instant::now();
         let mut permits = Vec::new();
         for _ in 0..count {
-            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).deadline(deadline).acquire()?);
+            let left = timeout.saturating_sub(start.elapsed());
+            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).timeout(left).acquire()?);
         }
         Ok(permits)
     }
@@ -33,10 +34,11 @@ mod recipe {
         assert!(count <= GPUS, "this job would only block the others");
         let keep_alive = KeepAlive::default();
         let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).await?;
-        let deadline = Instant::now() + timeout;
+        let start = Instant::now();
         let mut permits = Vec::new();
         for _ in 0..count {
-            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).deadline(deadline).await?);
+            let left = timeout.saturating_sub(start.elapsed());
+            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).timeout(left).await?);
         }
         Ok(permits)
     }
