@@ -11,8 +11,8 @@ use crate::sim::random::Random;
 
 /// Runs the scene, and returns the name of the check that fails.
 pub fn run() -> Result<(), String> {
-    // A request of the loop lasts about 190 ms, so some of these holds last exactly three.
-    for hold in (550..590).step_by(2) {
+    // The holds span more than one request of the loop, so some last a whole number of requests.
+    for hold in (500..800).step_by(4) {
         let mut world = World::with_plan(plan(hold * MS), Random(0), false);
         world.run().map_err(|violation| format!("{:?}", violation.check))?;
     }

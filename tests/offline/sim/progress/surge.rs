@@ -6,7 +6,7 @@
 use quorlock::internal::kind::LockKind::Exclusive;
 
 use super::{
-    plan::{Habit, Host, Lock, MS, Patience, Plan, SECOND, Service},
+    plan::{Fault, Habit, Host, Lock, MS, Patience, Plan, SECOND, Service},
     world::World,
 };
 use crate::sim::random::Random;
@@ -24,28 +24,49 @@ const CAPACITY: u64 = LOCKS * LENGTH / HOLD;
 const REQUESTS: u64 = 4 * CAPACITY;
 /// The node can run 1,667 scripts a second: four for each grant, or one for each request.
 const SCRIPT_TIME: u64 = 600_000;
+/// The timeout in the scenes with two requests for each lock, and when their holders release.
+const LONG_TIMEOUT: u64 = 2 * SECOND;
+const RELEASE: u64 = START + LONG_TIMEOUT + 300 * MS;
 
-/// Runs both scenes, and returns what fails.
+/// Runs all scenes, and returns what fails.
 pub fn run() -> Result<(), String> {
-    run_surge().and_then(|()| run_aftermath())
+    run_surge()?;
+    run_lasting_lag()?;
+    run_short_backlog()
 }
 
-/// Requests that a short backlog has throttled must get their locks, which are soon free.
-///
-/// The oracle counts a lock as free when its holder sends the release, and allows nothing for a
-/// node's backlog. With slower scripts, the releases alone would exceed its bound.
-fn run_aftermath() -> Result<(), String> {
-    let mut callers = vec![Habit { hold: SECOND, ..once(0, 0, 0) }, once(1, 0, 100 * MS)];
-    for key in 1..LOCKS {
-        callers.push(Habit { hold: 150 * MS, ..once(0, key, 300 * MS) });
-        let patience = Patience::Once { timeout: 600 * MS };
-        callers.push(Habit { patience, ..once(1, key, (350 + 3 * key) * MS) });
+/// Throttled requests must notice that their locks have become free, although no reply is timely.
+fn run_lasting_lag() -> Result<(), String> {
+    let callers = (0..LOCKS).flat_map(second_request_in_time).collect();
+    // The lag begins when the waiters have measured the shorter route.
+    let faults = vec![(2 * START, Fault::Lag { delay: 3 * MS, jitter: 0 })];
+    expect_grants(Plan { callers, faults, script_time: 0, ..plan(2) }, 2 * LOCKS)
+}
+
+/// Requests that a short backlog has throttled must join when it is gone. Later waiters would
+/// otherwise get their locks, which are never free.
+fn run_short_backlog() -> Result<(), String> {
+    let mut callers: Vec<_> = (0..LOCKS).flat_map(second_request_in_time).collect();
+    for key in 0..LOCKS {
+        let start = RELEASE - 100 * MS + key * 5 * MS;
+        let later = once(2, key, start);
+        callers.push(Habit { patience: Patience::Patient, hold: LONG_TIMEOUT, ..later });
     }
-    let expected = callers.len() as u64 - 1;
-    let plan = Plan { callers, script_time: 2 * MS, ..plan(2) };
+    expect_grants(Plan { callers, ..plan(3) }, 3 * LOCKS)
+}
+
+/// Returns a holder of the lock `key`, and a caller whose first request times out. The holder
+/// releases the lock early in the second request.
+fn second_request_in_time(key: u64) -> [Habit; 2] {
+    let holder = Habit { hold: RELEASE, ..once(0, key, key * 5 * MS) };
+    let patience = Patience::Once { timeout: LONG_TIMEOUT };
+    [holder, Habit { patience, rounds: Some(2), ..once(1, key, START + key * MS / 4) }]
+}
+
+fn expect_grants(plan: Plan, expected: u64) -> Result<(), String> {
     let mut world = World::with_plan(plan, Random(0), false);
     let grants = world.run().map_err(|violation| format!("{:?}", violation.check))?;
-    if grants < expected { Err(format!("{grants} of {expected} free locks")) } else { Ok(()) }
+    if grants < expected { Err(format!("{grants} of {expected} grants")) } else { Ok(()) }
 }
 
 fn run_surge() -> Result<(), String> {
@@ -105,5 +126,10 @@ fn surge_does_not_stop_the_grants() {
 
 #[test]
 fn throttled_requests_get_the_locks_that_become_free() {
-    assert_eq!(run_aftermath(), Ok(()));
+    assert_eq!(run_lasting_lag(), Ok(()));
+}
+
+#[test]
+fn throttled_requests_join_when_a_short_backlog_is_gone() {
+    assert_eq!(run_short_backlog(), Ok(()));
 }
