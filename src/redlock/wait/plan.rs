@@ -122,6 +122,9 @@ impl Waiting<'_> {
             _ if request.latest_retry(now).is_none() => Timer::Deadline,
             State::Resting if waiter.timers.is_due(Timer::Start, now) => Timer::Start,
             State::Away | State::Resting | State::Attempting(_) => Timer::Deadline,
+            // Several timers can end in one pause. A check follows a failed attempt anyway, whereas
+            // an attempt after a check must wait for another pause.
+            State::Polling(_) if waiter.timers.is_due(Timer::Poll, now) => Timer::Poll,
             _ => waiter.timers.first_due(now).unwrap_or(Timer::Refresh),
         };
         match timer {

@@ -39,6 +39,7 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
                 progress::placeholder::run()?;
                 progress::overload::run()?;
                 progress::patient::run()?;
+                progress::slow_link::run()?;
                 progress::surge::run()?;
                 scenes::run()?;
             }

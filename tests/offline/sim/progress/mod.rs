@@ -31,6 +31,7 @@ mod process;
 pub mod rejoin;
 mod saturation;
 mod scenes;
+pub mod slow_link;
 pub mod surge;
 mod world;
 
