@@ -3,8 +3,8 @@
 /// Connects a new locker, which stands for another host.
 pub(super) type Connect<'a> = &'a (dyn Fn() -> quorlock::Locker + Sync);
 
-pub(super) const ALL: [fn(Connect<'_>); 6] =
-    [once::run, cache::run, takeover::run, shutdown::run, passing::run, election::run];
+pub(super) const ALL: [fn(Connect<'_>); 7] =
+    [once::run, cache::run, gpus::run, takeover::run, shutdown::run, passing::run, election::run];
 
 pub(super) mod once {
     use std::{error::Error, thread::sleep, time::{Duration, Instant}};
@@ -67,6 +67,52 @@ mod cache {
         };
         let read = || assert_eq!(report(&connect(), || entry.get().copied(), fill).expect("success"), 7);
         std::thread::scope(|scope| (0..3).for_each(|_| drop(scope.spawn(read))));
+    }
+}
+
+pub(super) mod gpus {
+    use std::time::{Duration, Instant};
+    use quorlock::{AcquireError, KeepAlive, LockGuard, Locker};
+
+    const GPUS: u32 = 8;
+
+    fn take_gpus(locker: &Locker, count: u32, timeout: Duration) -> Result<Vec<LockGuard>, AcquireError> {
+        assert!(count <= GPUS, "this job would only block the others");
+        let keep_alive = KeepAlive::default();
+        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).acquire()?;
+        let start = Instant::now();
+        let mut permits = Vec::new();
+        for _ in 0..count {
+            let left = timeout.saturating_sub(start.elapsed());
+            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).timeout(left).acquire()?);
+        }
+        Ok(permits)
+    }
+
+    async fn take_gpus_async(locker: &Locker, count: u32, timeout: Duration) -> Result<Vec<LockGuard>, AcquireError> {
+        assert!(count <= GPUS, "this job would only block the others");
+        let keep_alive = KeepAlive::default();
+        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).await?;
+        let start = Instant::now();
+        let mut permits = Vec::new();
+        for _ in 0..count {
+            let left = timeout.saturating_sub(start.elapsed());
+            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).timeout(left).await?);
+        }
+        Ok(permits)
+    }
+
+    pub(in crate::recipes) type Take = fn(&Locker, u32, Duration) -> Result<Vec<LockGuard>, AcquireError>;
+
+    /// The recipe for threads, and the one for async code.
+    pub(in crate::recipes) const FORMS: [Take; 2] =
+        [take_gpus, |locker, count, timeout| test_support::block_on(take_gpus_async(locker, count, timeout))];
+
+    pub(super) fn run(connect: super::Connect<'_>) {
+        let locker = connect();
+        for take in FORMS {
+            assert_eq!(take(&locker, GPUS, Duration::MAX).expect("success").len(), 8);
+        }
     }
 }
 

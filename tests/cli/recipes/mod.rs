@@ -5,6 +5,7 @@ mod configurations;
 #[rustfmt::skip]
 mod copies;
 mod drill;
+mod permits;
 
 use std::sync::Arc;
 

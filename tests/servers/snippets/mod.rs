@@ -1,10 +1,8 @@
 //! Compiles or runs the code blocks of the Markdown pages.
 //!
 //! The Rust snippets in `src/manual/` are doctests. All others have a copy in `copies.rs`.
-//! `permits.rs` tests one recipe further than its doctest can.
 
 mod copies;
-mod permits;
 
 use quorlock::testing::Servers;
 use test_support::markdown::Page;

@@ -1,4 +1,4 @@
-//! Tests the recipe "Several permits at once" of `src/manual/howto.md`, on a copy of its code.
+//! Tests the recipe "Several permits at once" of `src/manual/howto.md`.
 
 use std::{
     process::Stdio,
@@ -7,49 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{AcquireError, LockGuard, Locker, testing::Servers};
-use test_support::{block_on, child, eventually, markdown::Page, ms, secs, unhurried};
+use quorlock::{AcquireError, Locker, testing::Servers};
+use test_support::{child, eventually, ms, secs, unhurried};
 
-#[rustfmt::skip]
-mod recipe {
-    use std::time::{Duration, Instant};
-    use quorlock::{AcquireError, KeepAlive, LockGuard, Locker};
-
-    const GPUS: u32 = 8;
-
-    pub fn take_gpus(locker: &Locker, count: u32, timeout: Duration) -> Result<Vec<LockGuard>, AcquireError> {
-        assert!(count <= GPUS, "this job would only block the others");
-        let keep_alive = KeepAlive::default();
-        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).acquire()?;
-        let start = Instant::now();
-        let mut permits = Vec::new();
-        for _ in 0..count {
-            let left = timeout.saturating_sub(start.elapsed());
-            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).timeout(left).acquire()?);
-        }
-        Ok(permits)
-    }
-
-    pub async fn take_gpus_async(locker: &Locker, count: u32, timeout: Duration) -> Result<Vec<LockGuard>, AcquireError> {
-        assert!(count <= GPUS, "this job would only block the others");
-        let keep_alive = KeepAlive::default();
-        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).await?;
-        let start = Instant::now();
-        let mut permits = Vec::new();
-        for _ in 0..count {
-            let left = timeout.saturating_sub(start.elapsed());
-            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).timeout(left).await?);
-        }
-        Ok(permits)
-    }
-}
-
-type Take = fn(&Locker, u32, Duration) -> Result<Vec<LockGuard>, AcquireError>;
-
-/// The recipe for threads, and the one for async code.
-const FORMS: [Take; 2] = [recipe::take_gpus, |locker, count, timeout| {
-    block_on(recipe::take_gpus_async(locker, count, timeout))
-}];
+use super::copies::gpus::{FORMS, Take};
 
 const TTL: Duration = secs(3);
 const PATIENCE: Duration = secs(60);
@@ -58,7 +19,7 @@ const PATIENCE: Duration = secs(60);
 const NODES: &str = "QUORLOCK_TEST_NODES";
 
 fn connect(urls: impl IntoIterator<Item: AsRef<str>>) -> Locker {
-    unhurried().nodes(urls).ttl(TTL).connect().unwrap()
+    unhurried().nodes(urls).ttl(TTL).connect().expect("a locker")
 }
 
 /// Runs `check` for both forms at the same time, each with two lockers on its own three nodes.
@@ -66,7 +27,7 @@ fn with_both_forms(check: fn([Locker; 2], Take)) {
     thread::scope(|scope| {
         for take in FORMS {
             scope.spawn(move || {
-                let servers = Servers::start(3).unwrap();
+                let servers = Servers::start(3).expect("three servers");
                 check([(); 2].map(|()| connect(servers.tcp_urls())), take);
             });
         }
@@ -74,18 +35,7 @@ fn with_both_forms(check: fn([Locker; 2], Take)) {
 }
 
 fn permits_taken(locker: &Locker) -> usize {
-    locker.confirmed_holders("gpus").unwrap().len()
-}
-
-#[test]
-fn copy_matches_the_page() {
-    let words = |code: &str| {
-        code.split_whitespace().filter(|word| *word != "pub").collect::<Vec<_>>().join(" ")
-    };
-    let page = Page::read("src/manual/howto.md");
-    let code = page.code("rust").find(|code| code.contains("fn take_gpus")).unwrap();
-    let is_copied = words(include_str!("permits.rs")).contains(&words(code));
-    assert!(is_copied, "copy to permits.rs:\n{code}");
+    locker.confirmed_holders("gpus").expect("a quorum").len()
 }
 
 /// All jobs keep asking until the last one has had its turns, so a large job never runs alone.
@@ -105,7 +55,7 @@ fn jobs_of_all_sizes_take_turns_within_the_limit() {
             while turns.iter().any(|it| it.load(SeqCst) < TURNS) {
                 assert!(Instant::now() < deadline, "a job starves: {turns:?}");
                 let permits = take(&lockers[job], size, PATIENCE).unwrap();
-                assert_eq!(permits.len(), size as usize);
+                assert_eq!(permits.len().try_into(), Ok(size));
                 let others = in_use.fetch_add(size, SeqCst);
                 thread::sleep(ms(20));
                 in_use.fetch_sub(size, SeqCst);
@@ -169,14 +119,15 @@ fn timeout_releases_the_gate_and_the_first_permits() {
 
 #[test]
 fn job_that_dies_halfway_leaves_nothing_taken() {
+    let [take, _] = FORMS;
     if child::is_child() {
         let locker = connect(std::env::var(NODES).unwrap().split(' '));
-        let outcome = recipe::take_gpus(&locker, 3, PATIENCE);
+        let outcome = take(&locker, 3, PATIENCE);
         panic!("the job was not killed: {outcome:?}");
     }
     let servers = Servers::start(3).unwrap();
     let locker = connect(servers.tcp_urls());
-    let running = recipe::take_gpus(&locker, 6, PATIENCE).unwrap();
+    let running = take(&locker, 6, PATIENCE).unwrap();
     let mut command = child::again();
     command.env(NODES, servers.tcp_urls().join(" ")).stdout(Stdio::null());
     let mut job = command.spawn().unwrap();
@@ -186,5 +137,5 @@ fn job_that_dies_halfway_leaves_nothing_taken() {
     assert!(locker.is_locked("gpus/gate").unwrap());
 
     drop(running);
-    assert_eq!(recipe::take_gpus(&locker, 8, PATIENCE).unwrap().len(), 8);
+    assert_eq!(take(&locker, 8, PATIENCE).unwrap().len(), 8);
 }
