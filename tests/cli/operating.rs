@@ -45,8 +45,8 @@ fn addresses(servers: &Servers) -> Vec<(&'static str, String)> {
 #[track_caller]
 fn follow(code: &str, others: &[(&str, String)]) {
     let expected = with(block_with("console", code), others);
-    if Command::new("redis-cli").arg("--version").output().is_err() {
-        return println!("skipped: there is no `redis-cli`");
+    if expected.contains("redis-cli") && lacks_redis_cli() {
+        return;
     }
     let mut script = String::new();
     for line in expected.lines() {
@@ -64,6 +64,15 @@ fn follow(code: &str, others: &[(&str, String)]) {
     shell.env("XDG_CONFIG_HOME", "/no/such/folder").env("QUORLOCK_CONNECT_TIMEOUT", "3s");
     let said = stdout(&output(&mut shell)).replace('\r', "");
     assert!(fits(&expected, &said), "the page has\n{expected}\nand it is\n{said}");
+}
+
+/// Prints a `skipped:` line and returns `true` if `redis-cli` is not installed.
+fn lacks_redis_cli() -> bool {
+    let is_missing = Command::new("redis-cli").arg("--version").output().is_err();
+    if is_missing {
+        println!("skipped: there is no `redis-cli`");
+    }
+    is_missing
 }
 
 fn fits(expected: &str, said: &str) -> bool {
@@ -141,7 +150,7 @@ fn two_holders_runbook_works() {
 /// Uses the server and client configuration from the page, then rotates the certificates.
 #[test]
 fn documented_setup_and_certificate_rotation_work() {
-    if features::lacks(&servers(1)[0], ACL) {
+    if lacks_redis_cli() || features::lacks(&servers(1)[0], ACL) {
         return;
     }
     let scratch = Scratch::new("pasted");
