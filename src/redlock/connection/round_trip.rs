@@ -84,17 +84,13 @@ impl RoundTripTimer {
         self.latest.is_some().then_some(self.shortest)
     }
 
-    /// Returns the shorter of the latest two round trips, because a single long one shows only a
-    /// stall that is over.
-    pub(crate) fn sustained(&self) -> Duration {
-        Duration::from_nanos(self.latest.into_iter().chain(self.previous).min().unwrap_or(0))
-    }
-
-    /// Returns how long a command that is sent at `now` will probably take: the
-    /// [sustained](Self::sustained) round trip, or the age of the command being timed.
+    /// Returns how long a command that is sent at `now` will probably take: the shorter of the
+    /// latest two round trips, or the age of the command being timed. A single long round trip
+    /// shows only a stall that is over.
     pub(crate) fn current(&self, now: Time) -> Duration {
+        let sustained = self.latest.into_iter().chain(self.previous).min().unwrap_or(0);
         let unanswered = self.timed.map_or(Duration::ZERO, |(_, sent)| now.since(sent));
-        self.sustained().max(unanswered)
+        Duration::from_nanos(sustained).max(unanswered)
     }
 
     /// Returns the latest round-trip time.

@@ -24,9 +24,11 @@ impl Session {
         self.beyond_distance(self.current_round_trip(now))
     }
 
-    /// Returns the [delay](Self::reply_delay) that both of the latest two round trips have had.
-    pub fn sustained_delay(&self) -> Duration {
-        self.beyond_distance(self.connection.timer().sustained())
+    /// Returns the [delay](Self::reply_delay) that two round trips in a row have had. The second
+    /// may still be in progress, because a backlog can double before it ends.
+    pub fn sustained_delay(&self, now: Time) -> Duration {
+        let latest = self.connection.timer().latest().unwrap_or_default();
+        self.beyond_distance(self.current_round_trip(now).min(latest))
     }
 
     fn beyond_distance(&self, round_trip: Duration) -> Duration {

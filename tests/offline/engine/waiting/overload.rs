@@ -345,12 +345,58 @@ fn one_very_late_reply_is_no_severe_overload() {
     assert_eq!(take_joins(&mut world), LOCKS - 1);
 }
 
-/// If the surge goes on, their joins must not stall the nodes before the replies can show that.
+/// The backlog of a surge keeps growing while that reply is on its way.
 #[test]
-fn requests_join_gradually_when_a_severe_overload_ends() {
+fn second_very_late_reply_counts_before_it_arrives() {
+    let mut world = after_timeouts(1, secs(1), LATE);
+    world.acquire(spec("other"));
+    (0..3).for_each(|node| world.serve(node));
+    world.pass(VERY_LATE);
+    (1..LOCKS).for_each(|index| _ = request(&mut world, index, secs(10)));
+    (0..3).for_each(|node| world.deliver(node));
+    let lease = world.granted().lease;
+
+    // The refusals arrive ahead of the reply to the release, whose round trip is being timed.
+    let before = world.engine.counts().queued;
+    (0..3).for_each(|node| world.serve(node));
+    world.release(lease);
+    world.pass(VERY_LATE);
+    (0..3).for_each(|node| world.deliver(node));
+    round_trips(&mut world, 2, LATE);
+    assert_eq!(world.engine.counts().queued - before, 1);
+}
+
+/// Returns a world in which a severe overload has just throttled requests for other locks.
+fn severely_overloaded() -> World {
     let mut world = after_timeouts(1, secs(2), VERY_LATE);
     (1..LOCKS).for_each(|index| _ = request(&mut world, index, secs(10)));
     round_trips(&mut world, 2, VERY_LATE);
+    world
+}
+
+#[test]
+fn growing_delay_renews_a_severe_overload() {
+    let mut world = severely_overloaded();
+    (0..50).for_each(|_| measure(&mut world, ms(4)));
+    assert!(take_joins(&mut world) < LOCKS / 2);
+
+    (0..2).for_each(|_| measure(&mut world, ms(20)));
+    world.take_logs();
+    (0..15).for_each(|_| measure(&mut world, LATE));
+    assert_eq!(take_joins(&mut world), 0);
+}
+
+#[test]
+fn lasting_delay_does_not_renew_a_severe_overload() {
+    let mut world = severely_overloaded();
+    (0..20).for_each(|_| measure(&mut world, ms(20)));
+    assert!(take_joins(&mut world) > LOCKS * 2 / 3);
+}
+
+/// If the surge goes on, their joins must not stall the nodes before the replies can show that.
+#[test]
+fn requests_join_gradually_when_a_severe_overload_ends() {
+    let mut world = severely_overloaded();
     let mut joins = take_joins(&mut world);
     for _ in 0..10 {
         (0..7).for_each(|_| measure(&mut world, LATE));
