@@ -28,6 +28,7 @@ mod laws;
 #[path = "../peers/src/bin/contention/network.rs"]
 mod network;
 mod nodes;
+mod priority;
 mod process;
 #[allow(unused_imports)] // Its unit test is not built without a harness.
 #[path = "../peers/src/bin/contention/relay/mod.rs"]

@@ -18,7 +18,7 @@ use crate::{
         Deployment,
         Nodes::{self, Cluster, Single, Three},
     },
-    phase, saturation,
+    phase, priority, saturation,
     support::samples::millis,
     surge::{
         self, Figures, Phase, cores,
@@ -209,7 +209,12 @@ fn measure_lockers(load: Load, nodes: Nodes, phases: &[Phase]) -> Result<Vec<Fig
             // The neighbour uses the master of the first lock. The others reply with a redirection.
             deployment.servers.sort_by_key(|server| !is_owner(server));
             let urls: Vec<_> = deployment.zones[0].split(' ').map(str::to_owned).collect();
-            surge::run(load, &deployment.servers, phases, Lockers::connect(load, &urls))
+            let connect = async {
+                let lockers = Lockers::connect(load, &urls).await?;
+                priority::lower_locker_threads()?;
+                Ok(lockers)
+            };
+            surge::run(load, &deployment.servers, phases, connect)
         },
     )
 }
