@@ -60,7 +60,15 @@ fn campaign(address: String, nodes: impl Iterator<Item = String>) -> Result<(), 
     let locker = Builder::new().nodes(nodes).label(&address).connect()?;
     let leader = locker.lock("scheduler").ttl(TTL).campaign()?;
     loop {
-        let term = leader.elected(Duration::MAX)?;
+        let term = match leader.elected(Duration::MAX) {
+            Ok(term) => term,
+            Err(error @ AcquireError::Closed) => return Err(error.into()),
+            Err(error) => {
+                // The candidate retries after a second.
+                eprintln!("{address} cannot campaign: {error}");
+                continue;
+            }
+        };
         println!("{address} leads with fencing token {}", term.fencing_token());
         // A real service would do the leader's work here, until the lost signal fires.
         println!("{address} lost leadership: {}", term.lost_signal().wait());

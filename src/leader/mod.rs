@@ -69,19 +69,30 @@ use crate::{
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// A task that does its work only while it is the leader:
+/// A task that does its work only while it is the leader. An error such as a refused login does not
+/// end the campaign, so the task reports it and waits again.
 ///
 /// ```
-/// # async fn serve(_: quorlock::FencingToken) {}
-/// # async fn example(leader: quorlock::Leader) -> Result<(), quorlock::AcquireError> {
-/// loop {
-///     let term = leader.elected_async().await?;
-///     let work = serve(term.fencing_token());
-///     if let Err(reason) = term.lost_signal().run(work).await {
-///         eprintln!("lost leadership: {reason}");
+/// # async fn schedule(_: quorlock::FencingToken) {}
+/// use quorlock::{AcquireError, Locker};
+///
+/// async fn lead(locker: Locker) -> Result<(), Box<dyn std::error::Error>> {
+///     let leader = locker.lock("scheduler").campaign()?;
+///     loop {
+///         let term = match leader.elected_async().await {
+///             Ok(term) => term,
+///             Err(error @ AcquireError::Closed) => return Err(error.into()),
+///             Err(error) => {
+///                 eprintln!("cannot campaign: {error}"); // The candidate retries after a second.
+///                 continue;
+///             }
+///         };
+///         match term.lost_signal().run(schedule(term.fencing_token())).await {
+///             Ok(()) => return Ok(()), // Dropping `leader` resigns.
+///             Err(reason) => eprintln!("lost leadership: {reason}"),
+///         }
 ///     }
 /// }
-/// # }
 /// ```
 #[doc(alias("election", "Candidate"))]
 #[derive(Debug)]
@@ -143,7 +154,8 @@ impl Leader {
     ///   [contended](AcquireError::is_contended) if another candidate leads, and otherwise
     ///   [unavailable](AcquireError::is_unavailable). The candidate stays in the election.
     /// - [`AcquireError::NoQuorum`] if [permanent errors](crate::NodeError::is_permanent), such as
-    ///   rejected credentials, rule out a quorum. The candidate stays in the election.
+    ///   rejected credentials, rule out a quorum. The candidate stays in the election, and tries
+    ///   again after a second.
     /// - [`AcquireError::Closed`] if the locker is closed, which withdraws the candidate.
     ///
     /// # Blocking

@@ -5,6 +5,7 @@ mod configurations;
 #[rustfmt::skip]
 mod copies;
 mod drill;
+mod election;
 mod permits;
 
 use std::sync::Arc;
