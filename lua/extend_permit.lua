@@ -9,7 +9,7 @@
 --       stamp          a random number
 -- Reply: "in ROUND ID ..." as from permit.lua, "stamped STAMP" if the entry awaits a commit, or "gone ID".
 --   ID is the start of the token. After "in", the entry's number of permits follows it, if it has one.
--- luacheck: read globals add entered extend_holder now overwrite read write
+-- luacheck: read globals add entered extend_holder limit_of now overwrite read write
 local token, ttl, round, step, stamp = unpack(ARGV)
 local id = string.sub(token, 1, 8)
 -- include parts/list
@@ -19,10 +19,11 @@ if not entry or entry.kind ~= 'p' then
   return 'gone ' .. id
 end
 
+-- include parts/limit
 -- include parts/entered
 -- include parts/stamp
 local rest, left, is_stamped = extend_holder(entry.rest, entry.ends - now, token, ttl, step, stamp)
-local limit = string.match(rest, ' limit ([1-9]%d?%d?)$', -10)
+local limit = limit_of(rest)
 local reply = is_stamped and 'stamped ' .. stamp or entered(round, limit and id .. ' ' .. limit or id, list)
 add(list, 'p', left, rest)
 write('permits:1', list, overwrite)

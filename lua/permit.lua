@@ -1,7 +1,7 @@
 -- Adds a candidate for a permit to the list and names the other entries. The client decides from the replies of all nodes.
 -- KEYS: lock. ARGV: value, ttl, number of permits, time waited so far, round.
 -- A sixth argument checks that the key is absent, for a server whose SET NX replaces a key of another type.
--- Replies "in ROUND ID" and then " WAITED:TOKEN" for each other entry; or "taken ID".
+-- Replies "in ROUND ID" and then " WAITED:TOKEN[:LIMIT]" for each other entry; or "taken ID".
 -- If an entry has another number of permits, that number follows ID.
 local id = string.sub(ARGV[1], 1, 8)
 -- The first who asks, in one command.

@@ -6,7 +6,7 @@ if list.own then
 end
 -- Report the first entry whose client uses another number of permits.
 for i = 1, #list do
-  local limit = string.match(list[i], ' limit ([1-9]%d?%d?)$', -10)
+  local limit = limit_of(list[i])
   if limit and limit ~= ARGV[3] then
     id = id .. ' ' .. limit
     break

@@ -15,8 +15,16 @@ end
 local list = read(value, token)
 if list.own and list.own.kind == kind then
   return 4
-elseif ARGV[3] and list.holders >= tonumber(ARGV[3]) then
-  return -4
+end
+if ARGV[3] then
+  -- Clients with a larger number of permits may have been admitted after this one.
+  local limit = tonumber(ARGV[3])
+  for i = 1, #list do
+    limit = math.max(limit, tonumber(limit_of(list[i]) or 0))
+  end
+  if list.holders >= limit then
+    return -4
+  end
 end
 add(list, kind, ARGV[2], string.format('%.0f %s', now, ARGV[1]))
 write(heading, list)

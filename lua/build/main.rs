@@ -41,20 +41,25 @@ fn scripts() -> Vec<(&'static str, String)> {
         ("ExtendAll", assemble("extend_all")),
         ("ExtendListed", assemble("extend_listed")),
         ("ExtendPermit", assemble("extend_permit")),
-        ("Permit", ["permit", "parts/list", "parts/entered", "permit_among"].map(read).concat()),
+        ("Permit", join(&["permit", "parts/list", "parts/limit", "parts/entered", "permit_among"])),
         ("Queue", assemble("queue")),
         ("Release", assemble("release")),
         ("ReleaseAll", assemble("release_all")),
         ("ReleaseAny", read("release_any")),
         ("ReleaseListed", assemble("release_listed")),
         ("Repair", assemble("repair")),
-        ("RepairListed", ["parts/list", "parts/vacant", "repair_listed"].map(read).concat()),
+        ("RepairListed", join(&["parts/list", "parts/limit", "parts/vacant", "repair_listed"])),
     ]
 }
 
 /// Returns the compacted source of the file `name`, with its includes and constants.
 fn assemble(name: &str) -> String {
     compact::compact(&constants::inline(&expand(&read(name)), &read("constants")))
+}
+
+/// Returns the files `names`, one after the other and unchanged.
+fn join(names: &[&str]) -> String {
+    names.iter().map(|name| read(name)).collect()
 }
 
 fn read(name: &str) -> String {

@@ -139,9 +139,10 @@ impl Attempt {
     /// Returns another client's number of permits, if this attempt on a
     /// [semaphore](crate::Locker::semaphore) found a holder that uses a different number.
     ///
-    /// The semaphore can then have as many holders as the larger number allows. The mismatch is
-    /// reported whether or not the attempt succeeded. [`Stats::permit_mismatches`] also counts the
-    /// earlier attempts of a request that waits.
+    /// This is expected while the number is being changed. The semaphore can then have as many
+    /// holders as the larger number allows. The mismatch is reported whether or not the attempt
+    /// succeeded. [`Stats::permit_mismatches`] also counts the earlier attempts of a request that
+    /// waits.
     ///
     /// [`Stats::permit_mismatches`]: crate::Stats::permit_mismatches
     pub fn permit_mismatch(&self) -> Option<u32> {

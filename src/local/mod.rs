@@ -122,8 +122,8 @@ impl LocalLocker {
 
     /// Creates a request for one permit of the semaphore `name`.
     ///
-    /// At most `permits` guards, 1 to 100, can hold the semaphore at once. All clients must pass
-    /// the same number. See [`Locker::semaphore`](crate::Locker::semaphore) for details.
+    /// At most `permits` guards, 1 to 100, can hold the semaphore at once. See
+    /// [`Locker::semaphore`](crate::Locker::semaphore) for details, and for how to change the number.
     ///
     /// # Examples
     ///
@@ -149,9 +149,8 @@ impl LocalLocker {
 
     /// Creates a request for any one lock (a *slot*) out of a group of `slots` numbered locks.
     ///
-    /// There can be 1 to 16 slots, and all clients must pass the same number. [`LocalGuard::slot`]
-    /// returns the number of the slot that was acquired. See
-    /// [`Locker::slots`](crate::Locker::slots) for details.
+    /// There can be 1 to 16 slots. [`LocalGuard::slot`] returns the number of the slot that was
+    /// acquired. See [`Locker::slots`](crate::Locker::slots) for details.
     ///
     /// # Examples
     ///

@@ -179,11 +179,13 @@ impl Locker {
 
     /// Creates a request for one permit of the semaphore `name`.
     ///
-    /// At most `permits` guards, 1 to 100, can hold the semaphore at once. All clients must pass
-    /// the same number, because each client enforces only the limit that it passed. A request that
-    /// finds a holder with another number [reports it](crate::Attempt::permit_mismatch). To change
-    /// the number, use a new name. An exclusive [`lock`](Self::lock) on `name` excludes all permit
-    /// holders.
+    /// At most `permits` guards, 1 to 100, can hold the semaphore at once. An exclusive
+    /// [`lock`](Self::lock) on `name` excludes all permit holders.
+    ///
+    /// To change the number, deploy the new one under the same name. A request adds a holder only
+    /// while there are fewer than its own number, and held permits stay valid. The holders therefore
+    /// never exceed the larger number. A request that finds a holder with another number [reports
+    /// it](crate::Attempt::permit_mismatch).
     ///
     /// Acquiring takes one round trip if no other client holds or wants a permit, and usually two
     /// otherwise. A semaphore tolerates as many failed nodes as a lock does. Waiters get free permits
@@ -217,9 +219,11 @@ impl Locker {
 
     /// Creates a request for any one of `slots` numbered locks, which are called slots.
     ///
-    /// There can be 1 to 16 slots, and all clients must pass the same number. Each slot is an
-    /// ordinary exclusive lock, named `name:0`, `name:1` and so on. [`LockGuard::slot`] returns the
-    /// number of the slot that was acquired.
+    /// There can be 1 to 16 slots. Each is an ordinary exclusive lock, named `name:0`, `name:1` and
+    /// so on. [`LockGuard::slot`] returns the number of the slot that was acquired.
+    ///
+    /// To change the number of slots, deploy the new one under the same name. Held slots stay valid,
+    /// and a request takes only a slot below its own number.
     ///
     /// Unlike a [semaphore](Self::semaphore) permit, a slot can have a [fencing
     /// token](crate::LockRequest::fencing), and other clients can lock it by name. A request

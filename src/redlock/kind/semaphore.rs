@@ -17,22 +17,38 @@
 //! A node leaves the set when the entry there may have expired. A late or repaired entry joins only
 //! by a new admission, which replaces the old one: two admitted sets are never merged.
 //!
-//! Each client enforces only its own k. Its entry records k, so that `permit.lua` can report a
-//! disagreement to the next client. The report has no effect on admission. A client that adopts a
-//! permit reads k from that permit's entry.
+//! # Different numbers
+//!
+//! While k is being changed, clients use different numbers. Each entry records its client's number,
+//! and the replies repeat it. A new permit needs fewer than its own k other clients, as above.
+//!
+//! Clients with a larger number may then join it, so a held permit could never be admitted again by
+//! that rule. It instead needs, for every m ≥ k, fewer than m other clients whose number is at most
+//! m. An entry without a number counts for every m. The rule for a new permit implies this one, and
+//! with equal numbers they are the same.
+//!
+//! Valid permits always satisfy the rule, in any subset: the one that was granted last counted all
+//! the others. For the same reason, `repair_listed.lua` has room for each of them, in any order,
+//! because it fills a list up to the largest number among the entries and the caller.
+//!
+//! A client that adopts a permit reads k from that permit's entry, and raises it to the length of
+//! the longest list. It therefore enforces only the largest number in use.
 //!
 //! # Proof
 //!
-//! Suppose that k + 1 permits are valid at one instant. Each rests on a quorum within one admitted
-//! set, and has been on those nodes without a gap since their replies (if collected, since before
-//! its round). Any two of these quorums share a node. Two clients cannot both have been alone
-//! there, so at least one has collected. Let X be the one whose round began last, and Y any other
-//! holder. If Y collected, it was on their shared node before its own round, and so before X's. If
-//! Y was alone, it was on that node before X. Either way the node named Y to X. So X saw k other
-//! clients and was not admitted.
+//! Suppose that m + 1 permits with numbers of at most m are valid at one instant. Each rests on a
+//! quorum within one admitted set, and has been on those nodes without a gap since their replies
+//! (if collected, since before its round). Any two of these quorums share a node. Two clients
+//! cannot both have been alone there, so at least one has collected. Let X be the one whose round
+//! began last, and Y any other holder. If Y collected, it was on their shared node before its own
+//! round, and so before X's. If Y was alone, it was on that node before X. Either way the node named
+//! Y to X. No entry records more than its client's number, so X saw m other clients with numbers of
+//! at most m, and was not admitted.
 //!
 //! If a quorum is all nodes (N ≤ 2), entries need not precede the round: the last holder to reach
 //! the first node sees all the others. `tests/offline/holders_model` checks the rule exhaustively.
+
+use std::cmp::Reverse;
 
 use smallvec::SmallVec;
 
@@ -97,6 +113,35 @@ pub struct Rival {
     /// The milliseconds since that client requested its permit.
     pub waited: u64,
     pub token: Token,
+    /// The number of permits that its entry records. It never exceeds that client's own number.
+    pub limit: Option<u32>,
+}
+
+/// A client's number of permits, and the rule by which it counts the other clients.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Limit {
+    /// The client requests a permit, so all the others count against its number.
+    New(u32),
+    /// The client has a permit, so others with a larger number count only against theirs.
+    Held(u32),
+}
+
+impl Limit {
+    /// Returns `true` if `others` leave a permit for this client.
+    fn has_room<'a>(self, others: impl Iterator<Item = &'a Rival>) -> bool {
+        let own = match self {
+            Self::New(own) => return are_fewer_than(own, others),
+            Self::Held(own) => own,
+        };
+        let mut clients: SmallVec<[(&[u8], u32); 16]> = others
+            .map(|other| (other.token.as_bytes(), other.limit.unwrap_or(0).max(own)))
+            .collect();
+        // The wait queue may record less than a client's number, so its largest record counts.
+        clients.sort_unstable_by_key(|(token, limit)| (*token, Reverse(*limit)));
+        clients.dedup_by_key(|(token, _)| *token);
+        clients.sort_unstable_by_key(|(_, limit)| *limit);
+        clients.iter().zip(1..).all(|((_, limit), count)| count < *limit)
+    }
 }
 
 /// Tracks which nodes may count towards the quorum for one client's semaphore permit.
@@ -155,13 +200,12 @@ impl Admission {
         self.admitted.remove(node);
     }
 
-    /// Records the other clients that `node` listed in the current round. The semaphore has `limit`
-    /// permits.
+    /// Records the other clients that `node` listed in the current round.
     ///
     /// The replies so far may show a permit available on a quorum of nodes. If any of those nodes
     /// is not yet in `admitted` (the nodes that count towards the permit), they become the new
     /// `admitted` set.
-    pub fn record_reply(&mut self, node: NodeId, entry: Listing, limit: u32, quorum: Quorum) {
+    pub fn record_reply(&mut self, node: NodeId, entry: Listing, limit: Limit, quorum: Quorum) {
         self.answers.push((node, entry));
         if self.answers.iter().all(|(node, _)| self.admitted.contains(*node)) {
             return;
@@ -207,18 +251,18 @@ impl Admission {
         alone.map(|(node, _)| *node).collect()
     }
 
-    /// Picks nodes whose replies together name fewer than `limit` other clients, which leaves a
-    /// permit for this client. Nodes that name the fewest clients are tried first.
+    /// Picks nodes whose replies together leave a permit for this client under `limit`. Nodes that
+    /// name the fewest clients are tried first.
     ///
     /// A node is eligible only if it had this client's entry before the current round began. That
     /// condition does not apply if a quorum needs all nodes.
-    fn collected(&self, limit: u32, quorum: Quorum) -> NodeSet {
+    fn collected(&self, limit: Limit, quorum: Quorum) -> NodeSet {
         let is_eligible = |node: &NodeId| self.prior.contains(*node) || quorum.spare() == 0;
         let mut set = NodeSet::default();
         for node in self.answers.iter().map(|(node, _)| *node).filter(is_eligible) {
             set.insert(node);
             let picked = self.answers.iter().filter(|(node, _)| set.contains(*node));
-            if !are_fewer_than(limit, picked.flat_map(|(_, entry)| &entry.others)) {
+            if !limit.has_room(picked.flat_map(|(_, entry)| &entry.others)) {
                 set.remove(node);
             }
         }
@@ -250,10 +294,11 @@ mod tests {
     fn round(permits: &mut Admission, limit: u32, named: &[&[u8]]) -> Vec<usize> {
         permits.begin_round(END);
         for (node, named) in NodeId::all(3).zip(named) {
-            let others = named.iter().map(|name| Rival { waited: 5, token: token(*name) });
+            let others =
+                named.iter().map(|name| Rival { waited: 5, token: token(*name), limit: None });
             let entry = Listing { round: 0, others: others.collect() };
             permits.record_entry(Time::from_nanos(0), node, END);
-            permits.record_reply(node, entry, limit, Quorum::of(3));
+            permits.record_reply(node, entry, Limit::New(limit), Quorum::of(3));
         }
         permits.admitted().map(NodeId::index).collect()
     }
@@ -284,6 +329,32 @@ mod tests {
             let mut permits = Admission::default();
             round(&mut permits, limit, &[&[9], &[9], &[9]]);
             assert_eq!(round(&mut permits, limit, named), admitted, "{limit} {named:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_held_permit_allows_for_larger_numbers() {
+        // Each other client has a name and a number, which is 0 if its entry has none.
+        for (own, others, is_new_admitted, is_held_admitted) in [
+            (2, &[(1, 2)][..], true, true),
+            (2, &[(1, 2), (2, 2)], false, false),
+            (2, &[(1, 6), (2, 6)], false, true),
+            (2, &[(1, 2), (2, 6), (3, 6), (4, 6), (5, 6)], false, true),
+            (2, &[(1, 2), (2, 6), (3, 6), (4, 6), (5, 6), (6, 6)], false, false),
+            (2, &[(1, 2), (2, 2), (3, 6)], false, false),
+            (1, &[(1, 2), (2, 2), (3, 6)], false, false),
+            (2, &[(1, 0), (2, 0)], false, false),
+            (3, &[(1, 1), (2, 1)], true, true),
+            (1, &[(1, 1), (1, 2), (1, 0)], false, true),
+        ] {
+            let rival = |(name, limit): &(u8, u32)| Rival {
+                waited: 0,
+                token: token(*name),
+                limit: (*limit > 0).then_some(*limit),
+            };
+            let rivals: Vec<_> = others.iter().map(rival).collect();
+            let admitted = [Limit::New(own), Limit::Held(own)].map(|it| it.has_room(rivals.iter()));
+            assert_eq!(admitted, [is_new_admitted, is_held_admitted], "{own} {others:?}");
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     LockKind, rwlock,
-    semaphore::{self, Admission, Listing},
+    semaphore::{self, Admission, Limit, Listing},
     stamp::ExtendStep,
 };
 use crate::{
@@ -233,8 +233,7 @@ impl KindState {
     /// example, if `entry` lists two clients besides this one, there are at least three permits.
     ///
     /// This is needed after adopting a permit whose entry does not record the real number. It is
-    /// safe because no node lists more clients than there are permits, as long as all clients use
-    /// the same number.
+    /// safe because no node lists more clients than the largest number in use.
     pub fn infer_max_holders(&mut self, entry: &Listing) {
         let details = self.details.force();
         details.is_max_inferred = true;
@@ -244,9 +243,13 @@ impl KindState {
 
     /// Records the reply of `node` to the latest semaphore command. The reply lists the other
     /// clients that hold or want a permit. Then updates which nodes may count towards the quorum.
-    pub fn record_holders(&mut self, node: NodeId, entry: Listing, quorum: Quorum) {
+    ///
+    /// `is_held` is `true` if the permit has already been granted, to this client or to another.
+    pub fn record_holders(&mut self, node: NodeId, entry: Listing, is_held: bool, quorum: Quorum) {
         let details = self.details.force();
-        details.admission.record_reply(node, entry, details.max_holders, quorum);
+        let permits = details.max_holders;
+        let limit = if is_held { Limit::Held(permits) } else { Limit::New(permits) };
+        details.admission.record_reply(node, entry, limit, quorum);
     }
 
     /// Returns `true` if this client should query the nodes again at once, after they listed too

@@ -324,7 +324,8 @@ impl Lease {
         }
         let is_late = matches!(self.nodes.membership(node), Membership::Late | Membership::Joining);
         if entry.round == self.round && !is_late {
-            self.kind.record_holders(node, entry, quorum);
+            let is_held = self.phase.is_held() || self.is_adopted();
+            self.kind.record_holders(node, entry, is_held, quorum);
         }
     }
 

@@ -204,11 +204,11 @@ impl<'a> Words<'a> {
         Some(Ballot::RefusedByScript { id, detail })
     }
 
-    /// Parses the rest of a semaphore script's reply, `ROUND ID [LIMIT] [WAITED:TOKEN]...`.
+    /// Parses the rest of a semaphore script's reply, `ROUND ID [LIMIT] [RIVAL]...`.
     ///
     /// `ROUND` echoes the sequence number that was sent with the command. `ID` is the start of this
     /// client's lock token. `LIMIT` is a number of permits that an entry records. Each
-    /// `WAITED:TOKEN` is another client that holds or wants a permit.
+    /// `RIVAL` is another client that holds or wants a permit.
     fn listed(&mut self) -> Option<Ballot> {
         let round = self.number()?.try_into().ok()?;
         let id = self.id()?;
@@ -220,11 +220,16 @@ impl<'a> Words<'a> {
     }
 }
 
-/// Parses `WAITED:TOKEN`, which describes another client of a semaphore: the milliseconds since it
-/// requested a permit, and its lock token.
+/// Parses `WAITED:TOKEN[:LIMIT]`, which describes another client of a semaphore: the milliseconds
+/// since it requested a permit, its lock token, and its number of permits.
 fn rival(word: &[u8]) -> Option<Rival> {
-    let (waited, token) = split_once(word, b':')?;
-    Some(Rival { waited: digits(waited)?, token: std::str::from_utf8(token).ok()?.parse().ok()? })
+    let (waited, rest) = split_once(word, b':')?;
+    let (token, limit) = match split_once(rest, b':') {
+        Some((token, limit)) => (token, Some(digits(limit)?)),
+        None => (rest, None),
+    };
+    let token = std::str::from_utf8(token).ok()?.parse().ok()?;
+    Some(Rival { waited: digits(waited)?, token, limit })
 }
 
 fn split_once(text: &[u8], separator: u8) -> Option<(&[u8], &[u8])> {
@@ -347,7 +352,8 @@ mod tests {
     #[test]
     fn permit_reply_lists_the_other_clients() {
         let token = "0123456789abcdef0123456789abcdef01234567";
-        let other = |waited| Rival { waited, token: token.parse().unwrap() };
+        let other = |waited| Rival { waited, token: token.parse().unwrap(), limit: None };
+        let limited = Rival { limit: Some(6), ..other(5) };
         for (text, expected) in [
             ("in 2 abcdefgh".into(), Some((2, vec![]))),
             (format!("in 0 abcdefgh 5:{token} 0:{token}"), Some((0, vec![other(5), other(0)]))),
@@ -355,6 +361,9 @@ mod tests {
             (format!("in 0 abcdefgh {token}"), None),
             (format!("in 0 abcdefgh 3 5:{token}"), Some((0, vec![other(5)]))),
             (format!("in 0 abcdefgh 5:{token} 3"), None),
+            (format!("in 0 abcdefgh 3 5:{token}:6"), Some((0, vec![limited]))),
+            (format!("in 0 abcdefgh 5:{token}:"), None),
+            (format!("in 0 abcdefgh 5:{token}:6:6"), None),
             ("in 0 abcdefgh 65536".into(), None),
             ("in 0".into(), None),
             ("set 0 abcdefgh".into(), None),

@@ -14,11 +14,7 @@ use super::{
     stamps::Extended,
 };
 use crate::{
-    redlock::kind::{
-        script::Script,
-        semaphore::{LIMIT_PREFIX, split_limit},
-        stamp::ExtendStep,
-    },
+    redlock::kind::{script::Script, semaphore::LIMIT_PREFIX, stamp::ExtendStep},
     types::Time,
 };
 
@@ -194,9 +190,7 @@ impl Call {
         if list.own.is_some() {
             return self.reply(Answer::Taken);
         }
-        let mut limits =
-            list.others().iter().filter_map(|line| split_limit(line.rest.as_bytes()).1);
-        let mismatch = limits.find(|limit| u64::from(*limit) != permits);
+        let mismatch = list.limits().find(|limit| u64::from(*limit) != permits);
         let id =
             mismatch.map_or_else(|| self.id().into(), |limit| format!("{} {limit}", self.id()));
         let since = millis(now).saturating_sub(waited);
@@ -217,7 +211,7 @@ impl Call {
         let Some(own) = list.own.take().filter(|own| own.kind == 'p') else {
             return self.reply(Answer::Gone);
         };
-        let (_, limit) = split_limit(own.rest.as_bytes());
+        let limit = own.limit();
         let id = limit.map_or_else(|| self.id().into(), |limit| format!("{} {limit}", self.id()));
         let reply = Self::permit_reply(now, self.rest[1], &id, &list);
         let (ttl, reply) = self.extend_entry(server, own.ends - millis(now), reply);
@@ -238,12 +232,13 @@ impl Call {
 
     /// Returns the reply to a successful semaphore acquire or extension. The reply lists the other
     /// clients that hold or are trying to take a permit on this node. For each, it gives the lock
-    /// token and the time since that client started waiting.
+    /// token, the time since that client started waiting, and its number of permits.
     fn permit_reply(now: Time, round: u64, id: &str, list: &List) -> Vec<u8> {
-        let others =
-            list.others().iter().filter(|other| other.kind != 'w').map(|other| {
-                format!(" {}:{}", millis(now).saturating_sub(other.since), other.token)
-            });
+        let others = list.others().iter().filter(|other| other.kind != 'w').map(|other| {
+            let waited = millis(now).saturating_sub(other.since);
+            let limit = other.limit().map(|limit| format!(":{limit}")).unwrap_or_default();
+            format!(" {waited}:{}{limit}", other.token)
+        });
         bulk(&format!("in {round} {id}{}", others.collect::<String>()))
     }
 
@@ -259,8 +254,11 @@ impl Call {
             return number(if self.holds(now, server, key) { 4 } else { -4 });
         };
         if list.own.as_ref().is_none_or(|own| own.kind != kind) {
-            if permits.is_some_and(|permits| list.holders() >= index(*permits)) {
-                return number(-4);
+            if let Some(permits) = permits {
+                let largest = list.limits().map(u64::from).fold(*permits, u64::max);
+                if list.holders() >= index(largest) {
+                    return number(-4);
+                }
             }
             list.add(now, kind, self.rest[0], &self.entry_tail(millis(now)));
             server.write(key, list.written(heading));

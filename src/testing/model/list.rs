@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::types::Time;
+use crate::{redlock::kind::semaphore::split_limit, types::Time};
 
 /// The unexpired entries that a shared lock or semaphore stores in its key: holders, and waiters'
 /// reservations. The calling client's entry is kept apart from the others.
@@ -89,6 +89,11 @@ impl List {
         self.lines.iter().filter(|line| line.kind != 'w').count()
     }
 
+    /// Iterates over the numbers of permits that the other clients' entries record.
+    pub fn limits(&self) -> impl Iterator<Item = u32> {
+        self.lines.iter().filter_map(Line::limit)
+    }
+
     /// Returns when the last of the other clients' reservations expires, or 0 if there are none. A
     /// reservation is a `w` entry, which keeps a waiter's turn.
     pub fn reserved_until(&self) -> u64 {
@@ -128,6 +133,11 @@ impl List {
 }
 
 impl Line {
+    /// Returns the number of permits that the entry records, if any.
+    pub fn limit(&self) -> Option<u32> {
+        split_limit(self.rest.as_bytes()).1
+    }
+
     /// Converts an entry's relative times to absolute times. `until` is when the key expires.
     ///
     /// A script stores relative times when it creates the key. In such an entry, `ends` is 0,

@@ -81,3 +81,90 @@ fn next_permit_is_reserved_for_the_longest_waiter() {
     let granted = format!("Acquired {{ request: {waiter:?},");
     assert!(events.iter().any(|event| event.starts_with(&granted)), "{events:?}");
 }
+
+/// Returns a world of three nodes with repair, and one held permit for each of `limits`.
+fn with_permits(limits: &[u32]) -> (World, Vec<Grant>) {
+    let greetings = World::greetings(3);
+    let mut world = World::with_settings(greetings, |settings| settings.repair = true).connected();
+    let grants = limits.iter().map(|limit| world.acquired_by(permit(*limit))).collect();
+    (world, grants)
+}
+
+/// Returns the number of permits that each node lists.
+fn entries(world: &World) -> Vec<usize> {
+    let count = |list: &Option<String>| list.as_ref().map_or(0, |it| it.matches("\np ").count());
+    world.holders("s").iter().map(count).collect()
+}
+
+fn assert_refused(world: &mut World, limit: u32) {
+    world.acquire(permit(limit));
+    world.live(ms(500));
+    let error = world.not_acquired();
+    assert!(error.is_contended(), "{error}");
+}
+
+/// The nodes lose their data in turn. Each holder is the last to be repaired in one of the runs.
+#[test]
+fn permits_of_different_numbers_survive_the_loss_of_each_node() {
+    for limits in [&[2, 2, 6, 6, 6, 6][..], &[5, 5, 5, 4, 5], &[1, 3, 3, 4]] {
+        for first in 0..limits.len() {
+            let (mut world, mut grants) = with_permits(limits);
+            grants.rotate_left(first);
+            for node in 0..3 {
+                world.nodes[node].keys.clear();
+                for grant in grants.iter().cycle().take(4 * grants.len()) {
+                    world.extended_by_all(grant.lease).unwrap();
+                }
+                assert_eq!(entries(&world), [limits.len(); 3], "{limits:?}, from {first}");
+                // The repaired node votes again.
+                for grant in &grants {
+                    world.extended_by(grant.lease, &[node, (node + 1) % 3]).unwrap();
+                    world.settle();
+                }
+            }
+            assert_refused(&mut world, limits[limits.len() - 1]);
+        }
+    }
+}
+
+#[test]
+fn new_permit_is_limited_by_its_own_number() {
+    let (mut world, grants) = with_permits(&[5; 5]);
+    for grant in &grants[..2] {
+        assert_refused(&mut world, 4);
+        world.release(grant.lease);
+        world.settle();
+        world.events.clear();
+    }
+    world.acquired_by(permit(4));
+    assert_refused(&mut world, 4);
+    world.acquired_by(permit(5));
+    assert_refused(&mut world, 5);
+}
+
+/// Each node has room, so only the client can see that the holders are too many.
+#[test]
+fn new_permit_does_not_borrow_the_number_of_holders_on_different_nodes() {
+    let (mut world, _) = with_permits(&[6]);
+    let lists = [0, 1, 2].map(|node| std::mem::take(&mut world.nodes[node].keys));
+    world.acquired_by(permit(6));
+    world.nodes[0].keys = lists[0].clone();
+    world.acquired_by(permit(6));
+    assert_eq!(entries(&world), [2, 2, 2]);
+    world.cut(2);
+    world.acquire(permit(3));
+    world.live_on(&[0, 1], ms(500));
+    world.not_acquired();
+}
+
+#[test]
+fn repair_does_not_exceed_the_largest_number() {
+    let (mut world, grants) = with_permits(&[1, 2]);
+    let others = ["a", "b"].map(|it| format!("\np 99999999999999 0 {} limit 2", it.repeat(40)));
+    let list = format!("permits:1{}", others.concat());
+    world.nodes[2].keys.insert(b"lock:s".to_vec(), (list.clone().into(), world.now.after(TTL)));
+    for grant in grants.iter().cycle().take(8) {
+        world.extended_by_all(grant.lease).unwrap();
+    }
+    assert_eq!(world.holders("s")[2], Some(list));
+}

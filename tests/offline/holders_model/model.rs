@@ -8,6 +8,7 @@
 use quorlock::internal::{
     nodes::{NodeId, NodeSet},
     quorum::Quorum,
+    semaphore::Limit,
 };
 
 use crate::holders_model::admission::admits;
@@ -110,7 +111,8 @@ impl Model {
         state
     }
 
-    /// Returns `true` if two clients hold conflicting locks, or too many hold permits.
+    /// Returns `true` if two clients hold conflicting locks, or more than m hold permits with a
+    /// number of at most m.
     pub fn is_broken(&self, state: &State) -> bool {
         let holders: Vec<usize> = (0..self.clients.len()).filter(|c| state.holds(*c)).collect();
         let kept_apart = |a: usize, b: usize| {
@@ -122,7 +124,8 @@ impl Model {
         let pairs = || holders.iter().flat_map(|a| holders.iter().map(move |b| (*a, *b)));
         let too_many = self.clients.iter().any(|want| match want {
             Want::Permit(most) => {
-                let is_one = |c: &&usize| matches!(self.clients[**c], Want::Permit(_));
+                let is_one =
+                    |c: &&usize| matches!(self.clients[**c], Want::Permit(own) if own <= *most);
                 holders.iter().filter(is_one).count() > *most as usize
             }
             _ => false,
@@ -300,10 +303,13 @@ impl Model {
     fn has_permit(&self, nodes: &[Node], c: usize, most: u32, is_second: bool) -> bool {
         let answered = (0..self.nodes).filter(|n| nodes[*n].granted & bit(c) != 0);
         let answered = answered.fold(0, |all, n| all | bit(n));
+        let number = |want: &Want| if let Want::Permit(most) = want { *most } else { 0 };
+        let numbers: Vec<_> = self.clients.iter().map(number).collect();
         (1..=answered).filter(|read| read & !answered == 0).any(|read| {
             let named = |n: usize| (read & bit(n) != 0).then_some(nodes[n].named[c]);
             let replies: Vec<_> = (0..self.nodes).map(named).collect();
-            admits(&replies, is_second || self.flaw == Some(Flaw::OneRound), most)
+            let is_prior = is_second || self.flaw == Some(Flaw::OneRound);
+            admits(&replies, is_prior, Limit::New(most), &numbers)
         })
     }
 

@@ -1,5 +1,5 @@
-//! Semaphore holders whose quorums move: three clients, two permits, three nodes, any number of
-//! rounds.
+//! Semaphore holders whose quorums move: three clients with equal or different numbers of permits,
+//! three nodes, any number of rounds.
 //!
 //! A round is an acquisition, an adoption or an extension. It reads one quorum, a node at a time.
 //! The model is as hostile as the rule allows: an entry appears at the last possible moment,
@@ -7,6 +7,8 @@
 //! entries.
 
 use std::collections::HashMap;
+
+use quorlock::internal::semaphore::Limit;
 
 use crate::{holders_model::admission::admits, search::Search};
 
@@ -19,6 +21,8 @@ enum Rule {
     AnyEntry,
     /// Nodes that name few others, even if the entry arrived during the round.
     LateEntry,
+    /// Nodes that name few others, if each of those is assumed to have a number of three.
+    AnyNumber,
 }
 
 #[derive(Clone, Copy, Default, Eq, Hash, PartialEq)]
@@ -34,6 +38,9 @@ struct Client {
 
 type State = [Client; 3];
 
+/// Each client's number of permits.
+type Numbers = [u32; 3];
+
 const QUORUMS: [u8; 3] = [0b011, 0b101, 0b110];
 
 impl Client {
@@ -46,11 +53,16 @@ impl Client {
         (0..3).filter(move |node| self.reads & (1 << node) != 0 && self.replies[*node].is_none())
     }
 
-    /// Returns `true` if the round succeeds provided that the unread nodes name no other client.
-    fn may_succeed(mut self, rule: Rule) -> bool {
+    /// Returns `true` if the round of client `c` succeeds provided that the unread nodes name no
+    /// other client.
+    fn may_succeed(mut self, c: usize, numbers: Numbers, rule: Rule) -> bool {
         self.unread().for_each(|node| self.replies[node] = Some(0));
         let rule = if self.holds_on == 0 { Rule::Admitted } else { rule };
-        rule == Rule::AnyEntry || admits(&self.replies, self.is_prior || rule == Rule::LateEntry, 2)
+        let limit =
+            if self.holds_on == 0 { Limit::New(numbers[c]) } else { Limit::Held(numbers[c]) };
+        let is_prior = self.is_prior || rule == Rule::LateEntry;
+        let numbers = if rule == Rule::AnyNumber { [3; 3] } else { numbers };
+        rule == Rule::AnyEntry || admits(&self.replies, is_prior, limit, &numbers)
     }
 }
 
@@ -73,31 +85,51 @@ fn steps(state: &State, c: usize, mut may_succeed: impl FnMut(Client) -> bool) -
     next
 }
 
-/// Searches every reachable state, and returns the greatest number of simultaneous holders.
-fn most_holders(rule: Rule) -> usize {
+/// Returns `true` if more than m clients hold permits with a number of at most m.
+fn is_exceeded(state: &State, numbers: Numbers) -> bool {
+    let holders = |m| (0..3).filter(|c| state[*c].holds_on != 0 && numbers[*c] <= m).count();
+    numbers.into_iter().any(|m| holders(m) > m as usize)
+}
+
+/// Searches the reachable states until one exceeds a limit. Returns the greatest number of
+/// simultaneous holders, and whether there is such a state.
+fn most_holders(numbers: Numbers, rule: Rule) -> (usize, bool) {
     let mut search = Search::new([State::default()]);
-    let (mut verdicts, mut most) = (HashMap::new(), 0);
-    let mut may_succeed =
-        |client: Client| *verdicts.entry(client).or_insert_with(|| client.may_succeed(rule));
+    let mut verdicts = HashMap::new();
+    let mut most = 0;
+    let mut is_broken = false;
     search.run_depth_first(|search, &state| {
         for c in 0..3 {
-            for client in steps(&state, c, &mut may_succeed) {
+            let may_succeed = |client: Client| {
+                *verdicts.entry((c, client)).or_insert_with(|| client.may_succeed(c, numbers, rule))
+            };
+            for client in steps(&state, c, may_succeed) {
                 let mut next = state;
                 next[c] = client;
                 most = most.max(next.iter().filter(|client| client.holds_on != 0).count());
+                is_broken |= is_exceeded(&next, numbers);
                 search.add((), next);
             }
         }
-        (most == 3).then_some(())
+        is_broken.then_some(())
     });
-    println!("{rule:?}: {most} holders, {search}");
-    most
+    println!("{numbers:?}, {rule:?}: {most} holders, {search}");
+    (most, is_broken)
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_moving_quorums_need_the_admission_rule() {
-    assert_eq!(most_holders(Rule::Admitted), 2);
-    assert_eq!(most_holders(Rule::AnyEntry), 3);
-    assert_eq!(most_holders(Rule::LateEntry), 3);
+    assert_eq!(most_holders([2; 3], Rule::Admitted), (2, false));
+    assert_eq!(most_holders([2; 3], Rule::AnyEntry), (3, true));
+    assert_eq!(most_holders([2; 3], Rule::LateEntry), (3, true));
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_moving_quorums_keep_each_of_different_numbers() {
+    for (numbers, most) in [([1, 1, 2], 2), ([1, 2, 2], 2), ([1, 1, 3], 2), ([1, 2, 3], 3)] {
+        assert_eq!(most_holders(numbers, Rule::Admitted), (most, false), "{numbers:?}");
+    }
+    assert_eq!(most_holders([1, 2, 2], Rule::AnyNumber), (3, true));
 }

@@ -468,6 +468,60 @@ fn different_number_of_permits_is_reported() {
     assert_nothing_is_left(&servers, [&one, &other]);
 }
 
+/// The permits with the smaller number are repaired last, when the others already exceed it.
+#[test]
+fn permits_survive_a_change_of_their_number() {
+    for limits in [&[2, 2, 6, 6, 6, 6][..], &[4, 5, 5, 5, 5]] {
+        let (servers, one, other) = lockers(3);
+        let acquire = |limit: &u32| one.semaphore("s", *limit).try_acquire().unwrap();
+        let guards: Vec<_> = limits.iter().map(acquire).collect();
+        let extend_all = || {
+            for guard in guards.iter().rev().cycle().take(4 * guards.len()) {
+                guard.extend(TTL).unwrap();
+                assert_eq!(one.flush(TTL), 0);
+            }
+        };
+        extend_all();
+        for server in servers.iter() {
+            server.command(&["DEL", "s"]).unwrap();
+            extend_all();
+            let list = server.get("s").unwrap().unwrap();
+            assert_eq!(list.matches("\np ").count(), limits.len(), "{list}");
+        }
+        for limit in limits {
+            assert!(other.semaphore("s", *limit).try_acquire().unwrap_err().is_contended());
+        }
+        guards.into_iter().for_each(|guard| guard.release().unwrap());
+        assert_nothing_is_left(&servers, [&one, &other]);
+    }
+}
+
+#[test]
+fn slots_survive_a_change_of_their_number() {
+    let (servers, one, other) = lockers(3);
+    let acquire = |slots| one.slots("s", slots).try_acquire().unwrap();
+    let guards = [2, 2, 4, 4].map(acquire);
+    for server in servers.iter() {
+        assert_eq!(one.flush(TTL), 0);
+        server.command(&["FLUSHALL"]).unwrap();
+        for guard in guards.iter().cycle().take(4 * guards.len()) {
+            guard.extend(TTL).unwrap();
+            assert_eq!(one.flush(TTL), 0);
+        }
+    }
+    for slots in [2, 4] {
+        assert!(other.slots("s", slots).try_acquire().unwrap_err().is_contended());
+    }
+    let [low, _other_low, high, _other_high] = guards;
+    high.release().unwrap();
+    assert_eq!(one.flush(TTL), 0);
+    assert!(other.slots("s", 2).try_acquire().unwrap_err().is_contended());
+    let freed = low.slot();
+    low.release().unwrap();
+    assert_eq!(one.flush(TTL), 0);
+    assert_eq!(other.slots("s", 2).try_acquire().unwrap().slot(), freed);
+}
+
 /// The adopter of a permit may not know the number of permits, so it must not store its guess.
 #[test]
 fn repair_stores_the_number_of_permits_if_it_is_known() {

@@ -35,8 +35,8 @@ pub(crate) struct LockArgs {
     #[arg(short = 'x', visible_short_alias = 'e', long, conflicts_with = "permits")]
     exclusive: bool,
 
-    /// Take one of N semaphore permits (1 to 100). All clients of the resource must use the same N;
-    /// quorlock warns if a holder uses another.
+    /// Take one of N semaphore permits (1 to 100). To change N, keep the resource's name: the
+    /// holders never exceed the larger N. quorlock warns if a holder uses another.
     #[arg(long, value_name = "N", value_parser = parse::number::<1, 100>, conflicts_with = "shared")]
     permits: Option<u8>,
 

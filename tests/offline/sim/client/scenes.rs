@@ -8,8 +8,15 @@ use std::time::Duration;
 use quorlock::{
     Drift,
     internal::{
-        engine::Reporting, keep_alive::Supervision, kind::LockKind, lease::Ownership,
-        request::Spec, restart::STALE_MASTER_WINDOW, script::Script, token::Token, ttl::Ttl,
+        engine::Reporting,
+        keep_alive::{KeepAliveParams, Supervision},
+        kind::LockKind,
+        lease::Ownership,
+        request::Spec,
+        restart::STALE_MASTER_WINDOW,
+        script::Script,
+        token::Token,
+        ttl::Ttl,
     },
 };
 
@@ -37,6 +44,7 @@ pub fn run() -> Result<(), String> {
     stall_keep_alive()?;
     reply_slowly()?;
     refuse_late()?;
+    change_number_of_permits()?;
     overtake_release()
 }
 
@@ -135,6 +143,31 @@ fn refuse_late() -> Result<(), String> {
     require(world.links.len() == 1, "a reconnect to a node that is busy with a crowd")
 }
 
+/// Fills a semaphore under two numbers of permits, and then flushes three nodes in turn.
+fn change_number_of_permits() -> Result<(), String> {
+    let mut world = World::for_scene_on(3, Mode::Repaired);
+    let permit = Lock { kind: LockKind::Permit, keys: 1 };
+    let resource = permit.names();
+    let ttl = Ttl::round_up(TTL);
+    let keep_alive = Some(world.plan.keep_alive(ttl));
+    for max_holders in [1, 3, 3, 3] {
+        // The permit with the smaller number is extended less often, so it is repaired last.
+        let keep_alive = keep_alive.map(|params| KeepAliveParams {
+            interval: if max_holders == 1 { TTL / 3 } else { TTL / 30 },
+            ..params
+        });
+        let spec = world.spec(permit, &resource, ttl, Supervision::Engine { keep_alive });
+        world.submit(0, permit, Spec { max_holders, ..spec });
+        world.until("verdict", |world| world.clients[0].pending.is_empty());
+    }
+    require(world.kept_alive().len() == 3, "a wrong number of permits")?;
+    for node in 0..3 {
+        world.nodes[node].server.keys.clear();
+        world.pass(20 * SECOND);
+    }
+    require(world.kept_alive().len() == 3, "a permit lost to a larger number")
+}
+
 fn owner(lock: Lock, resource: &[u8], token: Token) -> Ownership<'_> {
     Ownership { kind: lock.kind, resource, token, node_timeout: NODE_TIMEOUT, min_hold: None }
 }
@@ -146,9 +179,13 @@ fn require(is_right: bool, otherwise: &str) -> Result<(), String> {
 impl World {
     /// Returns one connected client with default settings, and one node.
     fn for_scene(mode: Mode) -> Self {
+        Self::for_scene_on(1, mode)
+    }
+
+    fn for_scene_on(nodes: usize, mode: Mode) -> Self {
         let mut rng = Random(0);
         let mut plan = Plan {
-            nodes: 1,
+            nodes,
             clients: 1,
             resources: 2,
             ttls_ms: [TTL.as_millis() as u64; 3],
