@@ -76,10 +76,10 @@ bench-contention: setup
 	scripts/bench-contention.sh $(if $(CELLS),cells=$(CELLS)) $(if $(CONTENDERS),contenders=$(CONTENDERS)) \
 		$(if $(SECONDS),seconds=$(SECONDS))
 
-# Checks every lock kind under load for collapse, recovery and cost beside a fixed release, and single waits against the
-# clock, in about 20 minutes.
+# Checks every lock kind under load for collapse, recovery and cost beside a fixed release, single waits against the
+# clock, and that no work overlaps with the default settings, in about 25 minutes.
 # ONLY=permits-10x50,zones selects rows by the words of their names, which `scripts/load.sh --list` prints.
-# With ONLY=scenes, SEED=… repeats a run, and SCENE=… plays one scene.
+# With ONLY=scenes or ONLY=overlaps, SEED=… repeats a run, and SCENE=… plays one scene.
 load: setup
 	scripts/load.sh $(ONLY)
 

@@ -1,13 +1,14 @@
 //! Checks that no lock collapses under load, fails to recover, or costs the nodes more than in the
 //! baseline release. Fails if a law, a target, a promise about waits or exclusion is broken.
 //!
-//! The check has four parts:
+//! The check has five parts:
 //!
 //! - A *cell* ([`cells`]) combines a lock kind, a node type, a number of callers and an event, such
 //!   as a stall or a failover. It must keep the three [`laws`].
 //! - The [`targets`] are loads with limits of their own.
 //! - The [`surges`] send requests at random times, whether or not earlier ones were served.
 //! - The [`scenes`] check single waits against the clock.
+//! - The [`overlaps`] check that no work overlaps with the default settings.
 //!
 //! A failed cell, target or surge is repeated if steal time can explain the failure. Other
 //! processes on the machine are not detected.
@@ -28,6 +29,7 @@ mod laws;
 #[path = "../peers/src/bin/contention/network.rs"]
 mod network;
 mod nodes;
+mod overlaps;
 mod priority;
 mod process;
 #[allow(unused_imports)] // Its unit test is not built without a harness.
@@ -57,10 +59,10 @@ use crate::{
 };
 
 /// The time within which optional samples are taken. It must exceed the time of the required ones,
-/// which is about 1,060 s, or no result is ever measured further.
-const BUDGET: Duration = Duration::from_secs(1210);
+/// which is about 1,270 s, or no result is ever measured further.
+const BUDGET: Duration = Duration::from_secs(1420);
 /// The time that is reserved for repeating a target. The longest one takes this long, apart from
-/// the scenes, which run first and are never repeated.
+/// the scenes and the overlaps, which run first and are never repeated.
 const TARGET_TIME: Duration = Duration::from_secs(24);
 
 fn main() -> Result<()> {
@@ -80,7 +82,7 @@ fn main() -> Result<()> {
         (vec![cells::CELLS_TEST], vec![targets::TARGETS_TEST, surges::SURGES_TEST])
     } else {
         let cells = vec![cells::CELLS, cells::CELLS_BATCH, cells::CELLS_FAILOVER];
-        (cells, vec![scenes::SCENES, targets::TARGETS, surges::SURGES])
+        (cells, vec![scenes::SCENES, overlaps::OVERLAPS, targets::TARGETS, surges::SURGES])
     };
     let targets: Vec<_> =
         targets.into_iter().flatten().filter(|(name, _)| is_selected(name)).collect();

@@ -8,6 +8,9 @@ use std::{
     sync::Mutex,
 };
 
+/// The address that a namespace has besides loopback.
+pub(crate) const NAMESPACE_ADDRESS: &str = "10.10.10.10";
+
 const IN_CHILD: &str = "QUORLOCK_TEST_IN_CHILD";
 
 /// Returns `true` if this process was started by a test that reruns itself.
@@ -40,13 +43,26 @@ pub fn apart(body: impl FnOnce()) {
 /// The namespace has a loopback interface and supports [`black_hole`].
 pub fn in_namespace(body: impl FnOnce()) {
     if is_child() {
-        ip("link set lo up");
-        ip("address add 10.10.10.10/32 dev lo");
+        set_up_namespace();
         ip("link add hole type veth peer name nothing");
         ip("link set hole up");
         ip("link set nothing up");
         return body();
     }
+    if let Some(unshare) = unshare() {
+        succeeds(&mut again_under(unshare));
+    }
+}
+
+/// Brings up the loopback interface of a new namespace, and adds [`NAMESPACE_ADDRESS`].
+pub(crate) fn set_up_namespace() {
+    ip("link set lo up");
+    ip(&format!("address add {NAMESPACE_ADDRESS}/32 dev lo"));
+}
+
+/// Returns a command that runs its arguments as root in new network and mount namespaces. Prints a
+/// `skipped:` line instead if they are unavailable.
+pub(crate) fn unshare() -> Option<Command> {
     let mut unshare = Command::new("unshare");
     unshare.args(["--map-root-user", "--net", "--mount"]);
     let run = |command: &mut Command| {
@@ -54,7 +70,8 @@ pub fn in_namespace(body: impl FnOnce()) {
     };
     for program in ["unshare", "ip"] {
         if run(Command::new(program).arg("-V")).is_err() {
-            return println!("skipped: there is no `{program}`");
+            println!("skipped: there is no `{program}`");
+            return None;
         }
     }
     // The probe runs in its own namespace, so it leaves no interface behind.
@@ -62,14 +79,15 @@ pub fn in_namespace(body: impl FnOnce()) {
     probe.args(["--map-root-user", "--net", "--mount", "ip", "link"]);
     probe.args(["add", "hole", "type", "veth", "peer", "name", "nothing"]);
     if !run(&mut probe).unwrap() {
-        return println!("skipped: the system lets us make no network namespace");
+        println!("skipped: the system lets us make no network namespace");
+        return None;
     }
-    succeeds(&mut again_under(unshare));
+    Some(unshare)
 }
 
 /// Silently drops all packets to `address`, including those of existing connections.
 pub fn black_hole(address: &str) {
-    ip(&format!("route replace {address}/32 dev hole src 10.10.10.10"));
+    ip(&format!("route replace {address}/32 dev hole src {NAMESPACE_ADDRESS}"));
     // Route the packets to a neighbour that does not exist.
     ip(&format!("neighbour replace {address} lladdr 02:00:00:00:00:01 dev hole nud permanent"));
 }

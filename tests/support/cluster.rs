@@ -61,7 +61,16 @@ impl Cluster {
 
     /// Starts one [patient](Self::patient) master for each list of slots.
     pub fn patient_with_slots(slots: Vec<Vec<u16>>, replicated: &[usize]) -> Self {
-        let members = vec![Server::builder(); slots.len() + replicated.len()];
+        Self::patient_with_slots_of(&Server::builder(), slots, replicated)
+    }
+
+    /// Starts one [patient](Self::patient) master from `server` for each list of slots.
+    pub fn patient_with_slots_of(
+        server: &ServerBuilder,
+        slots: Vec<Vec<u16>>,
+        replicated: &[usize],
+    ) -> Self {
+        let members = vec![server.clone(); slots.len() + replicated.len()];
         Self::form(&members, slots, replicated, LONG_TIMEOUT)
     }
 

@@ -32,6 +32,8 @@ pub mod markdown;
 #[cfg(unix)]
 pub mod occupancy;
 #[cfg(unix)]
+pub mod overlaps;
+#[cfg(unix)]
 pub mod preload;
 #[cfg(unix)]
 pub mod resolver;

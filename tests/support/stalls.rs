@@ -14,7 +14,7 @@ use std::{
 const OUT_OF_ORDER: &str = "out of order";
 
 /// A response takes several wake-ups, so a few stalls of this length add up to a missed turn.
-const STALL: Duration = Duration::from_millis(75);
+pub(crate) const STALL: Duration = Duration::from_millis(75);
 
 /// Asserts a property that holds only if no waiter has missed its turn.
 #[track_caller]
@@ -43,7 +43,8 @@ pub fn repeat_if_stalled(mut test: impl FnMut()) {
     }
 }
 
-fn longest_stall(is_done: &AtomicBool) -> Duration {
+/// Returns the longest delay of a sleeping thread until `is_done`.
+pub(crate) fn longest_stall(is_done: &AtomicBool) -> Duration {
     const TICK: Duration = Duration::from_millis(10);
     let mut longest = Duration::ZERO;
     while !is_done.load(SeqCst) {

@@ -3,6 +3,7 @@
 mod caller;
 mod counters;
 mod local;
+mod overlaps;
 mod proxy;
 mod scenes;
 mod shared;

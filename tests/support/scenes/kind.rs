@@ -3,7 +3,7 @@
 use quorlock::{Fencing, LockRequest, Locker};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Plain,
     Fenced,
     FencedInOneTrip,
@@ -18,10 +18,10 @@ pub(super) enum Kind {
 }
 
 /// The permits or slots of a name. One stays taken, and the scene plays on the other.
-const PLACES: u32 = 2;
+pub(crate) const PLACES: u32 = 2;
 
 impl Kind {
-    pub(super) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::Plain,
         Self::Fenced,
         Self::FencedInOneTrip,
@@ -33,7 +33,7 @@ impl Kind {
     ];
 
     /// Returns the request that waits.
-    pub(super) fn request<'a>(self, locker: &Locker, name: &'a str) -> LockRequest<'a, Locker> {
+    pub(crate) fn request<'a>(self, locker: &Locker, name: &'a str) -> LockRequest<'a, Locker> {
         match self {
             Self::Plain | Self::Write => locker.lock(name),
             Self::Fenced => locker.lock(name).fencing(Fencing::Confirmed),
@@ -46,7 +46,7 @@ impl Kind {
     }
 
     /// Returns the request of a holder for which [`request`](Self::request) must wait.
-    pub(super) fn blocker<'a>(self, locker: &Locker, name: &'a str) -> LockRequest<'a, Locker> {
+    pub(crate) fn blocker<'a>(self, locker: &Locker, name: &'a str) -> LockRequest<'a, Locker> {
         match self {
             Self::Read | Self::MultiResource => locker.lock(name),
             Self::Write => locker.lock(name).shared(),
@@ -55,7 +55,7 @@ impl Kind {
     }
 
     /// Returns `true` if the lock has a second place, which must be taken too.
-    pub(super) fn is_pool(self) -> bool {
+    pub(crate) fn is_pool(self) -> bool {
         matches!(self, Self::Permit | Self::Slot)
     }
 }

@@ -16,7 +16,7 @@
 //! fixes the scene but not the timing of its threads, so a race may need several replays.
 
 mod holder;
-mod kind;
+pub(crate) mod kind;
 mod play;
 mod probe;
 mod report;
@@ -37,6 +37,7 @@ use std::{
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 pub use self::report::Report;
+pub(crate) use self::report::label;
 use self::{
     scene::{Scene, Traffic},
     verdict::Verdict,
@@ -70,11 +71,7 @@ impl Run {
     ///
     /// Returns a summary if a wait was wrong, or if too few waits of some kind were checked.
     pub fn check(self) -> Result<Report, String> {
-        // The proxies can need more than the usual 1,024 file descriptors. If the system refuses,
-        // the scenes that run out of them fail.
-        let limit = getrlimit(Resource::Nofile);
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-
+        raise_file_limit();
         let only = variable("SCENE");
         let seeds = match only {
             Some(seed) => seed..seed + 1,
@@ -173,16 +170,23 @@ fn replay(scene: &Scene) -> String {
     format!("  replay: SCENE={} {command}", scene.seed)
 }
 
-fn variable(name: &str) -> Option<u64> {
+/// Allows more than the usual 1,024 file descriptors. If the system refuses, the scenes that run
+/// out of them fail.
+pub(crate) fn raise_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}
+
+pub(crate) fn variable(name: &str) -> Option<u64> {
     let text = env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
 }
 
 /// Returns the time in milliseconds, so that each run plays other scenes.
-fn new_seed() -> u64 {
+pub(crate) fn new_seed() -> u64 {
     SystemTime::UNIX_EPOCH.elapsed().expect("the clock is set").as_millis() as u64
 }
 
-fn sleep_until(time: Instant) {
+pub(crate) fn sleep_until(time: Instant) {
     thread::sleep(time.saturating_duration_since(Instant::now()));
 }

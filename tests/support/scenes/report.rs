@@ -93,7 +93,7 @@ impl Report {
 }
 
 /// Returns the name of `value` with that of its dimension, as in `Fault::Stall`.
-fn label<T: fmt::Debug>(value: T) -> String {
+pub(crate) fn label<T: fmt::Debug>(value: T) -> String {
     let path = std::any::type_name::<T>();
     let dimension = path.rsplit("::").next().unwrap_or(path);
     format!("{dimension}::{value:?}")

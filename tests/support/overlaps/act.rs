@@ -1,0 +1,140 @@
+//! Draws what the scenes of an act share: the nodes and the event.
+
+use std::{fmt, time::Duration};
+
+use crate::{ms, random::Random};
+
+/// Enough to save most of the servers' start-up time, and few enough that all holders can react to
+/// the event at once.
+pub(super) const SCENES_PER_ACT: u64 = 14;
+
+pub(super) struct Act {
+    pub(super) event: Event,
+    pub(super) nodes: Nodes,
+    pub(super) address: Address,
+    /// The time from the last holder's acquire to the event. The watches start well before it ends.
+    pub(super) event_at: Duration,
+    /// The interval between the restarts of [`Event::RollingRestart`].
+    pub(super) interval: Duration,
+    /// The `maxmemory-policy` of [`Event::Eviction`].
+    pub(super) policy: &'static str,
+    /// Shifts the cycle of lock kinds and rivals, so that it is not tied to that of the events.
+    pub(super) shift: u64,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Event {
+    /// Nothing happens, but the work outlasts the TTL.
+    SlowWork,
+    EmptyRestart,
+    SnapshotRestart,
+    RollingRestart,
+    /// The master dies, and a replica that lacks the locks takes its place.
+    Promotion,
+    Flush,
+    Delete,
+    Eviction,
+    Close,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Nodes {
+    One,
+    Three,
+    Sentinel,
+    Cluster,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Address {
+    Loopback,
+    Other,
+}
+
+impl Act {
+    /// Draws the act with this number. Events, nodes and addresses come in turn, so that every run
+    /// of 72 acts has all their combinations.
+    pub(super) fn draw(number: u64) -> Self {
+        let events = Event::ALL.len() as u64;
+        let event = in_turn(&Event::ALL, number);
+        let turn = number / events + number % events;
+        let nodes = event.nodes();
+        // The complement keeps this sequence apart from that of the scene with the same number.
+        let mut random = Random(!number);
+        Self {
+            event,
+            nodes: in_turn(nodes, turn),
+            address: in_turn(&[Address::Loopback, Address::Other], turn / nodes.len() as u64),
+            event_at: ms(random.between(300, 1300)),
+            interval: ms(random.between(1000, 3000)),
+            policy: random.pick(&["volatile-lru", "allkeys-lru"]),
+            shift: random.below(1000),
+        }
+    }
+
+    /// Returns `true` if no holder can write back before a new locker's quarantine ends, which is a
+    /// limit of the guarantees. A restarted cluster master refuses writes for 2 s, and on
+    /// loopback that quarantine lasts at most 2 s.
+    pub(super) fn prevents_write_back(&self) -> bool {
+        let is_restart = self.event.replaces_server() && self.event != Event::Promotion;
+        is_restart && self.nodes == Nodes::Cluster && self.address == Address::Loopback
+    }
+
+    /// Returns the planned time of the event's last step.
+    pub(super) fn event_end(&self) -> Duration {
+        match self.event {
+            Event::RollingRestart => self.event_at + 2 * self.interval,
+            _ => self.event_at,
+        }
+    }
+}
+
+impl Event {
+    const ALL: [Self; 9] = [
+        Self::SlowWork,
+        Self::EmptyRestart,
+        Self::SnapshotRestart,
+        Self::RollingRestart,
+        Self::Promotion,
+        Self::Flush,
+        Self::Delete,
+        Self::Eviction,
+        Self::Close,
+    ];
+
+    /// Returns `true` if keys vanish from a server that keeps running.
+    pub(super) fn is_deletion(self) -> bool {
+        matches!(self, Self::Flush | Self::Delete | Self::Eviction)
+    }
+
+    /// Returns `true` if another server process takes over.
+    pub(super) fn replaces_server(self) -> bool {
+        !self.is_deletion() && !matches!(self, Self::SlowWork | Self::Close)
+    }
+
+    /// Returns the nodes on which the event can happen.
+    fn nodes(self) -> &'static [Nodes] {
+        match self {
+            Self::RollingRestart => &[Nodes::Three, Nodes::Cluster],
+            Self::Promotion => &[Nodes::One, Nodes::Sentinel, Nodes::Cluster],
+            _ => &[Nodes::One, Nodes::Three, Nodes::Sentinel, Nodes::Cluster],
+        }
+    }
+}
+
+/// Returns the value whose turn it is, in a cycle through `values`.
+pub(super) fn in_turn<T: Copy>(values: &[T], turn: u64) -> T {
+    values[(turn % values.len() as u64) as usize]
+}
+
+impl fmt::Display for Act {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.event)?;
+        match self.event {
+            Event::RollingRestart => write!(f, " every {:?}", self.interval)?,
+            Event::Eviction => write!(f, " by {}", self.policy)?,
+            _ => {}
+        }
+        write!(f, " on Nodes::{:?} at Address::{:?}", self.nodes, self.address)
+    }
+}
