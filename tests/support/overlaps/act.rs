@@ -72,14 +72,6 @@ impl Act {
         }
     }
 
-    /// Returns `true` if no holder can write back before a new locker's quarantine ends, which is a
-    /// limit of the guarantees. A restarted cluster master refuses writes for 2 s, and on
-    /// loopback that quarantine lasts at most 2 s.
-    pub(super) fn prevents_write_back(&self) -> bool {
-        let is_restart = self.event.replaces_server() && self.event != Event::Promotion;
-        is_restart && self.nodes == Nodes::Cluster && self.address == Address::Loopback
-    }
-
     /// Returns the planned time of the event's last step.
     pub(super) fn event_end(&self) -> Duration {
         match self.event {

@@ -63,10 +63,7 @@ impl Scene {
         let mut random = Random(seed);
         // The numbers of kinds and rivals are coprime, so the cycle has every pair.
         let kind = in_turn(&Kind::ALL, seed + act.shift);
-        let mut rival = in_turn(&[Rival::Waiter, Rival::Trier, Rival::Newcomer], seed + act.shift);
-        if rival == Rival::Newcomer && act.prevents_write_back() {
-            rival = random.pick(&[Rival::Waiter, Rival::Trier]);
-        }
+        let rival = in_turn(&[Rival::Waiter, Rival::Trier, Rival::Newcomer], seed + act.shift);
         let holders = match kind {
             Kind::Write => random.pick(&[1, 3, 3]),
             Kind::Permit | Kind::Slot => PLACES,
