@@ -163,7 +163,7 @@ pub mod internal {
             util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
             wire::{
                 KeyStart, acl, ballot, batch, command, compare_commands, failover, handshake,
-                notification, occupants, queue, resp, server_error, snapshot,
+                notification, occupants, queue, resp, server_error, snapshot, uptime,
             },
         },
         telemetry::Nodes,

@@ -7,7 +7,7 @@ use std::{env, path::PathBuf, time::Duration};
 use super::naming::Namer;
 use super::{
     credentials::{Credentials, Secret},
-    keep_alive::KeepAlive,
+    keep_alive::{KeepAlive, Upkeep},
     naming::Naming,
     node::NodeConfig,
     restart_guard::RestartGuard,
@@ -63,6 +63,8 @@ pub struct Builder {
     /// The configured TTL. If `None`, it is [`DEFAULT_TTL`] or `ttl_max`, whichever is shorter.
     pub(super) ttl: Option<Duration>,
     pub(super) ttl_max: Option<Duration>,
+    /// The configured label. If `None`, it names the process that connects.
+    pub(super) label: Option<Box<str>>,
     pub(super) options: Options,
 }
 
@@ -80,12 +82,10 @@ pub(crate) struct Options {
     pub(crate) counter_ttl: Duration,
     pub(crate) hand_overs: u32,
     pub(crate) lease_cache: Duration,
-    pub(crate) keep_alive: Option<KeepAlive>,
+    pub(crate) keep_alive: Upkeep,
     pub(crate) fencing: Fencing,
     pub(crate) key_prefix: Box<[u8]>,
     pub(super) client_name: Box<str>,
-    /// The label that is stored with each lock to identify its holder. Empty if there is none.
-    pub(crate) label: Box<str>,
     pub(crate) linger: Duration,
     pub(crate) spin: Duration,
     pub(crate) tracking: bool,
@@ -100,6 +100,9 @@ pub(crate) struct Options {
 /// The default TTL. It covers a reconnection or a retried extension, and is a tolerable wait after
 /// a crash.
 pub(super) const DEFAULT_TTL: Duration = Duration::from_secs(10);
+
+/// The default timeout. It outlasts a dead holder's lock, and a quarantine after a failover.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) const DEFAULT_COUNTER_TTL: Duration = Duration::from_secs(600);
 
@@ -119,7 +122,7 @@ impl Builder {
     /// Creates a builder with no nodes and default settings.
     pub fn new() -> Self {
         let options = Options {
-            timeout: Duration::from_secs(10),
+            timeout: DEFAULT_TIMEOUT,
             node_timeout: None,
             connect_timeout: Duration::from_secs(1),
             drift: Drift::default(),
@@ -128,11 +131,10 @@ impl Builder {
             counter_ttl: DEFAULT_COUNTER_TTL,
             hand_overs: 7,
             lease_cache: Duration::ZERO,
-            keep_alive: None,
+            keep_alive: Upkeep::Default,
             fencing: Fencing::Off,
             key_prefix: Box::default(),
             client_name: "quorlock".into(),
-            label: Box::default(),
             linger: Duration::from_millis(100),
             spin: Duration::ZERO,
             tracking: true,
@@ -150,6 +152,7 @@ impl Builder {
             tls: None,
             ttl: None,
             ttl_max: None,
+            label: None,
             options,
         }
     }
@@ -296,8 +299,8 @@ impl Builder {
 impl Builder {
     /// Sets the default time to live (TTL) of a lock, after which its keys expire on the nodes.
     ///
-    /// A holder must finish its work or extend the lock before the TTL elapses. If the holder
-    /// crashes, the resource stays locked until then. Each request can override this value.
+    /// A guard [keeps its lock alive](KeepAlive), so the TTL is the longest time for which a crashed
+    /// holder blocks others. Each request can override this value.
     ///
     /// The default is 10 s, or [`ttl_max`](Self::ttl_max) if that is shorter. The valid range is
     /// 10 ms to 24 h.
@@ -307,13 +310,21 @@ impl Builder {
         self
     }
 
-    /// Extends every lock automatically while its guard exists, so that work can outlast the TTL.
+    /// Sets the interval and the limit with which every lock is extended while its guard exists.
     ///
     /// A request can [override](crate::LockRequest::keep_alive) this or [opt
     /// out](crate::LockRequest::without_keep_alive). [`connect_local`](Self::connect_local) rejects
-    /// the setting, because a `LocalLocker` has no thread to extend from. It is off by default.
+    /// the setting, because a `LocalLocker` has no thread to extend from.
     pub fn keep_alive(mut self, keep_alive: KeepAlive) -> Self {
-        self.options.keep_alive = Some(keep_alive);
+        self.options.keep_alive = Upkeep::Requested(keep_alive);
+        self
+    }
+
+    /// Lets every lock expire with its TTL, even if its guard still exists.
+    ///
+    /// A request can [override](crate::LockRequest::keep_alive) this.
+    pub fn without_keep_alive(mut self) -> Self {
+        self.options.keep_alive = Upkeep::Off;
         self
     }
 
@@ -329,7 +340,7 @@ impl Builder {
 
     /// Sets how long an acquire waits for a lock that is held by another client.
     ///
-    /// Each request can override this value. The default is 10 s, and any duration is valid.
+    /// Each request can override this value. The default is 30 s, and any duration is valid.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = timeout;
         self
@@ -645,8 +656,7 @@ impl Builder {
 
 /// # Names in monitoring
 impl Builder {
-    /// Sets a label that identifies this locker as the holder of its locks, such as a host name and
-    /// process ID.
+    /// Sets a label that identifies this locker as the holder of its locks.
     ///
     /// The label follows the lock token in the value of each lock's key, so
     /// [`status`](Self::status) and a `GET` on the server show the label. It is only informational:
@@ -655,10 +665,10 @@ impl Builder {
     /// A lock with a label also records its [age](crate::NodeStatus::holder_age), and whether only a
     /// [minimum hold](crate::NodeStatus::is_minimum_hold) keeps it.
     ///
-    /// The label must be at most 64 bytes of printable ASCII without spaces. The default is no
-    /// label.
+    /// The label must be at most 64 bytes of printable ASCII without spaces. The default is
+    /// `HOST:PID`, and an empty string stores no label.
     pub fn label(mut self, label: impl Into<String>) -> Self {
-        self.options.label = label.into().into_boxed_str();
+        self.label = Some(label.into().into_boxed_str());
         self
     }
 

@@ -9,10 +9,10 @@ use crate::{
 
 /// Settings for extending a lock automatically until it is released.
 ///
-/// Pass this to [`Builder::keep_alive`](crate::Builder::keep_alive) or
-/// [`LockRequest::keep_alive`](crate::LockRequest::keep_alive) if you cannot predict how long the
-/// work will take. By default, the locker extends the lock every third of its TTL, with no time
-/// limit.
+/// By default, a [`Locker`](crate::Locker) extends each lock every third of its TTL, with no time
+/// limit. To change that, pass this to [`Builder::keep_alive`](crate::Builder::keep_alive) or
+/// [`LockRequest::keep_alive`](crate::LockRequest::keep_alive). Both types also have
+/// `without_keep_alive`.
 ///
 /// If the only node is a Sentinel service or a cluster, a lock survives a failover only with five
 /// seconds of validity left. The default interval is then `(ttl - 5 s) / 3`, but at least a tenth
@@ -38,8 +38,9 @@ use crate::{
 /// use quorlock::{KeepAlive, Locker};
 ///
 /// let locker = Locker::connect(urls)?;
-/// let request = locker.lock("leader").ttl(Duration::from_secs(3));
-/// let guard = request.keep_alive(KeepAlive::default()).try_acquire()?;
+/// let request = locker.lock("report").ttl(Duration::from_secs(3));
+/// let limit = KeepAlive::default().at_most(Duration::from_secs(600));
+/// let guard = request.keep_alive(limit).try_acquire()?;
 /// std::thread::sleep(Duration::from_secs(4));
 /// assert!(guard.is_valid());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -49,6 +50,26 @@ use crate::{
 pub struct KeepAlive {
     pub(crate) every: Option<Duration>,
     pub(crate) at_most: Option<Duration>,
+}
+
+/// The choice of a builder or a request on automatic extensions.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Upkeep {
+    /// No choice was made. A request follows its locker, and a locker extends locks if it can.
+    Default,
+    Requested(KeepAlive),
+    Off,
+}
+
+impl Upkeep {
+    /// Returns the settings of the automatic extensions, if there are any.
+    pub(crate) fn keep_alive(self) -> Option<KeepAlive> {
+        match self {
+            Self::Default => Some(KeepAlive::default()),
+            Self::Requested(keep_alive) => Some(keep_alive),
+            Self::Off => None,
+        }
+    }
 }
 
 impl KeepAlive {
@@ -92,7 +113,9 @@ impl KeepAlive {
     /// Validates the settings for a lock with this `ttl`, and returns the TTL to request and the
     /// interval between extensions.
     pub(crate) fn parse(self, ttl: Ttl, drift: Drift) -> Result<(Ttl, Duration), InvalidRequest> {
-        let interval = self.every.unwrap_or_else(|| ttl.duration() / 3);
+        // A large drift allowance can leave less validity than a third of the TTL.
+        let default = || (ttl.duration() / 3).min(ttl.validity(drift) / 2);
+        let interval = self.every.unwrap_or_else(default);
         if interval.is_zero() || interval >= ttl.validity(drift) {
             return Err(InvalidRequest::KeepAlive(interval));
         }

@@ -12,6 +12,7 @@ mod credentials;
 mod duration;
 mod file;
 mod keep_alive;
+mod label;
 mod naming;
 mod node;
 mod restart_guard;
@@ -34,6 +35,7 @@ pub(crate) use self::tls::Tls;
 pub(crate) use self::{
     address::{Address, Host},
     checked::Config,
+    keep_alive::Upkeep,
     naming::Naming,
 };
 pub use self::{

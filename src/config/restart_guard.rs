@@ -26,7 +26,7 @@
 /// run that command, a standalone node is trusted and
 /// [`NodeStats::identified`](crate::NodeStats::identified) is `false`.
 ///
-/// The default is [`AfterChange`](Self::AfterChange).
+/// The default is [`AfterStart`](Self::AfterStart).
 ///
 /// # Examples
 ///
@@ -34,12 +34,12 @@
 /// use std::time::Duration;
 /// use quorlock::{Builder, RestartGuard};
 ///
-/// // If all clients use these settings, a restart cannot give a lock to a second holder.
+/// // A new server grants nothing for five minutes, however its holders fare.
 /// let builder = Builder::new()
 ///     .restart_guard(RestartGuard::Always)
-///     .ttl_max(Duration::from_secs(30));
+///     .ttl_max(Duration::from_secs(300));
 /// # let _ = builder;
-/// assert_eq!(RestartGuard::default(), RestartGuard::AfterChange);
+/// assert_eq!(RestartGuard::default(), RestartGuard::AfterStart);
 /// ```
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Deserialize, serde::Serialize))]
@@ -53,9 +53,8 @@ pub enum RestartGuard {
     /// Quarantines a node if this locker observes its restart. The node then does not vote on new
     /// locks until the longest TTL has elapsed.
     ///
-    /// Newly started servers can be used immediately, but a restart before the locker's first
-    /// connection to the node goes unnoticed.
-    #[default]
+    /// Newly started servers can be used immediately, which suits tests. A restart before the
+    /// locker's first connection to the node goes unnoticed.
     AfterChange,
     /// Quarantines every node that started recently, even on the locker's first connection to it.
     /// The node does not vote on new locks until its uptime exceeds the longest TTL.
@@ -73,4 +72,15 @@ pub enum RestartGuard {
     /// The file must also survive the restart. A container without a volume has none, and neither
     /// has the restart that first enables `appendonly`.
     TrustPersisted,
+    /// Acts like [`AfterChange`](Self::AfterChange), and also quarantines a server that started or
+    /// was promoted shortly before the locker first connected to it.
+    ///
+    /// That quarantine lasts for the longest TTL, but at most until 30 s after the start. On
+    /// loopback or a Unix socket, it lasts for at most 2 s, in which holders write their keys back.
+    /// [`connect`](crate::Builder::connect) waits for its end.
+    ///
+    /// It does not apply to the servers of the test kit, or to a service whose uptime is missing or
+    /// stands still.
+    #[default]
+    AfterStart,
 }

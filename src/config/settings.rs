@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::tls::Tls;
 use super::{
     builder::{Builder, DEFAULT_TTL, Options},
-    keep_alive::KeepAlive,
+    keep_alive::{KeepAlive, Upkeep},
     node::NodeConfig,
     restart_guard::RestartGuard,
     retry::RetryPolicy,
@@ -80,7 +80,7 @@ pub struct Settings {
     /// The prefix of all keys. See [`Builder::key_prefix`]. Defaults to none.
     pub key_prefix: Option<String>,
     /// The label that is stored with each lock to identify its holder. See [`Builder::label`].
-    /// Defaults to none.
+    /// Defaults to `HOST:PID`.
     pub label: Option<String>,
     /// How long a dropped locker waits for the nodes to acknowledge pending releases. See
     /// [`Builder::linger`]. Defaults to 100 ms.
@@ -121,7 +121,7 @@ pub struct Settings {
     /// The time to busy-poll for replies. See [`Builder::spin`]. Defaults to zero.
     #[serde(with = "time")]
     pub spin: Option<Duration>,
-    /// The time to wait for a contended lock. See [`Builder::timeout`]. Defaults to 10 s.
+    /// The time to wait for a contended lock. See [`Builder::timeout`]. Defaults to 30 s.
     #[serde(with = "time")]
     pub timeout: Option<Duration>,
     /// Whether callers that wait for a lock are notified by the nodes instead of polling. See
@@ -143,7 +143,8 @@ pub struct Settings {
     /// How long a released lock may be kept for reuse. See [`Builder::lease_cache`]. Defaults to zero.
     #[serde(with = "time")]
     pub lease_cache: Option<Duration>,
-    /// Whether locks are extended automatically. See [`Builder::keep_alive`]. Defaults to `false`.
+    /// Whether locks are extended automatically. See [`KeepAlive`]. Defaults to `true`, except for a
+    /// `LocalLocker`.
     pub keep_alive: Option<bool>,
     /// The fencing mode: `"off"`, `"confirmed"` or `"one-round-trip"`. See [`Builder::fencing`].
     /// Defaults to `"off"`.
@@ -166,10 +167,8 @@ impl Settings {
             counter_ttl: Some(options.counter_ttl),
             drift_constant: Some(drift.constant),
             drift_ppm: Some(drift.ppm),
-            label: Some(options.label.into()),
             hand_overs: Some(options.hand_overs),
             lease_cache: Some(options.lease_cache),
-            keep_alive: Some(options.keep_alive.is_some()),
             fencing: Some(options.fencing),
             linger: Some(options.linger),
             recheck: Some(options.recheck),
@@ -260,7 +259,6 @@ impl From<Settings> for Builder {
             },
             key_prefix: settings.key_prefix.unwrap_or_default().into_bytes().into(),
             client_name: settings.client_name.map_or(default.client_name, Into::into),
-            label: settings.label.map_or(default.label, Into::into),
             linger: settings.linger.unwrap_or(default.linger),
             spin: settings.spin.unwrap_or(default.spin),
             tracking: settings.tracking.unwrap_or(default.tracking),
@@ -270,7 +268,11 @@ impl From<Settings> for Builder {
             counter_ttl: settings.counter_ttl.unwrap_or(default.counter_ttl),
             hand_overs: settings.hand_overs.unwrap_or(default.hand_overs),
             lease_cache: settings.lease_cache.unwrap_or(default.lease_cache),
-            keep_alive: (settings.keep_alive == Some(true)).then(KeepAlive::default),
+            keep_alive: match settings.keep_alive {
+                Some(true) => Upkeep::Requested(KeepAlive::default()),
+                Some(false) => Upkeep::Off,
+                None => default.keep_alive,
+            },
             fencing: settings.fencing.unwrap_or(default.fencing),
             wait_queue: settings.wait_queue.unwrap_or(default.wait_queue),
             ..default
@@ -286,6 +288,7 @@ impl From<Settings> for Builder {
         let builder = Self {
             nodes: Ok(settings.nodes),
             password_file: settings.password_file,
+            label: settings.label.map(Into::into),
             #[cfg(feature = "tls")]
             tls,
             ttl: settings.ttl,
@@ -439,7 +442,7 @@ wait_queue = false
         assert!(!config.wait_queue);
         assert_eq!(
             (config.keep_alive, config.fencing),
-            (Some(KeepAlive::default()), Fencing::OneRoundTrip)
+            (Upkeep::Requested(KeepAlive::default()), Fencing::OneRoundTrip)
         );
         let empty = Settings::default().or(others.clone()).or(settings);
         assert_eq!((empty.ttl, empty.nodes.len()), (others.ttl, 1));

@@ -38,11 +38,13 @@ pub(super) struct ClusterNode {
     link_config: LinkConfig,
     /// The ID in the [`Network`] of the connection to each server, indexed by `ServerId`.
     links: Vec<NodeId>,
+    /// The number of restarts and failovers that the engine has been told of.
+    restarts: u64,
 }
 
 impl Clusters {
     pub(super) fn add(&mut self, node: NodeId, router: Cluster, link_config: LinkConfig) {
-        self.0.push(ClusterNode { node, router, link_config, links: Vec::new() });
+        self.0.push(ClusterNode { node, router, link_config, links: Vec::new(), restarts: 0 });
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -143,6 +145,7 @@ impl ClusterNode {
                 if let Some(delay) = network.tls_delay(link) {
                     self.record_late(now, server, LateHandshake::Tls(delay), engine);
                 }
+                self.router.set_local(server, network.is_local(link));
                 self.router.handle_connected(server);
             }
             IoEvent::Input(len) => self.router.handle_input(now, server, network.input(len)),
@@ -246,6 +249,10 @@ impl ClusterNode {
     /// whole cluster looks like one server.
     fn forward_to_engine(&mut self, now: Time, engine: &mut Engine) {
         engine.sessions_mut().add_missing_scripts(self.node, self.router.take_missing_scripts());
+        let restarts = self.router.restarts();
+        if std::mem::replace(&mut self.restarts, restarts) < restarts {
+            engine.handle_restart(now, self.node);
+        }
         let replies = self.router.replies();
         if !replies.is_empty() {
             engine.handle_input(now, self.node, replies);

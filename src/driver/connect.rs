@@ -41,7 +41,8 @@ pub(crate) fn quorum(config: &Config) -> Result<Driver, ConnectError> {
 }
 
 /// A wait until a quorum of nodes is connected and ready. A short grace period may follow, so that
-/// slower nodes can connect too and take part in the first locks.
+/// slower nodes can connect too and take part in the first locks. The wait also lasts while start-up
+/// quarantines leave no quorum.
 #[derive(Debug)]
 pub(crate) struct QuorumWait {
     started: Time,
@@ -54,6 +55,10 @@ pub(crate) struct QuorumWait {
     /// connected in less time than this, that shorter time is the limit.
     grace: Duration,
     has_quorum: bool,
+    /// When to stop waiting for start-up quarantines.
+    pub(crate) startup_deadline: Time,
+    /// The end of those quarantines, if the wait has met any.
+    startup_ends_at: Option<Time>,
 }
 
 /// The result of waiting for a quorum. The error has each node's name and connection outcome.
@@ -62,7 +67,20 @@ pub(crate) type ConnectResult = Result<(), (Names, Vec<Vote>)>;
 impl QuorumWait {
     pub(crate) fn new(started: Time, timeout: Duration, grace: Duration) -> Self {
         let deadline = started.after(timeout);
-        Self { started, deadline, gives_up_at: deadline, grace, has_quorum: false }
+        Self {
+            started,
+            deadline,
+            gives_up_at: deadline,
+            grace,
+            has_quorum: false,
+            startup_deadline: Time::NEVER,
+            startup_ends_at: None,
+        }
+    }
+
+    /// Returns when to check again if no input arrives.
+    pub(crate) fn due(&self) -> Time {
+        self.startup_ends_at.unwrap_or(self.deadline)
     }
 
     /// Returns the result if the wait for a connected quorum has ended. The wait fails before its
@@ -91,11 +109,30 @@ impl QuorumWait {
             let grace = now.since(self.started).min(self.grace);
             self.deadline = self.deadline.min(now.after(grace));
         }
-        (now >= self.deadline || !engine.sessions().is_connecting()).then_some(Ok(()))
+        let is_connected = now >= self.deadline || !engine.sessions().is_connecting();
+        let remaining = driver.startup_remaining(now).filter(|_| now < self.startup_deadline);
+        if let (Some(remaining), None) = (remaining, self.startup_ends_at) {
+            driver.nodes.await_startup(remaining);
+        }
+        self.startup_ends_at = remaining.map(|it| now.after(it).min(self.startup_deadline));
+        (is_connected && remaining.is_none()).then_some(Ok(()))
     }
 }
 
 impl Driver {
+    /// Returns the time until start-up quarantines leave a quorum of the connected nodes, or `None`
+    /// if they do not prevent one.
+    fn startup_remaining(&self, now: Time) -> Option<Duration> {
+        let remaining = |node| match self.clusters.get(node) {
+            Some(cluster) => cluster.router.startup_remaining(now, self.engine.quarantine_rule()),
+            None => self.engine.startup_remaining(now, node),
+        };
+        let ready = self.engine.nodes().filter(|node| self.engine.sessions()[*node].is_ready());
+        let mut times: Vec<_> = ready.map(remaining).collect();
+        times.sort_unstable();
+        *times.get(self.engine.nodes().len() / 2)?
+    }
+
     /// Runs the event loop until a quorum of nodes is connected and ready. Then waits for the other
     /// nodes, for at most as long as the quorum took.
     pub(crate) fn await_quorum(
@@ -105,7 +142,7 @@ impl Driver {
     ) -> Result<(), ConnectError> {
         let mut quorum = QuorumWait::new(started, timeout, Duration::MAX);
         loop {
-            self.run_once(Some(quorum.deadline));
+            self.run_once(Some(quorum.due()));
             if let Some(result) = quorum.check(clock::now(), self) {
                 return result.map_err(|votes| no_quorum(started, timeout, votes));
             }
@@ -157,6 +194,7 @@ pub(super) fn unobserved_driver(config: &Config, now: Time) -> Result<Driver, Co
     let handshakes =
         config.nodes.iter().map(|node| handshake_config(node, config, probe_key.clone()));
     let mut engine = Engine::new(settings, handshakes, seed, now);
+    engine.set_default_ttl(Ttl::round_up(config.ttl));
     let timeouts = config.nodes.iter().map(|node| config.connect_timeout_of(node));
     for (node, timeout) in engine.nodes().zip(timeouts.clone()) {
         engine.sessions_mut().set_connect_timeout(node, timeout);

@@ -442,6 +442,7 @@ impl Driver {
                 if let Some(delay) = self.network.tls_delay(node) {
                     self.engine.sessions_mut().record_late(now, node, LateHandshake::Tls(delay));
                 }
+                self.engine.set_local(node, self.network.is_local(node));
                 self.engine.sessions_mut().handle_connected(now, node);
             }
             IoEvent::Input(len) => self.handle_input(now, node, len),

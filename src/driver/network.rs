@@ -167,6 +167,11 @@ impl Network {
         self.links[node.index()].lookup_error.clone()
     }
 
+    /// Returns `true` if `node` is connected over loopback or a Unix socket.
+    pub(super) fn is_local(&self, node: NodeId) -> bool {
+        self.links[node.index()].is_local()
+    }
+
     /// Returns how long the TLS handshake with `node` took, if it outlived its connection attempt.
     pub(super) fn tls_delay(&self, node: NodeId) -> Option<Duration> {
         self.links[node.index()].redial.tls_delay

@@ -348,6 +348,11 @@ pub enum CloseError {
         /// The number of locks whose release no quorum has confirmed.
         releases: usize,
     },
+    /// Some guards were not dropped in time. Their resources stay locked until their TTL ends.
+    InUse {
+        /// The number of those guards.
+        guards: usize,
+    },
 }
 
 impl fmt::Display for CloseError {
@@ -358,6 +363,11 @@ impl fmt::Display for CloseError {
                 f,
                 "no quorum confirmed {releases} release{}; the keys expire with their TTL",
                 if *releases == 1 { "" } else { "s" }
+            ),
+            Self::InUse { guards } => write!(
+                f,
+                "{guards} guard{} not dropped in time; the keys expire with their TTL",
+                if *guards == 1 { " was" } else { "s were" }
             ),
         }
     }

@@ -49,7 +49,7 @@ enum Stage {
     /// The candidate is waiting for the lock.
     Acquiring(Acquire),
     /// The candidate is the leader. It holds the lock and watches for the loss of that lock.
-    Leading(Box<LockGuard>, Lost),
+    Leading(Box<LockGuard>, Lost, Term),
     /// No acquisition is running. The thread that set this stage is about to start one, after it
     /// has unlocked the state mutex.
     Restarting,
@@ -126,12 +126,13 @@ impl Campaign {
                 let result = ready!(acquire.poll_unchecked(context));
                 self.handle_result(state, result);
             }
-            Stage::Leading(_, lost) => {
+            Stage::Leading(_, lost, _) => {
                 ready!(Pin::new(lost).poll(context));
                 let lost = mem::replace(&mut state.stage, Stage::Restarting);
                 drop(state);
-                // Dropping the guard releases any keys that remain on the nodes.
-                drop(lost);
+                if let Stage::Leading(guard, _, term) = lost {
+                    term.keep(*guard);
+                }
                 self.acquire(Duration::ZERO);
             }
             Stage::Restarting | Stage::Ended => return Poll::Pending,
@@ -151,7 +152,7 @@ impl Campaign {
             Ok(guard) => {
                 let term = Term::from_guard(&guard);
                 let lost = guard.lost_signal().lost();
-                (Stage::Leading(Box::new(guard), lost), Ok(term))
+                (Stage::Leading(Box::new(guard), lost, term.clone()), Ok(term))
             }
             Err(AcquireError::Closed) => (Stage::Ended, Err(AcquireError::Closed)),
             Err(error) => (Stage::Restarting, Err(error)),
@@ -191,7 +192,7 @@ impl Campaign {
 impl Stage {
     fn term(&self) -> Option<Term> {
         match self {
-            Self::Leading(guard, _) if guard.is_valid() => Some(Term::from_guard(guard)),
+            Self::Leading(guard, _, term) if guard.is_valid() => Some(term.clone()),
             _ => None,
         }
     }

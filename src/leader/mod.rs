@@ -2,12 +2,17 @@
 
 mod campaign;
 
-use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
+use std::{
+    future::poll_fn,
+    sync::{Arc, OnceLock},
+    task::Poll,
+    time::Duration,
+};
 
 use self::campaign::Campaign;
 use crate::{
     driver::clock,
-    error::{AcquireError, InvalidRequest},
+    error::{AcquireError, InvalidRequest, LostReason},
     lock_request::LockRequest,
     locker::{LockGuard, Locker, LostSignal},
     redlock::kind::LockKind,
@@ -33,7 +38,7 @@ use crate::{
 /// [`retry`](crate::LockRequest::retry) delay.
 ///
 /// A leader that is cut off from the nodes stops being the leader before another candidate is
-/// elected. A leader also [watches](LockGuard::watch_deletion) for the deletion of its lock.
+/// elected. If its lock is deleted, its [`Term`] keeps the other candidates out while the work stops.
 ///
 /// # Finding the leader
 ///
@@ -206,17 +211,29 @@ impl Drop for Leader {
 
 /// One uninterrupted period of leadership.
 ///
-/// Returned by [`Leader::elected`] and [`Leader::term`].
+/// Returned by [`Leader::elected`] and [`Leader::term`]. Like a [`LockGuard`], a term that is lost
+/// early keeps every candidate out until its last validity ends, or it and its clones are dropped.
+/// Keep it until its work has stopped, and drop it before you wait for the next one.
 #[derive(Clone, Debug)]
 pub struct Term {
     fencing_token: FencingToken,
     lost: LostSignal,
+    /// The lock's guard, once it is lost.
+    guard: Arc<OnceLock<LockGuard>>,
 }
 
 impl Term {
     fn from_guard(guard: &LockGuard) -> Self {
         let fencing_token = guard.fencing_token().expect("campaigns always enable fencing");
-        Self { fencing_token, lost: guard.lost_signal() }
+        Self { fencing_token, lost: guard.lost_signal(), guard: Arc::default() }
+    }
+
+    /// Keeps the lost `guard` until the last clone of this term is dropped.
+    fn keep(self, guard: LockGuard) {
+        // An expired lock keeps nobody out, so its remaining keys are released at once.
+        if self.lost.reason() != Some(LostReason::Expired) {
+            self.guard.get_or_init(|| guard);
+        }
     }
 
     /// Returns the fencing token of this term of leadership. A store can use the token to reject

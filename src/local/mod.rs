@@ -8,7 +8,7 @@ use std::{cell::RefCell, fmt, mem, rc::Rc, time::Duration};
 
 pub use self::guard::LocalGuard;
 use crate::{
-    config::{Builder, Config, Credentials},
+    config::{Builder, Config, Credentials, Upkeep},
     driver::{Driver, clock, connect},
     error::{ConfigError, ConnectError},
     lock_request::LockRequest,
@@ -319,10 +319,11 @@ impl Builder {
     /// may be starting up.
     pub fn connect_local(self) -> Result<LocalLocker, ConnectError> {
         let config = self.parse()?;
-        if config.keep_alive.is_some() {
+        if let Upkeep::Requested(_) = config.keep_alive {
             let reason = "a LocalLocker cannot extend locks by itself; use a Locker";
             return Err(ConfigError::setting("keep_alive", reason.into()).into());
         }
+        let config = config.without_keep_alive();
         let mut step = OperationSpan::connect();
         let connected = connect::quorum(&config);
         step.end(&connected);

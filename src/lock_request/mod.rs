@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) use self::guard_state::GuardState;
 use crate::{
-    config::{Config, KeepAlive, NodeConfig, RetryPolicy},
+    config::{Config, NodeConfig, RetryPolicy, Upkeep},
     error::{InvalidRequest, RESOURCE_LEN_MAX},
     redlock::{
         engine::{Question, Topic},
@@ -66,9 +66,7 @@ pub struct LockRequest<'a, L> {
     delay: Duration,
     retry: Option<RetryPolicy>,
     min_validity: Duration,
-    pub(crate) keep_alive: Option<KeepAlive>,
-    /// `true` if the locker's keep-alive applies while `keep_alive` is `None`.
-    pub(crate) inherits_keep_alive: bool,
+    pub(crate) keep_alive: Upkeep,
     pub(crate) lease_cache: Option<Duration>,
     fencing: Option<Fencing>,
 }
@@ -93,8 +91,7 @@ impl<'a, L> LockRequest<'a, L> {
             delay: Duration::ZERO,
             retry: None,
             min_validity: Duration::ZERO,
-            keep_alive: None,
-            inherits_keep_alive: true,
+            keep_alive: Upkeep::Default,
             lease_cache: None,
             fencing: None,
         }
@@ -178,13 +175,16 @@ impl<'a, L> LockRequest<'a, L> {
 
     /// Sets the TTL, after which the lock's keys expire unless the lock is extended.
     ///
+    /// A [`Locker`](crate::Locker) extends the lock while its guard exists, so the TTL only limits
+    /// how long a crashed holder blocks others.
+    ///
     /// The TTL must be between 10 ms and 24 h and exceed the [drift allowance](crate::Drift). It
     /// must not exceed [`Builder::ttl_max`](crate::Builder::ttl_max), if that is set. It is rounded
     /// down to whole milliseconds.
     ///
     /// The guard's validity is slightly shorter than the TTL. If the lock is [handed
     /// over](crate::Builder::hand_overs) by another guard of the same locker, the validity can be
-    /// up to an eighth shorter, or up to half with keep-alive; see
+    /// up to half as long, or an eighth shorter without keep-alive; see
     /// [`min_validity`](Self::min_validity).
     #[doc(alias("expiry", "lease_time"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
@@ -230,8 +230,8 @@ impl<'a, L> LockRequest<'a, L> {
     /// [invalid](InvalidRequest::MinValidity).
     ///
     /// The minimum also applies to a lock that is [handed over](crate::Builder::hand_overs) by
-    /// another guard of the same locker. Whatever the minimum, such a lock has at least seven
-    /// eighths of its full validity left. With keep-alive, it has at least half left.
+    /// another guard of the same locker. Whatever the minimum, such a lock has at least half of
+    /// its full validity left. Without keep-alive, it has at least seven eighths left.
     pub fn min_validity(mut self, min: Duration) -> Self {
         self.min_validity = min;
         self
@@ -252,8 +252,10 @@ impl<'a, L> LockRequest<'a, L> {
     pub(crate) fn for_election(mut self, config: &Config) -> Self {
         self.wait = Some(Wait::For(Duration::MAX));
         // The locker's limit is meant for work that hangs, but a healthy term has no end.
-        let unlimited = self.keep_alive_in(config).unwrap_or_default().unlimited();
-        self.keep_alive.get_or_insert(unlimited);
+        if !matches!(self.keep_alive, Upkeep::Requested(_)) {
+            let inherited = self.upkeep_in(config).keep_alive().unwrap_or_default();
+            self.keep_alive = Upkeep::Requested(inherited.unlimited());
+        }
         self.lease_cache = Some(Duration::ZERO);
         if self.fencing.unwrap_or(config.fencing) == Fencing::Off {
             self.fencing = Some(Fencing::Confirmed);
@@ -263,11 +265,14 @@ impl<'a, L> LockRequest<'a, L> {
 
     /// Returns the request's own keep-alive, or else the locker's, whose limit yields to the
     /// request's own TTL.
-    fn keep_alive_in(&self, config: &Config) -> Option<KeepAlive> {
-        if self.keep_alive.is_none() && self.inherits_keep_alive {
-            return Some(config.keep_alive?.allowing(self.ttl.unwrap_or_default()));
+    fn upkeep_in(&self, config: &Config) -> Upkeep {
+        match (self.keep_alive, config.keep_alive) {
+            (Upkeep::Default, Upkeep::Requested(keep_alive)) => {
+                Upkeep::Requested(keep_alive.allowing(self.ttl.unwrap_or_default()))
+            }
+            (Upkeep::Default, inherited) => inherited,
+            (own, _) => own,
         }
-        self.keep_alive
     }
 
     /// Delays the first attempt by `delay`. This applies only to a request that waits for its lock,
@@ -315,8 +320,7 @@ impl<'a, L> LockRequest<'a, L> {
         self.check_resources(config)?;
         let (kind, max_holders) = self.check_kind()?;
         let ttl = config.parse_ttl(self.ttl.unwrap_or(config.ttl))?;
-        let parse = |keep_alive| keep_alive_params(keep_alive, ttl, config);
-        let keep_alive = self.keep_alive_in(config).map(parse).transpose()?;
+        let keep_alive = keep_alive_params(self.upkeep_in(config), ttl, config)?;
         let ttl = keep_alive.map_or(ttl, |params| params.ttl);
         if self.min_validity > ttl.validity(config.drift) {
             return Err(InvalidRequest::MinValidity(self.min_validity));
@@ -424,24 +428,32 @@ impl<'a, L> LockRequest<'a, L> {
     }
 }
 
-/// Validates `keep_alive` for a lock with this `ttl`, and converts it into the engine's parameters.
+/// Validates `upkeep` for a lock with this `ttl`, and converts it into the engine's parameters.
 fn keep_alive_params(
-    keep_alive: KeepAlive,
+    upkeep: Upkeep,
     ttl: Ttl,
     config: &Config,
-) -> Result<KeepAliveParams, InvalidRequest> {
+) -> Result<Option<KeepAliveParams>, InvalidRequest> {
+    let Some(keep_alive) = upkeep.keep_alive() else {
+        return Ok(None);
+    };
     let (ttl, interval) = keep_alive.parse(ttl, config.drift)?;
-    let allows_for_failover = keep_alive.every.is_none() && config.has_failover_window();
-    Ok(KeepAliveParams { ttl, interval, allows_for_failover, max_hold: keep_alive.at_most })
+    Ok(Some(KeepAliveParams {
+        ttl,
+        interval,
+        allows_for_failover: keep_alive.every.is_none() && config.has_failover_window(),
+        max_hold: keep_alive.at_most,
+        spreads_at_once: upkeep != Upkeep::Default,
+    }))
 }
 
 /// Returns the longest outage or failover after which a lock with this `ttl` and the default
 /// keep-alive has a validity of `reserve` left.
 pub(crate) fn tolerated_outage(ttl: Duration, reserve: Duration, config: &Config) -> Duration {
-    match keep_alive_params(KeepAlive::default(), Ttl::round_up(ttl), config) {
-        Ok(params) => params.tolerated_outage(reserve, config.drift),
+    match keep_alive_params(Upkeep::Default, Ttl::round_up(ttl), config) {
+        Ok(Some(params)) => params.tolerated_outage(reserve, config.drift),
         // The drift allowance leaves no time for an extension.
-        Err(_) => Duration::ZERO,
+        _ => Duration::ZERO,
     }
 }
 
@@ -459,16 +471,15 @@ const RESOURCES_MAX: usize = 256;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Builder, RestartGuard};
+    use crate::config::{Builder, KeepAlive, RestartGuard};
 
     #[test]
     fn only_the_default_interval_on_one_node_allows_for_a_failover() {
         let period = |builder: Builder, keep_alive| {
             let ttl = Ttl::round_up(Duration::from_secs(12));
-            keep_alive_params(keep_alive, ttl, &builder.parse().unwrap())
-                .unwrap()
-                .period()
-                .as_millis()
+            let config = builder.parse().unwrap();
+            let params = keep_alive_params(Upkeep::Requested(keep_alive), ttl, &config);
+            params.unwrap().unwrap().period().as_millis()
         };
         let default = KeepAlive::default();
         assert_eq!(period(Builder::new().node("redis://a"), default), 4000);

@@ -41,6 +41,9 @@ impl Builder {
     /// [connect timeout](Self::connect_timeout). Fails early if
     /// [permanent errors](crate::NodeError::is_permanent), such as rejected credentials, rule out a
     /// quorum.
+    ///
+    /// If a server has [just started](crate::RestartGuard::AfterStart), this also waits until it may
+    /// grant locks: for at most 2 s on loopback, and otherwise for about one TTL.
     pub fn connect(self) -> Result<Locker, ConnectError> {
         let (locker, connecting) = Locker::begin_connect(self.parse()?)?;
         connecting.wait().map(|()| locker)
@@ -105,7 +108,8 @@ impl Builder {
 impl Locker {
     /// Waits until a quorum of nodes is connected.
     ///
-    /// Returns immediately if a quorum is already connected.
+    /// Returns immediately if a quorum is already connected. Within `timeout`, it also waits for
+    /// servers that have [just started](crate::RestartGuard::AfterStart).
     ///
     /// # Errors
     ///
@@ -143,7 +147,7 @@ impl Locker {
         limit: Duration,
     ) -> impl Future<Output = Result<(), ConnectError>> + use<> {
         let timeout = self.handle.config().connect_timeout().min(limit);
-        Connecting::begin(&self.handle, timeout, timeout, limit)
+        Connecting::begin(&self.handle, timeout, timeout, limit, Duration::MAX)
     }
 
     /// Retries the unconnected nodes at once, for a caller that waits for the `remaining` time.
@@ -169,13 +173,14 @@ impl Locker {
         let locker = Self::open(config)?;
         // Reading the certificate files may have used part of the timeout.
         let timeout = timeout.saturating_sub(clock::now().since(started));
-        let connecting = Connecting::begin(&locker.handle, timeout, timeout, timeout);
+        let connecting =
+            Connecting::begin(&locker.handle, timeout, timeout, timeout, Duration::MAX);
         Ok((locker, connecting))
     }
 
     /// Starts waiting up to `timeout` for a quorum of connected nodes.
     pub(crate) fn begin_ready(&self, timeout: Duration) -> Connecting {
-        Connecting::begin(&self.handle, timeout, Duration::ZERO, timeout)
+        Connecting::begin(&self.handle, timeout, Duration::ZERO, timeout, timeout)
     }
 }
 
@@ -193,18 +198,21 @@ pub(crate) struct Connecting {
 impl Connecting {
     /// Starts waiting up to `timeout` for a quorum. Once a quorum is connected, the wait continues
     /// for at most `straggler_timeout` so that the remaining nodes can connect too. The caller
-    /// may repeat the wait until `limit` has passed.
+    /// may repeat the wait until `limit` has passed. Start-up quarantines prolong the wait until
+    /// `startup_limit` has passed.
     fn begin(
         handle: &Arc<Handle>,
         timeout: Duration,
         straggler_timeout: Duration,
         limit: Duration,
+        startup_limit: Duration,
     ) -> Self {
         let step = OperationSpan::connect();
         let (promise, completion) = Promise::new();
         let started = clock::now();
         let mut quorum = QuorumWait::new(started, timeout, straggler_timeout);
         quorum.gives_up_at = started.after(limit);
+        quorum.startup_deadline = started.after(startup_limit);
         handle.send(Message::AwaitQuorum { quorum, answer: promise });
         Self { _handle: handle.clone(), started, timeout, completion, step }
     }

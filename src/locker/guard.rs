@@ -20,6 +20,10 @@ use crate::{
 
 /// A guard for a lock held through a [`Locker`](crate::Locker). Dropping it releases the lock.
 ///
+/// The locker [extends](crate::KeepAlive) the lock for as long as the guard exists. If the lock is
+/// [lost](Self::lost_signal) early, the guard keeps others out until it is dropped or its last
+/// validity ends, so drop it once the work has stopped. [`run`](Self::run) does all of that.
+///
 /// The guard can be sent and shared between threads and tasks.
 ///
 /// Dropping it either hands the lock to the next waiter on the same locker or queues the release.
@@ -33,9 +37,8 @@ use crate::{
 /// # Limitations
 ///
 /// [`is_valid`](Self::is_valid) only checks the local clock at the moment of the call. The lock can
-/// expire unnoticed if the holder is paused after the check. A server can also lose the key early,
-/// if its wall clock is set forward or it restarts. Use a [`FencingToken`] to protect a store from
-/// stale holders.
+/// expire unnoticed if the holder is paused after the check, or a server's wall clock is set
+/// forward. Use a [`FencingToken`] to protect a store from stale holders.
 #[doc(alias = "Lease")]
 #[must_use = "if unused the lock is released immediately"]
 #[clippy::has_significant_drop]
@@ -81,26 +84,17 @@ impl LockGuard {
         LostSignal::new(self.held.clone())
     }
 
-    /// Makes the [lost signal](Self::lost_signal) report deleted keys without waiting for an
-    /// extension.
-    ///
-    /// After a flush, an eviction or a forced release, a waiter gets the lock at once. A holder
-    /// that watches is notified at the same time, if a quorum of nodes can
-    /// [notify](crate::Builder::tracking). The two can still overlap briefly.
-    ///
-    /// The guard sends each such node two commands per resource after each change of the lock, such
-    /// as an extension. A reader or permit holder does so at most once a second, so it can be a
-    /// second late. A guard that shares another reader's entry or reuses a cached lock has the
-    /// cost of [`wanted`](Self::wanted) instead.
+    /// Starts to watch for the [deletion](crate::manual::lock_types#losing-a-lock) of the lock now.
+    /// Every lock is otherwise watched once it has been held for 0.1 s.
     ///
     /// # Examples
     ///
     /// ```
     /// # let servers = quorlock::testing::Servers::start(1)?;
     /// # let locker = quorlock::Locker::connect(servers.patient_urls())?;
-    /// use quorlock::{KeepAlive, LostReason};
+    /// use quorlock::LostReason;
     ///
-    /// let guard = locker.lock("index").keep_alive(KeepAlive::default()).acquire()?;
+    /// let guard = locker.lock("index").acquire()?;
     /// guard.watch_deletion();
     ///
     /// servers[0].command(&["FLUSHALL"])?;
@@ -123,9 +117,6 @@ impl LockGuard {
     /// A long job can use the signal to yield early. It covers the waiters of this locker and those
     /// in the [wait queue](crate::Builder::wait_queue), but not tries or other libraries. A waiter
     /// that is already there is reported one round trip after the first call.
-    ///
-    /// While the lock is watched, the [lost signal](Self::lost_signal) also reports deleted keys
-    /// without waiting for an extension.
     ///
     /// Each watching guard sends every node three commands per resource. It repeats them after each
     /// change of the lock, at most 100 times a second. Any holder's acquire, extension or release
@@ -223,10 +214,10 @@ impl LockGuard {
     /// # let servers = quorlock::testing::Servers::start(3)?;
     /// # let urls = servers.patient_urls();
     /// use std::time::Duration;
-    /// use quorlock::{KeepAlive, Locker};
+    /// use quorlock::Locker;
     ///
     /// let locker = Locker::connect(urls)?;
-    /// let guard = locker.lock("report").keep_alive(KeepAlive::default()).try_acquire()?;
+    /// let guard = locker.lock("report").try_acquire()?;
     /// // A health check. Keep-alive extends the lock at least three times per TTL.
     /// assert!(guard.extended_ago().is_none_or(|ago| ago < Duration::from_secs(5)));
     /// if let Some(attempt) = guard.failed_extension() {
@@ -245,8 +236,7 @@ impl LockGuard {
     ///
     /// An early release then sets the keys to expire at the end of `hold` instead of deleting them.
     /// The release does not wait for the expiry, and the process may exit. This method does not
-    /// extend the lock while it is held, and has no effect on a lock that was lost. Closing the
-    /// locker while the guard is alive frees the lock immediately, and
+    /// extend the lock while it is held, and has no effect on a lock that was lost.
     /// [`into_token`](Self::into_token) discards the minimum.
     ///
     /// If this locker has two guards with the same token, the first release ends both. Without a
@@ -530,20 +520,19 @@ impl LockGuard {
 
     /// Runs `work` while the lock is held, and then releases the lock.
     ///
-    /// If the lock is lost first, `work` is cancelled. This method does not wait for the nodes to
-    /// confirm the release. If the work may take longer than the TTL, request the lock with
-    /// [`keep_alive`](crate::LockRequest::keep_alive).
+    /// If the lock is lost first, `work` is cancelled. This method waits for the release, but one
+    /// that the nodes do not confirm is no error: the keys then expire.
     ///
     /// # Errors
     ///
-    /// Returns the [`LostReason`] if the lock is lost before the work finishes. The `work` future
-    /// is dropped, possibly after it has done part of its job. If it finished just after the loss,
-    /// its output is dropped. Use [fencing](crate::LockRequest::fencing) to reject such late
-    /// writes.
+    /// Returns the [`LostReason`] if the lock is lost before the work finishes, or if the release
+    /// finds it gone. The `work` future is dropped, possibly after it has done part of its job. If it
+    /// has finished, its output is dropped. Use [fencing](crate::LockRequest::fencing) to reject
+    /// such late writes.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops `work` and releases the lock.
+    /// Dropping the future drops `work` or its output, and releases the lock.
     ///
     /// # Examples
     ///
@@ -551,11 +540,10 @@ impl LockGuard {
     /// # let servers = quorlock::testing::Servers::start(3)?;
     /// # let urls = servers.patient_urls();
     /// # tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
-    /// use quorlock::{KeepAlive, Locker};
+    /// use quorlock::Locker;
     ///
-    /// let locker = Locker::connect(urls)?;
-    /// let guard = locker.lock("report").keep_alive(KeepAlive::default()).acquire_async().await?;
-    /// let pages = guard.run(async { 6 * 7 }).await?;
+    /// let locker = Locker::connect_async(urls).await?;
+    /// let pages = locker.lock("report").await?.run(async { 6 * 7 }).await?;
     /// assert_eq!(pages, 42);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// # })?;
@@ -563,7 +551,8 @@ impl LockGuard {
     /// ```
     #[doc(alias("with_lock", "using"))]
     pub async fn run<T>(self, work: impl Future<Output = T>) -> Result<T, LostReason> {
-        self.lost_signal().run(work).await
+        let output = self.lost_signal().run(work).await;
+        confirm(output, &self.release_async().await)
     }
 
     /// Calls `work` while the lock is held, and then releases the lock.
@@ -573,12 +562,12 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// Returns the [`LostReason`] if the lock is lost before `work` returns. The closure's return
-    /// value is then dropped.
+    /// Returns the [`LostReason`] if the lock is lost before `work` returns, or if the release finds
+    /// it gone. The closure's return value is then dropped.
     ///
     /// # Blocking
     ///
-    /// Blocks until `work` returns.
+    /// Blocks until `work` returns, and then like [`release`](Self::release).
     ///
     /// # Examples
     ///
@@ -596,7 +585,8 @@ impl LockGuard {
     pub fn run_blocking<T>(self, work: impl FnOnce(LostSignal) -> T) -> Result<T, LostReason> {
         let signal = self.lost_signal();
         let output = work(signal.clone());
-        signal.reason().map_or(Ok(output), Err)
+        let output = signal.reason().map_or(Ok(output), Err);
+        confirm(output, &self.release())
     }
 
     /// Makes the token safe to use elsewhere, without waiting for the nodes.
@@ -686,6 +676,17 @@ impl Drop for LockGuard {
 impl fmt::Debug for LockGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.state.debug("LockGuard", self.validity(), f)
+    }
+}
+
+/// Returns the `output` of a guard's work, unless its release has found that the lock was lost.
+fn confirm<T>(
+    output: Result<T, LostReason>,
+    released: &Result<(), ReleaseError>,
+) -> Result<T, LostReason> {
+    match (output, released) {
+        (Ok(_), Err(ReleaseError::NotHeld(_))) => Err(LostReason::Refused),
+        (output, _) => output,
     }
 }
 

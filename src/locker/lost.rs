@@ -19,8 +19,8 @@ use crate::{
 /// never resets. It fires at the first of these events:
 ///
 /// - The lock's validity ends, according to the local clock.
-/// - A quorum of nodes reports that it does not hold the lock. Deleted keys go unnoticed until
-///   the next extension, unless the guard [watches](crate::LockGuard::watch_deletion) its lock.
+/// - A quorum of nodes reports that it does not hold the lock. The guard
+///   [watches](crate::manual::lock_types#losing-a-lock) for that.
 /// - The lock is released.
 /// - The locker is closed or fails.
 ///

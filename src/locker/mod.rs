@@ -26,7 +26,7 @@ use crate::{
     error::{AcquireError, CloseError, ConfigError, ConnectError},
     lock_request::LockRequest,
     redlock::kind::LockKind,
-    service::{Handle, Message, PendingFlush, WaitFor},
+    service::{Flushed, Handle, Message, PendingFlush, WaitFor},
     types::{Resource, Stats},
 };
 
@@ -40,8 +40,8 @@ use crate::{
 /// need threads of their own. A blocking call performs the I/O on the calling thread unless another
 /// thread is already doing so. Concurrent requests are batched into one write per node.
 ///
-/// For the lowest latency on a single thread, use [`LocalLocker`](crate::LocalLocker). For more
-/// throughput than one group of servers provides, use [`ShardedLocker`](crate::ShardedLocker).
+/// For more throughput than one group of servers provides, use
+/// [`ShardedLocker`](crate::ShardedLocker).
 ///
 /// After a `fork`, the child's copy of the locker is closed: acquiring fails, and dropping a guard
 /// does nothing.
@@ -253,10 +253,11 @@ impl Locker {
         LockRequest::slots(self.clone(), &name.into(), slots)
     }
 
-    /// Closes the locker and all its clones, and waits for the nodes to confirm the releases.
+    /// Closes the locker and all its clones, and waits for its guards and their releases.
     ///
-    /// Every held lock is marked as lost and released, and every pending request fails. A caller
-    /// that releases a guard while the locker is closing still receives the nodes' result.
+    /// Every pending request fails, and every guard's [`LostSignal`] fires. The locks are no longer
+    /// extended, but each keeps others out until its guard is dropped or its validity ends. Drop
+    /// your own guards before this call.
     ///
     /// A release is confirmed once a quorum of nodes is known not to have the lock, or the lock's
     /// TTL has passed since the release. The other nodes are waited for while they work. One that
@@ -270,14 +271,17 @@ impl Locker {
     ///
     /// # Errors
     ///
+    /// - [`CloseError::InUse`] if guards remain after `timeout` or their validity. Their keys expire
+    ///   with their TTL.
     /// - [`CloseError::Unconfirmed`] if some releases are still unconfirmed after `timeout`. They
     ///   may or may not have reached the nodes. Any remaining keys expire with their TTL.
     /// - [`CloseError::Closed`] if the locker was already closed or its event loop has failed.
     ///
     /// # Blocking
     ///
-    /// Blocks until a quorum and every other working node have acknowledged each release, for at
-    /// most `timeout`. A failed minority of the nodes does not use up the timeout.
+    /// Blocks until all guards are gone, and a quorum and every other working node have acknowledged
+    /// each release, for at most `timeout`. A failed minority of the nodes does not use up the
+    /// timeout.
     #[doc(alias = "shutdown")]
     pub fn close(self, timeout: Duration) -> Result<(), CloseError> {
         self.end_close(&self.begin_close(timeout))
@@ -298,9 +302,9 @@ impl Locker {
     ) -> impl Future<Output = Result<(), CloseError>> + Send + 'static {
         let closing = self.begin_close(timeout);
         async move {
-            let unconfirmed = closing.await;
+            let flushed = closing.await;
             drop(self);
-            close_result(unconfirmed)
+            close_result(flushed)
         }
     }
 
@@ -339,9 +343,9 @@ impl Locker {
         let locker = self.clone();
         let flushing = self.begin_flush(timeout);
         async move {
-            let unconfirmed = flushing.await;
+            let flushed = flushing.await;
             drop(locker);
-            unconfirmed.unwrap_or(0)
+            flushed.map_or(0, |flushed| flushed.releases)
         }
     }
 
@@ -406,8 +410,7 @@ impl Locker {
     /// When this method returns, the guard is lost, as if a majority of nodes had reported another
     /// holder. Returns `true` if this locker held the lock.
     ///
-    /// Nothing is sent to the nodes. They keep the keys until the guard is dropped or the TTL
-    /// expires.
+    /// The nodes keep the keys until the guard is dropped or the TTL expires.
     ///
     /// # Blocking
     ///
@@ -484,16 +487,17 @@ impl Locker {
     /// Returns the number of releases that the nodes have not acknowledged, or 0 if the locker is
     /// closed.
     pub(crate) fn end_flush(&self, flushing: &PendingFlush) -> usize {
-        self.handle.end_flush(flushing).unwrap_or(0)
+        self.handle.end_flush(flushing).map_or(0, |flushed| flushed.releases)
     }
 }
 
-/// Converts the number of releases that the nodes did not acknowledge into the result of closing
-/// the locker. `None` means that the locker was already closed.
-fn close_result(unconfirmed: Option<usize>) -> Result<(), CloseError> {
-    match unconfirmed {
-        Some(0) => Ok(()),
-        Some(releases) => Err(CloseError::Unconfirmed { releases }),
+/// Converts the result of a closing flush into that of `close`. `None` means that the locker was
+/// already closed.
+fn close_result(flushed: Option<Flushed>) -> Result<(), CloseError> {
+    match flushed {
+        Some(Flushed { guards: 0, releases: 0 }) => Ok(()),
+        Some(Flushed { guards: 0, releases }) => Err(CloseError::Unconfirmed { releases }),
+        Some(Flushed { guards, .. }) => Err(CloseError::InUse { guards }),
         None => Err(CloseError::Closed),
     }
 }

@@ -8,7 +8,7 @@ use super::{
     guard::LockGuard,
 };
 use crate::{
-    config::KeepAlive,
+    config::{KeepAlive, Upkeep},
     driver::clock,
     error::{AcquireError, ReleaseError},
     lock_request::LockRequest,
@@ -18,18 +18,16 @@ use crate::{
 };
 
 impl LockRequest<'_, Locker> {
-    /// Extends the lock automatically while it is held. See [`KeepAlive`].
+    /// Sets the interval and the limit of the lock's automatic extensions. See [`KeepAlive`].
     #[doc(alias("watchdog", "auto_renew", "auto_extend"))]
     pub fn keep_alive(mut self, keep_alive: KeepAlive) -> Self {
-        self.keep_alive = Some(keep_alive);
+        self.keep_alive = Upkeep::Requested(keep_alive);
         self
     }
 
-    /// Lets the lock expire with its TTL, even if [`Builder::keep_alive`](crate::Builder::keep_alive)
-    /// is set.
+    /// Lets the lock expire with its TTL, even if its guard still exists.
     pub fn without_keep_alive(mut self) -> Self {
-        self.keep_alive = None;
-        self.inherits_keep_alive = false;
+        self.keep_alive = Upkeep::Off;
         self
     }
 
@@ -210,8 +208,8 @@ impl LockRequest<'_, Locker> {
     ///
     /// If a guard of this locker holds that lock, it ends with
     /// [`LostReason::Released`](crate::LostReason::Released) before the release is sent. A guard of
-    /// another locker notices only at its next extension, or if it
-    /// [watches for deletion](LockGuard::watch_deletion).
+    /// another locker treats the release as a deletion: it is lost, and keeps others out until it is
+    /// dropped or its validity ends.
     ///
     /// # Errors
     ///

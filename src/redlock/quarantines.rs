@@ -10,7 +10,7 @@ use crate::{
         request::Request,
         rules::{ExtendedTtls, FAILOVER_TTL_MIN, KeyTtl, KeyTtls, QuarantinePolicy, Restarts},
         settings::Settings,
-        util::NodeId,
+        util::{NodeId, Timers},
         wire::handshake::{HandshakeConfig, Identity},
     },
     types::{Time, Ttl, max_lifetime},
@@ -28,6 +28,9 @@ pub(super) struct Quarantines {
     ordinary_ttl_max: Ttl,
     ttl_max: Option<Ttl>,
     nodes: Vec<Restarts>,
+    is_enabled: bool,
+    /// When to read the uptime of each new server again, by node index.
+    uptime_checks: Timers,
     /// Whether there is one node, and it is a Sentinel service or a cluster.
     only_node_fails_over: bool,
 }
@@ -36,6 +39,7 @@ impl Quarantines {
     pub(super) fn new(settings: &Settings, handshakes: &[HandshakeConfig], now: Time) -> Self {
         let rule = QuarantinePolicy {
             longest_ttl: settings.longest_ttl.unwrap_or(Ttl::ZERO),
+            default_ttl: Ttl::ZERO,
             extended_ttls: ExtendedTtls::default(),
             key_ttl: KeyTtl::default(),
             drift: settings.drift,
@@ -48,7 +52,21 @@ impl Quarantines {
         let ordinary_ttl_max = settings.ordinary_ttl_max.max(rule.longest_ttl);
         let only_node_fails_over = matches!(handshakes, [only] if only.marker.is_some());
         let key_ttls = KeyTtls::new(ttl_max);
-        Self { rule, key_ttls, ordinary_ttl_max, ttl_max, nodes, only_node_fails_over }
+        Self {
+            rule,
+            key_ttls,
+            ordinary_ttl_max,
+            ttl_max,
+            nodes,
+            is_enabled: settings.restart_guard != RestartGuard::Off,
+            uptime_checks: Timers::default(),
+            only_node_fails_over,
+        }
+    }
+
+    /// Returns `false` if the restart guard is off.
+    pub(super) fn is_enabled(&self) -> bool {
+        self.is_enabled
     }
 
     /// Returns the rule for a lock on `keys`.
@@ -131,8 +149,7 @@ impl Quarantines {
         node: NodeId,
         keys: impl Keys<'a>,
     ) -> Option<Duration> {
-        let restarts =
-            Some(&self.nodes[node.index()]).filter(|it| it.is_subject_to_quarantine())?;
+        let restarts = Some(&self.nodes[node.index()]).filter(|it| it.may_be_quarantined(now))?;
         self.rule(keys).quarantine_remaining(now, restarts)
     }
 
@@ -161,6 +178,19 @@ impl Quarantines {
         self.remaining(now, node, keys).map(|stays_away| NodeError::Restarted { stays_away })
     }
 
+    /// Returns the error if `node` may not vote on an attempt. An adoption only extends
+    /// a lock, so a start-up quarantine does not apply to it.
+    #[inline]
+    pub(super) fn attempt_error<'a>(
+        &self,
+        now: Time,
+        node: NodeId,
+        is_adoption: bool,
+        keys: impl Keys<'a>,
+    ) -> Option<NodeError> {
+        self.error(now, node, keys).filter(|_| !(is_adoption && self.is_starting(node)))
+    }
+
     /// Returns the time that determines the quarantine of `node` for `keys`, and its source.
     pub(super) fn cause<'a>(
         &self,
@@ -171,7 +201,7 @@ impl Quarantines {
         // Only its router knows when a cluster has failed over, so every recorded time may apply.
         let recent = Restarts::after_failover(RestartGuard::Always, Duration::ZERO, now);
         let restarts = &self.nodes[node.index()];
-        let restarts = if restarts.is_subject_to_quarantine() { restarts } else { &recent };
+        let restarts = if restarts.may_be_quarantined(now) { restarts } else { &recent };
         match self.rule(keys).cause(now, restarts) {
             (_, ttl) if Some(ttl) == self.ttl_max => (QuarantineCause::TtlMax, ttl),
             cause => cause,
@@ -202,6 +232,51 @@ impl Quarantines {
         let is_checked = matches!(verb, Verb::Confirm | Verb::Extend) && restarts.fails_over();
         is_checked.then(|| self.rule(keys).failover_error(now, restarts))?
     }
+}
+
+// Servers whose start the locker has not seen.
+impl Quarantines {
+    pub(super) fn set_default_ttl(&mut self, ttl: Ttl) {
+        self.rule.default_ttl = ttl;
+    }
+
+    pub(super) fn set_local(&mut self, node: NodeId, is_local: bool) {
+        self.nodes[node.index()].is_local = is_local;
+    }
+
+    /// Returns `true` if `node` is subject only to a start-up quarantine.
+    pub(super) fn is_starting(&self, node: NodeId) -> bool {
+        self.nodes[node.index()].is_starting()
+    }
+
+    /// Returns `true` if the server of `node` is known to be younger than `time`.
+    pub(super) fn is_younger(&self, now: Time, node: NodeId, time: Duration) -> bool {
+        self.nodes[node.index()].is_younger(now, time)
+    }
+
+    pub(super) fn end_startup(&mut self, node: NodeId) {
+        self.nodes[node.index()].end_startup();
+        self.uptime_checks.clear(slot(node));
+    }
+
+    pub(super) fn plan_uptime_check(&mut self, node: NodeId, at: Time) {
+        self.uptime_checks.set(slot(node), at);
+    }
+
+    #[inline]
+    pub(super) fn next_uptime_check(&self) -> Option<Time> {
+        self.uptime_checks.next()
+    }
+
+    /// Takes a check of an uptime that is due, and returns its node.
+    pub(super) fn pop_uptime_check(&mut self, now: Time) -> Option<NodeId> {
+        let due = self.uptime_checks.pop_due(now)?;
+        NodeId::all(u8::MAX).find(|node| slot(*node) == due)
+    }
+}
+
+fn slot(node: NodeId) -> u32 {
+    node.index().try_into().expect("there are few nodes")
 }
 
 /// The keys of a lock, including the key prefix.

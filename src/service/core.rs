@@ -12,7 +12,7 @@ use std::{
 use super::{
     completion::Promise,
     flushes::Flushes,
-    held::{Held, Released, Releaser},
+    held::{Held, Releaser},
     inbox::Inbox,
     message::{Acquirer, Acquisition, Answered, Extended, Flush, Granted, Message},
     ownership::{Outcome, Replies},
@@ -77,9 +77,6 @@ pub(super) struct Core {
     held_pool: ArcPool<Held>,
     /// The caller waiting for each release, indexed by the slab slot of the lock's [`LeaseId`].
     releasing: BySlot<Option<Releaser>>,
-    /// Release results that the engine reported while no caller was waiting, as it does when the
-    /// locker closes. A result is kept in case the lock's guard is explicitly released later.
-    released: BySlot<Option<(LeaseId, Released)>>,
     /// The open questions, by caller.
     questions: BTreeMap<u64, (Question, Promise<Answered>)>,
     flushes: Flushes,
@@ -107,7 +104,6 @@ impl Core {
             extending: BySlot::default(),
             held_pool: ArcPool::new(),
             releasing: BySlot::default(),
-            released: BySlot::default(),
             questions: BTreeMap::new(),
             flushes: Flushes::default(),
             is_closing: false,
@@ -332,6 +328,7 @@ impl Core {
             Message::Flush(flush) => self.begin_flush(now, flush),
             Message::Detach { lease } => {
                 self.end(lease, LostReason::Released);
+                self.flushes.stopping.remove(&lease);
                 self.driver.engine().detach(now, lease);
             }
             #[cfg(feature = "testing")]
@@ -403,8 +400,7 @@ impl Core {
             self.driver.engine().close(now);
         }
         self.driver.engine().clear_cache(now);
-        self.driver.expedite_releases(now, flush.deadline);
-        self.flushes.begin(now, flush, self.driver.engine());
+        self.flushes.begin(now, flush, &mut self.driver);
     }
 
     fn withdraw(&mut self, now: Time, caller: u64) {
@@ -444,12 +440,7 @@ impl Core {
     ) {
         if let Some(lease) = lease {
             self.end(lease, LostReason::Released);
-            // Closing the locker releases every lock, so the result may be known before the guard
-            // asks for it.
-            let released = self.released.at(lease.slot()).take_if(|(of, _)| *of == lease);
-            if let Some((_, result)) = released {
-                return answer.map_or((), |answer| answer.complete(result));
-            }
+            self.flushes.stopping.remove(&lease);
         }
         let now = clock::now();
         let engine = self.driver.engine();
@@ -502,6 +493,7 @@ impl Core {
                         holder.held.set_denial(attempt);
                     }
                 }
+                Event::Lost { lease, reason: LostReason::Closed } => self.stop_guard(lease),
                 Event::Lost { lease, reason } => self.end(lease, reason),
                 Event::Wanted { lease } => {
                     if let Some(holder) = self.holder(lease) {
@@ -513,13 +505,12 @@ impl Core {
                         holder.held.set_valid_until(until);
                     }
                 }
-                Event::Released { lease, result } => match self.releasing.at(lease.slot()).take() {
-                    Some(answer) => {
+                Event::Released { lease, result } => {
+                    if let Some(answer) = self.releasing.at(lease.slot()).take() {
                         self.awaited_results -= 1;
                         answer.complete(result);
                     }
-                    None => *self.released.at(lease.slot()) = Some((lease, result)),
-                },
+                }
             }
         }
     }
@@ -560,13 +551,29 @@ impl Core {
             else {
                 continue;
             };
-            self.end(lease, LostReason::Expired);
-            match is_adopted {
-                true => self.driver.engine().detach(now, lease),
-                false => self.driver.engine().release(now, lease, Reporting::Unawaited),
-            }
+            self.decline(lease, is_adopted, LostReason::Expired);
             self.dispatch_events();
         }
+    }
+
+    /// Gives up a lock that the event loop has taken instead of its caller.
+    fn decline(&mut self, lease: LeaseId, is_adopted: bool, reason: LostReason) {
+        self.end(lease, reason);
+        match is_adopted {
+            true => self.driver.engine().detach(clock::now(), lease),
+            false => self.driver.engine().release(clock::now(), lease, Reporting::Unawaited),
+        }
+    }
+
+    /// Tells the guard of `lease` that the locker is closing. A lock without a guard protects no
+    /// work, and is given up at once.
+    fn stop_guard(&mut self, lease: LeaseId) {
+        if let Some(holder) = self.holder(lease).filter(|holder| holder.held.take()) {
+            let is_adopted = holder.is_adopted;
+            return self.decline(lease, is_adopted, LostReason::Closed);
+        }
+        self.end(lease, LostReason::Closed);
+        self.flushes.stopping.insert(lease);
     }
 
     fn extended(&mut self, lease: LeaseId, is_requested: bool, result: Extended) {
@@ -663,8 +670,13 @@ mod tests {
     fn acquire(deadline: Option<Time>) -> (Message, Arc<Acquisition>) {
         let config = Builder::new().node("redis://a").parse().unwrap();
         let ttl = config.parse_ttl(TTL).unwrap();
-        let params =
-            KeepAliveParams { ttl, interval: TTL / 3, allows_for_failover: false, max_hold: None };
+        let params = KeepAliveParams {
+            spreads_at_once: true,
+            ttl,
+            interval: TTL / 3,
+            allows_for_failover: false,
+            max_hold: None,
+        };
         let spec = Spec {
             ttl,
             deadline,

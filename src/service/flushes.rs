@@ -1,24 +1,28 @@
 //! Waits for conditions that the engine reports no event for: all pending releases being confirmed,
 //! or a quorum of nodes being connected. The core checks them on each iteration.
 
-use std::mem;
+use std::{collections::BTreeSet, mem};
 
 use super::{
     completion::Promise,
-    message::{Flush, WaitFor},
+    message::{Flush, Flushed, WaitFor},
 };
 use crate::{
     driver::{
         Driver,
         connect::{ConnectResult, QuorumWait},
     },
-    redlock::engine::{Engine, ReleaseWait},
+    redlock::{engine::ReleaseWait, util::LeaseId},
     types::Time,
 };
 
 /// The callers that are waiting for a flush or for a quorum of nodes to be connected.
 #[derive(Default)]
 pub(super) struct Flushes {
+    /// The flushes that close the locker, while they wait for its guards.
+    closing: Vec<Flush>,
+    /// The guards that the closing locker has told to stop, and that have not been released.
+    pub(super) stopping: BTreeSet<LeaseId>,
     releases: Vec<ActiveFlush>,
     nodes: Vec<(QuorumWait, Promise<ConnectResult>)>,
 }
@@ -29,20 +33,36 @@ pub(super) struct ActiveFlush {
     wait: ReleaseWait,
     /// When to check the wait again if no input arrives, or `None` if it is over.
     due: Option<Time>,
+    /// The number of guards that were still stopping when the wait for the releases began.
+    guards: usize,
 }
 
 impl Flushes {
-    /// Starts to wait for the nodes to acknowledge the lock releases that are pending now.
-    pub(super) fn begin(&mut self, now: Time, flush: Flush, engine: &mut Engine) {
+    /// Starts a flush. One that closes the locker first waits for the guards.
+    pub(super) fn begin(&mut self, now: Time, flush: Flush, driver: &mut Driver) {
         if flush.close {
             // The locker is closing, so fail the waits for a quorum.
             self.nodes.clear();
+            self.closing.push(flush);
+        } else {
+            self.await_releases(now, flush, driver);
         }
+    }
+
+    /// Starts to wait for the nodes to acknowledge the lock releases that are pending now.
+    fn await_releases(&mut self, now: Time, flush: Flush, driver: &mut Driver) {
+        driver.expedite_releases(now, flush.deadline);
+        let engine = driver.engine();
         let wait = match flush.wait_for {
             WaitFor::Quorum => ReleaseWait::new(now, flush.deadline, engine),
             WaitFor::Connected => ReleaseWait::lingering(flush.deadline, engine),
         };
-        self.releases.push(ActiveFlush { flush, wait, due: Some(now) });
+        self.releases.push(ActiveFlush {
+            flush,
+            wait,
+            due: Some(now),
+            guards: self.stopping.len(),
+        });
     }
 
     pub(super) fn await_nodes(&mut self, quorum: QuorumWait, answer: Promise<ConnectResult>) {
@@ -50,13 +70,14 @@ impl Flushes {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.releases.is_empty() && self.nodes.is_empty()
+        self.closing.is_empty() && self.releases.is_empty() && self.nodes.is_empty()
     }
 
     /// Returns the earliest time at which a wait can end without any input.
     pub(super) fn deadline(&self) -> Option<Time> {
-        let nodes = self.nodes.iter().map(|(quorum, _)| quorum.deadline);
-        self.releases.iter().filter_map(|active| active.due).chain(nodes).min()
+        let nodes = self.nodes.iter().map(|(quorum, _)| quorum.due());
+        let closing = self.closing.iter().map(|flush| flush.deadline);
+        self.releases.iter().filter_map(|active| active.due).chain(nodes).chain(closing).min()
     }
 
     /// Removes every wait whose condition holds or whose deadline has passed. A wait for a
@@ -67,6 +88,13 @@ impl Flushes {
             match quorum.check(now, driver) {
                 Some(connected) => answer.complete(connected),
                 None => self.nodes.push((quorum, answer)),
+            }
+        }
+        for flush in mem::take(&mut self.closing) {
+            if now < flush.deadline && !self.stopping.is_empty() && driver.engine().has_locks() {
+                self.closing.push(flush);
+            } else {
+                self.await_releases(now, flush, driver);
             }
         }
         for active in &mut self.releases {
@@ -87,9 +115,10 @@ impl ActiveFlush {
             driver.prepare_exit();
         }
         let engine = driver.engine();
-        self.flush.answer.complete(match self.flush.close {
+        let releases = match self.flush.close {
             true => self.wait.unconfirmed(now, engine),
             false => self.wait.pending(now, engine),
-        });
+        };
+        self.flush.answer.complete(Flushed { releases, guards: self.guards });
     }
 }

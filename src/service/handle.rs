@@ -16,7 +16,7 @@ use super::{
     core::Core,
     event_loop::EventLoop,
     exit::ExitHook,
-    message::{Flush, Message, WaitFor},
+    message::{Flush, Flushed, Message, WaitFor},
 };
 use crate::{
     config::{Config, Credentials},
@@ -57,7 +57,7 @@ pub(crate) enum CallerKind {
 #[derive(Debug)]
 pub(crate) struct PendingFlush {
     deadline: Time,
-    answer: Arc<Completion<usize>>,
+    answer: Arc<Completion<Flushed>>,
 }
 
 impl Handle {
@@ -176,10 +176,10 @@ impl Handle {
     ///
     /// Returns `None` if the locker was inherited across `fork`, or if it closed before it could
     /// finish the wait.
-    pub(crate) fn end_flush(&self, flush: &PendingFlush) -> Option<usize> {
-        let unconfirmed = flush.answer.wait();
+    pub(crate) fn end_flush(&self, flush: &PendingFlush) -> Option<Flushed> {
+        let flushed = flush.answer.wait();
         self.join_if_closed();
-        unconfirmed
+        flushed
     }
 
     /// Arranges a flush for the end of the calling thread, if the process may exit after that.
@@ -233,9 +233,9 @@ impl PendingFlush {
 
 /// Resolves to the result of [`Handle::end_flush`], without joining the background thread.
 impl Future for PendingFlush {
-    type Output = Option<usize>;
+    type Output = Option<Flushed>;
 
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<usize>> {
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Flushed>> {
         self.answer.poll(context)
     }
 }

@@ -182,19 +182,27 @@ pub(crate) type Answered = Result<Occupancy, AcquireError>;
 pub(crate) type Extended = Result<Time, ExtendError>;
 
 /// A request to wait until the nodes have confirmed pending lock releases. It covers the releases
-/// that are pending when the event loop handles the request. Its result is the number of those
-/// releases that no quorum has confirmed. Unless the locker closes, the number also includes
-/// releases that a working node has yet to acknowledge.
+/// that are pending when the event loop handles the request.
 ///
 /// A detached lock counts as a pending release while it has unanswered commands.
 #[derive(Debug)]
 pub(crate) struct Flush {
-    /// `true` to also close the locker, which first releases all its locks.
+    /// `true` to also close the locker, which first waits for its guards.
     pub(crate) close: bool,
     pub(crate) wait_for: WaitFor,
     /// Time at which to stop waiting.
     pub(crate) deadline: Time,
-    pub(crate) answer: Promise<usize>,
+    pub(crate) answer: Promise<Flushed>,
+}
+
+/// The result of a [`Flush`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Flushed {
+    /// The number of releases that no quorum has confirmed. Unless the locker closes, this includes
+    /// releases that a working node has yet to acknowledge.
+    pub(crate) releases: usize,
+    /// The number of guards that a closing locker has stopped waiting for.
+    pub(crate) guards: usize,
 }
 
 /// The nodes that must acknowledge the pending lock releases before a [`Flush`] is complete.

@@ -91,5 +91,5 @@ pub(crate) use self::{
     completion::{Completion, Promise},
     handle::{CallerKind, Handle, PendingFlush},
     held::{Held, News, Released, WakerId},
-    message::{Acquired, Acquisition, Answered, Extended, Granted, Message, WaitFor},
+    message::{Acquired, Acquisition, Answered, Extended, Flushed, Granted, Message, WaitFor},
 };

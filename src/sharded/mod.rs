@@ -407,16 +407,19 @@ async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
 /// are summed, and any other error takes precedence over that sum.
 fn merge_close_results(results: Vec<Result<(), CloseError>>) -> Result<(), CloseError> {
     let mut unconfirmed = 0;
+    let mut in_use = 0;
     for result in results {
         match result {
             Ok(()) => {}
             Err(CloseError::Unconfirmed { releases }) => unconfirmed += releases,
+            Err(CloseError::InUse { guards }) => in_use += guards,
             Err(error) => return Err(error),
         }
     }
-    match unconfirmed {
-        0 => Ok(()),
-        releases => Err(CloseError::Unconfirmed { releases }),
+    match (in_use, unconfirmed) {
+        (0, 0) => Ok(()),
+        (0, releases) => Err(CloseError::Unconfirmed { releases }),
+        (guards, _) => Err(CloseError::InUse { guards }),
     }
 }
 

@@ -76,6 +76,11 @@ impl Nodes {
         }
     }
 
+    /// Logs that a caller waits for the `remaining` start-up quarantine of the nodes.
+    pub(crate) fn await_startup(&self, remaining: Duration) {
+        traces::await_startup(remaining);
+    }
+
     /// Records the round-trip time of one command to the node at index `node`.
     pub(crate) fn record_round_trip(&self, node: usize, elapsed: Duration) {
         if let Some(node) = self.0.get(node) {

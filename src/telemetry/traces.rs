@@ -227,6 +227,19 @@ pub(super) fn node_down(node: &NodeStats) {
     });
 }
 
+pub(super) fn await_startup(remaining: std::time::Duration) {
+    call_deferred(move || {
+        info!(
+            name: "quorlock.startup",
+            target: "quorlock",
+            parent: None,
+            { "quorlock.no_vote_seconds" = remaining.as_secs_f64() },
+            "waiting because a server has just started and may have lost locks; \
+             set restart_guard to after-change to skip this"
+        );
+    });
+}
+
 /// Logs that a node is reachable again after an outage.
 pub(super) fn node_up(node: &NodeStats) {
     let name = node.name.clone();

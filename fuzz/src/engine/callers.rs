@@ -44,7 +44,8 @@ impl World {
         // A locker does this for a single node, unless that cannot fail over or the caller has set
         // the interval.
         let allows_for_failover = self.clients[c].nodes.len() == 1 && short % 4 != 0;
-        let steps = KeepAliveParams { ttl, interval, allows_for_failover, max_hold };
+        let steps =
+            KeepAliveParams { spreads_at_once: true, ttl, interval, allows_for_failover, max_hold };
         let steps = (flags & 4 != 0).then_some(steps);
         let watched = flags & 8 != 0;
         let spec = Spec {

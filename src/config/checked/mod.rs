@@ -12,6 +12,8 @@ use std::{
 use super::{
     builder::{Builder, DEFAULT_COUNTER_TTL, DEFAULT_TTL, Options},
     credentials::{Credentials, Secret},
+    keep_alive::Upkeep,
+    label,
     node::NodeConfig,
     restart_guard::RestartGuard,
     tls::Tls,
@@ -30,6 +32,8 @@ pub(crate) struct Config {
     pub(crate) ttl: Duration,
     /// The longest TTL that any client uses, if configured. Never less than `ttl`.
     pub(crate) ttl_max: Option<Ttl>,
+    /// The label that is stored with each lock to identify its holder. Empty if there is none.
+    pub(crate) label: Box<str>,
     /// The longest node timeout that is configured for any node, or zero if there is none.
     explicit_node_timeout: Duration,
     /// Whether any node has no configured node timeout.
@@ -89,6 +93,12 @@ impl Config {
             && matches!(&self.nodes[..], [node] if node.fails_over())
     }
 
+    /// Returns this configuration for a locker that cannot extend locks by itself.
+    pub(crate) fn without_keep_alive(mut self) -> Self {
+        self.options.keep_alive = Upkeep::Off;
+        self
+    }
+
     /// Returns the connect timeout of `node`.
     pub(crate) fn connect_timeout_of(&self, node: &NodeConfig) -> Duration {
         node.connect_timeout.unwrap_or(self.connect_timeout)
@@ -139,7 +149,8 @@ impl Config {
 impl Builder {
     /// Validates all settings that can be checked without a connection.
     pub(crate) fn parse(self) -> Result<Config, ConfigError> {
-        let Self { nodes, credentials, password_file, tls, ttl, ttl_max, mut options } = self;
+        let Self { nodes, credentials, password_file, tls, ttl, ttl_max, label, mut options } =
+            self;
         let mut nodes = nodes?;
         for node in nodes.iter_mut().filter(|node| !node.has_login()) {
             node.credentials = credentials.clone();
@@ -170,7 +181,8 @@ impl Builder {
             parse_counter_ttl(options.counter_ttl, ttl_max.unwrap_or(ttl), drift)?;
         check_len("key_prefix", options.key_prefix.len(), KEY_PREFIX_LEN_MAX)?;
         check_client_name(&options.client_name)?;
-        check_word("label", &options.label)?;
+        let label = label.unwrap_or_else(label::of_process);
+        check_word("label", &label)?;
         SPIN.check("spin", options.spin)?;
         let ttl_max = ttl_max.map(|max| parse_ttl_max(max, ttl, drift)).transpose()?;
         let timeouts = || nodes.iter().map(|node| node.node_timeout.or(options.node_timeout));
@@ -180,11 +192,12 @@ impl Builder {
             nodes,
             ttl,
             ttl_max,
+            label,
             explicit_node_timeout,
             has_default_node_timeout,
             options,
         };
-        if let Some(keep_alive) = config.keep_alive {
+        if let Upkeep::Requested(keep_alive) = config.keep_alive {
             let parsed = config.parse_ttl(ttl).and_then(|ttl| keep_alive.parse(ttl, drift));
             parsed.map_err(|error| ConfigError::setting("keep_alive", error.to_string()))?;
         }

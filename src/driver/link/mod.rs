@@ -146,6 +146,17 @@ impl Link {
         self.master_state.as_ref().map(MasterState::status)
     }
 
+    /// Returns `true` if the link is open, and its connection stays on this machine.
+    pub(super) fn is_local(&self) -> bool {
+        let State::Open(transport) = &self.state else {
+            return false;
+        };
+        match transport.target {
+            Target::Tcp(address) => address.ip().to_canonical().is_loopback(),
+            Target::Unix(_) => true,
+        }
+    }
+
     /// Sets the address, and the expected TLS server name, for future connections.
     pub(super) fn set_address(&mut self, address: Address) -> Result<(), NodeError> {
         if let Some(tls) = &mut self.tls {

@@ -5,7 +5,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use crate::{
     config::RestartGuard,
     redlock::{
-        rules::restart::UPTIME_PRECISION,
+        rules::{Age, restart::UPTIME_PRECISION},
         wire::{
             cluster::{probe::Findings, slot_record::SlotRecord},
             failover::marker::Marker,
@@ -65,6 +65,12 @@ pub(super) struct History {
     is_unflushed: bool,
     /// The time by which the server's process was running, if it reports its uptime.
     pub(super) started_by: Option<Moment>,
+    /// The age from which the server's start-up quarantine counts, if it has one.
+    pub(super) startup: Option<Age>,
+    /// When the latest handshake read the server's uptime.
+    ready_at: Time,
+    /// Whether the latest connection stays on this machine.
+    pub(super) is_local: bool,
     /// The server's `run_id` when its role was last checked.
     process: Box<str>,
     /// The server's `master_replid` when its role was last checked.
@@ -110,6 +116,7 @@ impl History {
         }
         if let Some(marker) = findings.marker {
             self.apply_marker(now, marker, is_strict);
+            self.date_startup(identity, guard);
         }
         // An unchanged value is not parsed again, so the copy in memory survives a failed write.
         if findings.record != self.stored {
@@ -117,6 +124,22 @@ impl History {
             let read = self.stored.as_ref().and_then(|it| SlotRecord::parse(it, process, clock));
             self.record = read.or_else(|| self.record.take());
         }
+    }
+
+    /// Records a handshake that has read `identity` and ends `now`.
+    pub(super) fn record_handshake(&mut self, now: Time, identity: &Identity, guard: RestartGuard) {
+        self.ready_at = now;
+        self.date_startup(identity, guard);
+    }
+
+    fn date_startup(&mut self, identity: &Identity, guard: RestartGuard) {
+        if guard != RestartGuard::AfterStart {
+            return;
+        }
+        let is_current = *self.process == *identity.run_id.as_deref().unwrap_or("-");
+        let run = self.run.as_ref().filter(|_| is_current && self.has_marker);
+        let marked = run.map(|(_, since)| since.age(self.ready_at));
+        self.startup = Age::at_startup(identity, marked, self.is_local, self.ready_at);
     }
 
     /// Updates the failover time and the restart count from `marker`, which was read at `now`.

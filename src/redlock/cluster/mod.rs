@@ -415,6 +415,11 @@ impl Cluster {
         }
     }
 
+    /// Records whether the new connection to `server` stays on this machine.
+    pub fn set_local(&mut self, server: ServerId, is_local: bool) {
+        self.servers[server.index()].history.is_local = is_local;
+    }
+
     /// Handles a closed connection or a failed connection attempt.
     pub fn handle_disconnected(&mut self, now: Time, server: ServerId, error: NodeError) {
         if !self.servers[server.index()].is_disconnected() {
@@ -464,6 +469,8 @@ impl Cluster {
             Input::Handshake(Progress::Waiting | Progress::Again) | Input::Nudge => {}
             Input::Handshake(Progress::Done) => {
                 server.error = None;
+                let identity = &server.connection.capabilities().identity;
+                server.history.record_handshake(now, identity, self.settings.restart_guard);
                 if server.has_master_handshake {
                     self.missing_scripts |= !server.connection.capabilities().cached_scripts;
                 }

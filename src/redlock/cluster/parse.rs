@@ -81,7 +81,7 @@ impl<'a> ParsedCommand<'a> {
 
     /// Returns the ID of the locker, if the command adds or refreshes its entry in a wait queue.
     pub(super) fn joiner(&self) -> Option<u64> {
-        let [b"join" | b"claim", ticket, _, _, b"pull", ..] = self.script_args() else {
+        let [b"join" | b"rejoin" | b"claim", ticket, _, _, b"pull", ..] = self.script_args() else {
             return None;
         };
         Some(Ticket::parse(std::str::from_utf8(ticket).ok()?)?.locker)

@@ -95,6 +95,9 @@ impl Cluster {
         if !self.servers[route.owner.index()].history.lists_slot(route.slot) {
             return Verdict::Pending(route.owner, Missing::SlotHistory);
         }
+        if let Some(error) = self.startup_error(route, effect, key_ttl) {
+            return Verdict::Rejected(error);
+        }
         let quarantine = |failover| self.quarantine(failover, effect, key_ttl, route.sent_at);
         let assumed = route.servers().map(|id| self.servers[id.index()].history.assumed_failover);
         let known = self.known_failover(route);
@@ -140,7 +143,8 @@ impl Cluster {
         }
         // An extension is always sent, so that the key survives the quarantine.
         let failover = if effect == Effect::Acquires { self.known_failover(route) } else { None };
-        self.quarantine(failover, effect, key_ttl, now).map_or(Ok(()), Err)
+        let error = self.quarantine(failover, effect, key_ttl, now);
+        error.or_else(|| self.startup_error(route, effect, key_ttl)).map_or(Ok(()), Err)
     }
 
     /// Calls `review` for each held-back reply.
@@ -205,7 +209,35 @@ impl Cluster {
             if server.history.has_marker { Some(start) } else { server.history.failover }
         });
         let latest = starts.max();
-        quarantine_policy.quarantine_remaining(now, &self.restart_state(latest, now)?)
+        let Some(restarts) = self.restart_state(latest, now) else {
+            return self.startup_remaining(now, quarantine_policy);
+        };
+        let remaining = quarantine_policy.quarantine_remaining(now, &restarts);
+        remaining.max(self.startup_remaining(now, quarantine_policy))
+    }
+
+    /// Returns the longest remaining start-up quarantine of any master that has been probed.
+    pub fn startup_remaining(&self, now: Time, policy: QuarantinePolicy) -> Option<Duration> {
+        let masters = self.servers().filter(|id| self.servers[id.index()].is_master());
+        masters.filter_map(|id| self.startup_of(id, now, policy)).max()
+    }
+
+    /// Returns an error if a command acquires a lock in the start-up quarantine of one of its
+    /// servers, and no longer quarantine is known.
+    fn startup_error(&self, route: Route, effect: Effect, key_ttl: KeyTtl) -> Option<NodeError> {
+        if effect != Effect::Acquires {
+            return None;
+        }
+        let at = route.sent_at;
+        let policy = QuarantinePolicy { key_ttl, ..self.quarantine_policy };
+        let stays_away = route.servers().filter_map(|id| self.startup_of(id, at, policy)).max()?;
+        let longer = self.quarantine(self.known_failover(route), effect, key_ttl, at);
+        longer.or(Some(NodeError::Restarted { stays_away }))
+    }
+
+    fn startup_of(&self, id: ServerId, at: Time, policy: QuarantinePolicy) -> Option<Duration> {
+        let age = self.servers[id.index()].history.startup?;
+        policy.quarantine_remaining(at, &Restarts::with_age(self.settings.restart_guard, age, at))
     }
 
     /// Returns the time of the latest recorded failover that affects `route`. This covers failovers

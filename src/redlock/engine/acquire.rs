@@ -217,7 +217,9 @@ impl Engine {
         let command = lease.command(id, lease.acquire_verb());
         for node in nodes {
             // All slots of a request count, so that it does not keep choosing a quarantined one.
-            match self.quarantines.error(now, node, request.keys()) {
+            let quarantine =
+                self.quarantines.attempt_error(now, node, lease.is_adopted(), request.keys());
+            match quarantine.or_else(|| self.waiters.forgotten_lock_error(now, by, request, node)) {
                 None => targets.insert(node),
                 Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
             }

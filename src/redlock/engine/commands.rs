@@ -65,9 +65,11 @@ impl Engine {
         }
     }
 
-    /// Fails all requests and releases all locks, because the locker is closing.
+    /// Fails all requests, and tells every guard to stop with an [`Event::Lost`], because the locker
+    /// is closing.
     ///
-    /// Each held lock produces an [`Event::Released`], in case its holder asks for the outcome.
+    /// The locks are no longer extended. Each keeps others out until it is released or its validity
+    /// ends, which [`has_locks`](Self::has_locks) reports.
     pub fn close(&mut self, now: Time) {
         for id in self.requests.ids().collect::<Vec<_>>() {
             self.cancel(now, id);
@@ -77,14 +79,24 @@ impl Engine {
         self.clear_cache(now);
         self.step(now, |engine| {
             engine.close_groups(now);
-            for id in engine.leases.select(|lease| lease.phase().is_held()).collect::<Vec<_>>() {
-                engine.report_loss(now, id, LostReason::Closed);
-                engine.release_lease(now, id, Reporting::Awaited);
+            let has_guard = |lease: &Lease| lease.phase().excludes_others() && !lease.is_in_group();
+            for id in engine.leases.select(has_guard).collect::<Vec<_>>() {
+                engine.leases[id].set_schedule(now, None);
+                engine.leases[id].forbid_reuse();
+                engine.report_closing(id);
             }
             while engine.backlog.has_leases() {
                 engine.resume_deferred_lease(now);
             }
         });
+    }
+
+    /// Tells the guard of `id` to stop, because the locker is closing.
+    pub(super) fn report_closing(&mut self, id: LeaseId) {
+        if self.tenure(id).is_some() {
+            self.stats.record_loss(LostReason::Closed);
+        }
+        self.output.emit(Event::Lost { lease: id, reason: LostReason::Closed });
     }
 }
 
@@ -236,15 +248,11 @@ impl Engine {
 
     /// Watches the lock `id` so that [`Event::Lost`] reports its deletion.
     pub fn watch_deletion(&mut self, now: Time, id: LeaseId) {
-        match self.lock(id) {
-            Lock::Own(_) if self.watches.get(id).is_none() => self.step(now, |engine| {
-                engine.watching().open(id);
-                engine.leases.mark(id);
-            }),
-            // The watch of a group or of the cache detects deletion too, while a holder listens to
-            // it.
-            _ => self.watch(now, id),
-        }
+        self.step(now, |engine| match engine.lock(id) {
+            Lock::Own(_) => engine.watch_for_deletion(id),
+            Lock::Shared(_) | Lock::Separating(_) => engine.watch_member_for_deletion(id),
+            Lock::Ended => {}
+        });
     }
 
     /// Makes the holder of lock `id` the last one of its lease, because a caller knows the token.
@@ -284,6 +292,8 @@ impl Engine {
         self.ended.remove(id);
         if let Some((since, _)) = self.tenure(id) {
             self.end_hold(now, id, since, since, reporting);
+        } else {
+            self.end_defence(now, id, now, reporting);
         }
     }
 
@@ -303,6 +313,8 @@ impl Engine {
         let keep_until = self.begin_min_hold(now, id, owner);
         let release = if let Some((since, _)) = self.tenure(id) {
             self.end_hold(now, id, since, keep_until, reporting);
+            id
+        } else if self.end_defence(now, id, keep_until, reporting) {
             id
         } else if self.leases.latest(id).is_some() || self.leases.is_reserved(id) {
             // The lock is being released already, or its keys have been handed to the next holder.
@@ -384,7 +396,7 @@ impl Engine {
             let keep_until = engine.begin_min_hold(now, id, owner);
             engine.leases[part].set_keep_until(keep_until);
             engine.share_hold(now, owner, part, keep_until);
-            if engine.tenure(id).is_some() {
+            if engine.leases.get(id).is_some_and(|it| it.phase().excludes_others()) {
                 // The reduced lock's release will not wake the waiters for all of its resources.
                 engine.waiting().hold_ended(now, id, None);
                 let (lease, released) = engine.leases.pair(id, part);
@@ -400,6 +412,8 @@ impl Engine {
     /// sent that command.
     pub fn detach(&mut self, now: Time, id: LeaseId) {
         self.ended.remove(id);
+        // The keys of a lost lock must not be adopted.
+        self.end_defence(now, id, now, Reporting::Unawaited);
         self.step(now, |engine| match engine.lock(id) {
             Lock::Own(_) => engine.detach_lease(now, id),
             Lock::Shared(_) | Lock::Separating(_) => engine.detach_member(now, id),

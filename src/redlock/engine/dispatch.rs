@@ -52,6 +52,11 @@ impl Engine {
         // The records come first, because the process may exit as soon as the release is answered.
         if verb == Verb::Release {
             self.send_hold_records(now, command.lease, targets);
+            self.send_release_records(now, command.lease, targets);
+            if self.waiters.has_listeners() {
+                let freed = self.leases[command.lease].frees(verb, targets);
+                self.waiting().released_here(command.lease, freed);
+            }
         }
         // The arms are equal on purpose. In the first two, `kind` and `verb` are constants, which
         // lets the compiler remove most branches from the loop over the nodes.
@@ -158,7 +163,8 @@ impl Engine {
             return false;
         };
         let lease = &self.leases[command.lease];
-        let quarantine = self.quarantines.error(now, node, lease.keys());
+        let quarantine =
+            self.quarantines.attempt_error(now, node, lease.is_adopted(), lease.keys());
         if let Some(error) = quarantine {
             if command.verb.takes_lock() {
                 self.record_vote(now, node, command, Vote::NotSent(error));

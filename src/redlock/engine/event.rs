@@ -51,7 +51,7 @@ pub enum Event {
     },
     /// A lock was lost. Sent for a lock that the engine monitors on behalf of its holder.
     ///
-    /// The engine discards its record of the lock, so the holder must release any remaining keys
+    /// The engine may discard its record of the lock, so the holder must release any remaining keys
     /// with [`release_owned`](super::Engine::release_owned).
     Lost {
         lease: LeaseId,

@@ -103,7 +103,7 @@ impl Engine {
     /// extension, because a node that got the lock late may vote only after an extension.
     #[inline(never)] // Keeps the settling of a plain pair small.
     pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
-        let missing = self.repair_targets(id);
+        let missing = self.repair_targets(id).without(self.leases[id].defended());
         let can_vote = |lease: &Lease, node: NodeId| {
             self.quarantines.remaining(now, node, lease.keys()).is_none()
                 && self.sessions[node].is_ready()
@@ -122,8 +122,8 @@ impl Engine {
         lease.missing(self.nodes().filter(|node| self.sessions[*node].is_ready()))
     }
 
-    /// Marks a held lock as lost for good. Any keys that it still has stay on the nodes until they
-    /// expire or the holder releases the lock.
+    /// Marks a held lock as lost for good. If it had validity left, its keys keep others out until
+    /// that ends or the holder releases the lock.
     pub(super) fn lose(&mut self, now: Time, id: LeaseId, reason: LostReason) {
         let lease = &self.leases[id];
         // A host and its members end each other.
@@ -151,15 +151,23 @@ impl Engine {
             self.record_expiry(now, id);
         }
         let lease = &mut self.leases[id];
+        let valid_until = lease.valid_until();
         let failed_extensions = lease.lose(now);
         let is_supervised = lease.is_supervised();
+        // A member relies on its host's entry, which the host defends.
+        let is_defended = is_supervised && reason == LostReason::Refused && lease.link().is_none();
         self.backlog.remove_lease(id);
         self.stats.holds.add(now.since(lease.held_since()));
+        if is_defended {
+            self.defend(now, id, valid_until);
+        }
         self.leave_queue(now, id);
         if is_supervised {
             self.stats.record_loss(reason);
             self.output.emit(Event::Lost { lease: id, reason });
-            self.waiting().hold_ended(now, id, None);
+            if !is_defended {
+                self.waiting().hold_ended(now, id, None);
+            }
         }
         self.output.fail_extensions(id, failed_extensions, reason);
     }

@@ -45,6 +45,7 @@
 mod acquire;
 mod commands;
 mod contention;
+mod defence;
 mod dispatch;
 mod event;
 mod extend;

@@ -144,8 +144,8 @@ impl Engine {
                 count_release(&mut self.stats, now, lease);
                 true
             }
-            Phase::Lost => {
-                self.stats.released += 1;
+            Phase::Defending | Phase::Lost => {
+                self.stats.released += u64::from(!lease.is_host());
                 true
             }
         };

@@ -91,8 +91,12 @@ impl Engine {
             }
             (_, None) => {
                 let can_spread = lease.can_spread();
+                let is_defended = !lease.defended().is_empty();
                 if lease.needs_agreement() {
                     self.align_counters(now, id);
+                }
+                if is_defended {
+                    self.write_back(now, id);
                 }
                 if can_spread {
                     self.spread(now, id);
@@ -136,7 +140,7 @@ impl Engine {
             return Progress::Done;
         }
         let lease = &mut self.leases[id];
-        if !lease.phase().is_held() {
+        if !lease.phase().excludes_others() {
             let has_queues = self.settings.wait_queue && self.watches.get(id).is_some();
             if has_queues && matches!(lease.phase(), Phase::Releasing(_)) {
                 lease.mark_watched();
@@ -145,6 +149,9 @@ impl Engine {
             return Progress::Done;
         }
         let is_idle = lease.is_idle();
+        if !is_idle && self.watches.is_dormant(id) {
+            lease.plan_watch(lease.held_since());
+        }
         if lease.is_host() && self.watches.has_fired(id) {
             self.output.events.extend(self.groups.signal(id).map(|lease| Event::Wanted { lease }));
         }

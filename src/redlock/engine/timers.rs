@@ -19,6 +19,7 @@ impl Engine {
         earliest = earliest.min(self.request_timers.next().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.watches.next_due().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.inquiries.next_due().unwrap_or(Time::NEVER));
+        earliest = earliest.min(self.quarantines.next_uptime_check().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.waiters.resume_at().unwrap_or(Time::NEVER));
         for session in &self.sessions.all {
             earliest = earliest.min(session.timeout()).min(session.nudge_at());
@@ -30,6 +31,10 @@ impl Engine {
     pub fn handle_timeout(&mut self, now: Time) {
         for node in self.nodes() {
             self.session_timeout(now, node);
+        }
+        while let Some(node) = self.quarantines.pop_uptime_check(now) {
+            let overdue = now.after(self.settings.connect_timeout);
+            self.sessions[node].query_uptime(now, overdue);
         }
         let mut has_extended = false;
         // One timer can make another due, for example by starting an attempt at its deadline.
@@ -106,10 +111,15 @@ impl Engine {
             || lease.repeat_at(self.quorum).is_some()
             || lease.await_stalled(now, self.quorum, request, patience)
             || lease.excuse(now, request.and_then(Request::final_deadline));
+        if lease.phase().excludes_others() && lease.take_due_watch(now) {
+            self.watch_for_deletion(id);
+        }
+        let lease = &mut self.leases[id];
         match lease.phase() {
             _ if is_excused => {}
             Phase::Held if lease.valid_until() <= now => self.lose(now, id, LostReason::Expired),
             Phase::Held => self.next_extension(now, id),
+            Phase::Defending if lease.excludes_until() <= now => self.abandon_defence(now, id),
             Phase::Releasing(Reporting::Unawaited) => {
                 let targets = lease.take_release_retries();
                 self.broadcast(now, id, Verb::Release, targets);

@@ -331,6 +331,7 @@ impl Lease {
         let validity = self.valid_until.since(now);
         assert!(validity <= self.ttl.duration(), "more validity than was requested");
         self.phase = Phase::Held;
+        self.plan_watch(now);
         if !self.is_offer() {
             self.hold.set_round_trip(self.round_trip_before_tie().unwrap_or(elapsed));
         }

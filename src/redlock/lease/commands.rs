@@ -99,7 +99,10 @@ impl Lease {
             counter_ttl: settings.counter_ttl,
             token: self.token(),
             label: &settings.label,
-            ttl: self.ttl,
+            ttl: match command.verb {
+                Verb::Repair => self.repair_ttl(now, settings.drift),
+                _ => self.ttl,
+            },
             keep_for: self.keep_for(now),
             count: self.fencing.read(|it| it.count(command.verb)),
             run_id: session.run(),
@@ -185,6 +188,11 @@ impl Lease {
     pub fn wants(&self, now: Time, node: NodeId, command: Command) -> bool {
         match command.verb {
             Verb::Release => self.nodes.release_pending().contains(node),
+            Verb::Repair => {
+                self.phase.excludes_others()
+                    && now < self.excludes_until()
+                    && !(self.nodes.holders() | self.nodes.setting()).contains(node)
+            }
             _ if now >= self.valid_until => false,
             // Send it even if the lock was won without this node, so that more than a bare quorum
             // has the lock.
@@ -192,10 +200,6 @@ impl Lease {
                 !matches!(self.phase, Phase::Releasing(_)) && self.acquire.is_pending(node)
             }
             Verb::Confirm => self.is_confirming(command.round) && self.change.is_pending(node),
-            Verb::Repair => {
-                self.phase.is_held()
-                    && !(self.nodes.holders() | self.nodes.setting()).contains(node)
-            }
             // Send it even if the other nodes have decided the extension. Otherwise the key would
             // expire on the slowest node.
             Verb::Extend => {
@@ -254,7 +258,14 @@ impl Lease {
                 self.nodes.release_settled(node);
                 let is_repeat = matches!(vote, Vote::Refused)
                     && self.delays.read(|it| it.maybe_released.contains(node));
-                self.change.cast(node, if is_repeat { Vote::Granted } else { vote });
+                let vote = match vote {
+                    Vote::Granted if self.defence.read(|it| it.denials.contains(node)) => {
+                        Vote::Refused
+                    }
+                    _ if is_repeat => Vote::Granted,
+                    vote => vote,
+                };
+                self.change.cast(node, vote);
             }
             Verb::Repair if matches!(vote, Vote::Granted) => {
                 self.nodes.repair_granted(node, quarantine.is_some());
@@ -366,7 +377,7 @@ impl Lease {
                 self.nodes.setting_settled(self.nodes.all());
                 self.nodes.change_settled(self.nodes.all());
             }
-            Phase::Offered { .. } | Phase::Held | Phase::Lost => {}
+            Phase::Offered { .. } | Phase::Held | Phase::Defending | Phase::Lost => {}
         }
     }
 

@@ -108,6 +108,7 @@ impl Lease {
         self.ttl = ttl;
         self.longest_ttl = self.longest_ttl.max(Some(ttl));
         self.kind.begin_round(until);
+        self.defence.update(|defence| defence.deleted = NodeSet::default());
         let is_early = self.schedule_mut().is_some_and(Schedule::take_early);
         if matches!(due.goal, Goal::Ttl(_)) && !self.is_host() {
             self.node_timeout = due.node_timeout;
@@ -136,7 +137,7 @@ impl Lease {
             vote = self.nodes.count_grant(node, quarantine, may_be_unknown);
         }
         match vote {
-            Vote::Refused => self.deny(node),
+            Vote::Refused => self.record_vanishing(node),
             // The node is unreachable, so expect no reply to a later round either.
             Vote::Unknown(_) => self.nodes.change_settled(node.into()),
             _ => {}

@@ -59,6 +59,8 @@ pub(super) struct Hold {
     keep_until: Time,
     /// `true` if the engine notifies the holder when the lock is lost.
     is_supervised: bool,
+    /// When to start the watch for the current holder, if that has yet to happen.
+    pub(super) watch_at: Option<Time>,
     pub(super) streak: HandoffStreak,
     /// `true` from a downgrade until an extension has converted the keys.
     is_downgrading: bool,
@@ -99,7 +101,7 @@ impl Lease {
         };
         let since = now;
         let keep_until = now;
-        self.hold = Hold { since, keep_until, is_supervised, ..self.hold };
+        self.hold = Hold { since, keep_until, is_supervised, watch_at: None, ..self.hold };
         self.set_schedule(now, keep_alive);
     }
 

@@ -6,16 +6,17 @@
 //!
 //! ```text
 //! Offered ──▶ Acquiring ──▶ Confirming ──▶ Held ◀──▶ Extending
-//!    │            │             │           ├──▶ Lost, Detached
+//!    │            │             │           ├──▶ Defending, Lost, Detached
 //!    └────────────┴─────────────┴───────────┴──▶ Releasing
 //! ```
 //!
 //! Only a token that the nodes' wait queues may grant starts as `Offered`. `Confirming` is skipped
 //! unless a fencing token or a permit needs a confirmation round. A failed adoption ends as `Lost`,
-//! because it must not release the lock. A `Lost` lease can be released.
+//! because it must not release the lock. A `Defending` or `Lost` lease can be released.
 
 mod acquire;
 mod commands;
+mod defence;
 mod extend;
 mod extensions;
 mod group;
@@ -37,8 +38,9 @@ use smallvec::SmallVec;
 
 pub(crate) use self::reuse::{Reuse, ReuseRule};
 use self::{
-    acquire::FencingState, extensions::Extensions, hold::Hold, late_entry::LateEntry,
-    nodes::NodeStates, offer::Offered, repair::Repairs, round::Round, tie::Tie,
+    acquire::FencingState, defence::Defence, extensions::Extensions, hold::Hold,
+    late_entry::LateEntry, nodes::NodeStates, offer::Offered, repair::Repairs, round::Round,
+    tie::Tie,
 };
 pub use self::{
     extend::BegunExtension,
@@ -97,6 +99,7 @@ pub struct Lease {
     fencing: Lazy<FencingState>,
     extensions: Lazy<Extensions>,
     repairs: Lazy<Repairs>,
+    defence: Lazy<Defence>,
     hold: Hold,
     /// Set if the token was offered to the wait queues. Boxed, because few leases need it.
     offered: Option<Box<Offered>>,
@@ -125,6 +128,8 @@ pub enum Phase {
     Extending {
         until: Time,
     },
+    /// The lock is lost, but its keys keep others out while its guard stops.
+    Defending,
     /// The lock was detached. The lease remains until the nodes have answered its outstanding
     /// commands, or the lock's validity ends.
     Detached,
@@ -149,6 +154,11 @@ impl Phase {
     /// Returns `true` if the lock is held, with or without an extension in progress.
     pub fn is_held(self) -> bool {
         matches!(self, Self::Held | Self::Extending { .. })
+    }
+
+    /// Returns `true` if the lock is held, or defended for a guard that is stopping.
+    pub fn excludes_others(self) -> bool {
+        self.is_held() || self == Self::Defending
     }
 
     /// Returns `true` if the lock was detached, or if its keys are being deleted after a release or
@@ -252,6 +262,7 @@ impl Lease {
         self.delays.update(|delays| *delays = Delays::default());
         self.extensions.update(Extensions::reset);
         self.repairs.update(Repairs::reset_backoff);
+        self.defence = Lazy::default();
         self.offered = None;
         self.link = None;
         self.hold.begin(now);
@@ -378,6 +389,7 @@ impl Lease {
             }
             Phase::Offered { .. }
             | Phase::Held
+            | Phase::Defending
             | Phase::Detached
             | Phase::Lost
             | Phase::Releasing(_) => Verdict::Open,
@@ -393,7 +405,7 @@ impl Lease {
             Phase::Acquiring { .. } => {
                 self.acquire.has_refusal() || self.acquire.verdict(quorum) != Verdict::Open
             }
-            Phase::Held => self.schedule().is_some(),
+            Phase::Held => self.may_spread(),
             Phase::Releasing(Reporting::Awaited) => self.change.verdict(quorum) != Verdict::Open,
             Phase::Releasing(Reporting::Unawaited) => self.is_finished(),
             _ => true,
@@ -447,7 +459,9 @@ impl Lease {
                 let repeat_at = self.tie_resumes_at(quorum).or_else(|| self.reconfirm_at(quorum));
                 Some(earliest(self.change.deadline(), repeat_at))
             }
-            (Phase::Held, Some(send)) => Some(earliest(self.valid_until, send.recheck_at)),
+            (Phase::Held, Some(send)) => {
+                Some(earliest(earliest(self.valid_until, send.recheck_at), self.next_defence()))
+            }
             (Phase::Held, None) if self.is_host() && self.has_requested_extension() => {
                 Some(self.held_since())
             }
@@ -456,8 +470,9 @@ impl Lease {
                     .next_scheduled()
                     .map(|next| earliest(next, self.repairs.read(Repairs::due)));
                 let next = self.next_separation().map(|at| earliest(at, next)).or(next);
-                Some(earliest(self.valid_until, next))
+                Some(earliest(earliest(self.valid_until, next), self.next_defence()))
             }
+            (Phase::Defending, _) => Some(earliest(self.excludes_until(), self.next_defence())),
             (Phase::Releasing(Reporting::Awaited), Some(send)) => send.recheck_at,
             (Phase::Extending { .. } | Phase::Releasing(Reporting::Awaited), _) => {
                 Some(self.change.deadline())

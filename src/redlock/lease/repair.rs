@@ -66,7 +66,18 @@ impl Lease {
     /// Returns `true` if the engine may now work on bringing the lock to more nodes: the lock is
     /// extended automatically, and no extension is in progress or postponed.
     pub fn can_spread(&self) -> bool {
-        self.phase == Phase::Held && self.deferred().is_none() && self.next_scheduled().is_some()
+        self.phase == Phase::Held
+            && self.deferred().is_none()
+            && self.may_spread()
+            && self.next_scheduled().is_some()
+    }
+
+    /// Returns `true` if the lock is kept alive, and is not expected to end in a moment.
+    #[inline]
+    pub(super) fn may_spread(&self) -> bool {
+        self.schedule().is_some_and(|schedule| {
+            schedule.spreads_at_once() || self.hold.watch_at.is_none() || self.is_cached()
+        })
     }
 
     /// Returns the nodes that store this client's semaphore permit but may not count towards its
@@ -80,6 +91,12 @@ impl Lease {
         }
         let holders = self.nodes.holders();
         holders.without(self.kind.admitted(holders))
+    }
+
+    /// Returns the nodes that have got the lock late, and should vote before its next regular
+    /// extension.
+    fn awaiting_early_extension(&self) -> NodeSet {
+        self.nodes.with(Membership::Late).without(self.defence.read(|it| it.deleted))
     }
 
     /// Plans the next step towards having every connected node hold the lock and vote on its
@@ -96,9 +113,9 @@ impl Lease {
         missing: NodeSet,
         can_vote: impl Fn(&Self, NodeId) -> bool,
     ) -> bool {
-        let can_admit =
-            self.unadmitted().without(self.nodes.changing()).any(|node| can_vote(self, node));
-        let can_join = !self.nodes.with(Membership::Late).is_empty();
+        let busy = self.nodes.changing() | self.defence.read(|it| it.deleted);
+        let can_admit = self.unadmitted().without(busy).any(|node| can_vote(self, node));
+        let can_join = !self.awaiting_early_extension().is_empty();
         let is_valid = now < self.valid_until;
         let has_work = is_valid && (can_admit || !missing.is_empty());
         if !has_work {
@@ -107,7 +124,7 @@ impl Lease {
             }
         }
         if has_work && self.may_have_beaten_leader(now) {
-            self.repairs.force().timer.limit_delay();
+            self.repairs.force().timer.limit_doublings(1);
         }
         let round_trip = self.round_trip();
         let is_due = has_work && self.repairs.force().timer.fire(now, round_trip);
@@ -133,6 +150,7 @@ impl Lease {
     /// Resets the retry delay if the lock is extended automatically and the newly connected `node`
     /// lacks it, so that the node is repaired promptly.
     pub fn node_connected(&mut self, node: NodeId) {
+        self.hasten_write_back();
         if self.schedule().is_some() && !self.nodes.holders().contains(node) {
             self.repairs.force().reset_backoff();
         }
@@ -147,13 +165,14 @@ impl Lease {
     pub fn update_spreading(&mut self) -> (bool, bool) {
         let schedule = self.schedule().filter(|schedule| schedule.next().is_some());
         let is_spreading = self.phase.is_held()
+            && self.may_spread()
             && schedule.is_some_and(|schedule| {
                 // A late grant counts at once for an unfenced lock, and for a permit without rivals.
                 let joins_late =
                     self.is_fenced() || self.kind().has_admission_rule() && self.round > 0;
                 let in_flight =
                     if joins_late { self.nodes.setting() } else { self.nodes.repairing() };
-                schedule.is_early() || !(in_flight | self.nodes.with(Membership::Late)).is_empty()
+                schedule.is_early() || !(in_flight | self.awaiting_early_extension()).is_empty()
             });
         let repairs = self.repairs.get_mut_if(is_spreading);
         let was = repairs.is_some_and(|it| std::mem::replace(&mut it.was_spreading, is_spreading));

@@ -260,6 +260,7 @@ impl Lease {
     pub fn begin_idling(&mut self) -> Option<Time> {
         let next_extension = self.next_scheduled();
         self.hold.retention.is_idle = true;
+        self.hold.watch_at = None;
         self.schedule_mut()?.pause();
         next_extension
     }
@@ -279,10 +280,13 @@ impl Lease {
         self.nodes.holders()
     }
 
-    /// Counts the `absent` nodes, on which a read has not found the lock, as refusals if that loses it.
-    ///
-    /// Otherwise they are left to the next extension. A refusal starts a repair, which would undo an
-    /// operator's deletion on each node before it reaches the next.
+    /// Returns the nodes whose connection has closed since their latest grant.
+    pub fn interrupted(&self) -> NodeSet {
+        self.nodes.interrupted()
+    }
+
+    /// Counts the `absent` nodes, on which a read has not found an idle lease, as refusals if that
+    /// loses it. It has no guard for which to write a key back.
     pub fn record_absence(&mut self, absent: NodeSet, quorum: Quorum) {
         if quorum.is_met_by(absent | self.nodes.refused()) {
             absent.for_each(|node| self.deny(node));

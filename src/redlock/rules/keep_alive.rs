@@ -37,6 +37,9 @@ pub struct KeepAliveParams {
     /// The total hold time beyond which the lock is not extended automatically. The holder can
     /// still extend it manually.
     pub max_hold: Option<Duration>,
+    /// Whether the lock is spread to all nodes from its start. Otherwise that begins with its watch,
+    /// so that a short hold sends no further command.
+    pub spreads_at_once: bool,
 }
 
 impl KeepAliveParams {
@@ -148,6 +151,11 @@ impl Schedule {
         is_near
     }
 
+    /// See [`KeepAliveParams::spreads_at_once`].
+    pub fn spreads_at_once(&self) -> bool {
+        self.initial.spreads_at_once
+    }
+
     /// Returns `true` if the next extension was moved ahead of its regular time by
     /// [`advance`](Self::advance).
     pub fn is_early(&self) -> bool {
@@ -229,9 +237,9 @@ impl RepairTimer {
         is_due
     }
 
-    /// Keeps the next delay from growing beyond two round trips.
-    pub fn limit_delay(&mut self) {
-        self.tries = self.tries.min(2);
+    /// Keeps the next delay from growing beyond one round trip, doubled `doublings` times.
+    pub fn limit_doublings(&mut self, doublings: u32) {
+        self.tries = self.tries.min(doublings + 1);
     }
 
     /// Cancels the planned repair, without resetting the backoff.
@@ -261,7 +269,13 @@ mod tests {
     fn schedule(max_hold: Option<Duration>) -> Schedule {
         let ttl = Ttl::parse(secs(9), Drift::default()).unwrap();
         Schedule::new(
-            KeepAliveParams { ttl, interval: secs(3), allows_for_failover: false, max_hold },
+            KeepAliveParams {
+                spreads_at_once: true,
+                ttl,
+                interval: secs(3),
+                allows_for_failover: false,
+                max_hold,
+            },
             at(0),
         )
     }
@@ -294,6 +308,7 @@ mod tests {
     fn for_failover(ttl: Duration) -> KeepAliveParams {
         let interval = ttl / 3;
         KeepAliveParams {
+            spreads_at_once: true,
             ttl: Ttl::round_up(ttl),
             interval,
             allows_for_failover: true,

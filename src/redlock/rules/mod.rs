@@ -1,5 +1,6 @@
 //! The rules of the algorithm, as pure functions of votes and times.
 
+mod age;
 mod cache_credit;
 mod cache_pauses;
 pub(crate) mod counter_start;
@@ -16,6 +17,7 @@ pub mod tie;
 pub mod watch;
 
 pub(crate) use self::{
+    age::Age,
     cache_credit::CacheCredit,
     cache_pauses::CachePauses,
     fence::{Fence, TokenBlock},
@@ -27,7 +29,7 @@ pub(crate) use self::{
     quarantine::{ExtendedTtls, QuarantinePolicy},
     restart::{ROLE_VALIDITY, Restarts, STALE_MASTER_WINDOW},
     sharing::{JOIN_WINDOW, Terms, TokenReads},
-    watch::Watch,
+    watch::{READ_INTERVAL, Watch, read_interval},
 };
 
 /// Whole-second durations and timestamps for the tests of the rules.

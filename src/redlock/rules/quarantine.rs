@@ -18,6 +18,9 @@ pub struct QuarantinePolicy {
     /// The longest TTL that any client is assumed to use: the configured maximum, or the longest
     /// ordinary TTL with which this client has requested a lock.
     pub longest_ttl: Ttl,
+    /// The locker's default TTL. A start-up quarantine covers it, because a caller waits for the
+    /// end of that quarantine before its first request.
+    pub default_ttl: Ttl,
     /// The longest TTLs to which this client has extended locks.
     pub extended_ttls: ExtendedTtls,
     /// The longer times that this client has used for the keys in question.
@@ -34,6 +37,7 @@ impl Default for QuarantinePolicy {
     fn default() -> Self {
         Self {
             longest_ttl: Ttl::ZERO,
+            default_ttl: Ttl::ZERO,
             extended_ttls: ExtendedTtls::default(),
             key_ttl: KeyTtl::default(),
             drift: Drift::default(),
@@ -47,7 +51,7 @@ impl QuarantinePolicy {
     /// Returns the time left in the node's quarantine, or `None` if it is not quarantined.
     #[inline]
     pub fn quarantine_remaining(&self, now: Time, restarts: &Restarts) -> Option<Duration> {
-        restarts.is_subject_to_quarantine().then(|| self.remaining(now, restarts))?
+        restarts.may_be_quarantined(now).then(|| self.remaining(now, restarts))?
     }
 
     /// Returns an error if the node has failed over too recently for its vote to count. This
@@ -65,7 +69,7 @@ impl QuarantinePolicy {
     /// If only one node is configured, this client's lock has already ended in step 1. The vote is
     /// then rejected only while clients may still use the old master.
     pub fn failover_error(&self, now: Time, restarts: &Restarts) -> Option<NodeError> {
-        if !restarts.fails_over() {
+        if !restarts.fails_over() || restarts.is_starting() {
             return None;
         }
         let stays_away = match self.has_other_nodes {
@@ -103,7 +107,8 @@ impl QuarantinePolicy {
             .flatten()
             .map(|used| (QuarantineCause::Extension, used));
         let held = self.key_ttl.min_hold.map(|it| (QuarantineCause::MinHold, (it.since, it.ttl)));
-        let mut longest = (QuarantineCause::Ttl, requested);
+        let least = if restarts.is_starting() { self.default_ttl } else { Ttl::ZERO };
+        let mut longest = (QuarantineCause::Ttl, requested.max(least));
         for (cause, (since, ttl)) in extended.chain(held) {
             if ttl > longest.1 && self.may_be_lost(now, restarts, since) {
                 longest = (cause, ttl);
@@ -123,7 +128,7 @@ impl QuarantinePolicy {
 
     /// Returns `true` if the node may have lost what was written at `time`.
     fn may_be_lost(&self, now: Time, restarts: &Restarts, time: Time) -> bool {
-        restarts.quarantine_remaining(now, now.since(time) + self.window(restarts) + TICK).is_some()
+        restarts.has_started_within(now, now.since(time) + self.window(restarts) + TICK)
     }
 
     /// Returns the time until all locks with `ttl` from the node's previous server have expired.

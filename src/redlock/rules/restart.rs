@@ -21,6 +21,7 @@
 
 use std::time::Duration;
 
+use super::Age;
 use crate::{
     config::RestartGuard,
     redlock::wire::{
@@ -50,10 +51,13 @@ pub struct Restarts {
     last_reply_at: Time,
     /// Number of restarts and failovers observed, including restarts that are only suspected.
     count: u64,
-    /// The server's minimum age, and the time at which that was measured. The age counts from when
-    /// the server started or became the master. `None` if the server needs no quarantine, so that
-    /// it may grant locks even right after a start.
-    age: Option<(Duration, Time)>,
+    /// The server's age, or `None` if it needs no quarantine, so that it may grant locks even right
+    /// after a start.
+    age: Option<Age>,
+    /// The age that the latest handshake has reported, whatever the guard.
+    reported_age: Option<Age>,
+    /// Whether the latest connection stays on this machine.
+    pub is_local: bool,
 }
 
 impl Restarts {
@@ -63,7 +67,12 @@ impl Restarts {
 
     /// Creates the state for a server that became the master in a failover, `age` before `now`.
     pub fn after_failover(guard: RestartGuard, age: Duration, now: Time) -> Self {
-        Self { fails_over: true, age: Some((age, now)), ..Self::new(guard, now) }
+        Self::with_age(guard, Age::new(age, now), now)
+    }
+
+    /// Creates the state for a master of this `age`, in a node that can fail over.
+    pub(crate) fn with_age(guard: RestartGuard, age: Age, now: Time) -> Self {
+        Self { fails_over: true, age: Some(age), ..Self::new(guard, now) }
     }
 
     /// Returns `true` if the node's master is known to be replaceable by a failover. A node's
@@ -92,8 +101,9 @@ impl Restarts {
     /// result is `false`. The server may still be the old process, which may still run commands
     /// from the previous connection.
     pub fn record_handshake(&mut self, now: Time, identity: &Identity) -> bool {
+        self.reported_age = Age::reported_by(identity, now);
         if let Some(marker) = &identity.marker {
-            return self.record_marker(now, marker);
+            return self.record_marker(now, marker, identity);
         }
         if identity.replication.is_replica {
             // A replica grants nothing, and its promotion leads to another handshake.
@@ -112,7 +122,8 @@ impl Restarts {
             return false;
         }
         let uptime = Duration::from_secs(identity.uptime_secs.unwrap_or(0));
-        let mut age = uptime.saturating_sub(UPTIME_PRECISION);
+        let unknown = Age::new(Duration::ZERO, now);
+        let mut age = identity.uptime().map_or(unknown, |uptime| Age::of_process(uptime, now));
         let silence = now.since(self.last_reply_at);
         self.record_reply(now);
         let changed = match (&self.run_id, &identity.run_id) {
@@ -120,7 +131,7 @@ impl Restarts {
             _ if is_replaced => true,
             // Without a run ID on both sides, assume a restart if the process may have started
             // after the node's latest reply.
-            _ => self.is_identified && age < silence,
+            _ => self.is_identified && uptime.saturating_sub(UPTIME_PRECISION) < silence,
         };
         if self.is_identified && !changed && !is_promoted {
             if self.run_id.is_none() {
@@ -132,21 +143,21 @@ impl Restarts {
         // Without a marker, only a promotion that this client has noticed can be given a time.
         let promotion_age =
             identity.promotion_age.or_else(|| is_promoted.then_some(Duration::ZERO));
-        age = promotion_age.unwrap_or(age);
+        age = promotion_age.map_or(age, |it| Age::new(it, now));
         if changed || is_promoted {
             self.count += 1;
             // The server cannot have been the master when its predecessor last replied as one, so
             // such an age is wrong. A demotion is noticed a little late.
             let slack = promotion_age.map_or(Duration::ZERO, |_| ROLE_VALIDITY);
-            age = if age > silence + slack { Duration::ZERO } else { age.min(silence) };
+            age.min = if age.min > silence + slack { Duration::ZERO } else { age.min.min(silence) };
         }
         let needs_quarantine = match self.guard {
             RestartGuard::Off => false,
-            RestartGuard::AfterChange => self.count > 0,
+            RestartGuard::AfterChange | RestartGuard::AfterStart => self.count > 0,
             RestartGuard::Always => true,
             RestartGuard::TrustPersisted => !identity.persisted || promotion_age.is_some(),
         };
-        self.age = needs_quarantine.then_some((age, now));
+        self.age = if needs_quarantine { Some(age) } else { self.startup(now, identity) };
         let has_both_run_ids = self.run_id.is_some() && identity.run_id.is_some();
         self.run_id.clone_from(&identity.run_id);
         changed && (has_both_run_ids || uptime + UPTIME_PRECISION < silence)
@@ -154,7 +165,7 @@ impl Restarts {
 
     /// Records the failover marker that a handshake read. Returns `true` if the master has
     /// restarted or been replaced.
-    fn record_marker(&mut self, now: Time, marker: &Marker) -> bool {
+    fn record_marker(&mut self, now: Time, marker: &Marker, identity: &Identity) -> bool {
         self.record_reply(now);
         self.is_identified = true;
         let had_marker = std::mem::replace(&mut self.fails_over, true);
@@ -172,27 +183,55 @@ impl Restarts {
         self.count += u64::from(restarted);
         let needs_quarantine = match self.guard {
             RestartGuard::Off => false,
-            RestartGuard::AfterChange => marker.is_successor || changed,
+            RestartGuard::AfterChange | RestartGuard::AfterStart => marker.is_successor || changed,
             // An append-only file cannot restore writes that were never replicated.
             RestartGuard::Always | RestartGuard::TrustPersisted => true,
         };
-        self.age = needs_quarantine.then_some((marker.age, now));
+        let age = Age::new(marker.age, now);
+        self.age = if needs_quarantine { Some(age) } else { self.startup(now, identity) };
         restarted
     }
 
-    /// Returns `true` if the current server has to go through a quarantine, whether or not that
-    /// quarantine is already over.
-    pub fn is_subject_to_quarantine(&self) -> bool {
-        self.age.is_some()
+    /// Returns the age of a server whose start this client has not seen, if it needs a quarantine.
+    fn startup(&self, now: Time, identity: &Identity) -> Option<Age> {
+        if self.guard != RestartGuard::AfterStart {
+            return None;
+        }
+        let marked = identity.marker.as_ref().map(|marker| marker.age);
+        Age::at_startup(identity, marked, self.is_local, now)
+    }
+
+    /// Returns `true` if the server is subject only to a start-up quarantine.
+    pub fn is_starting(&self) -> bool {
+        self.age.is_some_and(|age| age.is_at_startup())
+    }
+
+    /// Ends the server's start-up quarantine, if it has one.
+    pub fn end_startup(&mut self) {
+        self.age.take_if(|age| age.is_at_startup());
+    }
+
+    /// Returns `true` if the server has reported that it has been the master for less than `time`.
+    pub fn is_younger(&self, now: Time, time: Duration) -> bool {
+        self.reported_age.is_some_and(|age| age.at(now) < time)
+    }
+
+    /// Returns `true` if the server's quarantine may have begun within `time` before `now`.
+    pub fn has_started_within(&self, now: Time, time: Duration) -> bool {
+        self.age.is_some_and(|age| age.at(now) < time)
+    }
+
+    /// Returns `true` if the server is quarantined at `now` for a TTL that is long enough.
+    #[inline]
+    pub fn may_be_quarantined(&self, now: Time) -> bool {
+        self.age.as_ref().is_some_and(|age| !age.is_past_limit(now))
     }
 
     /// Returns the time left in the node's quarantine, or `None` if it is not quarantined.
     ///
     /// `longest` is how long a lock that the node has lost can stay valid.
     pub fn quarantine_remaining(&self, now: Time, longest: Duration) -> Option<Duration> {
-        let (age, then) = self.age?;
-        let left = longest.checked_sub(age)?.checked_sub(now.since(then))?;
-        (!left.is_zero()).then_some(left)
+        self.age?.remaining(now, longest)
     }
 }
 

@@ -5,6 +5,8 @@
 //! quorum of queues, so a holder that watches a quorum learns of it. `tests/offline/watch_model.rs`
 //! checks this. Mutual exclusion does not depend on it.
 
+use std::time::Duration;
+
 use crate::redlock::{
     quorum::Quorum,
     util::{NodeId, NodeSet},
@@ -112,3 +114,16 @@ impl Watch {
         self.tracking = self.tracking.within(nodes);
     }
 }
+
+/// Returns the interval within which one of a key's `holders` reads it only once to detect deletion.
+/// Each of them changes the key, so this bounds the reads of all of them together.
+pub fn read_interval(holders: u32) -> Duration {
+    READ_INTERVAL * holders.clamp(1, HOLDERS_MAX)
+}
+
+/// The interval within which a watch reads a node only once.
+pub const READ_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The number of holders from which the interval grows no further. A list has more only if readers
+/// have revealed their tokens.
+const HOLDERS_MAX: u32 = 100;

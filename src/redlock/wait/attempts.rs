@@ -69,7 +69,7 @@ impl Waiting<'_> {
 
     /// Records the failed `attempt` of a request that goes on waiting, and returns its next step.
     pub(crate) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
-        self.record_failing_nodes(id, attempt);
+        self.record_failing_nodes(now, id, attempt);
         self.share_limit(id, attempt);
         let is_held_here = self.is_held_here(id);
         let request = &self.requests[id];
@@ -119,7 +119,7 @@ impl Waiting<'_> {
     }
 
     /// Records the nodes that the waiter must not rely on after `attempt`.
-    fn record_failing_nodes(&mut self, id: RequestId, attempt: &Attempt) {
+    fn record_failing_nodes(&mut self, now: Time, id: RequestId, attempt: &Attempt) {
         let nodes = self.nodes();
         let waiter = self.waiters.by_request.at(id.slot());
         // Overloaded nodes would never recover if each waiter that timed out began to poll. A waiter
@@ -130,7 +130,10 @@ impl Waiting<'_> {
         let is_excused = self.settings.wait_queue && !had_timeout;
         let is_failing = |(node, vote): &(NodeId, &Vote)| match vote {
             // The waiter knows when a quarantine ends, unless a cluster's router keeps track of it.
-            Vote::NotSent(NodeError::Restarted { .. }) => self.sessions[node.index()].is_cluster(),
+            Vote::NotSent(NodeError::Restarted { .. }) => {
+                self.sessions[node.index()].is_cluster()
+                    && !waiter.sightings.has_forgotten(now, *node)
+            }
             Vote::NotSent(_) | Vote::Unknown(_) if !self.sessions[node.index()].is_ready() => false,
             Vote::NotSent(_) | Vote::Failed(_) => true,
             vote => is_timeout(vote) && !is_excused,

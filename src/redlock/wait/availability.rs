@@ -51,7 +51,7 @@ pub(super) enum Status {
     Taken { place: Place, at: Time },
     /// The key has changed at `at`, since the node reported `place`.
     Changed { place: Place, at: Time },
-    /// The node has restarted and cannot vote before `until`.
+    /// The node has restarted or lost the key, and is not asked for the lock before `until`.
     Quarantined { until: Time },
     /// The node is disconnected. The waiter is informed when it reconnects.
     Disconnected,
@@ -234,9 +234,6 @@ impl Availability {
         dues.sort_unstable();
         let is_next = |report: &NodeReport| match report.status {
             Status::Open => true,
-            Status::Changed { place, .. } => {
-                place.position == 0 && place.state != State::Reserved && !will_be_called(place)
-            }
             Status::Taken { place, .. } => place.position == 0 && place.state == State::Held,
             _ => false,
         };

@@ -47,6 +47,9 @@ impl Waiting<'_> {
             key: queried_key(request, query),
             ticket: ticket.unwrap_or(Ticket::NONE),
             operation: match ticket {
+                Some(_) if waiter.sightings.is_doubted(now, query.key_index.into(), node) => {
+                    Operation::Rejoin(entry, offer)
+                }
                 Some(_) => Operation::Join(entry, offer),
                 None => Operation::Leave,
             },
@@ -126,6 +129,9 @@ impl Waiting<'_> {
         let id = query.request;
         let needs_any_key = self.requests[id].needs_any_key();
         let waiter = self.waiter(id);
+        if let Answer::Notice { notice: Notice::Place(place), .. } = answer {
+            waiter.sightings.record_place(now, query.key_index.into(), node, place);
+        }
         let status = match answer {
             Answer::Notice { notice: Notice::Place(place), .. } if place.is_turn() => {
                 if matches!(waiter.state, State::Queued(Queued { has_offer: true, .. })) {
@@ -146,6 +152,9 @@ impl Waiting<'_> {
                 Status::Taken { place, at: now }
             }
             Answer::Notice { notice: Notice::Grant(_), .. } => Status::Open,
+            Answer::Notice { notice: Notice::Vanished { is_released }, .. } => {
+                self.key_vanished(now, node, query, is_released)
+            }
             Answer::Notice { .. } => Status::Unknown,
             Answer::NoScript => unreachable!("the engine repeats the call"),
             Answer::Failed => {
@@ -218,6 +227,7 @@ impl Waiting<'_> {
         else {
             return true;
         };
+        waiter.sightings.record_place(now, index, node, place);
         if place.is_turn() {
             report.status = Status::Open;
             waiter.presence.set_offer_mode(OfferMode::Allowed);

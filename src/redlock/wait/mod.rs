@@ -1,8 +1,8 @@
 //! Decides what a request does while it waits for a lock.
 //!
 //! The engine reports events to [`Waiting`], which sets the request's timer and sends queries, but
-//! never starts an attempt or changes a lease. Nothing here affects safety: a wrong decision only
-//! delays a waiter or wastes an attempt.
+//! never starts an attempt or changes a lease. No decision here can give a lock to two valid
+//! guards: a wrong one only delays a waiter or wastes an attempt.
 //!
 //! A waiter is in one [`State`], and acts when a [`Timer`] fires. Between attempts
 //! it *checks*: it sends one query per key to each node. A queued waiter's check joins the wait
@@ -42,7 +42,8 @@
 //! the same results, because a script pays on each call for every function that it defines:
 //! `lua/queue/join.lua` and `lua/queue/handoff.lua`.
 //!
-//! A waiter that cannot use the queue checks with `PTTL`, and races for the lock.
+//! A waiter that cannot use the queue checks with `PTTL`, and races for the lock. [`sightings`]
+//! keeps a waiter from a lock whose key has vanished.
 //!
 //! Two rules bound the cost of waiters that give up: [`deadline`] keeps a timeout cheap, and
 //! [`budget`] limits new joins while the nodes are overloaded.
@@ -75,6 +76,7 @@ mod placeholder;
 mod plan;
 mod polling;
 mod reservation;
+mod sightings;
 mod succession;
 mod throttle;
 mod ticket;

@@ -33,6 +33,9 @@ impl Waiting<'_> {
             && !self.waiter(id).distrusts_tracking();
         let index = query.key_index.into();
         let waiter = self.waiter(id);
+        if let RemainingTtl::ExpiresIn(ttl) = ttl {
+            waiter.sightings.record_expiry(index, node, now.after(ttl));
+        }
         let is_polling = waiter.is_polling();
         let is_staying = waiter.holders.is_staying(index, node);
         let round_trip = waiter.history.round_trip;

@@ -7,8 +7,10 @@ use super::{
     check_results::CheckResults,
     history::{PATIENCE_MIN, RetryHistory},
     holders::KnownHolders,
+    key_set::KeySet,
     presence::QueuePresence,
     queued::Queued,
+    sightings::Sightings,
     timer::{Timer, TimerTable},
 };
 use crate::{
@@ -30,6 +32,7 @@ pub(super) struct Waiter {
     pub(super) presence: QueuePresence,
     pub(super) history: RetryHistory,
     pub(super) holders: KnownHolders,
+    pub(super) sightings: Sightings,
     /// The nodes that failed the latest attempt for a reason other than contention.
     pub(super) failing: NodeSet,
     /// Set once the locker's budget has kept the request back.
@@ -100,8 +103,8 @@ pub(super) enum Cause {
     Schedule,
     /// The nodes' reports suggested that the lock was free.
     Chance,
-    /// The request is first in the queues, and the key has changed or should have expired. The
-    /// holder may only have extended it.
+    /// The request is first in the queues, and the key should have expired. The holder may have
+    /// extended it.
     Guess,
     /// A quorum has granted the offer.
     Offer,
@@ -115,6 +118,16 @@ impl Waiter {
             State::Queued(_) => &[Timer::Yield, Timer::Reserve],
             _ => &[Timer::Reserve],
         });
+        match &state {
+            State::Queued(queued) => self.sightings.confine_to(&queued.results.keys),
+            State::Attempting(_) | State::Polling(_) | State::Leaving(_) => {
+                self.sightings.confine_to(&KeySet::default());
+            }
+            // The waiter would miss the holder's release.
+            State::Away | State::Behind | State::Resting | State::Throttled => {
+                self.sightings = Sightings::default();
+            }
+        }
         self.state = state;
     }
 

@@ -20,6 +20,7 @@ pub mod queue;
 pub mod resp;
 pub mod server_error;
 pub mod snapshot;
+pub mod uptime;
 
 pub use self::queries::key_query::KeyStart;
 pub(crate) use self::queries::{

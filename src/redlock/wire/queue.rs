@@ -50,6 +50,13 @@ pub const QUEUE_SUFFIX: &[u8] = b":wait-queue";
 /// The suffix that turns a wait queue's key into the key of its tail (`lua/queue/tail.lua`).
 pub const TAIL_SUFFIX: &[u8] = b":tail";
 
+/// The suffix that turns a queue's key into that of the lock's release record. The record shows that
+/// a lock from before the server's start was released, which no queue may have noticed.
+pub const RELEASE_RECORD_SUFFIX: &[u8] = b":released";
+
+/// The lifetime of a release record. It outlasts a waiter's quarantine for any ordinary TTL.
+pub const RELEASE_RECORD_TTL: Duration = Duration::from_secs(120);
+
 /// The suffix that turns a lock's key into the key of its contention marker.
 pub const CONTENTION_SUFFIX: &[u8] = b":somebody-waits";
 
@@ -170,6 +177,9 @@ pub enum Operation<'a> {
     /// Refreshes the entry and, if it is the waiter's turn, lifts the reservation that would refuse
     /// the acquire of the token.
     Claim(Entry<'a>, Token),
+    /// Joins if the lock's key exists. Otherwise changes nothing, and reports
+    /// [`Notice::Vanished`].
+    Rejoin(Entry<'a>, Option<Offer>),
     /// Removes the entry, if there is one.
     Leave,
 }
@@ -216,6 +226,7 @@ pub fn encode(out: &mut impl BufMut, call: Call<'_>, queue: &[u8], peer: Peer<'_
         Operation::Leave => return command_from_parts(out, head, &[b"leave", &ticket, run]),
         Operation::Claim(entry, token) => (b"claim", entry, Some(token), None),
         Operation::Join(entry, offer) => (b"join", entry, offer.map(|it| it.token), offer),
+        Operation::Rejoin(entry, offer) => (b"rejoin", entry, offer.map(|it| it.token), offer),
     };
     let mode = match entry.sharing {
         Sharing::None => text(format_args!("x{}", entry.max_holders)),
@@ -314,6 +325,11 @@ pub enum Notice {
     /// not know it has set the contention marker.
     Left {
         is_wanted: bool,
+    },
+    /// The lock's key is absent, although no release has served the queue.
+    Vanished {
+        /// `true` if the lock has a release record.
+        is_released: bool,
     },
 }
 
@@ -460,6 +476,9 @@ fn parse_notice(text: &str) -> Option<Notice> {
     let state = match next()? {
         word @ ("left" | "wanted") => {
             return (text == word).then_some(Notice::Left { is_wanted: word == "wanted" });
+        }
+        word @ ("vanished" | "released") => {
+            return (text == word).then_some(Notice::Vanished { is_released: word == "released" });
         }
         "yield" => {
             let token = next()?.parse().ok()?;

@@ -338,7 +338,7 @@ fn persistence(node: &NodeReport, config: &Config) -> Option<Finding> {
         RestartGuard::AfterChange if loses_locks => (
             Severity::Remark,
             "A running client quarantines the node after a restart, but a client that starts later cannot detect the restart.",
-            "For short-lived processes, set `restart_guard` to always and set `ttl_max`.",
+            "Remove the `restart_guard` setting.",
         ),
         RestartGuard::TrustPersisted if node.master.is_some() => return None,
         RestartGuard::TrustPersisted if !loses_locks => return unsynced_log(node),
@@ -553,7 +553,7 @@ fn hidden_failover(node: &NodeReport, config: &Config) -> Option<Finding> {
     let has_id = !node.run_ids.is_empty() || node.replication_id.is_some();
     let defeats_guard = match config.restart_guard {
         RestartGuard::Off => false,
-        RestartGuard::AfterChange => !has_id,
+        RestartGuard::AfterChange | RestartGuard::AfterStart => !has_id,
         RestartGuard::Always | RestartGuard::TrustPersisted => true,
     };
     let has_replica = node.replicas.is_some_and(|replicas| replicas > 0);

@@ -387,6 +387,7 @@ impl Plan {
     /// Returns the default keep-alive of a lock with this `ttl`.
     pub fn keep_alive(&self, ttl: Ttl) -> KeepAliveParams {
         KeepAliveParams {
+            spreads_at_once: true,
             ttl,
             interval: ttl.duration() / 3,
             allows_for_failover: self.allows_for_failover,

@@ -49,8 +49,13 @@ pub fn watched(resource: &str) -> Spec<'_> {
 /// Returns a request for a lock that the engine extends every quarter of its TTL, for up to
 /// `max_hold` if that is set. Like any explicit interval, this one does not allow for failovers.
 pub fn kept(resource: &str, max_hold: Option<Duration>) -> Spec<'_> {
-    let steps =
-        KeepAliveParams { ttl: ttl(TTL), interval: TTL / 4, allows_for_failover: false, max_hold };
+    let steps = KeepAliveParams {
+        spreads_at_once: true,
+        ttl: ttl(TTL),
+        interval: TTL / 4,
+        allows_for_failover: false,
+        max_hold,
+    };
     Spec { supervision: Supervision::Engine { keep_alive: Some(steps) }, ..spec(resource) }
 }
 
@@ -63,6 +68,7 @@ impl World {
     /// Returns a request for a lock with the keep-alive that a locker has by default on these nodes.
     pub fn kept_by_default<'a>(&self, resource: &'a str) -> Spec<'a> {
         let steps = KeepAliveParams {
+            spreads_at_once: true,
             ttl: ttl(TTL),
             interval: TTL / 3,
             allows_for_failover: self.has_failover_window,

@@ -67,7 +67,6 @@ impl Config {
         let mut defaults = Settings::defaults();
         let ttl_max = layers.iter().find_map(|(_, settings)| settings.ttl_max);
         defaults.ttl = Some(ttl_max.unwrap_or(DEFAULT_TTL).clamp(TTL_MIN, DEFAULT_TTL));
-        defaults.label = None; // The default label depends on the process.
         defaults.timeout = None; // The command waits indefinitely by default.
         layers.push((String::from("default"), defaults));
         let key_prefix = nodes.key_prefix.as_ref().map(|prefix| prefix.as_bytes().to_vec());

@@ -36,7 +36,7 @@ pub(super) fn connect(
     let mut limit = Duration::MAX;
     let mut has_logged = false;
     loop {
-        let Err(error) = wait.block_on(locker.__connect_async(limit)).map_err(interrupted)? else {
+        let Err(error) = quarantine::connect(&locker, limit, wait).map_err(interrupted)? else {
             return Ok(locker);
         };
         let ConnectError::NoQuorum(attempt) = &error else {
@@ -76,9 +76,10 @@ pub(super) fn acquire(
     if lock_args.fencing {
         request = request.fencing(Fencing::Confirmed);
     }
-    if let Some(keep_alive) = keep_alive {
-        request = request.keep_alive(keep_alive);
-    }
+    request = match keep_alive {
+        Some(keep_alive) => request.keep_alive(keep_alive),
+        None => request.without_keep_alive(),
+    };
     let mut has_warned = false;
     let mut check_permits = |attempt: Option<&Attempt>| {
         has_warned = has_warned || warn_about_permits(locker, target, attempt);

@@ -70,9 +70,8 @@ pub(crate) struct LockArgs {
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     node_timeout: Option<Duration>,
 
-    /// When to quarantine a node that may have lost its locks in a restart. A short-lived command
-    /// rarely sees a restart happen, so only `always` protects it: a node cannot vote until its
-    /// uptime reaches --ttl-max. Default: after-change.
+    /// When to quarantine a node that may have lost its locks in a restart. Default:
+    /// after-start.
     #[arg(long, value_enum, value_name = "WHEN")]
     restart_guard: Option<RestartGuardArg>,
 
@@ -124,6 +123,8 @@ pub(crate) enum RestartGuardArg {
     Off,
     /// Quarantine a node after this process has seen it restart.
     AfterChange,
+    /// Also wait for a server that has just started: for the TTL, but at most 30s, or 2s on loopback.
+    AfterStart,
     /// Quarantine every node whose uptime is below --ttl-max.
     Always,
     /// Like always, but exempt nodes that have an append-only file.
@@ -175,6 +176,7 @@ impl RestartGuardArg {
         match self {
             Self::Off => RestartGuard::Off,
             Self::AfterChange => RestartGuard::AfterChange,
+            Self::AfterStart => RestartGuard::AfterStart,
             Self::Always => RestartGuard::Always,
             Self::TrustPersisted => RestartGuard::TrustPersisted,
         }

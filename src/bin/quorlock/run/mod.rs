@@ -109,7 +109,7 @@ pub(crate) fn with_lock(
     let result = match acquire(&locker, &builder, lock_args, &target, keep_alive, &wait, record) {
         Ok(Ok(guard)) => {
             let waited = record.acquired();
-            // If the lock is deleted, a waiter gets it long before the next extension.
+            // A job is rarely short enough to do without its watch.
             if keep_alive.is_some() {
                 guard.watch_deletion();
             }

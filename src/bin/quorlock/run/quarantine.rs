@@ -1,4 +1,4 @@
-//! Waiting out a quarantine that the command's own arrival has started.
+//! Waiting out the quarantine of a new server, or one that the command's own arrival has started.
 //!
 //! If the time of a failover is unknown, its quarantine starts when the first client connects. A
 //! scheduled job would then fail on every host, however long ago the failover was.
@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{AcquireError, LockGuard, LockRequest, Locker, NodeError};
+use quorlock::{AcquireError, ConnectError, LockGuard, LockRequest, Locker, NodeError};
 use rustix::process::Signal;
 
 use super::{
@@ -19,6 +19,31 @@ use super::{
     wait::{CHECK_INTERVAL, Wait},
 };
 use crate::output::log;
+
+/// Waits for the nodes of `locker` for at most `limit`, and for the end of any start-up quarantine,
+/// which it explains.
+pub(super) fn connect(
+    locker: &Locker,
+    limit: Duration,
+    wait: &Wait,
+) -> Result<Result<(), ConnectError>, Signal> {
+    let mut connecting = pin!(locker.__connect_async(limit));
+    loop {
+        if let Some(result) = wait.block_on_timeout(connecting.as_mut(), NOTICE_DELAY)? {
+            return Ok(result);
+        }
+        let nodes = locker.stats().unwrap_or_default().nodes;
+        let is_connected = nodes.iter().filter(|node| node.ready).count() > nodes.len() / 2;
+        let remaining = nodes.iter().filter_map(|node| node.stays_away).max();
+        if let (true, Some(remaining)) = (is_connected, remaining) {
+            log(format_args!(
+                "waiting up to {remaining:.1?}, because a server has just started and may have \
+                 lost locks; --restart-guard after-change skips this"
+            ));
+            return wait.block_on(connecting);
+        }
+    }
+}
 
 /// Tries to acquire the lock. Repeats the try for as long as only such a quarantine prevents a
 /// quorum, unless `wait` outlasts that anyway.
@@ -89,6 +114,9 @@ pub(super) fn hint(error: &AcquireError) -> Option<String> {
     });
     Some(format!("; retry with --wait {}s", remaining.max()?))
 }
+
+/// The interval at which a command that is connecting looks for a start-up quarantine.
+const NOTICE_DELAY: Duration = Duration::from_millis(100);
 
 /// The longest quarantine that a command waits for without being asked to.
 const WAIT_MAX: Duration = Duration::from_secs(300);

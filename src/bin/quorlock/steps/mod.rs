@@ -9,7 +9,7 @@ pub(crate) mod release;
 use std::{os::unix::ffi::OsStrExt, time::Duration};
 
 use clap::Args;
-use quorlock::{FencingToken, LockGuard, Locker};
+use quorlock::{FencingToken, LockGuard, Locker, RestartGuard};
 use serde::Serialize;
 
 use self::handle::Handle;
@@ -66,7 +66,12 @@ fn print_handle(
 
 /// Connects to the nodes that are responsible for `target`, without retrying.
 fn connect(config: &Config, target: &Target) -> Result<Locker, Failure> {
-    let connected = config.builder_for_all(&target.resources)?.connect();
+    let mut builder = config.builder_for_all(&target.resources)?;
+    // A new server extends and releases locks at once, so its start is not worth waiting for.
+    if config.settings().restart_guard == Some(RestartGuard::AfterStart) {
+        builder = builder.restart_guard(RestartGuard::AfterChange);
+    }
+    let connected = builder.connect();
     Ok(connected.inspect_err(|error| config.explain_rejected_password([error]))?)
 }
 

@@ -35,6 +35,7 @@ pub(crate) struct Options {
     token: Option<String>,
 
     /// Release the lock regardless of its holder. Shows the holder and asks for confirmation first.
+    /// A live holder is told to stop, and can keep others out for up to its TTL.
     #[arg(long)]
     force: bool,
 
@@ -204,7 +205,7 @@ fn not_released(reason: &str) -> Failure {
 
 const FULL_TOKEN_HINT: &str = "`quorlock status --full-token NAME` shows the whole token";
 
-const FORCE_WARNING: &str = "warning: the holder may keep working until it next extends the lock, so two clients may run at once";
+const FORCE_WARNING: &str = "warning: a live holder is told to stop, and can keep others out for up to its TTL; a script with a handle is not told, so two clients may run at once";
 
 const NO_TERMINAL: &str =
     "cannot ask for confirmation without a terminal; pass --yes to release the lock";

@@ -26,6 +26,7 @@ use crate::{
             resp::decode::{Reply, ReplyKind},
             server_error::{ServerError, sanitize, strip_script_wrapper},
             snapshot::{self, Snapshot},
+            uptime::Uptime,
         },
     },
     types::Time,
@@ -81,7 +82,7 @@ pub enum Purpose {
     Inquiry(InquiryRead),
     /// `PTTL` directly before the read of an inquiry that lists a key's holders.
     InquiryTtl(InquiryRead),
-    /// A write whose outcome does not matter: of a contention marker or a hold record.
+    /// A write whose outcome does not matter: of a contention marker or a record.
     Marker,
     /// The creation of an empty wait queue for a watch.
     EmptyQueue,
@@ -96,6 +97,10 @@ pub enum Purpose {
     Role,
     /// `TIME`.
     Clock,
+    /// A second reading of a new server's uptime.
+    Uptime,
+    /// A read of the record that marks that uptime as false.
+    UptimeRecord,
     /// A call of `lua/align.lua`.
     Alignment,
     /// A query that has already failed, because a cluster's router has postponed its reply.
@@ -207,6 +212,10 @@ impl Expected {
             Purpose::Clock => Output::Clock(Some(
                 clock::parse_micros(reply).ok_or(ProtocolError::UnexpectedReply)?,
             )),
+            Purpose::Uptime => Output::Uptime(Uptime::parse(reply)?),
+            Purpose::UptimeRecord => Output::UptimeRecord {
+                exists: matches!(notification::parse_pttl(reply)?, RemainingTtl::ExpiresIn(_)),
+            },
             Purpose::Alignment if is_error => Output::AlignmentFailed,
             Purpose::Alignment if reply.kind() == ReplyKind::Integer(7) => Output::Nothing,
             Purpose::Login => Output::Login(parse_auth_reply(reply)?),
@@ -308,8 +317,13 @@ pub enum Output {
     Snapshot(Option<Snapshot>),
     /// A watch has created an empty wait queue, because there was none.
     QueueCreated,
-    /// The result of a holder's read of one key.
-    Reading { lease: LeaseId, reading: Reading },
+    /// The result of a holder's read of one key. `absent` is that key if the node now tracks it or
+    /// its queue, although it is absent.
+    Reading { lease: LeaseId, reading: Reading, absent: Option<Box<[u8]>> },
+    /// A second reading of the server's uptime.
+    Uptime(Option<Uptime>),
+    /// Whether an earlier client has found that the uptime stands still.
+    UptimeRecord { exists: bool },
     /// The handshake has completed.
     Ready,
     /// A client has recalled the cached lock with this key, but has not joined its queue.

@@ -159,7 +159,7 @@ impl Session {
         self.record_output(now, &output);
         Ok(match output {
             Output::Queue { answer, .. } => self.queue_answered(now, answer),
-            Output::Snapshot(snapshot) => self.read_answered(now, snapshot),
+            Output::Snapshot(snapshot) => self.read_answered(snapshot),
             output => Some(output),
         })
     }

@@ -167,7 +167,7 @@ impl Session {
         let Some(key) = queue::queue_key(call.key, is_cluster_mode) else {
             return false;
         };
-        let joins = matches!(call.operation, Operation::Join(..) | Operation::Claim(..));
+        let joins = !matches!(call.operation, Operation::Leave);
         if joins {
             self.retract_serving(call.key);
             self.leftovers.record_join(call.ticket);
@@ -192,10 +192,13 @@ impl Session {
             self.record_source(Script::Queue);
             self.current.queue.is_cache_doubted = true;
         }
-        let has_offer = matches!(call.operation, Operation::Join(_, Some(_)));
+        let has_offer =
+            matches!(call.operation, Operation::Join(_, Some(_)) | Operation::Rejoin(_, Some(_)));
         let follow_up = match call.operation {
             Operation::Leave => Some(FollowUp::Leave(call.ticket)),
-            Operation::Claim(..) | Operation::Join(_, Some(Offer { round: 1.., .. }))
+            Operation::Claim(..)
+            | Operation::Join(_, Some(Offer { round: 1.., .. }))
+            | Operation::Rejoin(_, Some(Offer { round: 1.., .. }))
                 if is_cluster_mode && queue::has_remote_marker(call.key) =>
             {
                 Some(FollowUp::Marker)

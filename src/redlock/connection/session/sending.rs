@@ -20,7 +20,7 @@ use crate::{
             acl::{FAST_EXTENSION, Permission},
             cluster::TAKES_LOCK,
             command::Invocation,
-            hold_record, occupants,
+            hold_record, occupants, queue,
             resp::encode,
         },
     },
@@ -187,12 +187,25 @@ impl Session {
     ) {
         let record = hold_record::key(key, token.as_bytes(), self.identity().is_cluster_mode);
         if let Some(record) = record {
-            if self.begin_optional_command(now) {
-                let checks_key = self.identity().replaces_other_types;
-                self.expect(Purpose::Marker, Invocation::Digest, deadline, |out| {
-                    hold_record::encode(out, &record, rest, checks_key);
-                });
-            }
+            self.write_record(now, &record, rest, deadline);
+        }
+    }
+
+    /// Records that the lock `key` is released, for the waiters that have seen the node restart.
+    pub(crate) fn write_release_record(&mut self, now: Time, key: &[u8], deadline: Time) {
+        if let Some(queue) = queue::queue_key(key, self.identity().is_cluster_mode) {
+            let record = [&queue, queue::RELEASE_RECORD_SUFFIX].concat();
+            self.write_record(now, &record, queue::RELEASE_RECORD_TTL, deadline);
+        }
+    }
+
+    /// Creates the key `record` with this `ttl`, if the node is available.
+    pub(crate) fn write_record(&mut self, now: Time, record: &[u8], ttl: Duration, deadline: Time) {
+        if self.begin_optional_command(now) {
+            let checks_key = self.identity().replaces_other_types;
+            self.expect(Purpose::Marker, Invocation::Digest, deadline, |out| {
+                hold_record::encode(out, record, ttl, checks_key);
+            });
         }
     }
 

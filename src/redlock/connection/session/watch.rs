@@ -53,6 +53,8 @@ pub struct Reading {
     pub is_tracked: bool,
     /// `true` for the last key of the lock.
     pub is_last: bool,
+    /// The number of the key's holders, if the read is only for deletion.
+    pub holders: u32,
 }
 
 #[derive(Debug)]
@@ -135,7 +137,7 @@ impl Session {
     }
 
     /// Handles the reply to the oldest unanswered read.
-    pub(super) fn read_answered(&mut self, now: Time, reply: Option<Snapshot>) -> Option<Output> {
+    pub(super) fn read_answered(&mut self, reply: Option<Snapshot>) -> Option<Output> {
         let PendingRead { watcher, key, tracks, is_last } = self.current.reads.pop_front()?;
         if watcher.kind == ReadKind::Recall {
             let Snapshot { holders, waiters } = reply?;
@@ -145,6 +147,7 @@ impl Session {
             return is_try.then(|| Output::RecalledByTry(key.as_slice().into()));
         }
         let mut reading = Reading { is_last, ..Reading::default() };
+        let mut absent = None;
         if let Some(Snapshot { holders, waiters }) = reply {
             reading.lacks_lock = !holders.contains(&watcher.holder);
             if !reading.lacks_lock {
@@ -153,9 +156,9 @@ impl Session {
             }
             // No release ends the tracking of an absent key. A full node cannot create the queue.
             if tracks && (reading.lacks_lock || waiters.is_none()) {
-                self.untrack(now, &key, now.after(watcher.timeout));
+                absent = Some(key.as_slice().into());
             }
         }
-        Some(Output::Reading { lease: watcher.lease, reading })
+        Some(Output::Reading { lease: watcher.lease, reading, absent })
     }
 }

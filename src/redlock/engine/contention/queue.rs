@@ -364,7 +364,7 @@ impl Engine {
                     self.sessions[node].leave_queues(now, [key], ticket, Caller::None, overdue);
                 }
             }
-            Notice::Left { .. } => {}
+            Notice::Left { .. } | Notice::Vanished { .. } => {}
         }
     }
 

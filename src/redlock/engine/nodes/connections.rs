@@ -5,11 +5,10 @@ use std::{sync::Arc, time::Duration};
 use crate::{
     error::{NodeError, Vote},
     redlock::{
-        connection::session::{Caller, Closing, InquiryRead, Output, Purpose, Reading},
+        connection::session::{Caller, Closing, InquiryRead, Output, Purpose, ReadScope, Reading},
         engine::{Engine, observe::watch::interpret},
         lease::Phase,
         quorum::Verdict,
-        rules::QuarantinePolicy,
         util::{LeaseId, NodeId},
         wire::{KeyStart, handshake::NodeCapabilities, key_query::is_oversized},
     },
@@ -187,18 +186,6 @@ impl Engine {
         });
     }
 
-    /// Returns the time until the quarantine of `node` ends, or `None` if it is not quarantined. A
-    /// resource with a long TTL or a minimum hold time may have to wait for longer.
-    pub fn quarantine_remaining(&self, now: Time, node: NodeId) -> Option<Duration> {
-        self.quarantines.remaining(now, node, [])
-    }
-
-    /// Returns the current quarantine policy. In a cluster node, it applies to each server
-    /// separately.
-    pub fn quarantine_rule(&self) -> QuarantinePolicy {
-        self.quarantines.rule([])
-    }
-
     /// Schedules the replacement of unresponsive connections, so that pending releases can finish
     /// by `deadline`. This is for a caller that waits until `deadline` and may then exit.
     ///
@@ -299,11 +286,16 @@ impl Engine {
                 self.mark_watchers(key.as_deref());
                 self.inquiries.key_changed(now, key.as_deref(), node.into());
             }
-            Output::Reading { lease, reading } => {
+            Output::Reading { lease, reading, absent } => {
                 if let Some(id) = self.leases.latest(lease) {
-                    self.handle_reading(node, id, reading);
+                    self.handle_reading(now, node, id, reading);
+                }
+                if let Some(key) = absent {
+                    self.untrack(now, node, &key);
                 }
             }
+            Output::Uptime(uptime) => self.handle_uptime(now, node, uptime),
+            Output::UptimeRecord { exists: true } => self.distrust_uptime(now, node),
             Output::RecalledByTry(key) => self.cache.record_try(now, &key),
             Output::KeyState { read, start } => self.handle_key_state(now, node, read, *start),
             Output::KeyTtl { read, ttl } => self.inquiries.record_ttl(node, read, ttl),
@@ -349,20 +341,33 @@ impl Engine {
         let Some((key, holder)) = self.inquiries.take_holder_read(read.inquiry) else {
             return self.inquiring().handle_key_state(now, node, read, state);
         };
-        // No release ends the tracking of an absent key.
-        if matches!(state, KeyState::Free) {
-            self.sessions[node].untrack(now, &key, now.after(holder.timeout));
-        }
         if let Some(id) = self.leases.latest(holder.lease) {
-            self.handle_reading(node, id, interpret(&self.leases[id], holder, &state));
+            self.handle_reading(now, node, id, interpret(&self.leases[id], holder, &state));
+        }
+        if matches!(state, KeyState::Free) && read.scope == ReadScope::Tracking {
+            self.untrack(now, node, &key);
         }
     }
 
+    /// Ends the tracking of the absent `key`, which no release would do. This also serves the key's
+    /// queue, so it must follow a write-back.
+    fn untrack(&mut self, now: Time, node: NodeId, key: &[u8]) {
+        let overdue = self.cleanup_deadline(now);
+        self.sessions[node].untrack(now, key, overdue);
+    }
+
     /// Handles the reply of `node` to a read by the watch of lease `id`.
-    fn handle_reading(&mut self, node: NodeId, id: LeaseId, reading: Reading) {
+    fn handle_reading(&mut self, now: Time, node: NodeId, id: LeaseId, reading: Reading) {
         self.leases.mark(id);
-        if let Some(absent) = self.watching().record_reading(node, id, reading) {
-            self.leases[id].record_absence(absent, self.quorum);
+        let Some(absent) = self.watching().record_reading(node, id, reading) else {
+            return;
+        };
+        let lease = &mut self.leases[id];
+        if lease.is_idle() {
+            lease.record_absence(absent, self.quorum);
+        } else if absent.contains(node) {
+            lease.record_deletion(node);
+            self.write_back(now, id);
         }
     }
 
@@ -384,11 +389,9 @@ impl Engine {
                 format!("replicates the same data as {twin}; nodes must be independent masters");
             return Err(NodeError::Config(text.into()));
         }
-        let session = &self.sessions[node];
         // A cluster router tracks the restarts of its servers itself.
-        if !session.is_cluster() && self.quarantines.record_handshake(now, node, session.identity())
-        {
-            self.leases.change_all(|lease| lease.record_restart(node));
+        if !self.sessions[node].is_cluster() {
+            self.review_server(now, node);
         }
         self.sessions.changes.insert(node);
         let overdue = self.cleanup_deadline(now);

@@ -9,4 +9,5 @@ pub(super) mod connections;
 pub(super) mod flush;
 pub(super) mod need;
 pub(super) mod nudges;
+mod restarts;
 pub(super) mod sessions;

@@ -98,7 +98,7 @@ impl Engine {
 
     /// See [`Need::is_urgent`].
     pub(crate) fn is_urgent(&self) -> bool {
-        self.leases.used() > self.releasing || self.demand.wait_ends_at.is_some()
+        self.has_locks() || self.demand.wait_ends_at.is_some()
     }
 
     /// Returns when `node` is needed, apart from requests. They fail at once if refused logins leave

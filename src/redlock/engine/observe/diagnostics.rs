@@ -3,6 +3,8 @@
 //! The age is a date inside the token. That costs no command, and older clients see an ordinary
 //! token. Locks without a label record nothing.
 
+use std::time::Duration;
+
 use smallvec::SmallVec;
 
 use crate::{
@@ -60,6 +62,16 @@ impl Engine {
                 self.sessions[node].write_hold_record(now, key, lease.token(), rest, overdue);
             }
         }
+    }
+
+    /// Returns a lower bound on the time since `token` was generated, if it has a date.
+    pub(in crate::redlock::engine) fn token_age(
+        &self,
+        now: Time,
+        token: &Token,
+    ) -> Option<Duration> {
+        let secs = self.date(now)?.checked_sub(token.date()?.saturating_add(1))?;
+        Some(Duration::from_secs(secs.into()))
     }
 
     /// Returns the median of the nodes' clocks in Unix seconds, or `None` if none has been read.

@@ -18,13 +18,12 @@ use crate::{
     redlock::{
         connection::session::{InquiryRead, ReadScope, Session},
         engine::{
-            Event, Settings,
-            nodes::need::Demand,
-            observe::watch::{POLL_INTERVAL, READ_INTERVAL},
+            Event, Settings, nodes::need::Demand, observe::watch::POLL_INTERVAL,
             reuse::cache::IdleLeases,
         },
         quarantines::Quarantines,
         quorum::Quorum,
+        rules::READ_INTERVAL,
         util::{InquiryId, InquiryTag, LeaseId, NodeId, NodeSet, Slab, Timers},
         wire::notification::RemainingTtl,
     },
@@ -142,7 +141,9 @@ impl Inquiries {
     ) -> bool {
         let (id, inquiry) = self.open.allocate();
         *inquiry = Inquiry { key: key.into(), holder: Some(holder), ..Inquiry::default() };
-        let read = InquiryRead { inquiry: id, round: 0, scope: ReadScope::Tracking };
+        let scope =
+            if session.can_report_waiters() { ReadScope::Tracking } else { ReadScope::Value };
+        let read = InquiryRead { inquiry: id, round: 0, scope };
         let is_sent = session.query_state(now, key, read, now.after(holder.timeout));
         if !is_sent {
             self.open.free(id);

@@ -14,9 +14,8 @@ use crate::{
             Event, Settings,
             observe::inquiry::{HolderRead, Inquiries},
         },
-        kind::Sharing,
         lease::Lease,
-        rules::Watch,
+        rules::{READ_INTERVAL, Watch, read_interval},
         util::{LeaseId, LeaseTag, NodeId, NodeSet, Slab, Timers, names},
         wait::Waiters,
         wire::{occupants::RivalId, queue::queue_key, snapshot::empty_queue_ttl},
@@ -52,6 +51,10 @@ pub(in crate::redlock::engine) struct Watched {
     unreadable: NodeSet,
     /// The nodes that have granted the lock, but on which a read has not found it.
     absent: NodeSet,
+    /// The nodes that report no changes, and have been read since they reconnected.
+    checked: NodeSet,
+    /// The number of holders that the latest read has found.
+    holders: u32,
     /// When to read the nodes that report no changes.
     poll_at: Time,
     /// The hashes of the lock's keys, and those of their queues.
@@ -127,6 +130,12 @@ impl Watches {
         self.get(id).is_some_and(|watched| watched.signal == Signal::Fired)
     }
 
+    /// Returns `true` if the watch of lease `id` reads no more, because it has found a waiter and no
+    /// holder listens to it.
+    pub(in crate::redlock::engine) fn is_dormant(&self, id: LeaseId) -> bool {
+        self.get(id).is_some_and(|it| it.watch.is_recalled() && it.signal == Signal::Off)
+    }
+
     /// Turns off the wanted signal of lease `id`, whose holder has ended.
     pub(in crate::redlock::engine) fn disarm(&mut self, id: LeaseId) {
         if let Some(watched) = self.get_mut(id) {
@@ -136,7 +145,11 @@ impl Watches {
 
     /// Ends the watches on `node`, whose connection has closed.
     pub(in crate::redlock::engine) fn disconnected(&mut self, node: NodeId) {
-        self.by_slot.values_mut().for_each(|watched| watched.watch.disconnected(node));
+        for watched in self.by_slot.values_mut() {
+            watched.watch.disconnected(node);
+            watched.checked.remove(node);
+            watched.resting.0.remove(node);
+        }
     }
 
     pub(in crate::redlock::engine) fn next_due(&self) -> Option<Time> {
@@ -248,27 +261,27 @@ impl Watching<'_> {
     fn read_for_deletion(&mut self, now: Time, id: LeaseId) {
         let lease = &self.leases[id];
         let watched = self.watches.at(id.slot());
-        let Watched { watch, resting, poll_at, absent, .. } = watched;
+        let Watched { watch, resting, poll_at, absent, checked, holders, .. } = watched;
         *absent = absent.within(lease.watchable());
         // Only the queue script can end the tracking of an absent key.
-        let notifies = |node: &NodeId| self.sessions[node.index()].can_report_waiters();
-        let nodes = lease.watchable().without(*absent).filter(notifies).collect();
+        let is_useful = |node: &NodeId| match &self.sessions[node.index()] {
+            session if session.can_report_waiters() => true,
+            session => session.is_ready() && lease.interrupted().without(*checked).contains(*node),
+        };
+        let nodes = lease.watchable().without(*absent).filter(is_useful).collect();
         watch.confine_to(nodes);
         if *poll_at <= now {
             *poll_at = now.after(RETRY_INTERVAL);
             watch.invalidate(watch.untracked());
         }
         if resting.1 <= now && !watch.outdated(nodes).is_empty() {
-            let interval = match lease.kind().sharing() {
-                Sharing::None => READ_INTERVAL,
-                Sharing::Readers | Sharing::Permits => LIST_READ_INTERVAL,
-            };
-            *resting = (NodeSet::default(), now.after(interval));
+            *resting = (NodeSet::default(), now.after(read_interval(*holders)));
         }
         for node in watch.outdated(nodes).without(resting.0) {
             let session = &mut self.sessions[node.index()];
             let overdue = lease.overdue(now, self.settings.connect_timeout);
             resting.0.insert(node);
+            checked.insert(node);
             watch.read_sent(node);
             let mut keys = lease.keys().peekable();
             while let Some(key) = keys.next() {
@@ -381,6 +394,7 @@ impl Watching<'_> {
         }
         let watched = self.watches.at(id.slot());
         watched.watch.key_read(node, read.has_waiter, read.is_tracked);
+        watched.holders = read.holders;
         if read.is_last {
             watched.watch.read_ended(node);
         }
@@ -402,7 +416,7 @@ impl Watching<'_> {
         for id in self.watches.watchers(self.leases, name) {
             let lease = &self.leases[id];
             let watched = self.watches.at(id.slot());
-            // A flush is not the work of another holder, so `LIST_READ_INTERVAL` does not apply.
+            // A flush is not the work of another holder, so their number does not delay the read.
             if name.is_none() {
                 watched.resting.1 = watched.resting.1.min(now.after(READ_INTERVAL));
             }
@@ -441,15 +455,16 @@ pub(in crate::redlock::engine) fn interpret(
     let ours = RivalId::of(lease.token().as_bytes());
     let is_ours = |token: &str| RivalId::of(token.as_bytes()) == ours;
     let failed = Reading { is_last: read.is_last, ..Reading::default() };
-    let has_lock = match state {
+    let (has_lock, holders) = match state {
         KeyState::Unknown(_) => return failed,
-        KeyState::Free | KeyState::NotALock => false,
-        KeyState::Held { token, .. } => is_ours(token),
+        KeyState::Free | KeyState::NotALock => (false, 0),
+        KeyState::Held { token, .. } => (is_ours(token), 1),
         KeyState::Shared { holders, .. } | KeyState::Permits { holders, .. } => {
-            holders.iter().any(|holder| is_ours(&holder.token))
+            (holders.iter().any(|holder| is_ours(&holder.token)), holders.len())
         }
     };
-    Reading { lacks_lock: !has_lock, is_tracked: has_lock, ..failed }
+    let holders = holders.try_into().unwrap_or(u32::MAX);
+    Reading { lacks_lock: !has_lock, is_tracked: has_lock, holders, ..failed }
 }
 
 fn watcher(now: Time, id: LeaseId, lease: &Lease, kind: ReadKind, settings: &Settings) -> Watcher {
@@ -466,14 +481,6 @@ fn watcher(now: Time, id: LeaseId, lease: &Lease, kind: ReadKind, settings: &Set
         timeout,
     }
 }
-
-/// The interval within which a watch reads a node only once. Every reader of a shared lock changes
-/// its key, and would otherwise cause a read by each of the others.
-pub(in crate::redlock::engine) const READ_INTERVAL: Duration = Duration::from_millis(10);
-
-/// The interval within which a reader or permit holder reads a node only once to detect deletion.
-/// It bounds the cost of the other holders' changes, and the time for which a deletion goes unseen.
-const LIST_READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The interval at which a watch for deletion repeats a read that has failed, as during a slot's
 /// migration. The failure may be permanent, so this is as rare as extensions at the default TTL.

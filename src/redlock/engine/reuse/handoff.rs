@@ -162,6 +162,10 @@ impl Engine {
         let lease = &mut self.leases[id];
         let request = &mut self.requests[successor];
         let attempt = lease.hand_off(now, request.spec(), &self.settings);
+        // A timer would wake the event loop's thread at each cache hit.
+        if !self.watches.contains(id) || self.watches.is_dormant(id) {
+            lease.plan_watch(now);
+        }
         request.aim_at(lease.key());
         if let Some(lease) = request.take_lease() {
             self.abandon_attempt(now, lease);

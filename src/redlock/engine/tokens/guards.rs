@@ -229,6 +229,8 @@ impl Engine {
         if self.leases[id].phase().is_held() {
             self.record_ended_guard(id, *self.leases[id].token());
             self.report_loss(now, id, LostReason::Released);
+        } else if self.leases[id].is_defending() {
+            self.abandon_defence(now, id);
         } else {
             self.leases[id].limit_validity(now, now);
             // The adoption may run after the release, and must not shorten its minimum hold.
@@ -299,7 +301,7 @@ impl Engine {
         };
         let has_guard = match lease.phase() {
             Phase::Acquiring { .. } | Phase::Confirming { .. } => lease.is_adopted(),
-            phase => phase.is_held() && !lease.is_idle() && !lease.is_host(),
+            phase => phase.excludes_others() && !lease.is_idle() && !lease.is_host(),
         };
         has_guard.then_some((id, *lease.token()))
     }

@@ -3,7 +3,13 @@
 use std::time::Duration;
 
 use super::refusal::{Refusal, config, server};
-use crate::redlock::wire::failover::{marker::Marker, replication::Replication};
+use crate::redlock::wire::{
+    failover::{marker::Marker, replication::Replication},
+    uptime::Uptime,
+};
+
+/// The directory from which the test kit runs a server's executable.
+pub(crate) const TEST_KIT_DIR: &str = "quorlock-test-kit";
 
 /// The identity and relevant settings of the server process that answered a handshake.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -14,6 +20,10 @@ pub struct Identity {
     /// are not independent. `None` if the server reports none or is a read-only replica.
     pub replication_id: Option<Box<str>>,
     pub uptime_secs: Option<u64>,
+    /// The server's wall clock in microseconds when it reported that uptime.
+    pub clock_micros: Option<u64>,
+    /// Whether this crate's test kit has started the server, so that it has no earlier locks.
+    pub is_for_tests: bool,
     /// Whether the append-only file is enabled. The handshake checks this only if the client is
     /// configured to trust restarted servers that persist their data.
     pub persisted: bool,
@@ -39,6 +49,17 @@ impl Identity {
     /// Returns `true` if the server has reported a run ID or uptime, which reveal a restart.
     pub fn can_detect_restart(&self) -> bool {
         self.run_id.is_some() || self.uptime_secs.is_some()
+    }
+
+    /// Returns the identity that the text of an `INFO` reply shows.
+    pub(in crate::redlock::wire) fn of(info: &str) -> Self {
+        let mut identity = Self::default();
+        identity.read(info, None);
+        identity
+    }
+
+    pub(crate) fn uptime(&self) -> Option<Uptime> {
+        Some(Uptime { secs: self.uptime_secs?, clock_micros: self.clock_micros })
     }
 
     /// Records the reply of the marker script on a plain node.
@@ -67,6 +88,8 @@ impl Identity {
             match field {
                 "run_id" => self.run_id = Some(value.into()),
                 "uptime_in_seconds" => self.uptime_secs = value.parse().ok(),
+                "server_time_usec" => self.clock_micros = value.parse().ok(),
+                "executable" => self.is_for_tests = value.contains(TEST_KIT_DIR),
                 // Every server version lists `maxmemory` before `maxmemory_policy`.
                 "maxmemory" => limited = value != "0",
                 "maxmemory_policy" => self.evicts = limited && value != "noeviction",

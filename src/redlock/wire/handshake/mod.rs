@@ -22,6 +22,8 @@ use std::{collections::VecDeque, io, time::Duration};
 
 use bytes::BytesMut;
 
+#[cfg(all(feature = "testing", unix))]
+pub(crate) use self::identity::TEST_KIT_DIR;
 pub(crate) use self::steps::hidden_probe;
 use self::{
     fallbacks::Fallbacks,

@@ -33,6 +33,8 @@ pub struct QueueCall {
     pub is_cluster_mode: bool,
     pub ticket: Ticket,
     pub operation: Operation,
+    /// Whether a join applies only if the lock's key exists.
+    pub is_rejoin: bool,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
     pub by_source: bool,
 }
@@ -71,6 +73,7 @@ impl QueueCall {
             is_cluster_mode: false,
             ticket: Ticket::NONE,
             operation: Operation::Leave,
+            is_rejoin: false,
             by_source: false,
         }
     }
@@ -80,8 +83,9 @@ impl QueueCall {
         let [operation, ticket, _run, ref rest @ ..] = *args else {
             panic!("queue.lua takes an operation, a ticket and a run ID")
         };
+        let is_rejoin = operation == b"rejoin";
         let operation = match operation {
-            b"join" => Operation::Join(Waiter::parse(rest)),
+            b"join" | b"rejoin" => Operation::Join(Waiter::parse(rest)),
             b"claim" => Operation::Claim(Waiter::parse(rest)),
             b"leave" => Operation::Leave,
             _ => panic!("an unknown queue operation: {}", operation.escape_ascii()),
@@ -97,6 +101,7 @@ impl QueueCall {
             is_cluster_mode: keys.len() < 4,
             ticket: Ticket::parse(text(ticket)).expect("a ticket should have 40 digits"),
             operation,
+            is_rejoin,
             by_source,
         }
     }

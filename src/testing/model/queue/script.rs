@@ -9,7 +9,9 @@ use super::{
     waiters::{FRONT_BYTES, Mode, Offer, Queue, QueuedWaiter},
 };
 use crate::{
-    redlock::wire::queue::{CHANNEL_PREFIX, MARKER_TTL, Ticket, shard_channel},
+    redlock::wire::queue::{
+        CHANNEL_PREFIX, MARKER_TTL, RELEASE_RECORD_SUFFIX, Ticket, shard_channel,
+    },
     testing::model::{
         bulk,
         command::number,
@@ -31,6 +33,14 @@ impl QueueCall {
         if is_leaving {
             let is_absent = server.live(now, &self.key).is_none();
             server.untracked = if is_absent { vec![self.key.clone()] } else { Vec::new() };
+        }
+        if self.is_rejoin && server.live(now, &self.key).is_none() {
+            let record = [&self.queue, RELEASE_RECORD_SUFFIX].concat();
+            return reply(if server.live(now, &record).is_some() {
+                "released"
+            } else {
+                "vanished"
+            });
         }
         if server.live(now, &self.queue).is_some() {
             return b"-QUEUE the key of the wait queue holds another value\r\n".into();

@@ -151,6 +151,7 @@ impl World {
             if patience == Patience::Patient { Some(PATIENCE) } else { patience.timeout() };
         let half_trip = Duration::from_nanos(*host.delays.iter().min().unwrap());
         let keep_alive = KeepAliveParams {
+            spreads_at_once: true,
             ttl,
             interval: ttl.duration() / 3,
             // A single node stands for a Sentinel service to every other process.

@@ -32,6 +32,9 @@ pub(super) struct Group {
     copying: BTreeSet<LeaseId>,
     /// The members whose separations have had to wait for one of those, oldest first.
     postponed: VecDeque<LeaseId>,
+    /// The number of lost members whose guards have yet to be released. The host's entry keeps
+    /// writers out for them.
+    pub(super) lost: usize,
     watching: BTreeSet<LeaseId>,
     /// Those of `watching` that have not heard of a waiter.
     unsignalled: BTreeSet<LeaseId>,
@@ -77,6 +80,7 @@ impl Group {
             separating: BTreeSet::new(),
             copying: BTreeSet::new(),
             postponed: VecDeque::new(),
+            lost: 0,
             watching: BTreeSet::new(),
             unsignalled: BTreeSet::new(),
             has_denied_keep_alive: false,

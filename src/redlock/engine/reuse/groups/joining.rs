@@ -39,6 +39,9 @@ impl Engine {
             if group.is_watched() {
                 self.watching().arm(id);
             }
+            if let Some(since) = self.groups.shares_of(id).map(|share| share.held_since).min() {
+                self.leases[id].plan_watch(since);
+            }
             self.begin_release(now, old, Reporting::Awaited, NodeSet::default());
         }
     }

@@ -107,7 +107,7 @@ impl Engine {
         let host = self.groups.of(id).host;
         // If that loses the host, all members get the same report of it.
         self.leases.mark_first(host);
-        self.leases[host].deny(node);
+        self.leases[host].record_vanishing(node);
     }
 
     /// Handles the `result` of an attempt to give the member `id` its own entry.
@@ -129,7 +129,9 @@ impl Engine {
             self.watching().arm(id);
         }
         self.leave_group(now, id, now, Reporting::Unawaited);
-        self.leases[id].unlink();
+        let lease = &mut self.leases[id];
+        lease.unlink();
+        lease.plan_watch(lease.held_since());
         self.groups.forget(id);
         match ending {
             Some(GuardEnding::Detached) => self.detach_lease(now, id),
@@ -152,6 +154,12 @@ impl Engine {
         }
     }
 
+    /// Watches the host of the member `id` for the deletion of its entry.
+    pub(in crate::redlock::engine) fn watch_member_for_deletion(&mut self, id: LeaseId) {
+        let host = self.groups.of(id).host;
+        self.watch_for_deletion(host);
+    }
+
     /// Stops the keep-alive of the member `id`, and detaches it once it has its own entry.
     pub(in crate::redlock::engine) fn detach_member(&mut self, now: Time, id: LeaseId) {
         self.stop_member(now, id, GuardEnding::Detached);
@@ -165,15 +173,18 @@ impl Engine {
     }
 
     fn stop_member(&mut self, now: Time, id: LeaseId, ending: GuardEnding) {
-        let member = self.groups.of(id).member(id);
-        member.ending.get_or_insert(ending);
-        match &mut member.share {
+        self.groups.of(id).member(id).ending.get_or_insert(ending);
+        self.stop_member_keep_alive(now, id);
+    }
+
+    fn stop_member_keep_alive(&mut self, now: Time, id: LeaseId) {
+        match &mut self.groups.of(id).member(id).share {
             Some(share) => share.stop_keep_alive(),
             None => self.leases[id].set_schedule(now, None),
         }
     }
 
-    /// Ends the holds of all members, because the locker is closing.
+    /// Tells the guards of all members to stop, because the locker is closing.
     pub(in crate::redlock::engine) fn close_groups(&mut self, now: Time) {
         for id in self.groups.select(|member| member.ending == Some(GuardEnding::Detached)) {
             // The member has no entry of its own yet, so the host's stands in for it.
@@ -186,8 +197,11 @@ impl Engine {
             self.free_member(id);
         }
         for id in self.groups.select(|_| true) {
-            self.report_lost_member(now, id, LostReason::Closed);
-            self.depart(now, id, now, Reporting::Awaited);
+            self.stop_member_keep_alive(now, id);
+            self.report_closing(id);
+        }
+        for id in self.groups.lost.keys().copied().collect::<Vec<_>>() {
+            self.report_closing(id);
         }
     }
 
@@ -232,6 +246,11 @@ impl Engine {
         id: LeaseId,
         reason: LostReason,
     ) {
+        let host = self.groups.of(id).host;
+        let is_supervised = self.leases[host].is_supervised();
+        if reason == LostReason::Refused && is_supervised && self.groups.has_guard(id) {
+            self.groups.add_lost(id);
+        }
         self.report_lost_member(now, id, reason);
         self.leave_group(now, id, now, Reporting::Unawaited);
         self.free_member(id);
@@ -255,7 +274,7 @@ impl Engine {
     }
 
     /// Removes the member `id`, which must keep writers out until `keep_until`. If it was the last
-    /// one, releases the host.
+    /// one, releases the host, unless that must keep them out for a lost member.
     pub(super) fn leave_group(
         &mut self,
         now: Time,
@@ -272,6 +291,11 @@ impl Engine {
         let lease = &mut self.leases[group.host];
         lease.set_keep_until(lease.keep_until().max(keep_until));
         match group.longest_ttl() {
+            None if group.lost > 0 => {
+                let valid_until = lease.valid_until();
+                lease.lose(now);
+                self.defend(now, host, valid_until);
+            }
             None => self.release_lease(now, host, reporting),
             // If this process died, the member's longer TTL would otherwise keep writers out.
             Some(ttl) if ttl < lease.ttl() && lease.keep_until() <= now => {

@@ -43,6 +43,8 @@ pub(in crate::redlock::engine) struct Groups {
     seats: BySlot<Seat>,
     /// The latest entries for each [name](Self::name).
     latest: HashMap<u64, Latest, KeyHasher>,
+    /// The key of the group of each lost member whose guard has yet to be released.
+    lost: BTreeMap<LeaseId, LeaseId>,
     pub(in crate::redlock::engine) token_reads: TokenReads,
 }
 
@@ -66,8 +68,8 @@ struct Seat {
 // Members.
 impl Groups {
     pub(in crate::redlock::engine) fn new(seed: u64) -> Self {
-        let (groups, seats, token_reads) = Default::default();
-        Self { groups, seats, latest: HashMap::with_hasher(KeyHasher(seed)), token_reads }
+        let (groups, seats, lost, token_reads) = Default::default();
+        Self { groups, seats, latest: HashMap::with_hasher(KeyHasher(seed)), lost, token_reads }
     }
 
     /// Returns the share of `id`, if that is a member without a lease.
@@ -130,6 +132,21 @@ impl Groups {
         host: LeaseId,
     ) -> impl Iterator<Item = LeaseId> + use<> {
         self.of(host).signal().into_iter()
+    }
+
+    /// Records that the guard of the member `id` has been told to stop.
+    fn add_lost(&mut self, id: LeaseId) {
+        let key = self.seats.at(id.slot()).group.expect("the reader has a seat in a group");
+        self.lost.insert(id, key);
+        self.of(id).lost += 1;
+    }
+
+    /// Forgets the guard `id`, if it is a lost member's. Returns the host if it was the last one.
+    #[inline]
+    pub(in crate::redlock::engine) fn remove_lost(&mut self, id: LeaseId) -> Option<LeaseId> {
+        let group = self.groups.get_mut(&self.lost.remove(&id)?)?;
+        group.lost -= 1;
+        (group.lost == 0).then_some(group.host)
     }
 
     /// Forgets the reader `id`, which is about to be freed or has separated.

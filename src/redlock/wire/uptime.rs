@@ -1,0 +1,72 @@
+//! A server's uptime, and the record that marks it as false.
+//!
+//! Some services always report a short uptime. A client that has seen it stand still leaves a key,
+//! so that only the first connection waits for it.
+
+use std::time::Duration;
+
+use super::{
+    handshake::Identity,
+    resp::decode::{Reply, ReplyKind},
+};
+use crate::error::ProtocolError;
+
+/// The command that reads the uptime.
+pub(crate) const QUERY: &[&[u8]] = &[b"INFO", b"server"];
+
+/// One reading of a server's uptime.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Uptime {
+    /// The difference between the seconds of the server's wall clock now and at its start.
+    pub secs: u64,
+    /// That clock in microseconds, which servers report from Redis 6 on.
+    pub clock_micros: Option<u64>,
+}
+
+impl Uptime {
+    /// Parses the reply to [`QUERY`]. Returns `None` if it is an error or has no uptime.
+    pub(crate) fn parse(reply: Reply<'_>) -> Result<Option<Self>, ProtocolError> {
+        match reply.kind() {
+            ReplyKind::Bulk(text) | ReplyKind::Verbatim(text) => {
+                Ok(Identity::of(&String::from_utf8_lossy(text)).uptime())
+            }
+            ReplyKind::Error(_) | ReplyKind::BulkError(_) => Ok(None),
+            _ => Err(ProtocolError::UnexpectedReply),
+        }
+    }
+
+    /// Returns the time since the second of the server's start began. All clients find the same
+    /// moment if the server reports its clock.
+    pub(crate) fn since_start_second(self) -> Duration {
+        Duration::from_secs(self.secs).saturating_add(self.fraction())
+    }
+
+    /// Returns the time within which a true uptime advances.
+    pub(crate) fn until_next_second(self) -> Duration {
+        Duration::from_secs(1) - self.fraction()
+    }
+
+    /// Returns `true` if the uptime has not advanced in the `later` reading, which was taken
+    /// [in the next second](Self::until_next_second).
+    pub(crate) fn is_stuck_at(self, later: Self) -> bool {
+        let second = |uptime: Self| uptime.clock_micros.map(|micros| micros / MICROS_PER_SEC);
+        // A clock that is set back stops a true uptime too.
+        let has_clock_lagged =
+            second(later) <= second(self) && later.clock_micros != self.clock_micros;
+        later.secs <= self.secs && !has_clock_lagged
+    }
+
+    fn fraction(self) -> Duration {
+        Duration::from_micros(self.clock_micros.unwrap_or(0) % MICROS_PER_SEC)
+    }
+}
+
+/// Returns the key of the record. No lock can have that name, because its suffix is reserved.
+pub(crate) fn record_key(key_prefix: &[u8]) -> Vec<u8> {
+    [key_prefix, b"quorlock:false-uptime:fencing-counter:somebody-waits"].concat()
+}
+
+/// The lifetime of the record. It covers the interval of a monthly job.
+pub(crate) const RECORD_TTL: Duration = Duration::from_secs(40 * 86_400);
+
+const MICROS_PER_SEC: u64 = 1_000_000;
