@@ -1,7 +1,19 @@
 -- Restores a reader's or a permit's entry on a node that lacks it. An existing entry keeps its expiry.
--- KEYS: lock. ARGV: value, ttl, and for a permit the number of permits. Replies as repair.lua does.
-local heading, kind = 'shared:1', 'r'
-if ARGV[3] then
+--
+-- KEYS: the lock.
+-- ARGV: value          the token and the label
+--       ttl            in milliseconds
+--   and optionally:
+--       permits        the number of permits, or 0 for a reader
+--   and if the list had other holders before it vanished:
+--       others         their number
+--       others_ttl     the milliseconds that they may need to write their entries back
+-- The reply is that of repair.lua.
+--
+-- The call that recreates a list adds a stand-in for each other holder, so that no waiter gets that place. A stand-in's
+-- token is a number followed by zeros. Each later repair replaces one.
+local heading, kind, limit = 'shared:1', 'r', tonumber(ARGV[3] or 0)
+if limit > 0 then
   heading, kind = 'permits:1', 'p'
 end
 local token, value = string.sub(ARGV[1], 1, 40), redis.call('GET', KEYS[1])
@@ -12,19 +24,25 @@ if not value or string.sub(value, 1, #heading + 1) ~= heading .. '\n' then
   end
   value = ''
 end
-local list = read(value, token)
+local list, zeros = read(value, token), string.rep('0', 32)
 if list.own and list.own.kind == kind then
   return 4
 end
-if ARGV[3] then
+if list.holders == 0 then
+  for i = 1, tonumber(ARGV[4] or 0) do
+    add(list, kind, ARGV[5], string.format('%.0f %08x', now, i) .. zeros)
+  end
+end
+local stand_in
+for i = 1, #list do
+  stand_in = string.find(list[i], '^\n[pr] %d+ %d+ %x+' .. zeros .. '$') and i or stand_in
   -- Clients with a larger number of permits may have been admitted after this one.
-  local limit = tonumber(ARGV[3])
-  for i = 1, #list do
-    limit = math.max(limit, tonumber(limit_of(list[i]) or 0))
-  end
-  if list.holders >= limit then
-    return -4
-  end
+  limit = math.max(limit, tonumber(limit_of(list[i]) or 0))
+end
+if stand_in and list.holders > 0 then
+  table.remove(list, stand_in)
+elseif kind == 'p' and list.holders >= limit then
+  return -4
 end
 add(list, kind, ARGV[2], string.format('%.0f %s', now, ARGV[1]))
 write(heading, list)

@@ -65,6 +65,10 @@ pub struct ScriptArgs {
     /// `true` if an acquire must check that the key is absent, because the server's `SET NX` would
     /// replace a key of another type.
     pub checks_key: bool,
+    /// The number of other holders for which a repair adds stand-ins if it recreates their list, and
+    /// how long those last.
+    pub stand_ins: u32,
+    pub stand_in_ttl: Duration,
     /// The token of the entry that an extension copies if the reader has none of its own.
     pub source: Option<Token>,
     /// Ignored if there is a `source`, because a copy never lowers an expiry.
@@ -153,6 +157,8 @@ impl KindState {
             fencing_block_len,
             lacks_hincrby: false,
             checks_key: false,
+            stand_ins: 0,
+            stand_in_ttl: Duration::ZERO,
             source: None,
             step: ExtendStep::Raise,
         }

@@ -11,6 +11,7 @@ use crate::{
         connection::session::{Command, Session},
         kind::{ScriptArgs, Verb, semaphore::Listing, stamp::ExtendStep},
         quorum::{Quorum, Verdict},
+        rules::write_back_time,
         settings::Settings,
         util::{LeaseId, NodeId, NodeSet, hash_slot::sibling_key, names},
         wire::command::{
@@ -92,6 +93,7 @@ impl Lease {
             _ => {}
         }
         let in_slots = self.counter_key_in_slots(session);
+        let stand_ins = self.stand_ins();
         let args = CommandArgs {
             kind: command.kind,
             key: &self.key,
@@ -111,6 +113,8 @@ impl Lease {
                 checks_key: session.identity().replaces_other_types,
                 source: self.link().map(|link| link.source),
                 step: *step,
+                stand_ins,
+                stand_in_ttl: write_back_time(stand_ins + 1),
                 ..self.kind.script_args(
                     now,
                     command.round,

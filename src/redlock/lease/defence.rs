@@ -5,6 +5,9 @@
 //! barrier for other clients. The node's refusal still counts towards the loss of the lock, and the
 //! node votes again only as any repaired node does.
 //!
+//! Readers and permits share one key, and each writes its own entry back. The first also adds
+//! short-lived *stand-ins* for the others, whose places would otherwise be free meanwhile.
+//!
 //! A guard that a quorum has denied needs time to stop. Its lease is [`Phase::Defending`] until
 //! that guard is dropped or its last validity ends, and goes on writing back.
 
@@ -31,6 +34,8 @@ pub(super) struct Defence {
     restarted: NodeSet,
     /// The refusals that have ended the lock. Its release reports them, whatever was written back.
     pub(super) denials: NodeSet,
+    /// The number of other holders that the latest read has found beside this one.
+    others: u32,
     /// The end of the guard's last validity, if the lock was lost before that.
     until: Time,
     timer: RepairTimer,
@@ -74,6 +79,18 @@ impl Lease {
             self.defence.force().deleted.insert(node);
         }
         self.record_vanishing(node);
+    }
+
+    /// Records that a read has found the lock among the key's `holders`.
+    pub fn record_presence(&mut self, holders: u32) {
+        if let Some(defence) = self.defence.get_mut_if(holders > 1) {
+            defence.others = holders.saturating_sub(1);
+        }
+    }
+
+    /// Returns the number of other holders whose places a write-back keeps.
+    pub(super) fn stand_ins(&self) -> u32 {
+        if self.defended().is_empty() { 0 } else { self.defence.read(|it| it.others) }
     }
 
     /// Records that the server of `node` was restarted or replaced. It may have loaded the key with

@@ -29,7 +29,7 @@ pub(crate) use self::{
     quarantine::{ExtendedTtls, QuarantinePolicy},
     restart::{ROLE_VALIDITY, Restarts, STALE_MASTER_WINDOW},
     sharing::{JOIN_WINDOW, Terms, TokenReads},
-    watch::{READ_INTERVAL, Watch, read_interval},
+    watch::{READ_INTERVAL, Watch, read_interval, write_back_time},
 };
 
 /// Whole-second durations and timestamps for the tests of the rules.

@@ -121,6 +121,14 @@ pub fn read_interval(holders: u32) -> Duration {
     READ_INTERVAL * holders.clamp(1, HOLDERS_MAX)
 }
 
+/// Returns the time that each of a key's `holders` has to notice a deletion and write back.
+pub fn write_back_time(holders: u32) -> Duration {
+    WRITE_BACK_TIME + read_interval(holders) - READ_INTERVAL
+}
+
+/// The time that a sole holder has to write back. A handoff from another library is that much slower.
+const WRITE_BACK_TIME: Duration = Duration::from_millis(100);
+
 /// The interval within which a watch reads a node only once.
 pub const READ_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -6,7 +6,7 @@
 //!
 //! - If the node has restarted since, the waiter keeps away until the expiry that it has seen. The
 //!   holder may be a script that cannot write back. A release record ends that wait.
-//! - Otherwise it gives the holder [a moment](WRITE_BACK_TIME) to write the key back.
+//! - Otherwise it gives the holder [a moment](write_back_time) to write the key back.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use crate::{
         connection::session::WaitQuery,
         kind::Sharing,
         request::Request,
-        rules::{READ_INTERVAL, read_interval},
+        rules::write_back_time,
         util::{LeaseId, NodeId, NodeSet, RequestId},
         wire::queue::{Place, State},
     },
@@ -193,11 +193,10 @@ impl Waiting<'_> {
     ) -> Status {
         let (request, waiter) = self.parts(query.request);
         let spec = request.spec();
-        // Each holder of a permit must write back, and reads less often the more there are.
-        let grace = match request.kind().sharing() {
-            Sharing::Permits => WRITE_BACK_TIME + read_interval(spec.max_holders) - READ_INTERVAL,
-            Sharing::None | Sharing::Readers => WRITE_BACK_TIME,
-        };
+        // The waiter knows how many holders a semaphore has, but not how many readers.
+        let holders =
+            if request.kind().sharing() == Sharing::Permits { spec.max_holders } else { 1 };
+        let grace = write_back_time(holders);
         let sighting = waiter.sightings.at(query.key_index.into(), node);
         match &mut sighting.doubt {
             Doubt::Restarted if is_released => *sighting = Sighting::default(),
@@ -207,10 +206,6 @@ impl Waiting<'_> {
         Status::Quarantined { until: sighting.doubted_until().min(now.after(REJOIN_INTERVAL)) }
     }
 }
-
-/// The time that a holder has to notice a deletion and write its key back. A handoff from another
-/// library is that much slower.
-const WRITE_BACK_TIME: Duration = Duration::from_millis(100);
 
 /// The interval at which a waiter asks for a vanished key, because no notification reports a
 /// write-back or a release record.

@@ -134,8 +134,14 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             with_step(&[token, ttl().as_bytes(), number(round).as_bytes()], script_args, run_with);
         }
         Script::RepairListed => {
-            let len = 2 + usize::from(kind.has_admission_rule());
-            run_with(&[value, ttl().as_bytes(), number(max_holders).as_bytes()][..len]);
+            let is_permit = kind.has_admission_rule();
+            let len = if script_args.stand_ins > 0 { 5 } else { 2 + usize::from(is_permit) };
+            let ttl = ttl();
+            let permits = number(if is_permit { max_holders } else { 0 });
+            let others = number(script_args.stand_ins);
+            let others_ttl = millis(script_args.stand_in_ttl);
+            let numbers = [&ttl, &permits, &others, &others_ttl].map(|it| it.as_bytes());
+            run_with(&[&[value], &numbers[..]].concat()[..len]);
         }
         Script::ReleaseAny => run_with(&[token]),
         Script::Release | Script::ReleaseAll | Script::ReleaseListed => with_hold(args, run_with),
@@ -481,6 +487,8 @@ mod tests {
                 fencing_block_len: 1,
                 lacks_hincrby: false,
                 checks_key: false,
+                stand_ins: 0,
+                stand_in_ttl: Duration::ZERO,
                 source: None,
                 step: ExtendStep::Raise,
             },

@@ -244,7 +244,7 @@ impl Call {
 
     fn repair_listed(&self, now: Time, server: &mut Server) -> Vec<u8> {
         let key = &self.keys[0];
-        let permits = self.rest.get(1);
+        let permits = self.rest.get(1).filter(|permits| **permits > 0);
         let (heading, kind) = if permits.is_some() { (PERMITS, 'p') } else { (SHARED, 'r') };
         let mut list = if self.is_list_or_absent(now, server, heading) {
             self.list(now, server)
@@ -254,7 +254,9 @@ impl Call {
             return number(if self.holds(now, server, key) { 4 } else { -4 });
         };
         if list.own.as_ref().is_none_or(|own| own.kind != kind) {
-            if let Some(permits) = permits {
+            if let (0, &[_, _, others, ttl]) = (list.holders(), &self.rest[..]) {
+                list.add_stand_ins(now, kind, others, ttl);
+            } else if let (false, Some(permits)) = (list.remove_stand_in(), permits) {
                 let largest = list.limits().map(u64::from).fold(*permits, u64::max);
                 if list.holders() >= index(largest) {
                     return number(-4);

@@ -22,6 +22,9 @@ pub struct List {
     pub own: Option<Line>,
 }
 
+/// The end of a stand-in's token.
+const STAND_IN_SUFFIX: &str = "00000000000000000000000000000000";
+
 /// One entry in the holder list of a shared lock or semaphore.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Line {
@@ -103,6 +106,19 @@ impl List {
     /// Returns `true` if the list contains the wait queue's reservation, whose token is all zeros.
     pub fn is_reserved_by_queue(&self) -> bool {
         self.lines.iter().any(|line| line.kind == 'w' && line.token.starts_with(&"0".repeat(40)))
+    }
+
+    /// Appends `count` stand-ins for holders that have yet to write their entries back.
+    pub fn add_stand_ins(&mut self, now: Time, kind: char, count: u64, left: u64) {
+        for number in 1..=count {
+            self.add(now, kind, left, &format!("{} {number:08x}{STAND_IN_SUFFIX}", millis(now)));
+        }
+    }
+
+    /// Removes the last stand-in, and returns `true` if there was one.
+    pub fn remove_stand_in(&mut self) -> bool {
+        let is_stand_in = |line: &Line| line.kind != 'w' && line.token.ends_with(STAND_IN_SUFFIX);
+        self.lines.iter().rposition(is_stand_in).map(|index| self.lines.remove(index)).is_some()
     }
 
     /// Appends an entry that expires in `left` milliseconds.

@@ -317,6 +317,8 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
             source: (kind == LockKind::Shared && rng.coin())
                 .then(|| rng.pick(&TOKENS).parse().unwrap()),
             step: rng.pick(&STEPS),
+            stand_ins: rng.pick(&[0, 0, 1, 2]),
+            stand_in_ttl: Duration::from_secs(50),
             fencing_block_len: rng.pick(&[1, 1, 8]),
             max_holders: rng.pick(&[1, 2, 3, 100]),
             stores_limit: kind == LockKind::Permit && rng.permille(800),

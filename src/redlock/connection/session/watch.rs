@@ -53,7 +53,7 @@ pub struct Reading {
     pub is_tracked: bool,
     /// `true` for the last key of the lock.
     pub is_last: bool,
-    /// The number of the key's holders, if the read is only for deletion.
+    /// The number of the key's holders, or zero if it lacks the lock.
     pub holders: u32,
 }
 
@@ -151,6 +151,7 @@ impl Session {
         if let Some(Snapshot { holders, waiters }) = reply {
             reading.lacks_lock = !holders.contains(&watcher.holder);
             if !reading.lacks_lock {
+                reading.holders = holders.len().try_into().unwrap_or(u32::MAX);
                 reading.has_waiter = waiters.iter().flatten().any(|it| Some(*it) != watcher.ticket);
                 reading.is_tracked = tracks && waiters.is_some() && self.sends_notifications();
             }

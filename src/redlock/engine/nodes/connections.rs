@@ -359,6 +359,9 @@ impl Engine {
     /// Handles the reply of `node` to a read by the watch of lease `id`.
     fn handle_reading(&mut self, now: Time, node: NodeId, id: LeaseId, reading: Reading) {
         self.leases.mark(id);
+        if reading.holders > 0 {
+            self.leases[id].record_presence(reading.holders);
+        }
         let Some(absent) = self.watching().record_reading(node, id, reading) else {
             return;
         };

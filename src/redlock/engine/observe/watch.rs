@@ -463,7 +463,7 @@ pub(in crate::redlock::engine) fn interpret(
             (holders.iter().any(|holder| is_ours(&holder.token)), holders.len())
         }
     };
-    let holders = holders.try_into().unwrap_or(u32::MAX);
+    let holders = if has_lock { holders.try_into().unwrap_or(u32::MAX) } else { 0 };
     Reading { lacks_lock: !has_lock, is_tracked: has_lock, holders, ..failed }
 }
 
