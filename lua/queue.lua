@@ -22,6 +22,7 @@
 -- queue/general.lua has the rules. Two short paths, queue/join.lua and queue/handoff.lua, reach the same results for
 -- the most common calls. tests/servers/scripts/queue.rs compares all three with one model.
 -- luacheck: read globals hand_off join_at_back run_general
+-- luacheck: globals ARGV
 local is_only_serving = not ARGV[4] and tonumber(ARGV[2]) == 0
 
 -- A server tracks a key until its next write. The lock or its queue may have been absent when the

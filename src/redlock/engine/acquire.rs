@@ -219,7 +219,9 @@ impl Engine {
             // All slots of a request count, so that it does not keep choosing a quarantined one.
             let quarantine =
                 self.quarantines.attempt_error(now, node, lease.is_adopted(), request.keys());
-            match quarantine.or_else(|| self.waiters.forgotten_lock_error(now, by, request, node)) {
+            match quarantine
+                .or_else(|| self.waiters.forgotten_lock_error(now, request, lease.keys(), node))
+            {
                 None => targets.insert(node),
                 Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
             }

@@ -53,7 +53,7 @@ impl Engine {
         if verb == Verb::Release {
             self.send_hold_records(now, command.lease, targets);
             self.send_release_records(now, command.lease, targets);
-            if self.waiters.has_listeners() {
+            if self.waiters.has_sightings() {
                 let freed = self.leases[command.lease].frees(verb, targets);
                 self.waiting().released_here(command.lease, freed);
             }

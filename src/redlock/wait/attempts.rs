@@ -131,8 +131,9 @@ impl Waiting<'_> {
         let is_failing = |(node, vote): &(NodeId, &Vote)| match vote {
             // The waiter knows when a quarantine ends, unless a cluster's router keeps track of it.
             Vote::NotSent(NodeError::Restarted { .. }) => {
+                let is_forgotten = |key| self.waiters.forgotten.expiry(now, key, *node).is_some();
                 self.sessions[node.index()].is_cluster()
-                    && !waiter.sightings.has_forgotten(now, *node)
+                    && !self.requests[id].keys().any(is_forgotten)
             }
             Vote::NotSent(_) | Vote::Unknown(_) if !self.sessions[node.index()].is_ready() => false,
             Vote::NotSent(_) | Vote::Failed(_) => true,

@@ -34,6 +34,7 @@ impl Waiting<'_> {
         offer: Option<Offer>,
     ) {
         let id = query.request;
+        let is_rejoin = self.is_absence_doubted(now, node, query);
         let request = &self.requests[id];
         let waiter = self.waiters.by_request.at(id.slot());
         let session = &mut self.sessions[node.index()];
@@ -47,9 +48,7 @@ impl Waiting<'_> {
             key: queried_key(request, query),
             ticket: ticket.unwrap_or(Ticket::NONE),
             operation: match ticket {
-                Some(_) if waiter.sightings.is_doubted(now, query.key_index.into(), node) => {
-                    Operation::Rejoin(entry, offer)
-                }
+                Some(_) if is_rejoin => Operation::Rejoin(entry, offer),
                 Some(_) => Operation::Join(entry, offer),
                 None => Operation::Leave,
             },
@@ -128,10 +127,10 @@ impl Waiting<'_> {
         }
         let id = query.request;
         let needs_any_key = self.requests[id].needs_any_key();
-        let waiter = self.waiter(id);
         if let Answer::Notice { notice: Notice::Place(place), .. } = answer {
-            waiter.sightings.record_place(now, query.key_index.into(), node, place);
+            self.place_seen(now, id, query.key_index.into(), node, place);
         }
+        let waiter = self.waiter(id);
         let status = match answer {
             Answer::Notice { notice: Notice::Place(place), .. } if place.is_turn() => {
                 if matches!(waiter.state, State::Queued(Queued { has_offer: true, .. })) {
@@ -207,6 +206,9 @@ impl Waiting<'_> {
         let Some((id, index)) = self.find_entry(key, ticket) else {
             return false;
         };
+        if self.waiters.is_queued(id) {
+            self.place_seen(now, id, index, node, place);
+        }
         let fresh_for = fresh_for(self.requests[id].spec(), self.settings);
         let can_offer = self.can_offer(id);
         let waiter = self.waiters.by_request.at(id.slot());
@@ -227,7 +229,6 @@ impl Waiting<'_> {
         else {
             return true;
         };
-        waiter.sightings.record_place(now, index, node, place);
         if place.is_turn() {
             report.status = Status::Open;
             waiter.presence.set_offer_mode(OfferMode::Allowed);

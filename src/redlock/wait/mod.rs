@@ -87,6 +87,7 @@ use smallvec::SmallVec;
 
 use self::{
     budget::JoinBudget,
+    sightings::ForgottenLocks,
     timer::Timer,
     waiter::{State, Waiter},
 };
@@ -128,6 +129,7 @@ pub(super) struct Waiters {
     /// The number of places in local queues that have been assigned.
     serial: u64,
     budget: JoinBudget,
+    forgotten: ForgottenLocks,
 }
 
 /// Some waiters, each with the index of one of its keys.
@@ -143,6 +145,7 @@ impl Waiters {
             locker: id % Ticket::LOCKERS,
             serial: 0,
             budget: JoinBudget::default(),
+            forgotten: ForgottenLocks::default(),
         }
     }
 

@@ -27,15 +27,15 @@ impl Waiting<'_> {
         if !self.is_current(query) {
             return;
         }
+        if let RemainingTtl::ExpiresIn(ttl) = ttl {
+            self.expiry_seen(now, node, query, now.after(ttl));
+        }
         let id = query.request;
         let is_tracked = self.sessions[node.index()].sends_notifications()
             && ttl != RemainingTtl::Unknown
             && !self.waiter(id).distrusts_tracking();
         let index = query.key_index.into();
         let waiter = self.waiter(id);
-        if let RemainingTtl::ExpiresIn(ttl) = ttl {
-            waiter.sightings.record_expiry(index, node, now.after(ttl));
-        }
         let is_polling = waiter.is_polling();
         let is_staying = waiter.holders.is_staying(index, node);
         let round_trip = waiter.history.round_trip;

@@ -34,17 +34,7 @@ impl Waiting<'_> {
             _ if self.waiter(query.request).failing.contains(node) => Status::Unknown,
             RemainingTtl::ExpiresIn(ttl) => taken(Some(ttl)),
             RemainingTtl::NoExpiry => taken(None),
-            RemainingTtl::Gone => {
-                let sightings = &mut self.waiter(query.request).sightings;
-                let index = query.key_index.into();
-                match sightings.forgotten_until(now, index, node) {
-                    Some(until) => Status::Quarantined { until },
-                    None => {
-                        sightings.forget(index, node);
-                        Status::Open
-                    }
-                }
-            }
+            RemainingTtl::Gone => self.absence_seen(now, node, query),
             RemainingTtl::Unknown => Status::Unknown,
         };
         self.record_reply(now, node, query, status);

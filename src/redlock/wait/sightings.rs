@@ -2,17 +2,18 @@
 //!
 //! A waiter remembers until when it has seen each key held. Before that time, it *rejoins*: its
 //! join has no effect if the key is absent. A release by this crate leaves a grant or a reservation
-//! in the key, so an absent key was deleted, lost, or released by another library.
+//! in the key, so an absent key was deleted, lost, or released by another library. The waiter gives
+//! the holder [a moment](write_back_time) to write it back.
 //!
-//! - If the node has restarted since, the waiter keeps away until the expiry that it has seen. The
-//!   holder may be a script that cannot write back. A release record ends that wait.
-//! - Otherwise it gives the holder [a moment](write_back_time) to write the key back.
+//! If the node restarts, the lock is *forgotten*, and the locker's waiters keep away until the
+//! expiry that one of them has seen. The holder may be a script that cannot write back. That wait
+//! ends if the key returns, or a release record appears.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use smallvec::SmallVec;
 
-use super::{Waiters, Waiting, availability::Status, key_set::KeySet};
+use super::{Waiters, Waiting, availability::Status, entries::queried_key, key_set::KeySet};
 use crate::{
     error::NodeError,
     redlock::{
@@ -20,152 +21,178 @@ use crate::{
         kind::Sharing,
         request::Request,
         rules::write_back_time,
-        util::{LeaseId, NodeId, NodeSet, RequestId},
+        util::{LeaseId, NodeId, NodeSet, RequestId, names},
         wire::queue::{Place, State},
     },
     types::Time,
 };
 
-/// The holders that one waiter has seen. They are sorted by the index of the key and the node.
+/// The holders that one waiter has seen, sorted by the indices of the key and the node.
 #[derive(Debug, Default)]
-pub(super) struct Sightings(SmallVec<[((usize, NodeId), Sighting); 3]>);
+pub(super) struct Sightings(SmallVec<[((usize, usize), Sighting); 3]>);
 
 /// What a waiter has seen of the holders of one key on one node.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sighting {
     /// The key's latest known expiry.
     expiry: Time,
-    doubt: Doubt,
+    /// Until when an absent key does not show a free lock, because a release would have served this
+    /// waiter or an earlier one. It is in the past unless the waiter is queued.
+    doubted_until: Time,
 }
 
-/// The reason for which an absent key would not show a free lock.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-enum Doubt {
-    #[default]
-    None,
-    /// The waiter is queued, so a release before `until` would serve it or an earlier waiter.
-    Unserved { until: Time },
-    /// The node has restarted before the key's expiry.
-    Restarted,
-}
-
-impl Sighting {
-    /// Returns until when an absent key does not show a free lock.
-    fn doubted_until(&self) -> Time {
-        match self.doubt {
-            Doubt::None => Time::default(),
-            Doubt::Unserved { until } => until,
-            Doubt::Restarted => self.expiry,
-        }
-    }
-}
+/// The expiry of each forgotten lock, by the hash of its key and the index of the node.
+#[derive(Debug, Default)]
+pub(super) struct ForgottenLocks(BTreeMap<(u64, usize), Time>);
 
 impl Sightings {
-    fn get(&self, key: usize, node: NodeId) -> Sighting {
-        self.search(key, node).map(|index| self.0[index].1).unwrap_or_default()
-    }
-
     fn at(&mut self, key: usize, node: NodeId) -> &mut Sighting {
-        let index = self.search(key, node).unwrap_or_else(|index| {
-            self.0.insert(index, ((key, node), Sighting::default()));
+        let name = (key, node.index());
+        let index = self.0.binary_search_by_key(&name, |(name, _)| *name).unwrap_or_else(|index| {
+            self.0.insert(index, (name, Sighting::default()));
             index
         });
         &mut self.0[index].1
     }
 
-    fn search(&self, key: usize, node: NodeId) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&(key, node.index()), |((key, node), _)| (*key, node.index()))
-    }
-
-    /// Records the `place` that `node` has reported for the key with the index `key`.
-    pub(super) fn record_place(&mut self, now: Time, key: usize, node: NodeId, place: Place) {
-        let expiry = place.ttl.map(|ttl| now.after(ttl)).unwrap_or_default();
-        let sighting = self.at(key, node);
-        *sighting = match place.state {
-            State::Held => Sighting { expiry, doubt: Doubt::Unserved { until: expiry } },
-            // The place of a waiter for a holder list does not show the list's expiry.
-            State::Listed => {
-                Sighting { doubt: Doubt::Unserved { until: Time::NEVER }, ..*sighting }
-            }
-            State::Reserved | State::Turn => Sighting::default(),
-        };
-    }
-
-    /// Records that the key exists on `node` until `expiry`.
-    pub(super) fn record_expiry(&mut self, key: usize, node: NodeId, expiry: Time) {
-        let sighting = self.at(key, node);
-        sighting.expiry = expiry;
-        sighting.doubt = match sighting.doubt {
-            Doubt::Unserved { .. } => Doubt::Unserved { until: expiry },
-            Doubt::None | Doubt::Restarted => Doubt::None,
-        };
-    }
-
-    /// Forgets the holder of the key on `node`, which has left.
-    pub(super) fn forget(&mut self, key: usize, node: NodeId) {
-        *self.at(key, node) = Sighting::default();
-    }
-
     /// Records that the waiter is queued for no other keys than `keys`.
     pub(super) fn confine_to(&mut self, keys: &KeySet) {
         for ((key, _), sighting) in &mut self.0 {
-            if sighting.doubt != Doubt::Restarted && !keys.contains(*key) {
-                sighting.doubt = Doubt::None;
+            if !keys.contains(*key) {
+                sighting.doubted_until = Time::default();
             }
         }
     }
+}
 
-    /// Returns `true` if an absent key on `node` would not show a free lock.
-    pub(super) fn is_doubted(&self, now: Time, key: usize, node: NodeId) -> bool {
-        now < self.get(key, node).doubted_until()
+impl ForgottenLocks {
+    /// Returns the expiry of the lock `key` if `node` has forgotten it, and that is still ahead.
+    pub(super) fn expiry(&self, now: Time, key: &[u8], node: NodeId) -> Option<Time> {
+        self.0.get(&(names::hash(key), node.index())).copied().filter(|expiry| now < *expiry)
     }
 
-    /// Returns the expiry of the key if `node` has restarted before it, and it is still ahead.
-    pub(super) fn forgotten_until(&self, now: Time, key: usize, node: NodeId) -> Option<Time> {
-        let sighting = self.get(key, node);
-        (sighting.doubt == Doubt::Restarted && now < sighting.expiry).then_some(sighting.expiry)
-    }
-
-    /// Returns `true` if a restart of `node` keeps the waiter from any key.
-    pub(super) fn has_forgotten(&self, now: Time, node: NodeId) -> bool {
-        self.0.iter().any(|((key, _), _)| self.forgotten_until(now, *key, node).is_some())
+    fn remove(&mut self, key: &[u8], node: NodeId) {
+        self.0.remove(&(names::hash(key), node.index()));
     }
 }
 
 impl Waiters {
-    /// Returns an error if a restart of `node` has lost a lock that the attempt of request `id`
-    /// would take.
+    /// Returns an error if `node` has forgotten a lock on one of the `keys` of an attempt.
+    ///
+    /// Only a waiter finds a release record, so a try is kept away only beside one.
     #[inline]
-    pub(in crate::redlock) fn forgotten_lock_error(
+    pub(in crate::redlock) fn forgotten_lock_error<'a>(
         &self,
         now: Time,
-        id: RequestId,
         request: &Request,
+        keys: impl Iterator<Item = &'a [u8]>,
         node: NodeId,
     ) -> Option<NodeError> {
-        request.spec().deadline?;
-        let sightings = &self.by_request.get(id.slot())?.sightings;
-        let slot = request.slots().current();
-        let keys = sightings.0.iter().map(|((key, _), _)| *key);
-        let keys = keys.filter(|key| slot.is_none_or(|slot| slot == *key));
-        let until = keys.filter_map(|key| sightings.forgotten_until(now, key, node)).max()?;
-        Some(NodeError::Restarted { stays_away: until.since(now) })
+        if self.forgotten.0.is_empty() {
+            return None;
+        }
+        let has_waiter = |key: &&[u8]| {
+            let hash = names::hash(key);
+            let mut listeners = self.listeners.range((hash, 0, 0)..=(hash, u32::MAX, usize::MAX));
+            !request.is_try() || listeners.next().is_some()
+        };
+        let expiries =
+            keys.filter(has_waiter).filter_map(|key| self.forgotten.expiry(now, key, node));
+        Some(NodeError::Restarted { stays_away: expiries.max()?.since(now) })
     }
 
-    /// Returns `true` if any waiter has asked the nodes about its keys.
-    pub(in crate::redlock) fn has_listeners(&self) -> bool {
-        !self.listeners.is_empty()
+    /// Returns `true` if the release of a lock may concern a waiter's sightings.
+    pub(in crate::redlock) fn has_sightings(&self) -> bool {
+        !self.listeners.is_empty() || !self.forgotten.0.is_empty()
     }
 }
 
 impl Waiting<'_> {
+    /// Returns `true` if the key of `query` may be absent from `node` although it has a holder.
+    pub(super) fn is_absence_doubted(&mut self, now: Time, node: NodeId, query: WaitQuery) -> bool {
+        let key = queried_key(&self.requests[query.request], query);
+        self.waiters.forgotten.expiry(now, key, node).is_some()
+            || now < self.sighting(query.request, query.key_index.into(), node).doubted_until
+    }
+
+    /// Records the `place` that `node` has reported to request `id` for its key `index`.
+    pub(super) fn place_seen(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        index: usize,
+        node: NodeId,
+        place: Place,
+    ) {
+        let expiry = place.ttl.map(|ttl| now.after(ttl)).unwrap_or_default();
+        let sighting = self.sighting(id, index, node);
+        *sighting = match place.state {
+            State::Held => Sighting { expiry, doubted_until: expiry },
+            // The place of a waiter for a holder list does not show the list's expiry.
+            State::Listed => Sighting { doubted_until: Time::NEVER, ..*sighting },
+            State::Reserved | State::Turn => Sighting::default(),
+        };
+        self.clear_forgotten(id, index, node);
+    }
+
+    /// Records that the key of `query` exists on `node` until `expiry`.
+    pub(super) fn expiry_seen(&mut self, now: Time, node: NodeId, query: WaitQuery, expiry: Time) {
+        let index = query.key_index.into();
+        let sighting = self.sighting(query.request, index, node);
+        sighting.expiry = expiry;
+        if now < sighting.doubted_until {
+            sighting.doubted_until = expiry;
+        }
+        self.clear_forgotten(query.request, index, node);
+    }
+
+    /// Records that a polling waiter has not found the key of `query` on `node`, and returns the
+    /// node's status. Such a waiter cannot tell a release from a deletion.
+    pub(super) fn absence_seen(&mut self, now: Time, node: NodeId, query: WaitQuery) -> Status {
+        *self.sighting(query.request, query.key_index.into(), node) = Sighting::default();
+        let key = queried_key(&self.requests[query.request], query);
+        match self.waiters.forgotten.expiry(now, key, node) {
+            Some(until) => Status::Quarantined { until },
+            None => Status::Open,
+        }
+    }
+
+    /// Records that a rejoin has not found the key of `query` on `node`, and returns the node's
+    /// status.
+    pub(super) fn key_vanished(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        query: WaitQuery,
+        is_released: bool,
+    ) -> Status {
+        let index = query.key_index.into();
+        if is_released {
+            self.clear_forgotten(query.request, index, node);
+        }
+        let request = &self.requests[query.request];
+        let forgotten_until = self.waiters.forgotten.expiry(now, queried_key(request, query), node);
+        // The waiter knows how many holders a semaphore has, but not how many readers.
+        let is_permit = request.kind().sharing() == Sharing::Permits;
+        let grace = write_back_time(if is_permit { request.spec().max_holders } else { 1 });
+        let sighting = self.sighting(query.request, index, node);
+        sighting.doubted_until = sighting.doubted_until.min(now.after(grace));
+        let until = match forgotten_until {
+            Some(expiry) => expiry.min(now.after(REJOIN_INTERVAL)),
+            None => sighting.doubted_until,
+        };
+        Status::Quarantined { until }
+    }
+
     /// Records that a server of `node` was restarted or replaced.
     pub(crate) fn node_restarted(&mut self, now: Time, node: NodeId) {
-        for id in self.all_listeners() {
-            for ((_, seen_on), sighting) in &mut self.waiter(id).sightings.0 {
-                if *seen_on == node {
-                    sighting.doubt = Doubt::Restarted;
-                }
+        self.waiters.forgotten.0.retain(|_, expiry| now < *expiry);
+        for (id, index) in self.listeners(None) {
+            let Sighting { expiry, .. } = std::mem::take(self.sighting(id, index, node));
+            if now < expiry {
+                let key = self.requests[id].keys().nth(index).expect("the request has that key");
+                let known = self.waiters.forgotten.0.entry((names::hash(key), node.index()));
+                known.and_modify(|known| *known = expiry.max(*known)).or_insert(expiry);
             }
         }
         self.node_connected(now, node);
@@ -177,36 +204,25 @@ impl Waiting<'_> {
         let leases = self.leases;
         for key in leases[id].keys() {
             for (request, index) in self.listeners(Some(key)) {
-                let sightings = &mut self.waiter(request).sightings;
-                nodes.for_each(|node| sightings.forget(index, node));
+                nodes.for_each(|node| *self.sighting(request, index, node) = Sighting::default());
             }
+            nodes.for_each(|node| self.waiters.forgotten.remove(key, node));
         }
     }
 
-    /// Records that the key of `query` has vanished from `node`, and returns the node's status.
-    pub(super) fn key_vanished(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        query: WaitQuery,
-        is_released: bool,
-    ) -> Status {
-        let (request, waiter) = self.parts(query.request);
-        let spec = request.spec();
-        // The waiter knows how many holders a semaphore has, but not how many readers.
-        let holders =
-            if request.kind().sharing() == Sharing::Permits { spec.max_holders } else { 1 };
-        let grace = write_back_time(holders);
-        let sighting = waiter.sightings.at(query.key_index.into(), node);
-        match &mut sighting.doubt {
-            Doubt::Restarted if is_released => *sighting = Sighting::default(),
-            Doubt::Unserved { until } => *until = now.after(grace).min(*until),
-            Doubt::Restarted | Doubt::None => {}
+    /// Records that `node` no longer hides a forgotten lock on the key `index` of request `id`.
+    fn clear_forgotten(&mut self, id: RequestId, index: usize, node: NodeId) {
+        if !self.waiters.forgotten.0.is_empty() {
+            let key = self.requests[id].keys().nth(index).expect("the request has that key");
+            self.waiters.forgotten.remove(key, node);
         }
-        Status::Quarantined { until: sighting.doubted_until().min(now.after(REJOIN_INTERVAL)) }
+    }
+
+    fn sighting(&mut self, id: RequestId, index: usize, node: NodeId) -> &mut Sighting {
+        self.waiter(id).sightings.at(index, node)
     }
 }
 
-/// The interval at which a waiter asks for a vanished key, because no notification reports a
+/// The interval at which a waiter asks for a forgotten lock, because no notification reports a
 /// write-back or a release record.
 const REJOIN_INTERVAL: Duration = Duration::from_secs(1);
