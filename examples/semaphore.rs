@@ -13,12 +13,11 @@
 
 use std::{error::Error, pin::pin, time::Duration};
 
-use quorlock::{AcquireError, Fencing, KeepAlive, LockGuard, Locker, testing::Servers};
+use quorlock::{AcquireError, Fencing, LockGuard, Locker, testing::Servers};
 use tokio::time::timeout;
 
 async fn import(locker: &Locker) -> Result<LockGuard, AcquireError> {
-    let permit = locker.semaphore("imports", 3).timeout(Duration::from_secs(60));
-    permit.keep_alive(KeepAlive::default()).await
+    locker.semaphore("imports", 3).timeout(Duration::from_secs(60)).await
 }
 
 #[tokio::main]

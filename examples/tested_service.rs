@@ -3,11 +3,11 @@
 //! The tests use in-process nodes and need no server. Run them with
 //! `cargo test --features testing --example tested_service`.
 
-use quorlock::{AcquireError, KeepAlive, Locker, testing::Cluster};
+use quorlock::{AcquireError, Locker, testing::Cluster};
 
 /// Sends invoices for as long as this process holds the lock, and returns how many it sent.
 fn send_invoices(locker: &Locker, mut send: impl FnMut(u32)) -> Result<usize, AcquireError> {
-    let guard = locker.lock("invoices").keep_alive(KeepAlive::default()).try_acquire()?;
+    let guard = locker.lock("invoices").try_acquire()?;
     Ok((1..=9).take_while(|_| guard.is_valid()).map(&mut send).count())
 }
 

@@ -18,7 +18,7 @@ shell_scripts() {
 
 dependency_budget() {
     local crates
-    crates=$(cargo tree --edges normal --prefix none | sort -u | grep -vc '^quorlock ')
+    crates=$(cargo tree --edges normal --prefix none --no-dedupe | sort -u | grep -vc '^quorlock ')
     echo "$crates crates without features (at most 14)"
     [ "$crates" -le 14 ]
 }

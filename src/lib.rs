@@ -12,27 +12,23 @@
 //! [Waiters take turns](manual::waiting). They queue on the nodes in order of arrival, and are
 //! notified when the lock is free.
 //!
-//! A lock expires after its *TTL*, 10 s by default. **Work that can take longer needs
-//! [`KeepAlive`]**, which extends the lock while you hold it.
+//! A lock lasts as long as its guard. If the holder crashes, the lock expires after its *TTL*, 10 s
+//! by default. If a server [loses the lock](manual::lock_types#losing-a-lock), the holder is told
+//! to stop, and keeps others out until it has.
 //!
 //! # Examples
 //!
 //! ```
 //! # let servers = quorlock::testing::Servers::start(3)?;
 //! # let urls = servers.patient_urls();
-//! use std::time::Duration;
-//! use quorlock::{KeepAlive, Locker};
+//! use quorlock::Locker;
 //!
 //! let locker = Locker::connect(urls)?; // "redis://10.0.0.1", "redis://10.0.0.2", …
-//! let guard = locker
-//!     .lock("orders/42")
-//!     .keep_alive(KeepAlive::default())
-//!     .timeout(Duration::from_secs(2))
-//!     .acquire()?;
+//! let guard = locker.lock("orders/42").acquire()?;
 //!
-//! assert!(guard.is_valid()); // do the work here
-//!
-//! guard.release()?; // dropping the guard also releases the lock, without waiting
+//! // Releases the lock afterwards, and fails if it was lost meanwhile.
+//! let shipped = guard.run_blocking(|lost| (0..3).take_while(|_| !lost.is_lost()).count())?;
+//! assert_eq!(shipped, 3);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -43,10 +39,10 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let servers = quorlock::testing::Servers::start(1)?;
 //! # let url = servers.patient_urls().remove(0);
-//! use quorlock::{KeepAlive, Locker};
+//! use quorlock::Locker;
 //!
 //! let locker = Locker::connect_async([url]).await?; // "redis://127.0.0.1:6379"
-//! let guard = locker.lock("orders/42").keep_alive(KeepAlive::default()).await?;
+//! let guard = locker.lock("orders/42").await?;
 //!
 //! // `run` cancels the work if the lock is lost, and releases the lock afterwards.
 //! let total = guard.run(async { 40 + 2 }).await?;
@@ -56,20 +52,18 @@
 //! ```
 //!
 //! The holder may rely on the lock for its *validity*, which is the TTL minus the elapsed time and
-//! an allowance for [clock drift](Drift). Without keep-alive, [`LockGuard::extend`] renews it. A
+//! an allowance for [clock drift](Drift). The locker [renews it](KeepAlive) in the background. A
 //! failed operation reports the vote of each node in an [`Attempt`].
 //!
 //! # Choosing a locker
 //!
 //! - [`Locker`] suits most programs. It is shared between threads and tasks, and offers both
 //!   blocking methods and futures.
-//! - [`LocalLocker`] serves a single thread and has the lowest latency.
 //! - [`ShardedLocker`] spreads resources over several groups of nodes for higher throughput.
 //!
 //! Besides exclusive locks, each locker provides [shared (read) locks](LockRequest::shared),
-//! [semaphores](Locker::semaphore), [numbered slots](Locker::slots) and [multi-resource
-//! locks](Locker::lock_all). Keep-alive and [leader election](Leader) need a `Locker` or
-//! `ShardedLocker`.
+//! [semaphores](Locker::semaphore), [numbered slots](Locker::slots), [multi-resource
+//! locks](Locker::lock_all) and [leader election](Leader).
 //!
 //! # Limitations
 //!
@@ -81,10 +75,10 @@
 //!   writes with a [`FencingToken`].
 //! - Servers expire keys by their wall clock. Setting a server's clock forward frees its locks
 //!   early.
-//! - A restarted server may have lost its keys and can then grant the same locks again. So may a
-//!   replica after a failover. See [`RestartGuard`].
-//! - A full server can evict a held lock, and a flush deletes it. Caches and managed services often
-//!   evict by default, so set `maxmemory-policy noeviction`.
+//! - A holder needs time to restore a key that a server has lost. Another client can take the lock
+//!   within a round trip of a flush or an eviction, or after one in the hold's first 0.1 s. It can
+//!   also do so if the holder cannot reach a restarted server before its
+//!   [quarantine](RestartGuard) ends.
 //!
 //! Within these limits, a lock is safe if clock rates differ by no more than the [drift
 //! allowance](Drift), the nodes are independent masters, and all clients use the same nodes.

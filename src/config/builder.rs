@@ -34,16 +34,12 @@ use crate::{
 /// The [recommended settings](crate::manual::guarantees) for a payment service:
 ///
 /// ```
-/// use std::time::Duration;
-/// use quorlock::{Builder, Fencing, KeepAlive, RestartGuard};
+/// use quorlock::{Builder, Fencing};
 ///
 /// let builder = Builder::new()
 ///     .nodes(["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"])
 ///     .password("hunter2")
 ///     .key_prefix("billing/")
-///     .keep_alive(KeepAlive::default())
-///     .restart_guard(RestartGuard::Always)
-///     .ttl_max(Duration::from_secs(30))
 ///     .fencing(Fencing::OneRoundTrip);
 /// builder.validate()?; // `builder.connect()` returns the locker.
 ///

@@ -17,12 +17,15 @@ use crate::{
     types::Resource,
 };
 
-/// A single-threaded client for distributed locks on N independent Redis or Valkey masters.
+/// A single-threaded client whose locks are fixed leases.
 ///
-/// A `LocalLocker` performs its I/O on the calling thread, so it has lower latency than a
-/// [`Locker`](crate::Locker). It uses one connection per node, or more for a Sentinel or cluster
-/// node, and can hold any number of locks. Neither the locker nor its guards can be sent to another
-/// thread.
+/// **A `LocalLocker` has no thread, so it neither extends nor watches its locks.** Each expires with
+/// its TTL unless you call [`LocalGuard::extend`], even while its guard exists. Most programs should
+/// use a [`Locker`](crate::Locker).
+///
+/// It performs its I/O on the calling thread, so it has the lowest latency. It uses one connection
+/// per node, or more for a Sentinel or cluster node, and can hold any number of locks. Neither the
+/// locker nor its guards can be sent to another thread.
 ///
 /// The locker makes progress only during method calls. Between calls, it does not read, write or
 /// reconnect. Short-lived helper threads handle blocking work, namely DNS lookups and reading

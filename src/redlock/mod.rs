@@ -16,7 +16,8 @@
 //! - **Session**: the engine's connection to one node, with the commands that await replies.
 //! - **Distance**: the shortest recent round-trip time to a node.
 //! - **Quarantine**: the period after a restart or failover in which this client takes no new locks
-//!   from a server, because the server may have lost earlier ones.
+//!   from a server, because the server may have lost earlier ones. A *start-up quarantine* is the
+//!   limited one of a young server that the client meets for the first time.
 //! - **Marker**: one of two helper keys that clients maintain. The *failover marker* records since
 //!   when a server has been the master. The *contention marker* lets a wait queue and clients that
 //!   do not use it request a turn from each other.
@@ -51,6 +52,7 @@
 //! - **Ticket**: a waiter's rank, which is the same in the wait queues of all nodes. Lower tickets
 //!   are served first.
 //! - **Check**: the queries that a waiter sends between attempts, one per key to each node.
+//! - **Rejoin**: a check that leaves an absent key alone, because its holder may write it back.
 //! - **Offer**: a lock token that a waiter leaves in the wait queues, so that the nodes can grant
 //!   it the lock as part of the previous holder's release.
 //! - **Called waiter**: a waiter whose turn has come, and for which a node briefly reserves the lock.
@@ -64,8 +66,11 @@
 //!
 //! - **Repair**: writing a held lock to a node that lacks it. That node votes only after a later
 //!   extension has succeeded.
+//! - **Write-back**: the immediate repair of a key that has *vanished* from a node before its
+//!   expiry. A *defending* lease does this for a guard that is lost but not yet dropped.
 //! - **Stamp**: a random number in a lock's value, without which no extension lowers the expiry.
-//! - **Watch**: a holder's tracking of its lock and the lock's wait queues, to learn of waiters.
+//! - **Watch**: a holder's tracking of its lock and the lock's wait queues, to learn of deletions
+//!   and waiters.
 //! - **Handoff**: passing a held lock to a local waiter without contacting any node. The lease
 //!   keeps its lock token and gets a new ID.
 //! - **Idle lease**: a lease whose holder has released it, but whose keys stay on the nodes for a

@@ -82,7 +82,7 @@ pub struct Node {
 ///
 /// ```
 /// use std::time::Duration;
-/// use quorlock::{KeepAlive, Locker, LostReason, testing::{Cluster, Outcome}};
+/// use quorlock::{Locker, LostReason, testing::{Cluster, Outcome}};
 ///
 /// let cluster = Cluster::new(1);
 /// let locker = Locker::connect(cluster.urls())?;
@@ -92,7 +92,7 @@ pub struct Node {
 ///
 /// cluster.set(Outcome::LostAfter(Duration::from_millis(10)));
 /// let request = locker.lock("other").ttl(Duration::from_millis(300));
-/// let guard = request.keep_alive(KeepAlive::default()).try_acquire()?;
+/// let guard = request.try_acquire()?;
 /// assert_eq!(guard.lost_signal().wait(), LostReason::Refused);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```

@@ -53,11 +53,11 @@ impl Servers {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use quorlock::{KeepAlive, Locker, LostReason, testing::Servers};
+    /// use quorlock::{Locker, LostReason, testing::Servers};
     ///
     /// let servers = Servers::start(3)?;
     /// let locker = Locker::connect(servers.patient_urls())?;
-    /// let request = locker.lock("r").ttl(Duration::from_secs(6)).keep_alive(KeepAlive::default());
+    /// let request = locker.lock("r").ttl(Duration::from_secs(6));
     /// let guard = request.try_acquire()?;
     /// servers.take_away("r")?;
     /// assert_eq!(guard.lost_signal().wait(), LostReason::Refused);

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorlock::{Fencing, FencingToken, KeepAlive, Locker};
+use quorlock::{Fencing, FencingToken, Locker};
 use rusqlite::{Connection, TransactionBehavior, params};
 
 use crate::Result;
@@ -18,7 +18,7 @@ pub fn transfer(
 ) -> Result<bool> {
     let accounts = [from, to].map(|account| format!("accounts/{account}"));
     let request = locker.lock_all(&accounts).timeout(Duration::from_secs(60));
-    let guard = request.keep_alive(KeepAlive::default()).fencing(Fencing::Confirmed).acquire()?;
+    let guard = request.fencing(Fencing::Confirmed).acquire()?;
     // Slow work that reads both accounts would go here.
     book(database, guard.fencing_token().ok_or("no token")?, [from, to], amount)
 }

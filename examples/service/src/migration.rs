@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorlock::{KeepAlive, Locker};
+use quorlock::Locker;
 use rusqlite::{Connection, TransactionBehavior};
 
 use crate::Result;
@@ -12,7 +12,7 @@ use crate::Result;
 /// calls this before it starts serving.
 pub fn migrate(locker: &Locker, database: &mut Connection) -> Result<usize> {
     let request = locker.lock("orders/migration").timeout(Duration::from_secs(600));
-    let guard = request.keep_alive(KeepAlive::default()).acquire()?;
+    let guard = request.acquire()?;
     let mut steps = 0;
     while take_step(database)? {
         steps += 1;

@@ -9,7 +9,7 @@ use axum::{
     http::StatusCode,
     routing::post,
 };
-use quorlock::{KeepAlive, Locker};
+use quorlock::Locker;
 use tokio::{net::TcpListener, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -56,7 +56,7 @@ pub async fn serve(
 /// removes it from the queue.
 async fn ship(State(service): State<Service>, Path(id): Path<String>) -> (StatusCode, String) {
     let request = service.locker.lock(format!("orders/{id}")).timeout(LOCK_TIMEOUT);
-    let guard = match request.keep_alive(KeepAlive::default()).await {
+    let guard = match request.await {
         Ok(guard) => guard,
         Err(error) => return (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
     };

@@ -8,13 +8,13 @@ pub(super) const ALL: [fn(Connect<'_>); 7] =
 
 pub(super) mod once {
     use std::{error::Error, thread::sleep, time::{Duration, Instant}};
-    use quorlock::{KeepAlive, Locker};
+    use quorlock::Locker;
 
     /// Returns `true` if this host ran the job.
     fn nightly(locker: &Locker, job: fn() -> std::io::Result<()>) -> Result<bool, Box<dyn Error>> {
         let deadline = Instant::now() + Duration::from_secs(120);
         let mut guard = loop {
-            match locker.lock("nightly").keep_alive(KeepAlive::default()).try_acquire() {
+            match locker.lock("nightly").try_acquire() {
                 Err(error) if error.is_contended() => return Ok(false),
                 Err(error) if error.is_unavailable() && Instant::now() < deadline => sleep(Duration::from_secs(1)),
                 result => break result?, // After a longer outage, no host may have run the job.
@@ -40,7 +40,7 @@ pub(super) mod once {
 
 mod cache {
     use std::{thread::sleep, time::{Duration, Instant}};
-    use quorlock::{Error, KeepAlive, Locker};
+    use quorlock::{Error, Locker};
 
     fn report(locker: &Locker, read: impl Fn() -> Option<u64>, fill: impl Fn() -> u64) -> Result<u64, Error> {
         let (start, timeout) = (Instant::now(), Duration::from_secs(120));
@@ -48,7 +48,7 @@ mod cache {
             if let Some(entry) = read() {
                 return Ok(entry);
             }
-            match locker.lock("fill/report").keep_alive(KeepAlive::default()).try_acquire() {
+            match locker.lock("fill/report").try_acquire() {
                 // Another process may have finished since the read above.
                 Ok(_guard) => return Ok(read().unwrap_or_else(fill)),
                 Err(error) if error.is_contended() => locker.wait_until_free("fill/report", timeout)?,
@@ -72,32 +72,30 @@ mod cache {
 
 pub(super) mod gpus {
     use std::time::{Duration, Instant};
-    use quorlock::{AcquireError, KeepAlive, LockGuard, Locker};
+    use quorlock::{AcquireError, LockGuard, Locker};
 
     const GPUS: u32 = 8;
 
     fn take_gpus(locker: &Locker, count: u32, timeout: Duration) -> Result<Vec<LockGuard>, AcquireError> {
         assert!(count <= GPUS, "this job would only block the others");
-        let keep_alive = KeepAlive::default();
-        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).acquire()?;
+        let _gate = locker.lock("gpus/gate").timeout(timeout).acquire()?;
         let start = Instant::now();
         let mut permits = Vec::new();
         for _ in 0..count {
             let left = timeout.saturating_sub(start.elapsed());
-            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).timeout(left).acquire()?);
+            permits.push(locker.semaphore("gpus", GPUS).timeout(left).acquire()?);
         }
         Ok(permits)
     }
 
     async fn take_gpus_async(locker: &Locker, count: u32, timeout: Duration) -> Result<Vec<LockGuard>, AcquireError> {
         assert!(count <= GPUS, "this job would only block the others");
-        let keep_alive = KeepAlive::default();
-        let _gate = locker.lock("gpus/gate").keep_alive(keep_alive).timeout(timeout).await?;
+        let _gate = locker.lock("gpus/gate").timeout(timeout).await?;
         let start = Instant::now();
         let mut permits = Vec::new();
         for _ in 0..count {
             let left = timeout.saturating_sub(start.elapsed());
-            permits.push(locker.semaphore("gpus", GPUS).keep_alive(keep_alive).timeout(left).await?);
+            permits.push(locker.semaphore("gpus", GPUS).timeout(left).await?);
         }
         Ok(permits)
     }
@@ -118,11 +116,10 @@ pub(super) mod gpus {
 
 mod takeover {
     use std::time::Duration;
-    use quorlock::{Error, KeepAlive, LockGuard, Locker};
+    use quorlock::{Error, LockGuard, Locker};
 
     fn become_active(locker: &Locker) -> Result<LockGuard, Error> {
-        let request = locker.lock("active").ttl(Duration::from_secs(2)).keep_alive(KeepAlive::default());
-        Ok(request.timeout(Duration::MAX).acquire()?)
+        Ok(locker.lock("active").ttl(Duration::from_secs(2)).timeout(Duration::MAX).acquire()?)
     }
 
     pub(super) fn run(connect: super::Connect<'_>) {

@@ -6,7 +6,7 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 
 #[rustfmt::skip]
 mod readme {
-    use quorlock::{KeepAlive, Locker};
+    use quorlock::Locker;
 
     fn main() {
         if let Err(error) = run() {
@@ -19,12 +19,13 @@ mod readme {
         // To survive a failed server, list three or five independent ones.
         let locker = Locker::connect([crate::snippets::node()])?;
 
-        // Waits while another client holds the lock, by default for up to 10 s.
-        let guard = locker.lock("orders/42").keep_alive(KeepAlive::default()).acquire()?;
-        println!("locked");
-        assert!(locker.lock("orders/42").try_acquire().is_err());
+        // Waits while another client holds the lock, by default for up to 30 s.
+        let guard = locker.lock("orders/42").acquire()?;
 
-        guard.release()?; // Dropping the guard also releases the lock.
+        // Releases the lock afterwards, and fails if it was lost meanwhile.
+        guard.run_blocking(|_lost| {
+            println!("locked"); // Long work should stop once `_lost.is_lost()`.
+        })?;
         Ok(())
     }
 
@@ -38,7 +39,7 @@ mod readme {
 mod fenced_service {
     use std::{sync::{Arc, Mutex}, time::Duration};
 
-    use quorlock::{Fencing, KeepAlive, Locker};
+    use quorlock::{Fencing, Locker};
 
     type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -60,8 +61,7 @@ mod fenced_service {
     }
 
     async fn deposit(locker: Locker, account: Arc<Mutex<Account>>) -> Result<u64, Error> {
-        let request = locker.lock("accounts/7").fencing(Fencing::OneRoundTrip);
-        let guard = request.keep_alive(KeepAlive::default()).await?;
+        let guard = locker.lock("accounts/7").fencing(Fencing::OneRoundTrip).await?;
         let fence = guard.fencing_token().expect("fencing is enabled").get();
         // `run` cancels the work if the lock is lost, and releases the lock afterwards.
         guard.run(async {

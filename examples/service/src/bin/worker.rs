@@ -9,7 +9,7 @@
 
 use std::{env, process::Command, time::Duration};
 
-use quorlock::{Fencing, KeepAlive, Locker, testing::Servers};
+use quorlock::{Fencing, Locker, testing::Servers};
 use rusqlite::Connection;
 use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
 use service::{Result, migration::migrate, orders::Orders};
@@ -31,7 +31,7 @@ fn main() -> Result<()> {
     let path = arguments.next().ok_or("which database?")?;
     let mut database = Connection::open(&path)?;
     let nodes: Vec<_> = arguments.collect();
-    let builder = Locker::builder().keep_alive(KeepAlive::default()).fencing(Fencing::OneRoundTrip);
+    let builder = Locker::builder().fencing(Fencing::OneRoundTrip);
     if !nodes.is_empty() {
         return ann(&builder.nodes(nodes).connect()?, &mut database);
     }
