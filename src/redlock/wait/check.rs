@@ -282,7 +282,8 @@ impl Waiting<'_> {
             return false;
         };
         self.sessions[node.index()].record_reply_time(now, now.since(results.sent_at));
-        if status == Status::Open && results.unchanged.contains(node) {
+        let is_free = matches!(status, Status::Open | Status::Quarantined { .. });
+        if is_free && results.unchanged.contains(node) {
             self.sessions[node.index()].record_missed_notification();
         }
         if let Some(report) = results.report(query.key_index.into(), node) {
