@@ -186,6 +186,8 @@ impl Waiting<'_> {
     /// nothing if the request has left the queues or cannot use them.
     pub(crate) fn restore_entry(&mut self, now: Time, id: RequestId, nodes: NodeSet) {
         let usable = self.usable_nodes(now, id).unwrap_or_default();
+        let doubted: NodeSet =
+            nodes.filter(|node| self.is_absence_doubted(now, id, 0, *node)).collect();
         let presence = &self.waiters.by_request.at(id.slot()).presence;
         if !presence.has_entries() {
             return;
@@ -197,7 +199,11 @@ impl Waiting<'_> {
         for node in nodes.within(usable) {
             let mut entry = entry(now, request, self.settings);
             entry.max_holders = presence.limit_on(now, node, entry.max_holders);
-            let call = Call { key, ticket, operation: Operation::Join(entry, None) };
+            let operation = match doubted.contains(node) {
+                true => Operation::Rejoin(entry, None),
+                false => Operation::Join(entry, None),
+            };
+            let call = Call { key, ticket, operation };
             self.sessions[node.index()].call_queue(now, call, Caller::None, overdue);
         }
     }

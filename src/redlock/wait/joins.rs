@@ -34,7 +34,7 @@ impl Waiting<'_> {
         offer: Option<Offer>,
     ) {
         let id = query.request;
-        let is_rejoin = self.is_absence_doubted(now, node, query);
+        let is_rejoin = self.is_absence_doubted(now, id, query.key_index.into(), node);
         let request = &self.requests[id];
         let waiter = self.waiters.by_request.at(id.slot());
         let session = &mut self.sessions[node.index()];
@@ -122,6 +122,11 @@ impl Waiting<'_> {
         query: WaitQuery,
         answer: Answer,
     ) {
+        // Even the grant of a withdrawn offer shows that the holder has left.
+        let is_grant = matches!(answer, Answer::Notice { notice: Notice::Grant(_), .. });
+        if is_grant && self.requests.get(query.request).is_some() {
+            self.grant_seen(query.request, query.key_index.into(), node);
+        }
         if !self.is_current(query) {
             return;
         }

@@ -108,11 +108,18 @@ impl Waiters {
 }
 
 impl Waiting<'_> {
-    /// Returns `true` if the key of `query` may be absent from `node` although it has a holder.
-    pub(super) fn is_absence_doubted(&mut self, now: Time, node: NodeId, query: WaitQuery) -> bool {
-        let key = queried_key(&self.requests[query.request], query);
+    /// Returns `true` if the key `index` of request `id` may be absent from `node` although it has a
+    /// holder.
+    pub(super) fn is_absence_doubted(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        index: usize,
+        node: NodeId,
+    ) -> bool {
+        let key = self.requests[id].keys().nth(index).expect("the request has that key");
         self.waiters.forgotten.expiry(now, key, node).is_some()
-            || now < self.sighting(query.request, query.key_index.into(), node).doubted_until
+            || now < self.sighting(id, index, node).doubted_until
     }
 
     /// Records the `place` that `node` has reported to request `id` for its key `index`.
@@ -133,6 +140,12 @@ impl Waiting<'_> {
             State::Reserved | State::Turn => Sighting::default(),
         };
         self.clear_forgotten(id, index, node);
+    }
+
+    /// Records that `node` has granted its key `index` to request `id`, so the holder has left. If
+    /// the request has withdrawn that offer, it has deleted the key itself.
+    pub(crate) fn grant_seen(&mut self, id: RequestId, index: usize, node: NodeId) {
+        *self.sighting(id, index, node) = Sighting::default();
     }
 
     /// Records that the key of `query` exists on `node` until `expiry`.
@@ -202,7 +215,10 @@ impl Waiting<'_> {
     /// queues, because a local waiter's join follows.
     pub(crate) fn released_here(&mut self, id: LeaseId, nodes: NodeSet) {
         let leases = self.leases;
-        for key in leases[id].keys() {
+        let lease = &leases[id];
+        // A withdrawn offer says nothing about the holder on a node that has not granted it.
+        let nodes = if lease.is_offer() { nodes.within(lease.watchable()) } else { nodes };
+        for key in lease.keys() {
             for (request, index) in self.listeners(Some(key)) {
                 nodes.for_each(|node| *self.sighting(request, index, node) = Sighting::default());
             }

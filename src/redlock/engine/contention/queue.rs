@@ -327,6 +327,9 @@ impl Engine {
         match message.notice {
             Notice::Grant(grant @ Granted { token, .. }) => {
                 self.sessions[node].update_marker(now, key, message.notice);
+                if let Some((id, index)) = self.waiting().find_entry(key, ticket) {
+                    self.waiting().grant_seen(id, index, node);
+                }
                 let lease = self.offer_lease(&token).map(|id| &self.leases[id]);
                 let releasing = lease.filter(|it| matches!(it.phase(), Phase::Releasing(_)));
                 let is_freeing = releasing.is_some_and(|lease| lease.is_freeing(node, key));
