@@ -116,3 +116,80 @@ const LOCAL_LIMIT: Duration = Duration::from_secs(2);
 
 /// The time after its start for which a cluster's master rejects all writes, including write-backs.
 const CLUSTER_WRITE_DELAY: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redlock::rules::test_time::{at, secs};
+
+    /// Returns the time `millis` after the start of second 100, in which the server has started.
+    fn after_start(millis: u64) -> Time {
+        at(100).after(Duration::from_millis(millis))
+    }
+
+    /// Returns what that server reports at that time.
+    fn identity(millis: u64) -> Identity {
+        let clock_micros = Some((100_000 + millis) * 1000);
+        Identity { uptime_secs: Some(millis / 1000), clock_micros, ..Identity::default() }
+    }
+
+    /// Returns the end of the start-up quarantine for a client that reads `identity` at `now`.
+    fn end(identity: &Identity, is_local: bool, now: Time, ttl: Duration) -> Option<Time> {
+        let age = Age::at_startup(identity, None, is_local, now)?;
+        Some(now.after(age.remaining(now, ttl)?))
+    }
+
+    #[test]
+    fn all_clients_see_one_end_within_the_limit() {
+        for millis in [0, 400, 999, 1000, 1999] {
+            let now = after_start(millis);
+            let plain = identity(millis);
+            let master = Identity { is_cluster_mode: true, ..identity(millis) };
+            assert_eq!(end(&plain, true, now, secs(10)), Some(at(102)));
+            assert_eq!(end(&master, true, now, secs(10)), Some(at(104)));
+            assert_eq!(end(&plain, false, now, secs(10)), Some(at(111)));
+            assert_eq!(end(&plain, false, now, secs(600)), Some(at(130)));
+        }
+        assert_eq!(end(&identity(2000), true, at(102), secs(10)), None);
+    }
+
+    #[test]
+    fn limit_is_passed_when_no_time_remains() {
+        let age = Age::at_startup(&identity(400), None, true, after_start(400)).unwrap();
+        assert!(!age.is_past_limit(after_start(1999)));
+        assert!(age.is_past_limit(after_start(2000)));
+        assert!(!Age::new(Duration::ZERO, at(0)).is_past_limit(at(1000)));
+    }
+
+    #[test]
+    fn uptime_without_a_clock_is_rounded_down() {
+        let identity = Identity { clock_micros: None, ..identity(3500) };
+        assert_eq!(Age::reported_by(&identity, at(0)).unwrap().at(at(0)), secs(2));
+    }
+
+    #[test]
+    fn promotion_counts_instead_of_the_start() {
+        let promoted = Identity { promotion_age: Some(secs(1)), ..identity(900_000) };
+        assert_eq!(end(&promoted, true, at(1000), secs(10)), Some(at(1001)));
+        assert_eq!(end(&promoted, false, at(1000), secs(600)), Some(at(1029)));
+    }
+
+    #[test]
+    fn older_marker_overrules_the_uptime() {
+        let remaining = |marked| {
+            let age = Age::at_startup(&identity(0), Some(secs(marked)), false, at(100));
+            age.unwrap().remaining(at(100), secs(10))
+        };
+        assert_eq!(
+            [0, 1, 4, 10].map(remaining),
+            [Some(secs(11)), Some(secs(11)), Some(secs(6)), None]
+        );
+    }
+
+    #[test]
+    fn test_server_and_server_without_uptime_are_exempt() {
+        let for_tests = Identity { is_for_tests: true, ..identity(0) };
+        assert_eq!(end(&for_tests, false, at(100), secs(10)), None);
+        assert_eq!(end(&Identity::default(), false, at(100), secs(10)), None);
+    }
+}

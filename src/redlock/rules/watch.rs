@@ -135,3 +135,20 @@ pub const READ_INTERVAL: Duration = Duration::from_millis(10);
 /// The number of holders from which the interval grows no further. A list has more only if readers
 /// have revealed their tokens.
 const HOLDERS_MAX: u32 = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_interval_grows_with_the_holders_up_to_a_second() {
+        let intervals = [0, 1, 5, 100, u32::MAX].map(read_interval);
+        assert_eq!(intervals, [10, 10, 50, 1000, 1000].map(Duration::from_millis));
+    }
+
+    #[test]
+    fn time_to_write_back_covers_the_read_interval() {
+        let times = [1, 3, u32::MAX].map(write_back_time);
+        assert_eq!(times, [100, 120, 1090].map(Duration::from_millis));
+    }
+}

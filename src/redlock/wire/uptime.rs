@@ -70,3 +70,31 @@ pub(crate) fn record_key(key_prefix: &[u8]) -> Vec<u8> {
 pub(crate) const RECORD_TTL: Duration = Duration::from_secs(40 * 86_400);
 
 const MICROS_PER_SEC: u64 = 1_000_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reading(secs: u64, clock_millis: Option<u64>) -> Uptime {
+        Uptime { secs, clock_micros: clock_millis.map(|millis| millis * 1000) }
+    }
+
+    #[test]
+    fn clock_gives_the_fraction_of_a_second() {
+        let times = |it: Uptime| [it.since_start_second(), it.until_next_second()];
+        assert_eq!(times(reading(3, Some(50_400))), [3400, 600].map(Duration::from_millis));
+        assert_eq!(times(reading(3, None)), [3, 1].map(Duration::from_secs));
+    }
+
+    #[test]
+    fn uptime_is_stuck_unless_it_advances_or_the_clock_lags() {
+        let first = reading(3, Some(50_400));
+        assert!(!first.is_stuck_at(reading(4, Some(51_000))));
+        assert!(first.is_stuck_at(reading(3, Some(51_000))));
+        assert!(first.is_stuck_at(first), "the whole reply is constant");
+        assert!(!first.is_stuck_at(reading(3, Some(50_999))), "the clock is slow");
+        assert!(!first.is_stuck_at(reading(0, Some(47_000))), "the clock was set back");
+        assert!(reading(3, None).is_stuck_at(reading(3, None)));
+        assert!(!reading(3, None).is_stuck_at(reading(4, None)));
+    }
+}

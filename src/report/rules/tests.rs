@@ -302,7 +302,7 @@ fn findings_are_sorted_by_severity_and_merged() {
     nodes[3].error = Some(NodeError::Server("OOM x".into()));
     let names = |names: &[&str]| names.iter().map(|name| (*name).into()).collect();
     assert_eq!(
-        summarize(&nodes, RestartGuard::default()),
+        summarize(&nodes, RestartGuard::AfterChange),
         [
             (Severity::Fault, Kind::Refuses, names(&["4"])),
             (Severity::Warning, Kind::Eviction, names(&["2"])),

@@ -12,7 +12,7 @@ use quorlock::{
     },
 };
 use test_support::world::{
-    Command, KEY, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, ttl, votes, watched,
+    Command, KEY, NODE_TIMEOUT, TTL, WATCH_DELAY, World, kept, ms, secs, spec, ttl, votes, watched,
 };
 
 /// Returns three nodes that hold a detached lock "r", and the lock's token.
@@ -90,7 +90,8 @@ fn detached_acquire_is_resent_unless_its_token_was_released() {
 fn flush_waits_for_an_extension_in_flight_after_detach() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
-    world.pass(TTL / 4);
+    world.live(WATCH_DELAY);
+    world.pass(TTL / 4 - WATCH_DELAY);
     world.engine.detach(world.now, grant.lease);
     assert_eq!(world.engine.pending_nodes(grant.lease).len(), 3);
     (0..2).for_each(|node| world.answer(node));

@@ -9,7 +9,9 @@ use quorlock::{
         script::Script,
     },
 };
-use test_support::world::{Command, NODE_TIMEOUT, TTL, World, kept, ms, secs, spec, ttl};
+use test_support::world::{
+    Command, NODE_TIMEOUT, TTL, WATCH_DELAY, World, kept, ms, secs, spec, ttl,
+};
 
 use crate::engine::{model::command::Command as Parsed, random::Random};
 
@@ -345,6 +347,8 @@ fn keep_alive_extensions_that_are_nearly_due_share_a_batch() {
         world.carry();
         world.settle();
     }
+    // The watches start first.
+    world.live(2 * WATCH_DELAY);
     world.take_logs();
     let first = world.engine.poll_timeout().unwrap();
     world.live(first.since(world.now));

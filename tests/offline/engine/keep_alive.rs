@@ -6,7 +6,7 @@ use quorlock::{
     ExtendError, LostReason,
     internal::{engine::Event, ids::LeaseId},
 };
-use test_support::world::{NODE_TIMEOUT, TTL, World, kept, ms, secs, watched};
+use test_support::world::{NODE_TIMEOUT, TTL, WATCH_DELAY, World, kept, ms, secs, watched};
 
 // Loss.
 
@@ -137,7 +137,8 @@ fn shortened_validity_is_reported_before_any_reply() {
 fn manual_extension_queues_after_the_one_in_flight() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
-    world.pass(TTL / 4); // A keep-alive extension is in flight.
+    world.live(WATCH_DELAY);
+    world.pass(TTL / 4 - WATCH_DELAY); // A keep-alive extension is in flight.
     world.extend(grant.lease, secs(60)).unwrap();
     world.extend(grant.lease, secs(70)).unwrap();
     world.settle();

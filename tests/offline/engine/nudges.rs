@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorlock::internal::{
     handshake::HandshakeConfig, kind::LockKind, request::Spec, session::Closing,
 };
-use test_support::world::{NUDGE_REPLY, TTL, World, kept, ms, secs, spec};
+use test_support::world::{NUDGE_REPLY, TTL, WATCH_DELAY, World, kept, ms, secs, spec};
 
 /// Acquires a new lock whose reply takes `delay`, and returns the number of nudges for it.
 fn exchange(world: &mut World, delay: Duration) -> usize {
@@ -120,8 +120,8 @@ fn extension_is_nudged_only_if_a_caller_waits_for_it() {
         let leases: Vec<_> = (0..holders).map(|_| world.acquired_by(spec).lease).collect();
         world.engine.watch_deletion(world.now, leases[0]);
         world.carry();
-        world.settle();
-        world.pass(TTL / 4 + ms(22));
+        world.live(WATCH_DELAY);
+        world.pass(TTL / 4 - WATCH_DELAY + ms(22));
         assert!(world.engine.sessions().is_awaiting(), "an extension is unanswered");
         assert_eq!(world.nodes[0].nudges, 0, "{kind:?}");
         world.settle();

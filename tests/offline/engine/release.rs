@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::{
-    AcquireError, ExtendError, Fencing, LostReason, NodeError, ReleaseError, Vote,
+    AcquireError, Fencing, LostReason, NodeError, ReleaseError, Vote,
     internal::{engine::Event, kind::LockKind, names, request::Spec, script::Script},
 };
 use test_support::world::{
@@ -322,7 +322,7 @@ fn release_is_sent_despite_a_full_backlog() {
 }
 
 #[test]
-fn close_fails_extensions_and_reports_each_release() {
+fn release_after_close_reports_its_outcome() {
     let mut world = World::new(3);
     let held = world.acquired_by(watched("held"));
     let gone = world.acquired_by(watched("gone"));
@@ -331,12 +331,13 @@ fn close_fails_extensions_and_reports_each_release() {
         world.extend(held.lease, TTL).unwrap();
     }
     world.engine.close(world.now);
+    world.carry();
     world.settle();
-    let extended = |event: &&Event| {
-        let Event::Extended { result, .. } = event else { return false };
-        matches!(result, Err(ExtendError::Closed))
-    };
-    assert_eq!(world.events.iter().filter(extended).count(), 2, "{:?}", world.events);
+    for lease in [held.lease, gone.lease] {
+        assert_eq!(world.lost(lease), Some(LostReason::Closed));
+        world.release(lease);
+    }
+    world.settle();
     let released = |lease| {
         world.events.iter().find_map(|event| match event {
             Event::Released { lease: of, result } if *of == lease => Some(result.is_ok()),
@@ -347,7 +348,7 @@ fn close_fails_extensions_and_reports_each_release() {
 }
 
 #[test]
-fn close_releases_locks_and_fails_waiters() {
+fn close_fails_waiters_and_keeps_a_lock_until_its_release() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("held", None));
     world.taken_until(world.now.after(secs(60)));
@@ -362,6 +363,10 @@ fn close_releases_locks_and_fails_waiters() {
         |event: &&Event| matches!(event, Event::NotAcquired { error: AcquireError::Closed, .. });
     assert_eq!(world.events.iter().filter(closed).count(), 3);
     world.live(secs(1));
+    assert!(world.holders("held").iter().all(Option::is_some) && world.engine.has_locks());
+    world.release(grant.lease);
+    world.settle();
+    assert!(!world.engine.has_locks());
     assert_eq!(world.holders("held"), [None, None, None]);
     assert_eq!(world.engine.releasing(), 0);
     world.pass(NODE_TIMEOUT);

@@ -188,17 +188,23 @@ fn node_repaired_in_quarantine_counts_only_after_it() {
 }
 
 #[test]
-fn forced_release_is_not_repaired() {
+fn forced_release_loses_the_lock_although_it_is_written_back() {
     let mut world = repairing(5);
     let grant = world.acquired_by(kept("r", None));
     for node in [3, 4] {
         world.nodes[node].up = false;
         world.cut(node);
     }
+    world.live(secs(1));
+    // Only the extension finds the keys gone.
     world.nodes.iter_mut().for_each(|node| node.keys.clear());
-    world.pass(TTL / 4);
+    world.pass(TTL / 4 - secs(1));
     [0, 0, 1, 1, 2, 2].into_iter().for_each(|node| world.answer(node));
     assert_eq!(world.lost(grant.lease), Some(LostReason::Refused));
+    world.settle();
+    assert_eq!(world.held_by(grant.token), [0, 1, 2]);
+    world.release(grant.lease);
+    world.settle();
     assert_eq!(world.holders("r"), [None, None, None, None, None]);
 }
 

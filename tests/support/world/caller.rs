@@ -18,6 +18,8 @@ use super::World;
 
 pub const TTL: Duration = Duration::from_secs(10);
 pub const NODE_TIMEOUT: Duration = Duration::from_millis(50);
+/// How long a lock is held before it is watched.
+pub const WATCH_DELAY: Duration = Duration::from_millis(100);
 
 pub fn ttl(ttl: Duration) -> Ttl {
     Ttl::parse(ttl, Drift::default()).unwrap()
@@ -68,7 +70,7 @@ impl World {
     /// Returns a request for a lock with the keep-alive that a locker has by default on these nodes.
     pub fn kept_by_default<'a>(&self, resource: &'a str) -> Spec<'a> {
         let steps = KeepAliveParams {
-            spreads_at_once: true,
+            spreads_at_once: false,
             ttl: ttl(TTL),
             interval: TTL / 3,
             allows_for_failover: self.has_failover_window,

@@ -7,7 +7,7 @@ mod caller;
 mod node;
 mod others;
 
-pub use caller::{NODE_TIMEOUT, TTL, kept, spec, ttl, votes, watched};
+pub use caller::{NODE_TIMEOUT, TTL, WATCH_DELAY, kept, spec, ttl, votes, watched};
 pub use node::{Command, NUDGE_REPLY, command};
 pub use others::{KEY, Rival, is_join, queue_call};
 
@@ -283,6 +283,26 @@ impl World {
         let key = [b"lock:", resource.as_bytes()].concat();
         self.nodes[node].keys.remove(&key);
         self.tell(node, resource);
+    }
+
+    /// Deletes all data on a node, and queues the notification.
+    pub fn flush(&mut self, node: usize) {
+        let node = &mut self.nodes[node];
+        let clock = node.clock;
+        node.wipe(clock);
+        node.watched.clear();
+        node.outbox.extend_from_slice(b">2\r\n$10\r\ninvalidate\r\n_\r\n");
+    }
+
+    /// Replaces a node's server with a process that has no data and no scripts.
+    pub fn restart(&mut self, node: usize) {
+        self.flush(node);
+        let server = &mut self.nodes[node];
+        server.run += 1;
+        server.run_id = format!("{:020}{node:020}", server.run);
+        server.scripts.clear();
+        server.inbox.clear();
+        self.cut(node);
     }
 
     /// Queues an invalidation notification on a node if it tracks the resource's key for the

@@ -67,6 +67,8 @@ pub struct Node {
     pub watched: HashSet<Vec<u8>>,
     /// A hook that sees every command. If it returns a reply, the command is not executed.
     pub instead: Option<Instead>,
+    /// Returns the lines of `INFO` after the run ID. By default, they show a long uptime.
+    pub info: Option<Box<dyn Fn(Time) -> String>>,
 }
 
 impl Node {
@@ -85,6 +87,7 @@ impl Node {
             tracking: Tracking::default(),
             watched: HashSet::new(),
             instead: None,
+            info: None,
         }
     }
 
@@ -195,13 +198,18 @@ impl Node {
     fn execute(&mut self, now: Time, words: &[&[u8]]) -> Vec<u8> {
         let is_remembered = self.tracking.tracks_next_command();
         match *words {
-            [b"PTTL", key] | [b"MGET", _, key] if is_remembered => {
+            [b"PTTL", key] | [b"MGET", _, key] | [b"GETRANGE", key, _, _] if is_remembered => {
                 self.watched.insert(key.to_vec());
             }
             [b"EVALSHA", digest, ..]
                 if Script::named(digest).is_some() && !self.scripts.contains(digest) =>
             {
                 return model::NO_SCRIPT.into();
+            }
+            [b"INFO", _] => {
+                if let Some(info) = &self.info {
+                    return model::bulk(&format!("run_id:{}\r\n{}", self.run_id, info(now)));
+                }
             }
             [b"SCRIPT", b"LOAD", source] if source == PROBE.as_bytes() => {}
             // Handshake scripts, such as the probe for scripting support, bypass the script cache.

@@ -42,9 +42,9 @@ pub fn queue_call(command: &Command) -> Option<QueueCall> {
     }
 }
 
-/// Returns `true` if `command` joins a wait queue.
+/// Returns `true` if `command` joins or rejoins a wait queue.
 pub fn is_join(command: &Command) -> bool {
-    command.iter().any(|word| word == b"join")
+    command.iter().any(|word| word == b"join" || word == b"rejoin")
 }
 
 impl World {

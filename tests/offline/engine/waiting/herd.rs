@@ -84,7 +84,7 @@ impl Node {
         }
         if is_tracked && !self.trackers.contains(&client) {
             assert!(
-                is_watch || matches!(command, Command::Remaining { .. }),
+                is_watch || matches!(command, Command::Remaining { .. } | Command::Read { .. }),
                 "{command:?} is tracked"
             );
             self.trackers.push(client);

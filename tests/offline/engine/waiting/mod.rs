@@ -19,10 +19,16 @@ mod retry;
 mod slots;
 mod succession;
 mod tickets;
+mod vanishing;
 mod withdrawal;
+
+use std::time::Duration;
 
 use quorlock::internal::request::Spec;
 use test_support::world::{World, is_join, secs, watched};
+
+/// The time that a queued waiter gives a holder to write a vanished key back.
+const GRACE: Duration = Duration::from_millis(100);
 
 /// Returns a connected world whose waiters use the nodes' queues only if `wait_queue` is set.
 fn world_with(nodes: usize, wait_queue: bool) -> World {
@@ -45,4 +51,15 @@ fn patient(world: &World) -> Spec<'static> {
 /// Returns the number of joins that node 0 has run since its log was last taken.
 fn take_joins(world: &mut World) -> usize {
     world.nodes[0].take_log().iter().filter(|it| is_join(it)).count()
+}
+
+/// Lets the [`GRACE`] pass if the waiter is queued, and checks that it takes no lock before its end.
+#[track_caller]
+fn pass_grace(world: &mut World) {
+    if world.nodes.iter().any(|node| !node.queues.is_empty()) {
+        let last_moment = Duration::from_nanos(1);
+        world.live(GRACE - last_moment);
+        assert!(world.events.is_empty(), "{:?}", world.events);
+        world.live(last_moment);
+    }
 }

@@ -9,9 +9,11 @@ use quorlock::internal::{
     queue::{Call, Operation, Ticket},
     request::Spec,
 };
-use test_support::world::{KEY, RECHECK, Rival, World, is_join, kept, ms, secs, watched};
+use test_support::world::{
+    KEY, RECHECK, Rival, WATCH_DELAY, World, is_join, kept, ms, secs, watched,
+};
 
-use super::{in_both_modes, patient, take_joins, world_with};
+use super::{in_both_modes, pass_grace, patient, take_joins, world_with};
 
 /// Gives the lock to another client for `ttl`, and makes one request wait for it.
 fn wait_for(world: &mut World, ttl: Duration) {
@@ -205,6 +207,7 @@ fn waiter_is_notified_while_its_client_uses_other_locks() {
         world.live(ms(20));
         assert!(world.events.is_empty(), "{:?}", world.events);
         (0..3).for_each(|node| world.delete(node, "r"));
+        pass_grace(&mut world);
         world.live(ms(20));
         world.granted();
     });
@@ -279,6 +282,7 @@ fn waiter_notices_a_release_after_many_extensions() {
             keep(&mut world, secs(3), 10);
             world.live(since);
             (0..3).for_each(|node| world.delete(node, "r"));
+            pass_grace(&mut world);
             // A queued waiter may read the TTL before it joins. Each step needs its own instant.
             world.live(Duration::from_micros(1));
             assert!(
@@ -325,7 +329,8 @@ fn waiter_behind_a_local_holder_sends_nothing() {
     in_both_modes(3, |mut world| {
         let lease = world.acquired_by(watched("r")).lease;
         world.acquire(patient(&world));
-        world.settle();
+        // The holder starts its watch.
+        world.live(WATCH_DELAY);
         let before = world.nodes[0].commands;
         world.live(secs(9));
         assert_eq!(world.nodes[0].commands, before);
@@ -350,6 +355,8 @@ fn waiter_polls_nodes_that_miss_two_notifications() {
             }
             world.live(waited);
             let grant = world.granted();
+            // The holder's watch is not notified either.
+            world.nodes.iter_mut().for_each(|node| node.watched.clear());
             world.engine.release(world.now, grant.lease, Reporting::Unawaited);
             world.carry();
             world.settle();

@@ -16,7 +16,7 @@ use test_support::world::{
     Command, KEY, NODE_TIMEOUT, Rival, World, ms, queue_call, secs, spec, ttl,
 };
 
-use super::{in_both_modes, patient, world_with};
+use super::{in_both_modes, pass_grace, patient, world_with};
 use crate::engine::model::{NO_SCRIPT, command::RawCommand, scripts::Counter};
 
 /// Runs `world` for `time`, and returns the number of commands that node 0 has run meanwhile.
@@ -46,7 +46,7 @@ fn waiter_keeps_tracking_a_holder_that_only_some_queues_know() {
     }
     assert_eq!(commands_in(&mut world, secs(1)), 4, "a join, the holder, and two to track the key");
     (0..3).for_each(|node| world.delete(node, "r"));
-    world.live(Duration::ZERO);
+    pass_grace(&mut world);
     world.granted();
 }
 
@@ -66,6 +66,8 @@ fn waiter_does_not_spin_on_nodes_that_never_find_the_script() {
         let commands = commands_in(&mut world, secs(10));
         assert!(commands <= 30, "{commands} in ten seconds");
         (0..3).for_each(|node| world.delete(node, "r"));
+        // A node that runs the script's source has queued the waiter.
+        pass_grace(&mut world);
         world.live(ms(20));
         world.granted();
     }
@@ -115,6 +117,7 @@ fn notification_between_the_replies_for_two_keys_is_not_lost() {
             world.delete(node, "r");
             world.nodes[node].inbox = second;
         }
+        pass_grace(&mut world);
         world.live(ms(1));
         world.granted();
     });

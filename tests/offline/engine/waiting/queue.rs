@@ -13,7 +13,7 @@ use quorlock::{
 };
 use test_support::world::{World, ms, secs, watched};
 
-use super::{in_both_modes, world_with};
+use super::{in_both_modes, pass_grace, world_with};
 
 /// Returns a request for "r" that waits for up to `timeout`.
 fn patient(world: &World, timeout: Duration) -> Spec<'static> {
@@ -37,6 +37,7 @@ fn waiter_retries_only_when_a_quorum_may_be_free() {
             world.pass(Duration::ZERO);
         }
         world.settle();
+        pass_grace(&mut world);
         assert_eq!(world.granted().attempt.number(), 2);
     });
 }
@@ -78,6 +79,7 @@ fn waiter_tolerates_unrelated_pushes_and_reacts_to_a_flush() {
         }
         world.pass(Duration::ZERO);
         world.settle();
+        pass_grace(&mut world);
         world.granted();
     });
 }
@@ -141,6 +143,7 @@ fn only_the_head_of_the_queue_makes_attempts() {
         world.settle();
         world.pass(Duration::ZERO);
         world.settle();
+        pass_grace(&mut world);
         assert_eq!(attempts(&world), 2);
         // Each waiter gets the lock with one attempt and one round trip.
         for served in 0..100 {

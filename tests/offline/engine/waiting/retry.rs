@@ -166,6 +166,9 @@ fn waiter_retries_when_the_restart_quarantine_ends() {
             |it: &mut Settings| (it.longest_ttl, it.wait_queue) = (Some(ttl(secs(30))), wait_queue);
         let mut world = World::with_settings(World::greetings(3), change).connected();
         refuse_for_long(&mut world);
+        // The waiter would also wait for the expiry that it has seen.
+        world.extended_until(world.now.after(secs(10)));
+        world.live(ms(100));
         for node in 0..3 {
             world.cut(node);
             world.nodes[node].keys.clear();

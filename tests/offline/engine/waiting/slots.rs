@@ -10,7 +10,10 @@ use quorlock::internal::{
 };
 use test_support::world::{TTL, World, ms, secs, watched};
 
-use super::multi_resource::{free, take};
+use super::{
+    multi_resource::{free, take},
+    take_joins,
+};
 
 const SLOTS: [&str; 2] = ["r:0", "r:1"];
 
@@ -73,12 +76,12 @@ fn last_attempts_keep_the_waiter_queued_for_every_slot() {
     }
 }
 
-/// Each new holder causes a failed attempt. Counting those as lost races would cause a backoff.
+/// Each new holder causes a check. Counting those as lost races would cause a backoff.
 #[test]
 fn changing_holders_do_not_delay_the_claim_of_a_released_slot() {
     let mut world = waiting_for_a_slot(secs(3600), true);
     world.live(secs(1));
-    let attempts = world.engine.counts().attempts;
+    let before = world.engine.counts().clone();
     for holder in 0..10 {
         take(&mut world, SLOTS[1]);
         for node in &mut world.nodes {
@@ -86,8 +89,9 @@ fn changing_holders_do_not_delay_the_claim_of_a_released_slot() {
         }
         world.live(ms(200));
     }
-    assert_eq!(world.engine.counts().attempts, attempts + 10);
-    // A notification of the deletion would cause an attempt before the call arrives.
+    let after = world.engine.counts();
+    assert_eq!((after.attempts - before.attempts, after.looks - before.looks), (0, 10));
+    // A notification of the deletion would cause a check before the call arrives.
     world.nodes.iter_mut().for_each(|node| node.watched.clear());
     free(&mut world, SLOTS[1]);
     world.live(Duration::from_micros(1));
@@ -95,15 +99,17 @@ fn changing_holders_do_not_delay_the_claim_of_a_released_slot() {
 }
 
 #[test]
-fn only_the_first_two_extensions_of_a_slot_cause_an_attempt() {
+fn only_the_first_two_extensions_of_a_slot_cause_a_join() {
     let mut world = waiting_for_a_slot(secs(3600), true);
     world.live(secs(1));
+    world.take_logs();
     let attempts = world.engine.counts().attempts;
     for _ in 0..10 {
         take(&mut world, SLOTS[1]);
         world.live(ms(200));
     }
-    assert_eq!(world.engine.counts().attempts, attempts + 2);
+    assert_eq!(take_joins(&mut world), 2 * SLOTS.len());
+    assert_eq!(world.engine.counts().attempts, attempts);
 }
 
 /// The nodes drop a paused waiter before it reads its call. An entry from its late claim would keep

@@ -1,0 +1,190 @@
+//! A server that has started shortly before the first connection grants nothing yet.
+
+use std::time::Duration;
+
+use quorlock::{
+    RestartGuard, Token,
+    internal::{request::Spec, time::Time},
+};
+use test_support::world::{KEY, TTL, World, ms, secs, spec, ttl, votes};
+
+/// Returns the time `millis` after the start of the second in which the servers have started.
+fn at(millis: u64) -> Time {
+    Time::default().after(secs(100) + ms(millis))
+}
+
+fn true_uptime(now: Time) -> String {
+    format!("uptime_in_seconds:{}\r\n{}", now.since(at(0)).as_secs(), clock(now))
+}
+
+fn clock(now: Time) -> String {
+    format!("server_time_usec:{}\r\n", now.since(Time::default()).as_micros())
+}
+
+/// A locker that meets new servers.
+#[derive(Clone, Copy)]
+struct Client {
+    nodes: usize,
+    connects_at: Time,
+    is_local: bool,
+    default_ttl: Duration,
+    guard: RestartGuard,
+    info: fn(Time) -> String,
+}
+
+impl Default for Client {
+    fn default() -> Self {
+        Self {
+            nodes: 1,
+            connects_at: at(400),
+            is_local: false,
+            default_ttl: TTL,
+            guard: RestartGuard::default(),
+            info: true_uptime,
+        }
+    }
+}
+
+impl Client {
+    fn unconnected(self) -> World {
+        let greetings = World::greetings(self.nodes);
+        let mut world = World::with_settings(greetings, |it| it.restart_guard = self.guard);
+        world.now = self.connects_at;
+        world.engine.set_default_ttl(ttl(self.default_ttl));
+        for node in 0..self.nodes {
+            world.engine.set_local(world.id(node), self.is_local);
+            world.nodes[node].info = Some(Box::new(self.info));
+        }
+        world
+    }
+
+    fn connected(self) -> World {
+        self.unconnected().connected()
+    }
+}
+
+fn remaining(world: &World) -> Option<Duration> {
+    world.engine.startup_remaining(world.now, world.id(0))
+}
+
+/// Checks that a try fails until `end`, and that a waiter gets the lock then.
+#[track_caller]
+fn assert_grants_from(world: &mut World, end: Time) {
+    assert_eq!(remaining(world), Some(end.since(world.now)));
+    world.live(end.since(world.now) - ms(1));
+    world.acquire(spec("r"));
+    world.settle();
+    let attempt = world.no_quorum();
+    assert!(votes(&attempt).iter().all(|vote| vote.contains("quarantined")), "{attempt}");
+    world.acquire(Spec { deadline: Some(end.after(secs(60))), ..spec("r") });
+    world.live(ms(20));
+    world.granted();
+}
+
+#[test]
+fn all_clients_see_one_end_within_the_limits() {
+    // The TTL counts from the end of the first second, with the allowance for drift.
+    let limits = [(true, TTL, 2000), (false, TTL, 11_102), (false, secs(600), 30_000)];
+    for (is_local, default_ttl, end) in limits {
+        for (nodes, millis) in [(1, 0), (1, 400), (3, 999), (1, 1000), (3, 1700)] {
+            let connects_at = at(millis);
+            let client = Client { nodes, connects_at, is_local, default_ttl, ..Client::default() };
+            assert_grants_from(&mut client.connected(), at(end));
+        }
+    }
+}
+
+#[test]
+fn reconnection_does_not_move_the_end() {
+    let mut world = Client::default().connected();
+    world.live(ms(3300));
+    world.cut(0);
+    world.live(secs(1));
+    assert_grants_from(&mut world, at(11_102));
+}
+
+#[test]
+fn older_server_costs_no_wait_and_no_command() {
+    let commands = |client: Client| {
+        let mut world = client.connected();
+        world.acquired("r");
+        world.live(secs(2));
+        world.nodes[0].commands
+    };
+    let client = Client { connects_at: at(2000), is_local: true, ..Client::default() };
+    assert_eq!(commands(client), commands(Client { guard: RestartGuard::Off, ..client }));
+}
+
+#[test]
+fn one_new_server_of_three_delays_nothing() {
+    let mut world = Client { nodes: 3, ..Client::default() }.unconnected();
+    world.nodes[1..].iter_mut().for_each(|node| node.info = None);
+    let mut world = world.connected();
+    let token = world.acquired("r").token;
+    assert_eq!(world.held_by(token), [1, 2]);
+}
+
+#[test]
+fn seen_restart_has_the_full_quarantine_on_loopback() {
+    let mut world = Client { is_local: true, ..Client::default() }.unconnected();
+    world.nodes[0].info = None;
+    let mut world = world.connected();
+    world.acquired("other");
+    world.nodes[0].info = Some(Box::new(true_uptime));
+    world.restart(0);
+    world.acquire(Spec { deadline: Some(at(60_000)), ..spec("r") });
+    world.live(TTL);
+    assert_eq!((remaining(&world), world.holders("r")), (None, vec![None]));
+    world.live(secs(1));
+    world.granted();
+}
+
+#[test]
+fn lock_is_adopted_during_the_quarantine() {
+    let mut world = Client::default().connected();
+    let token: Token = "a".repeat(40).parse().unwrap();
+    world.nodes[0].keys.insert(KEY.to_vec(), (token.as_str().into(), at(5000)));
+    let grant = world.acquired_by(Spec { token: Some(token), ..spec("r") });
+    world.extended_by_all(grant.lease).unwrap();
+    assert!(remaining(&world).is_some());
+}
+
+#[test]
+fn exempt_server_grants_at_once() {
+    let test_kit = |now| true_uptime(now) + "executable:/a/quorlock-test-kit/redis-server\r\n";
+    for client in [
+        Client { guard: RestartGuard::AfterChange, ..Client::default() },
+        Client { guard: RestartGuard::Off, ..Client::default() },
+        Client { info: clock, ..Client::default() },
+        Client { info: test_kit, ..Client::default() },
+    ] {
+        let mut world = client.connected();
+        assert_eq!(remaining(&world), None);
+        world.acquired("r");
+    }
+}
+
+#[test]
+fn stuck_uptime_delays_only_the_first_client_by_at_most_a_second() {
+    let without_clock: fn(Time) -> String = |_| "uptime_in_seconds:1\r\n".into();
+    for info in [without_clock, |now| format!("uptime_in_seconds:0\r\n{}", clock(now))] {
+        let mut first = Client { info, ..Client::default() }.connected();
+        first.acquire(Spec { deadline: Some(at(60_000)), ..spec("r") });
+        first.live(ms(500));
+        assert!(first.events.is_empty(), "{:?}", first.events);
+        first.live(ms(520));
+        first.granted();
+
+        let mut second =
+            Client { info, connects_at: at(60_000), ..Client::default() }.unconnected();
+        second.nodes[0].keys = first.nodes[0].keys.clone();
+        second.connected().acquired("r");
+    }
+}
+
+#[test]
+fn true_uptime_leaves_no_record() {
+    let mut world = Client::default().connected();
+    world.live(secs(5));
+    assert!(remaining(&world).is_some() && world.nodes[0].keys.is_empty());
+}
