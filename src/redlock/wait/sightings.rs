@@ -13,7 +13,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use smallvec::SmallVec;
 
-use super::{Waiters, Waiting, availability::Status, entries::queried_key, key_set::KeySet};
+use super::{Waiters, Waiting, availability::Status, key_set::KeySet};
 use crate::{
     error::NodeError,
     redlock::{
@@ -117,7 +117,7 @@ impl Waiting<'_> {
         index: usize,
         node: NodeId,
     ) -> bool {
-        let key = self.requests[id].keys().nth(index).expect("the request has that key");
+        let key = key_at(&self.requests[id], index);
         self.waiters.forgotten.expiry(now, key, node).is_some()
             || now < self.sighting(id, index, node).doubted_until
     }
@@ -163,7 +163,7 @@ impl Waiting<'_> {
     /// node's status. Such a waiter cannot tell a release from a deletion.
     pub(super) fn absence_seen(&mut self, now: Time, node: NodeId, query: WaitQuery) -> Status {
         *self.sighting(query.request, query.key_index.into(), node) = Sighting::default();
-        let key = queried_key(&self.requests[query.request], query);
+        let key = key_at(&self.requests[query.request], query.key_index.into());
         match self.waiters.forgotten.expiry(now, key, node) {
             Some(until) => Status::Quarantined { until },
             None => Status::Open,
@@ -184,7 +184,7 @@ impl Waiting<'_> {
             self.clear_forgotten(query.request, index, node);
         }
         let request = &self.requests[query.request];
-        let forgotten_until = self.waiters.forgotten.expiry(now, queried_key(request, query), node);
+        let forgotten_until = self.waiters.forgotten.expiry(now, key_at(request, index), node);
         // The waiter knows how many holders a semaphore has, but not how many readers.
         let is_permit = request.kind().sharing() == Sharing::Permits;
         let grace = write_back_time(if is_permit { request.spec().max_holders } else { 1 });
@@ -203,7 +203,7 @@ impl Waiting<'_> {
         for (id, index) in self.listeners(None) {
             let Sighting { expiry, .. } = std::mem::take(self.sighting(id, index, node));
             if now < expiry {
-                let key = self.requests[id].keys().nth(index).expect("the request has that key");
+                let key = key_at(&self.requests[id], index);
                 let known = self.waiters.forgotten.0.entry((names::hash(key), node.index()));
                 known.and_modify(|known| *known = expiry.max(*known)).or_insert(expiry);
             }
@@ -229,7 +229,7 @@ impl Waiting<'_> {
     /// Records that `node` no longer hides a forgotten lock on the key `index` of request `id`.
     fn clear_forgotten(&mut self, id: RequestId, index: usize, node: NodeId) {
         if !self.waiters.forgotten.0.is_empty() {
-            let key = self.requests[id].keys().nth(index).expect("the request has that key");
+            let key = key_at(&self.requests[id], index);
             self.waiters.forgotten.remove(key, node);
         }
     }
@@ -237,6 +237,10 @@ impl Waiting<'_> {
     fn sighting(&mut self, id: RequestId, index: usize, node: NodeId) -> &mut Sighting {
         self.waiter(id).sightings.at(index, node)
     }
+}
+
+fn key_at(request: &Request, index: usize) -> &[u8] {
+    request.keys().nth(index).expect("the request has that key")
 }
 
 /// The interval at which a waiter asks for a forgotten lock, because no notification reports a
