@@ -326,11 +326,7 @@ impl Core {
                 answer.complete(self.driver.explain_wait(now, kind, &resource));
             }
             Message::Flush(flush) => self.begin_flush(now, flush),
-            Message::Detach { lease } => {
-                self.end(lease, LostReason::Released);
-                self.flushes.stopping.remove(&lease);
-                self.driver.engine().detach(now, lease);
-            }
+            Message::Detach { lease } => self.detach(now, lease),
             #[cfg(feature = "testing")]
             Message::ForceLoss { resource, answer } => {
                 let is_lost = self.driver.engine().lose_all(now, &resource);
@@ -362,6 +358,12 @@ impl Core {
                 }
             }
         }
+    }
+
+    fn detach(&mut self, now: Time, lease: LeaseId) {
+        self.end(lease, LostReason::Released);
+        self.flushes.stopping.remove(&lease);
+        self.driver.engine().detach(now, lease);
     }
 
     fn release_one(

@@ -133,16 +133,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
         Script::ExtendPermit => {
             with_step(&[token, ttl().as_bytes(), number(round).as_bytes()], script_args, run_with);
         }
-        Script::RepairListed => {
-            let is_permit = kind.has_admission_rule();
-            let len = if script_args.stand_ins > 0 { 5 } else { 2 + usize::from(is_permit) };
-            let ttl = ttl();
-            let permits = number(if is_permit { max_holders } else { 0 });
-            let others = number(script_args.stand_ins);
-            let others_ttl = millis(script_args.stand_in_ttl);
-            let numbers = [&ttl, &permits, &others, &others_ttl].map(|it| it.as_bytes());
-            run_with(&[&[value], &numbers[..]].concat()[..len]);
-        }
+        Script::RepairListed => with_stand_ins(value, args, run_with),
         Script::ReleaseAny => run_with(&[token]),
         Script::Release | Script::ReleaseAll | Script::ReleaseListed => with_hold(args, run_with),
         Script::Align | Script::Batch | Script::Queue => unreachable!("no verb uses this script"),
@@ -157,6 +148,19 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
 
 fn encode_serving(out: &mut impl BufMut, args: CommandArgs<'_>) {
     encode_serving_release(out, args.kind, args.key, args.token, args.run_id);
+}
+
+/// Calls `run` with the arguments of a holder list's repair: the entry's `value` and TTL, any
+/// number of permits, and any stand-ins.
+fn with_stand_ins(value: &[u8], args: CommandArgs<'_>, mut run: impl FnMut(&[&[u8]])) {
+    let ScriptArgs { max_holders, stand_ins, stand_in_ttl, .. } = args.script_args;
+    let is_permit = args.kind.has_admission_rule();
+    let len = if stand_ins > 0 { 5 } else { 2 + usize::from(is_permit) };
+    let ttl = number(args.ttl.millis());
+    let permits = number(if is_permit { max_holders } else { 0 });
+    let count = number(stand_ins);
+    let lifetime = millis(stand_in_ttl);
+    run(&[value, ttl.as_bytes(), permits.as_bytes(), count.as_bytes(), lifetime.as_bytes()][..len]);
 }
 
 /// Calls `run` with the arguments of a release: the token, any minimum hold and any shared entry.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::{
     handshake::Identity,
+    notification::{RemainingTtl, parse_pttl},
     resp::decode::{Reply, ReplyKind},
 };
 use crate::error::ProtocolError;
@@ -64,6 +65,11 @@ impl Uptime {
 /// Returns the key of the record. No lock can have that name, because its suffix is reserved.
 pub(crate) fn record_key(key_prefix: &[u8]) -> Vec<u8> {
     [key_prefix, b"quorlock:false-uptime:fencing-counter:somebody-waits"].concat()
+}
+
+/// Returns `true` if the reply to the record's `PTTL` shows that it exists.
+pub(crate) fn has_record(reply: Reply<'_>) -> Result<bool, ProtocolError> {
+    Ok(matches!(parse_pttl(reply)?, RemainingTtl::ExpiresIn(_)))
 }
 
 /// The lifetime of the record. It covers the interval of a monthly job.

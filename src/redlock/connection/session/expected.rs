@@ -26,7 +26,7 @@ use crate::{
             resp::decode::{Reply, ReplyKind},
             server_error::{ServerError, sanitize, strip_script_wrapper},
             snapshot::{self, Snapshot},
-            uptime::Uptime,
+            uptime::{self, Uptime},
         },
     },
     types::Time,
@@ -201,6 +201,7 @@ impl Expected {
         let is_error = matches!(reply.kind(), ReplyKind::Error(_) | ReplyKind::BulkError(_));
         let is_denied = matches!(reply.kind(), ReplyKind::Error(it) if it.starts_with(b"NOPERM"));
         let rivals = |request, is_busy| Output::Rivals { request, is_busy };
+        let unexpected = ProtocolError::UnexpectedReply;
         Ok(match self.purpose {
             Purpose::Command(command) => {
                 let ballot = ballot(command.kind, command.verb, self.by, reply)?;
@@ -209,13 +210,9 @@ impl Expected {
             // The session reads the reply to a role check itself.
             Purpose::Discarded | Purpose::Role => Output::Nothing,
             Purpose::Clock if is_error => Output::Clock(None),
-            Purpose::Clock => Output::Clock(Some(
-                clock::parse_micros(reply).ok_or(ProtocolError::UnexpectedReply)?,
-            )),
+            Purpose::Clock => Output::Clock(Some(clock::parse_micros(reply).ok_or(unexpected)?)),
             Purpose::Uptime => Output::Uptime(Uptime::parse(reply)?),
-            Purpose::UptimeRecord => Output::UptimeRecord {
-                exists: matches!(notification::parse_pttl(reply)?, RemainingTtl::ExpiresIn(_)),
-            },
+            Purpose::UptimeRecord => Output::UptimeRecord { exists: uptime::has_record(reply)? },
             Purpose::Alignment if is_error => Output::AlignmentFailed,
             Purpose::Alignment if reply.kind() == ReplyKind::Integer(7) => Output::Nothing,
             Purpose::Login => Output::Login(parse_auth_reply(reply)?),
@@ -267,9 +264,7 @@ impl Expected {
             | Purpose::EmptyQueue
             | Purpose::Marker
             | Purpose::ScriptLoad
-            | Purpose::Subscribe => {
-                return Err(ProtocolError::UnexpectedReply);
-            }
+            | Purpose::Subscribe => return Err(unexpected),
             Purpose::Tracking => {
                 Output::Tracking { is_refused: !notification::parse_tracking(reply)? }
             }
