@@ -85,9 +85,7 @@ impl Engine {
                 engine.leases[id].forbid_reuse();
                 engine.report_closing(id);
             }
-            while engine.backlog.has_leases() {
-                engine.resume_deferred_lease(now);
-            }
+            engine.resume_all_leases(now);
         });
     }
 

@@ -155,8 +155,25 @@ impl Engine {
     }
 
     /// Resumes the postponed extension or release of the lock that expires first.
-    pub(in crate::redlock::engine) fn resume_deferred_lease(&mut self, now: Time) {
+    fn resume_deferred_lease(&mut self, now: Time) {
         let id = self.leases.id_in(self.backlog.leases.pop().expect("the backlog has a lease"));
+        self.resume_lease(now, id);
+    }
+
+    /// Resumes each postponed lease once. That sends every release, but an extension is postponed
+    /// again if the nodes are congested.
+    pub(in crate::redlock::engine) fn resume_all_leases(&mut self, now: Time) {
+        let slots: Vec<_> = std::iter::from_fn(|| self.backlog.leases.pop()).collect();
+        for slot in slots {
+            let id = self.leases.id_in(slot);
+            // The release of a host also sends those of its members.
+            if self.leases[id].deferred().is_some() {
+                self.resume_lease(now, id);
+            }
+        }
+    }
+
+    fn resume_lease(&mut self, now: Time, id: LeaseId) {
         match self.leases[id].phase() {
             Phase::Releasing(_) => self.send_release(now, id, NodeSet::default()),
             _ => self.lease_timeout(now, id),
