@@ -122,11 +122,6 @@ impl Waiting<'_> {
         query: WaitQuery,
         answer: Answer,
     ) {
-        // Even the grant of a withdrawn offer shows that the holder has left.
-        let is_grant = matches!(answer, Answer::Notice { notice: Notice::Grant(_), .. });
-        if is_grant && self.requests.get(query.request).is_some() {
-            self.grant_seen(query.request, query.key_index.into(), node);
-        }
         if !self.is_current(query) {
             return;
         }

@@ -142,12 +142,6 @@ impl Waiting<'_> {
         self.clear_forgotten(id, index, node);
     }
 
-    /// Records that `node` has granted its key `index` to request `id`, so the holder has left. If
-    /// the request has withdrawn that offer, it has deleted the key itself.
-    pub(crate) fn grant_seen(&mut self, id: RequestId, index: usize, node: NodeId) {
-        *self.sighting(id, index, node) = Sighting::default();
-    }
-
     /// Records that the key of `query` exists on `node` until `expiry`.
     pub(super) fn expiry_seen(&mut self, now: Time, node: NodeId, query: WaitQuery, expiry: Time) {
         let index = query.key_index.into();
@@ -213,17 +207,31 @@ impl Waiting<'_> {
 
     /// Records that this locker releases the lease `id` on `nodes`. The release may not serve the
     /// queues, because a local waiter's join follows.
+    ///
+    /// An attempt or offer that no node has granted says nothing about the holder. If some have,
+    /// the grants of the others may be on their way, so an absent key there is no longer doubted.
     pub(crate) fn released_here(&mut self, id: LeaseId, nodes: NodeSet) {
-        let leases = self.leases;
-        let lease = &leases[id];
-        // A withdrawn offer says nothing about the holder on a node that has not granted it.
-        let nodes = if lease.is_offer() { nodes.within(lease.watchable()) } else { nodes };
+        let lease = &self.leases[id];
+        let granted = if lease.is_recovered() { nodes } else { lease.watchable() };
+        if granted.is_empty() {
+            return;
+        }
+        let held = nodes.within(granted);
         for key in lease.keys() {
             for (request, index) in self.listeners(Some(key)) {
-                nodes.for_each(|node| *self.sighting(request, index, node) = Sighting::default());
+                for node in nodes {
+                    self.sighting(request, index, node).doubted_until = Time::default();
+                }
+                held.for_each(|node| *self.sighting(request, index, node) = Sighting::default());
             }
-            nodes.for_each(|node| self.waiters.forgotten.remove(key, node));
+            held.for_each(|node| self.waiters.forgotten.remove(key, node));
         }
+    }
+
+    /// Records that request `id` gives back a grant that it cannot use. The holder has left, so an
+    /// absent key is no longer doubted.
+    pub(crate) fn grant_declined(&mut self, id: RequestId) {
+        self.waiter(id).sightings.confine_to(&KeySet::default());
     }
 
     /// Records that `node` no longer hides a forgotten lock on the key `index` of request `id`.

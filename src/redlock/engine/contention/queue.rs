@@ -228,6 +228,7 @@ impl Engine {
     fn replace_token(&mut self, now: Time, token: &Token) {
         let lease = self.offer_lease(token).map(|id| &self.leases[id]);
         if let Some(Phase::Offered { request }) = lease.map(Lease::phase) {
+            self.waiting().grant_declined(request);
             self.replace_offer(now, request);
         }
     }
@@ -327,9 +328,6 @@ impl Engine {
         match message.notice {
             Notice::Grant(grant @ Granted { token, .. }) => {
                 self.sessions[node].update_marker(now, key, message.notice);
-                if let Some((id, index)) = self.waiting().find_entry(key, ticket) {
-                    self.waiting().grant_seen(id, index, node);
-                }
                 let lease = self.offer_lease(&token).map(|id| &self.leases[id]);
                 let releasing = lease.filter(|it| matches!(it.phase(), Phase::Releasing(_)));
                 let is_freeing = releasing.is_some_and(|lease| lease.is_freeing(node, key));
@@ -396,6 +394,7 @@ impl Engine {
             // The node has written the token, but its grant does not count. Release the token and
             // stop offering.
             self.waiting().offer_failed(by);
+            self.waiting().grant_declined(by);
             return self.replace_offer(now, by);
         }
         let request = &mut self.requests[by];
