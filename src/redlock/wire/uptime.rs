@@ -47,6 +47,13 @@ impl Uptime {
         Duration::from_secs(1) - self.fraction()
     }
 
+    /// Returns the time until the second reading. Without the server's clock, only a margin keeps a
+    /// slow clock from passing for a false uptime.
+    pub(crate) fn recheck_delay(self) -> Duration {
+        let margin = if self.clock_micros.is_none() { CLOCK_LAG_MAX } else { Duration::ZERO };
+        self.until_next_second() + margin
+    }
+
     /// Returns `true` if the uptime has not advanced in the `later` reading, which was taken
     /// [in the next second](Self::until_next_second).
     pub(crate) fn is_stuck_at(self, later: Self) -> bool {
@@ -74,6 +81,10 @@ pub(crate) fn has_record(reply: Reply<'_>) -> Result<bool, ProtocolError> {
 
 /// The lifetime of the record. It covers the interval of a monthly job.
 pub(crate) const RECORD_TTL: Duration = Duration::from_secs(40 * 86_400);
+
+/// The most by which a server's uptime lags after a second. It may come from a time that the server
+/// updates ten times a second, and clocks drift.
+const CLOCK_LAG_MAX: Duration = Duration::from_millis(150);
 
 const MICROS_PER_SEC: u64 = 1_000_000;
 
