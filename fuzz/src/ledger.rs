@@ -111,6 +111,9 @@ struct NodeHistory {
     /// Whether a repair has followed a denial, and no extension is known to have begun and succeeded
     /// since. Until then, the node cannot vote and its denial counts towards a loss.
     has_repaired_denial: bool,
+    /// Set if a read has not found the token, which counts towards a loss. It is the time of the
+    /// write-back, after which an extension must begin and succeed to undo that.
+    missing_until: Option<Time>,
     /// Whether the node has refused the latest acquire, and whether an acquire has been repeated.
     may_retry: bool,
     is_retried: bool,
@@ -370,6 +373,7 @@ impl Ledger {
             Command::Repair { ttl_ms, .. } => {
                 if meaning == Meaning::Granted {
                     on.hold(sent.at, *ttl_ms);
+                    on.missing_until = on.missing_until.and(Some(now));
                     if !on.holds_lock() {
                         on.repaired = true;
                         on.joined_at = Some(now);
@@ -445,7 +449,20 @@ impl Ledger {
         }
         let claim = self.by_key.get_mut(key).expect("a lock that nodes were asked for");
         claim.extended_at = claim.extended_at.max(last);
-        claim.on.iter_mut().for_each(|on| on.has_repaired_denial &= first <= on.joined_at);
+        for on in &mut claim.on {
+            on.has_repaired_denial &= first <= on.joined_at;
+            on.missing_until.take_if(|until| Some(*until) < first);
+        }
+    }
+
+    /// Records that a read has found `value` in `key` on `node`.
+    pub fn value_read(&mut self, node: usize, key: &[u8], value: &[u8]) {
+        for (claim, history) in &mut self.by_key {
+            let on = &mut history.on[node];
+            if claim.key == key && on.holds_lock() && !value.starts_with(&claim.token) {
+                on.missing_until = Some(Time::NEVER);
+            }
+        }
     }
 
     /// Records that `node` has reported a waiter's `place` in the queue of the lock `key`.
@@ -476,7 +493,10 @@ impl Ledger {
     /// Asserts that a quorum of nodes has denied holding the lock or disputed its fencing token.
     pub fn assert_denied(&self, key: &KeyAndToken) {
         let claim = self.get(key);
-        let denied = claim.on.iter().filter(|on| on.has_denied() || on.has_repaired_denial).count();
+        let denies = |on: &&NodeHistory| {
+            on.has_denied() || on.has_repaired_denial || on.missing_until.is_some()
+        };
+        let denied = claim.on.iter().filter(denies).count();
         assert!(denied >= self.quorum(), "{denied} nodes deny {claim:#?}");
     }
 

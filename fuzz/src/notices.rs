@@ -53,6 +53,8 @@ fn notice(words: &[&[u8]]) -> Option<Notice> {
     Some(match *words {
         [b"wanted"] => Notice::Left { is_wanted: true },
         [b"left"] => Notice::Left { is_wanted: false },
+        [b"vanished"] => Notice::Vanished { is_released: false },
+        [b"released"] => Notice::Vanished { is_released: true },
         [b"yield", digits] => Notice::Yield { token: token(digits)? },
         [b"grant", digits, round, count] | [b"grant", digits, round, count, b"among"] => {
             Notice::Grant(Granted {

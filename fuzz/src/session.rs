@@ -289,6 +289,7 @@ impl Model {
                 meanings.extend(is_lock_command(&sent.asked).then_some(meaning))
             }
             Input::Message(message) => messages.push_back(message),
+            Input::Value { .. } => {}
         });
         let mut result = self.session.feed(piece).map(|()| None);
         while result.is_ok() {

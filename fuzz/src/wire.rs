@@ -81,6 +81,8 @@ impl Sent {
 pub enum Input<'a> {
     /// The reply to a command, or the result for one member of a batch.
     Reply(&'a Sent, Meaning),
+    /// The value that a read has found in a key. It is empty if the key holds no string.
+    Value { key: &'a [u8], value: &'a [u8] },
     /// A published notice from a wait queue.
     Message(Message),
 }
@@ -219,6 +221,9 @@ impl Wire {
                 || is_queue
                 || matches!(front.asked, Command::Read { .. } | Command::Remaining { .. });
             self.answered += usize::from(counts);
+            if let (Command::Read { key }, Some(value)) = (&front.asked, value_in(reply)) {
+                on_input(Input::Value { key, value });
+            }
             on_input(Input::Reply(front, meaning));
             self.sent.pop_front();
         }
@@ -228,6 +233,17 @@ impl Wire {
 pub fn is_lock_command(asked: &Command) -> bool {
     asked.claim().is_some()
         || matches!(asked, Command::ScriptCall(call) if call.script != Script::Align)
+}
+
+/// Returns the value in the reply to a read, or `None` if the read has failed.
+fn value_in(reply: Reply<'_>) -> Option<&[u8]> {
+    match reply.kind() {
+        ReplyKind::Bulk(value) => Some(value),
+        ReplyKind::Error(text) | ReplyKind::BulkError(text) if error_code(text) != b"WRONGTYPE" => {
+            None
+        }
+        _ => Some(&[]),
+    }
 }
 
 fn releases(asked: &Command) -> bool {

@@ -44,8 +44,9 @@ impl World {
         // A locker does this for a single node, unless that cannot fail over or the caller has set
         // the interval.
         let allows_for_failover = self.clients[c].nodes.len() == 1 && short % 4 != 0;
+        let spreads_at_once = short % 3 != 2;
         let steps =
-            KeepAliveParams { spreads_at_once: true, ttl, interval, allows_for_failover, max_hold };
+            KeepAliveParams { spreads_at_once, ttl, interval, allows_for_failover, max_hold };
         let steps = (flags & 4 != 0).then_some(steps);
         let watched = flags & 8 != 0;
         let spec = Spec {

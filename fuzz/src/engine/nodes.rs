@@ -157,6 +157,7 @@ impl World {
                 }
                 Input::Message(message) if message.is_trusted => (message.notice, None),
                 Input::Message(_) => return,
+                Input::Value { key, value } => return ledger.value_read(node, key, value),
             };
             if let Notice::Grant(Granted { token, round, count, .. }) = notice {
                 fencing_history.borrow_mut().saw_forged_reply |= *forged;
