@@ -11,7 +11,8 @@ use crate::sim::{
 };
 
 pub fn mode(seed: u64) -> Mode {
-    Mode::Endpoint(if seed % 2 == 0 { RestartGuard::AfterChange } else { RestartGuard::Always })
+    let guards = [RestartGuard::AfterChange, RestartGuard::Always, RestartGuard::AfterStart];
+    Mode::Endpoint(guards[(seed % 3) as usize])
 }
 
 /// Runs `count` schedules with exclusive locks, and a quarter as many each with all lock kinds and

@@ -139,6 +139,7 @@ fn exclusive_locks() {
     assert!(tally.queue_grants > 0 && tally.kept_waiting > 0, "{tally}");
     assert!(tally.starts_accepted > 0 && tally.alignments > 0, "{tally}");
     assert!(tally.counters_expired > 0, "{tally}");
+    assert!(tally.write_backs > 0 && tally.defended > 0, "{tally}");
 }
 
 #[test]

@@ -162,6 +162,9 @@ pub struct Plan {
     pub left_within: u64,
     /// Whether keep-alive uses the shorter interval for a single node that can fail over.
     pub allows_for_failover: bool,
+    /// Whether keep-alive is explicit. The default one spreads a lock only once it is watched.
+    pub spreads_at_once: bool,
+    pub restart_guard: RestartGuard,
     pub fault_gap: u64,
     pub faults: Vec<Fault>,
     /// Whether extra connection cuts are timed to hit commands in flight.
@@ -202,6 +205,12 @@ pub struct Plan {
 /// The most by which an accepted start is ahead of the node's clock.
 const START_LEAD_MAX: u64 = 50 * MS;
 
+/// How long a lock is held before it is watched for deletion.
+pub const WATCH_DELAY: u64 = 100 * MS;
+
+/// How long a waiter keeps away from a key that has vanished without serving the queue.
+pub const GRACE: u64 = 100 * MS;
+
 /// A duration longer than any schedule.
 pub const NEVER: Duration = Duration::from_secs(3600);
 
@@ -218,6 +227,16 @@ impl Mode {
     pub fn fails_over(self) -> bool {
         matches!(self, Self::Unguarded)
             || self.is_held_back() && !matches!(self, Self::Guarded | Self::MixedTtls)
+    }
+
+    /// Returns the explicit guard with which this mode keeps its guarantees.
+    fn restart_guard(self) -> RestartGuard {
+        match self {
+            Self::Guarded | Self::MixedTtls => RestartGuard::Always,
+            Self::Endpoint(guard) => guard,
+            _ if self.is_held_back() => RestartGuard::AfterChange,
+            _ => RestartGuard::Off,
+        }
     }
 
     /// Returns the number of steps in a schedule, relative to a `Sound` one.
@@ -304,6 +323,8 @@ impl Plan {
             fault_gap: ttl / rng.pick(&[12, 6, 3, 1]) * if mode.is_held_back() { 2 } else { 1 },
             left_within: ttl * rng.pick(&[1, 2]),
             allows_for_failover: false,
+            spreads_at_once: true,
+            restart_guard: mode.restart_guard(),
             cuts_writes: faults.contains(&Fault::Cut),
             faults,
             op_gap: ttl / rng.pick(&[40, 20, 10, 5]),
@@ -364,7 +385,7 @@ impl Plan {
         self.op_gap *= rng.pick(&[1, 4, 12]);
         self.fault_gap *= rng.pick(&[2, 6]);
         self.faults.push(Fault::FailOver);
-        // The default guard does not cover a promotion before the client has connected.
+        // This guard does not cover a promotion before the client has connected.
         if self.mode == Mode::Endpoint(RestartGuard::AfterChange) {
             self.faults.retain(|fault| *fault != Fault::ClientCrash);
         } else {
@@ -384,10 +405,19 @@ impl Plan {
             };
     }
 
+    /// Chooses whether clients have the default keep-alive, and whether the default guard replaces
+    /// the one with which they quarantine nodes.
+    pub fn vary_defaults(&mut self, rng: &mut Random) {
+        self.spreads_at_once = rng.coin();
+        if self.mode.is_held_back() && rng.coin() {
+            self.restart_guard = RestartGuard::AfterStart;
+        }
+    }
+
     /// Returns the default keep-alive of a lock with this `ttl`.
     pub fn keep_alive(&self, ttl: Ttl) -> KeepAliveParams {
         KeepAliveParams {
-            spreads_at_once: true,
+            spreads_at_once: self.spreads_at_once,
             ttl,
             interval: ttl.duration() / 3,
             allows_for_failover: self.allows_for_failover,
@@ -502,4 +532,4 @@ fn clock(mode: Mode, rng: &mut Random) -> Clock {
     Clock { offset: 1_000 * MS + rng.below(1_000 * MS), ppm }
 }
 
-const PPM_MAX: i64 = 4_900;
+pub const PPM_MAX: i64 = 4_900;

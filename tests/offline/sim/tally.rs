@@ -59,6 +59,10 @@ tally! {
     lost_expired,
     /// Locks lost because a quorum denied them, as happens when outside clients delete keys.
     lost_refused,
+    /// Repairs for a guard that is lost and has yet to be dropped.
+    write_backs,
+    /// Locks that were seen to keep rivals out after a quorum had lost their keys.
+    defended,
     abandoned_replies,
     cuts,
     partitions,

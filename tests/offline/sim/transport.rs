@@ -6,6 +6,7 @@ use crate::sim::{
     clock::{At, MS},
     link::{Link, Sent},
     model::command::{Command as Parsed, RawCommand},
+    oracle::Check,
     schedule::Mode,
     wire::{Command, process_of},
     world::{Event, World, trace},
@@ -133,6 +134,10 @@ impl World {
             let command = Command::of(&self.calls[call], words);
             match command {
                 Command::HoldRecord(record) => self.check_hold_record(l, record),
+                Command::ReleaseRecord => {}
+                Command::UptimeRecord => {
+                    self.violated(Check::Exclusion, format!("link {l} distrusts a true uptime"));
+                }
                 _ => self.check_label(l, call, words),
             }
             queue(self, command, Some(call), calls.len());

@@ -6,7 +6,7 @@
 use quorlock::internal::{
     failover::marker::MARKER_SCRIPT,
     lease::COUNTER_SUFFIX,
-    queue::Ticket,
+    queue::{RELEASE_RECORD_SUFFIX, Ticket},
     script::{PROBE, Script},
 };
 
@@ -59,6 +59,11 @@ pub enum Command {
         token: u128,
     },
     HoldRecord(HoldRecord),
+    /// The `SET` that records the release of a lock from before the server's start.
+    ReleaseRecord,
+    /// The `SET` that marks the server's uptime as false, and the `PTTL` that looks for it.
+    UptimeRecord,
+    FindUptimeRecord,
     /// The failover marker script, which returns the current master's run and its age.
     Mark,
     /// The call that shows whether the node has a script.
@@ -132,6 +137,11 @@ impl Command {
             }
             Parsed::CreateQueue { .. } => Self::CreateQueue,
             Parsed::Watch { key, .. } => Self::Watch { key: key_of(key) },
+            Parsed::Remaining { key } if key == UPTIME_RECORD => Self::FindUptimeRecord,
+            Parsed::Set { claim, .. } if claim.key == UPTIME_RECORD => Self::UptimeRecord,
+            Parsed::Set { claim, .. } if claim.key.ends_with(RELEASE_RECORD_SUFFIX) => {
+                Self::ReleaseRecord
+            }
             Parsed::Remaining { key } => Self::Pttl { key: key_of(key) },
             Parsed::Set { claim, ttl_ms } if claim.token == b"1" => {
                 Self::HoldRecord(HoldRecord::parse(&claim.key, *ttl_ms))
@@ -263,3 +273,4 @@ pub fn token_of(digits: &[u8]) -> u128 {
 
 pub const PREFIX: &[u8] = b"k:";
 pub const PROBE_KEY: &[u8] = b"k:probe";
+const UPTIME_RECORD: &[u8] = b"k:quorlock:false-uptime:fencing-counter:somebody-waits";

@@ -136,6 +136,7 @@ impl World {
             plan.vary_counters(&mut rng);
         }
         plan.allow_for_failover(label_rng.coin());
+        plan.vary_defaults(&mut label_rng);
         Self::with_plan(plan, seed, rng, traced)
     }
 

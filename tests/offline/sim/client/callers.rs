@@ -393,6 +393,9 @@ impl World {
         let hold = &mut self.clients[c].holds[i];
         hold.until = until;
         hold.end = end;
+        if end > self.now {
+            hold.stops_by = end;
+        }
         let token = hold.token;
         if raised && end > self.now {
             trace!(self, "c{c} believes to hold t{token} until {end}");
@@ -430,6 +433,7 @@ impl World {
             lock,
             until,
             end,
+            stops_by: end,
             watched,
             kept_alive,
             lost,
@@ -459,6 +463,7 @@ impl World {
                 if result.is_ok() {
                     self.tally.extended += 1;
                     let token = self.clients[c].slot_tokens[&lease.slot()];
+                    self.check_extension_votes(token);
                     self.oracle.tokens[token].extension_succeeded();
                     if held.is_none_or(|i| self.clients[c].holds[i].watched) {
                         self.record_unseen_extension(token);
@@ -487,6 +492,7 @@ impl World {
                 let of = |hold: &&mut Hold| hold.lease == lease;
                 if let Some(hold) = self.clients[c].holds.iter_mut().find(of) {
                     (hold.until, hold.end) = (until, end.min(hold.end));
+                    hold.stops_by = hold.end;
                     if hold.extending == 0 {
                         let what = format!("c{c} shortens t{} by itself", hold.token);
                         self.violated(Check::Extension, what);

@@ -1,11 +1,13 @@
 //! A simulated client: a real engine, its driver, and the locks that its callers believe they hold.
 //!
 //! A caller trusts its guard. It believes that it holds a lock from the grant until its own clock
-//! reaches the end of the validity, it is notified of a loss, or it releases the lock.
+//! reaches the end of the validity, it is notified of a loss, or it releases the lock. A guard
+//! that is told to stop lingers until its caller releases it.
 
 mod adoption;
 mod caching;
 mod callers;
+mod defence;
 mod driver;
 mod lock_kinds;
 mod old_tokens;
@@ -19,7 +21,7 @@ mod waiting;
 use std::{collections::BTreeMap, time::Duration};
 
 use quorlock::{
-    AcquireError, Fencing, RestartGuard,
+    AcquireError, Fencing,
     internal::{
         Credentials,
         engine::{Engine, SendWindow, Settings},
@@ -160,6 +162,9 @@ pub struct Hold {
     /// The end of the validity on the client's clock. `end` is the same moment in true time.
     pub until: Time,
     pub end: At,
+    /// The end of the last validity in true time, which a loss does not change. The caller's work
+    /// may go on until then.
+    pub stops_by: At,
     /// Whether the engine reports the loss of this lock.
     pub watched: bool,
     /// `true` if the engine extends it without a time limit.
@@ -242,13 +247,7 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         recheck: plan.recheck,
         counter_ttl: plan.counter_ttl.unwrap_or(NEVER),
         max_handoffs: plan.hand_overs,
-        restart_guard: match plan.mode {
-            Mode::Guarded | Mode::MixedTtls => RestartGuard::Always,
-            Mode::Endpoint(guard) => guard,
-            Mode::Unguarded => RestartGuard::Off,
-            mode if mode.fails_over() => RestartGuard::AfterChange,
-            _ => RestartGuard::Off,
-        },
+        restart_guard: plan.restart_guard,
         failover_window: Duration::from_nanos(plan.left_within),
         repair: plan.repair,
         longest_ttl: match plan.mode {

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorlock::{
-    Drift,
+    Drift, RestartGuard,
     internal::{
         engine::Reporting,
         keep_alive::{KeepAliveParams, Supervision},
@@ -26,7 +26,7 @@ use crate::sim::{
     node::Refusal,
     oracle::Check,
     random::Random,
-    schedule::{Mode, Plan},
+    schedule::{Mode, PPM_MAX, Plan},
     world::{Event, World},
 };
 
@@ -45,7 +45,57 @@ pub fn run() -> Result<(), String> {
     reply_slowly()?;
     refuse_late()?;
     change_number_of_permits()?;
+    delete_in_turn()?;
+    restart_under_waiter()?;
+    (0..200).try_for_each(|step| restart_before_newcomer(step * 5 * MS))?;
     overtake_release()
+}
+
+/// Deletes a lock on two of three nodes, with time for a write-back in between.
+fn delete_in_turn() -> Result<(), String> {
+    let mut world = World::for_scene_on(3, Mode::Deleted);
+    world.keep_alive();
+    for n in 0..2 {
+        world.pass(200 * MS);
+        world.nodes[n].server.keys.clear();
+        world.changed(n, 0, None);
+    }
+    world.pass(200 * MS);
+    require(world.kept_alive().is_empty(), "a vote for a written-back key")?;
+    let is_locked = world.nodes.iter().all(|node| node.holder(world.now, 0).is_some());
+    require(is_locked, "a key that is not written back")
+}
+
+/// Restarts the node under a holder that cannot write back, and a waiter with a shorter TTL.
+fn restart_under_waiter() -> Result<(), String> {
+    let mut world = World::for_restart(false);
+    let hold = world.hold(Lock::on(0), None, Supervision::Holder);
+    world.wait_as_rival(Duration::from_secs(1));
+    world.pass(SECOND);
+    world.crash(0, 10 * MS, true);
+    // The waiter learns of the restart even if the host has gone silent.
+    let link = world.clients[1].links[0].expect("the waiter is connected");
+    world.push(world.now, Event::Broken(link));
+    world.pass(hold.end - world.now);
+    require(world.clients[1].holds.is_empty(), "a lock taken before its known expiry")?;
+    world.pass(SECOND);
+    require(world.clients[1].holds.len() == 1, "a wait beyond the known expiry")
+}
+
+/// Restarts the node under a holder that cannot write back. A new process asks after `delay`.
+fn restart_before_newcomer(delay: u64) -> Result<(), String> {
+    [false, true].into_iter().try_for_each(|is_plain| {
+        let mut world = World::for_restart(is_plain);
+        let hold = world.hold(Lock::on(0), None, Supervision::Holder);
+        world.crash(0, 10 * MS, true);
+        world.pass(10 * MS + delay);
+        world.client_crashes(1);
+        world.wait_as_rival(TTL);
+        world.pass(hold.end - world.now);
+        require(world.clients[1].holds.is_empty(), "a grant by a server that has just started")?;
+        world.pass(3 * SECOND);
+        require(world.clients[1].holds.len() == 1, "a start-up quarantine without an end")
+    })
 }
 
 /// Pauses the only node for two seconds and then promotes its replica, as a planned failover does.
@@ -183,7 +233,24 @@ impl World {
     }
 
     fn for_scene_on(nodes: usize, mode: Mode) -> Self {
-        let mut rng = Random(0);
+        Self::for_plan(Self::scene_plan(nodes, mode))
+    }
+
+    /// Returns two clients with the default guard and no `ttl_max`, and one node. The second
+    /// client's clock is fast, and the node's is slow.
+    fn for_restart(is_plain: bool) -> Self {
+        let mut plan = Plan {
+            clients: 2,
+            restart_guard: RestartGuard::AfterStart,
+            plain: u8::from(is_plain),
+            ..Self::scene_plan(1, Mode::MixedTtls)
+        };
+        plan.client_clocks[1].ppm = PPM_MAX;
+        plan.node_clocks[0].ppm = -PPM_MAX;
+        Self::for_plan(plan)
+    }
+
+    fn scene_plan(nodes: usize, mode: Mode) -> Plan {
         let mut plan = Plan {
             nodes,
             clients: 1,
@@ -199,10 +266,17 @@ impl World {
             plain: 0,
             crowded: false,
             probes: true,
-            ..Plan::draw(mode, true, &mut rng)
+            tracking: true,
+            repair: true,
+            wait_queue: u8::MAX,
+            ..Plan::draw(mode, true, &mut Random(0))
         };
         plan.allow_for_failover(false);
-        let mut world = Self::with_plan(plan, 0, rng, false);
+        plan
+    }
+
+    fn for_plan(plan: Plan) -> Self {
+        let mut world = Self::with_plan(plan, 0, Random(0), false);
         world.oracle.only = Some(Check::Survival);
         world.calm = true;
         world.start_engines();
@@ -223,6 +297,15 @@ impl World {
     fn keep_alive(&mut self) {
         let keep_alive = Some(self.plan.keep_alive(Ttl::round_up(TTL)));
         self.hold(Lock::on(0), None, Supervision::Engine { keep_alive });
+    }
+
+    /// Makes the second client wait for the first resource.
+    fn wait_as_rival(&mut self, ttl: Duration) {
+        let resource = Lock::on(0).names();
+        let ttl = Ttl::round_up(ttl);
+        let deadline = Some(self.clients[1].time(self.now).after(3 * TTL));
+        let spec = self.spec(Lock::on(0), &resource, ttl, Supervision::Holder);
+        self.submit(1, Lock::on(0), Spec { ttl, deadline, ..spec });
     }
 
     /// Keeps the node from running commands for `time`.

@@ -8,6 +8,7 @@ use super::{Hold, Lock};
 use crate::sim::{
     clock::MS,
     oracle::Check,
+    schedule::WATCH_DELAY,
     world::{World, trace},
 };
 
@@ -51,6 +52,9 @@ impl World {
             self.ask(c, lock, ttl, None, Duration::ZERO, Supervision::Engine { keep_alive });
         }
         self.until("verdict", |world| world.clients.iter().all(|client| client.pending.is_empty()));
+        if !self.plan.spreads_at_once {
+            self.pass(WATCH_DELAY);
+        }
         self.pass(ROUND_TRIPS * (3 * self.plan.latency).max(MS));
         self.lose_a_minority();
     }
@@ -62,7 +66,7 @@ impl World {
         self.plan.repair && self.plan.nodes >= 3 && is_near && is_roomy
     }
 
-    fn cancel_all(&mut self) {
+    pub(super) fn cancel_all(&mut self) {
         for c in 0..self.plan.clients {
             while !self.clients[c].pending.is_empty() {
                 self.cancel(c, 0);

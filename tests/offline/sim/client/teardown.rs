@@ -7,7 +7,7 @@ use quorlock::{
     internal::{keep_alive::Supervision, queue::CALL, ttl::Ttl},
 };
 
-use super::{Client, Hold, Lock};
+use super::{Hold, Lock};
 use crate::sim::{
     clock::MS,
     node::KEYS_MAX,
@@ -61,6 +61,7 @@ impl World {
                 false => self.check_waiting(),
             }
             self.check_survival_after_contention();
+            self.check_defence();
             self.check_cache();
         }
     }
@@ -157,19 +158,7 @@ impl World {
 
     pub fn let_go(&mut self, c: usize) {
         if self.rng.permille(200) {
-            trace!(self, "c{c} closes");
-            // Drop the guards of lost locks first, because the engine no longer knows those locks.
-            let now = self.clients[c].time(self.now);
-            let lost = |Client { engine, holds, .. }: &Client| {
-                holds.iter().position(|hold| engine.valid_until(hold.lease) <= now)
-            };
-            while let Some(i) = lost(&self.clients[c]) {
-                self.release(c, i, false);
-            }
-            self.clients[c].holds.clear();
-            self.clients[c].pending.clear();
-            self.clients[c].engine.close(now);
-            return self.carry(c);
+            self.close_locker(c);
         }
         while !self.clients[c].pending.is_empty() {
             self.cancel(c, 0);
@@ -181,6 +170,24 @@ impl World {
             let now = self.clients[c].time(self.now);
             self.clients[c].engine.clear_cache(now);
             self.carry(c);
+        }
+    }
+
+    /// Closes the locker of client `c`, and gives its guards some time to stop.
+    fn close_locker(&mut self, c: usize) {
+        trace!(self, "c{c} closes");
+        let now = self.clients[c].time(self.now);
+        self.clients[c].pending.clear();
+        self.clients[c].engine.close(now);
+        self.carry(c);
+        if self.clients[c].holds.is_empty() {
+            return;
+        }
+        let stopping = self.rng.pick(&[0, 4 * self.plan.latency, self.plan.longest_life()]);
+        self.pass(stopping);
+        let is_valid = |hold: &Hold| hold.is_believed(self.now);
+        if stopping == self.plan.longest_life() && self.clients[c].holds.iter().any(is_valid) {
+            self.violated(Check::Extension, format!("c{c} keeps a lock alive after it has closed"));
         }
     }
 
@@ -208,7 +215,7 @@ impl World {
 
     /// Deletes what faults have left in the wait queues, as its expiry would. The checks that
     /// follow can then demand prompt grants.
-    fn expire_queues(&mut self) {
+    pub(super) fn expire_queues(&mut self) {
         for n in 0..self.plan.nodes {
             let server = &mut self.nodes[n].server;
             server.queues.clear();

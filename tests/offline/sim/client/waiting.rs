@@ -8,7 +8,7 @@ use super::Lock;
 use crate::sim::{
     clock::MS,
     oracle::Check,
-    schedule::NEVER,
+    schedule::{GRACE, NEVER},
     world::{Event, World, trace},
 };
 
@@ -59,6 +59,10 @@ impl World {
         self.release(0, 0, false);
         if !self.until_quiet() {
             return;
+        }
+        // To a queued waiter, a release that does not serve the queue looks like a deletion.
+        if self.plan.queues(1) && !self.plan.queues(0) {
+            self.pass(GRACE);
         }
         let usual = ttl.millis() * MS / 2;
         self.pass(usual);

@@ -58,6 +58,7 @@ impl Node {
         let sole = is_exclusive.then(|| (token_of(value), key_ends_ms));
         let list = if is_exclusive { &[] } else { value };
         let lines = list.split(|byte| *byte == b'\n').skip(1).filter(|line| line[0] != b'w');
+        let lines = lines.filter(|line| !line.ends_with(STAND_IN_SUFFIX));
         let entries = lines.map(move |line| {
             let mut fields = line[2..].splitn(3, |byte| *byte == b' ');
             let ends_ms = match command::number(fields.next().unwrap()) {
@@ -70,6 +71,9 @@ impl Node {
         sole.into_iter().chain(live).map(move |(token, ends_ms)| Holder { key, token, ends_ms })
     }
 }
+
+/// The end of an entry that keeps the place of a holder that has yet to write back.
+const STAND_IN_SUFFIX: &[u8] = &[b'0'; 32];
 
 /// Returns the name of the key with this index.
 pub fn name(key: u8) -> &'static [u8] {

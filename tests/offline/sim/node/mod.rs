@@ -210,8 +210,10 @@ impl World {
         } else {
             match sent.command {
                 Command::Pttl { key } if is_remembered => self.remember(l, key),
-                Command::Read { key: Some(key) } if is_remembered => {
-                    self.remember(l, key);
+                Command::Read { key: Some(key) } => {
+                    if is_remembered {
+                        self.remember(l, key);
+                    }
                     self.note_snapshot(l, key, sent.command);
                 }
                 Command::Watch { key } if is_remembered => self.track_watch(l, key),
@@ -229,8 +231,9 @@ impl World {
             Command::Mark => return self.mark(l),
             Command::Hello if self.nodes[n].plain => b"-ERR unknown command `HELLO`\r\n",
             Command::Unknown => b"-ERR unknown command\r\n",
-            // No lock operation reads a hold record, so the node does not keep it.
-            Command::HoldRecord(_) => b"+OK\r\n",
+            // A record at most shortens a wait, so the node keeps none.
+            Command::HoldRecord(_) | Command::ReleaseRecord | Command::UptimeRecord => b"+OK\r\n",
+            Command::FindUptimeRecord => b":-2\r\n",
             Command::Permission(reply) => reply.as_bytes(),
             Command::Track(told) => self.links[l].tracking.apply(told),
             Command::Find(script) if self.nodes[n].scripts & script.bit() == 0 => NO_SCRIPT,
@@ -252,8 +255,11 @@ impl World {
         let Node { clock, started, process, .. } = self.nodes[n];
         // The node measures its uptime with its own clock.
         let local = |at| clock.local(at) / 1_000_000_000;
-        let uptime = started.map_or(1000, |at| local(self.now) - local(at));
+        let uptime = started.map_or(1000 + local(self.now), |at| local(self.now) - local(at));
         let mut info = format!("uptime_in_seconds:{uptime:04}\r\nrun_id:n{n}-{process:08}\r\n");
+        if !self.nodes[n].plain {
+            info += &format!("server_time_usec:{:012}\r\n", clock.local(self.now) / 1000);
+        }
         if self.plan.mode.is_endpoint() {
             info += &self.nodes[n].replication.info();
         }

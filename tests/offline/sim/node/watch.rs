@@ -12,7 +12,9 @@ impl World {
         let holders = self.nodes[n].holders(self.now);
         for token in &mut self.oracle.tokens {
             let is_there = holders.iter().any(|it| it.key == key && it.token == token.id);
-            if token.client == c && token.keys & (1 << key) != 0 {
+            let is_shared_entry = token.keys == 0 && token.granted & (1 << n) != 0;
+            let keys = if is_shared_entry { token.claimed } else { token.keys };
+            if token.client == c && keys & (1 << key) != 0 {
                 token.read_absent |= u8::from(!is_there) << n;
                 // Only a watch that also reads the queue lifts the limit on handoffs.
                 token.read_present |= u8::from(is_there && read == Command::Watch { key }) << n;

@@ -37,6 +37,7 @@ impl World {
                 facts.min_hold |= if facts.release_written != 0 { bit } else { 0 };
             }
         } else if has(&after) && !has(before) {
+            facts.rewritten |= if matches!(said, Said::Repaired(_)) { bit } else { 0 };
             self.comes_to(l, t);
             if let Parsed::Extend { .. } = call {
                 self.violated(Check::Extension, format!("n{n}: t{t} comes back to life"));

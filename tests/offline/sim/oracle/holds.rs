@@ -49,6 +49,11 @@ impl World {
         let due = match reason {
             LostReason::Expired => now >= hold.until,
             LostReason::Refused => denied,
+            // The lock keeps others out as before, but is no longer extended.
+            LostReason::Closed => {
+                hold.kept_alive = false;
+                return;
+            }
             _ => true,
         };
         hold.lost = true;

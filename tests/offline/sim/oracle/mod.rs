@@ -5,6 +5,7 @@
 //! the checks.
 
 mod adoption;
+mod defence;
 mod effects;
 mod grants;
 mod groups;
@@ -76,6 +77,9 @@ pub enum Check {
     Extension,
     /// A kept-alive lock of any kind survives the loss of any minority of nodes.
     Survival,
+    /// A key that vanishes under a watched guard is written back, and keeps others out until that
+    /// guard is dropped or its last validity ends, but no longer. Such a key gives no vote.
+    Defence,
     /// A fenced store accepts no write between two accepted operations of another holder.
     Isolation,
 }
@@ -111,6 +115,8 @@ pub struct Oracle {
 pub struct Token {
     /// The resources with which the token was granted to a caller.
     pub keys: u8,
+    /// The resource that its acquires name first. No caller is granted the entry that readers share.
+    pub claimed: u8,
     /// The nodes on which a watch or a separation has read the lock without this token, and those
     /// on which a watch has read it with the token.
     pub read_absent: u8,
@@ -206,6 +212,12 @@ pub struct Token {
     /// succeeded since. A denial counts until its node votes again. That takes one extension or, if
     /// the repair's reply crosses their starts, up to three.
     repaired_denials: [u8; 3],
+    /// The nodes on which a repair has created the key, until the client reads that.
+    rewritten: u8,
+    /// The nodes of which it has read that since the latest successful extension.
+    unproven: u8,
+    /// The other nodes that have granted an extension since then.
+    extension_votes: u8,
     /// The count that the client has read from each node's acquire reply, or 0.
     heard_counts: [u64; NODES_MAX],
     /// The number of fencing tokens that the acquire reserves for local handoffs. `last` is the

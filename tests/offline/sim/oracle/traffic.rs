@@ -48,7 +48,10 @@ impl World {
                     self.violated(Check::Count, what);
                 }
             }
-            Command::Run { script: Script::Repair, .. } => self.check_repair(c, n, t),
+            Command::Run { script: Script::Repair, .. } => {
+                self.check_repair(c, n, t);
+                self.check_write_back(l, t);
+            }
             // The client's detached lease removes its stamp, even if the token has returned since.
             Command::Run { script: Script::Extend, .. }
                 if token.stamped_before_adoption & bit != 0 =>
@@ -81,6 +84,7 @@ impl World {
             let taken = &self.oracle.taken[usize::from(key)];
             token.floor = taken.iter().copied().max().unwrap_or(0);
             token.links = self.clients[c].links;
+            token.claimed = 1 << key;
         }
         // The leader of a tie may repeat an acquire once for each refusal.
         let is_in_use = token.written & !token.heard_refused & bit != 0;
@@ -237,6 +241,7 @@ impl World {
     /// Records what a refusal or a grant that is read on link `l` entitles its client to.
     fn note_vote(&mut self, l: usize, said: Said) {
         self.note_host_entry(self.links[l].node, said);
+        self.note_extension_vote(self.links[l].node, said);
         match said {
             Said::Stamped(t) if self.precedes_adoption(l, t) => {
                 self.oracle.tokens[t].stamped_before_adoption |= 1 << self.links[l].node;

@@ -151,7 +151,8 @@ impl World {
             if patience == Patience::Patient { Some(PATIENCE) } else { patience.timeout() };
         let half_trip = Duration::from_nanos(*host.delays.iter().min().unwrap());
         let keep_alive = KeepAliveParams {
-            spreads_at_once: true,
+            // Half of the processes have the default keep-alive.
+            spreads_at_once: p % 4 >= 2,
             ttl,
             interval: ttl.duration() / 3,
             // A single node stands for a Sentinel service to every other process.
