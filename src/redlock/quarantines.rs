@@ -256,6 +256,10 @@ impl Quarantines {
 
     pub(super) fn end_startup(&mut self, node: NodeId) {
         self.nodes[node.index()].end_startup();
+        self.cancel_uptime_check(node);
+    }
+
+    pub(super) fn cancel_uptime_check(&mut self, node: NodeId) {
         self.uptime_checks.clear(slot(node));
     }
 

@@ -74,6 +74,25 @@ fn lagging_uptime_does_not_end_the_startup_quarantine() {
 }
 
 #[test]
+fn second_restart_does_not_make_the_uptime_seem_false() {
+    let mut world = World::unconnected(1);
+    let run = Rc::new(Cell::new(1));
+    let reported = Rc::clone(&run);
+    world.nodes[0].instead = Some(Box::new(move |command| {
+        let info = format!("run_id:{}\r\nuptime_in_seconds:0\r\n", reported.get());
+        (command[0] == b"INFO").then(|| bulk(&info))
+    }));
+    world.engine.set_default_ttl(ttl(TTL));
+    let mut world = world.connected();
+    world.live(ms(700));
+    run.set(2);
+    world.cut(0);
+    world.live(ms(900));
+    assert_eq!(world.ready(), 1);
+    assert!(world.nodes[0].keys.is_empty(), "the uptime is recorded as false");
+}
+
+#[test]
 fn close_returns_while_an_extension_is_postponed() {
     let mut world = World::with_settings(World::greetings(1), |settings| {
         settings.send_window = SendWindow { bytes_per_ms: 0, bytes_min: 1, bytes_max: 1 };

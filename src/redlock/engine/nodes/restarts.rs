@@ -49,6 +49,8 @@ impl Engine {
         if self.quarantines.restarts_seen(node) > restarts {
             self.node_restarted(now, node);
         }
+        // A check that an earlier handshake has planned would come too soon after this reading.
+        self.quarantines.cancel_uptime_check(node);
         // A failover marker dates its server, whatever the uptime.
         let identity = self.sessions[node].identity();
         let is_marked = identity.marker.is_some() || identity.promotion_age.is_some();
