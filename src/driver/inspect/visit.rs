@@ -273,6 +273,8 @@ fn identify(report: &mut NodeReport, identity: &Identity, config: &Config) {
     let now = clock::now();
     let mut restarts = Restarts::new(config.restart_guard, now);
     restarts.record_handshake(now, identity);
+    // A locker waits for a start-up quarantine as it connects, so that costs the node no vote.
+    restarts.end_startup();
     let failover_window = if restarts.fails_over() { STALE_MASTER_WINDOW } else { Duration::ZERO };
     report.stays_away =
         restarts.quarantine_remaining(now, config.max_lock_lifetime() + failover_window);
