@@ -108,7 +108,11 @@ impl Engine {
         let has_restarted = |node: &NodeId| match age {
             _ if lease.restarted().contains(*node) => is_long,
             Some(age) if lease.is_recovered() || is_long => {
-                self.quarantines.is_younger(now, *node, age)
+                // A lock from the second of the server's start may predate it. Only a server of
+                // the test kit grants locks in that second.
+                let is_for_tests = self.sessions[*node].identity().is_for_tests;
+                let rounding = Duration::from_secs(u64::from(!is_for_tests));
+                self.quarantines.is_younger(now, *node, age + rounding)
             }
             _ => false,
         };
