@@ -146,6 +146,7 @@ impl Pair {
             41..48 => self.serve_offers(rng),
             48..55 => self.release(rng),
             55..58 if self.has_resp3 => self.contend(rng),
+            58 | 59 => self.write(RELEASED, Some(("1", 2_000)).filter(|_| rng.permille(700))),
             _ => self.call(rng),
         }
     }
@@ -153,7 +154,7 @@ impl Pair {
     /// Advances the test's clock, and deletes the server's keys that have expired by it.
     fn pass(&mut self, time_ms: u64) -> String {
         self.now = self.now.after(Duration::from_millis(time_ms));
-        for key in [LOCK, SECOND, QUEUE, MARKER] {
+        for key in [LOCK, SECOND, QUEUE, MARKER, RELEASED] {
             if self.stored(key).is_some_and(|(_, until)| until < millis(self.now)) {
                 self.set(key, None);
             }
@@ -434,7 +435,8 @@ impl Pair {
         let words: Vec<_> =
             words.map(|it| if is_shard && it == "push" { "899" } else { it }).collect();
         let limit = if rng.permille(80) { Limit::Memory } else { Limit::None };
-        self.run("reply", &words, limit)
+        let source = if words.contains(&"rejoin") { "rejoin" } else { "reply" };
+        self.run(source, &words, limit)
     }
 
     /// Releases the lock with the serving script, alone or in a batch with another lock. A batch
@@ -551,6 +553,7 @@ impl Pair {
         let lock = self.stored(LOCK).map(|(value, until)| (value.replace(LABEL, ""), until));
         assert_eq!(lock, live(LOCK), "the lock");
         assert_eq!(self.stored(SECOND), live(SECOND), "the other lock of a batch");
+        assert_eq!(self.stored(RELEASED), live(RELEASED), "the release record");
 
         let queue = self.model.queues.get(QUEUE.as_bytes()).filter(|(_, until)| self.now <= *until);
         let has_gap = queue.is_some_and(|(queue, _)| queue.gap > 1);
@@ -711,10 +714,11 @@ fn encode(waiter: Waiter, has_resp3: bool, run_id: &str, rng: &mut Random) -> Ve
         counter_ttl: Duration::from_secs(600),
         is_new: rng.permille(700),
     };
-    let operation = match rng.below(10) {
+    let operation = match rng.below(12) {
         0 | 1 => Operation::Leave,
         2 | 3 => Operation::Claim(entry, token),
         4 => Operation::Join(entry, None),
+        5 | 6 => Operation::Rejoin(entry, Some(offer).filter(|_| rng.permille(800))),
         _ => Operation::Join(entry, Some(offer)),
     };
     let peer = Peer {
@@ -748,7 +752,7 @@ fn model_matches_the_queue_script() {
     let can_push = Pair::start(None).has_resp3;
     let needs_pushes =
         |kind: &str| ["push", "asked", "short"].iter().any(|it| kind.starts_with(it));
-    let seen = compare(None, 1, 3_000);
+    let seen = compare(None, 5, 3_000);
     let expected = COVERED.iter().filter(|kind| can_push || !needs_pushes(kind));
     let missing: Vec<_> = expected.filter(|kind| !seen.contains(**kind)).collect();
     assert!(missing.is_empty(), "never occurred: {missing:?}");
@@ -776,6 +780,10 @@ const COVERED: &[&str] = &[
     "push reserved 0 0 0",
     "push with Memory grant",
     "push with NoMget turn",
+    "rejoin held",
+    "rejoin listed",
+    "rejoin released",
+    "rejoin vanished",
     "release :-1",
     "release :0",
     "release :1",
@@ -844,6 +852,7 @@ const LOCK: &str = "lock";
 const SECOND: &str = "second";
 const QUEUE: &str = "lock:wait-queue";
 const TAIL: &str = "lock:wait-queue:tail";
+const RELEASED: &str = "lock:wait-queue:released";
 const MARKER: &str = "lock:somebody-waits";
 const COUNTER: &str = "lock:fencing-counter";
 const LABEL: &str = " me@here:1";
