@@ -70,12 +70,12 @@ fn readme_permissions_are_sufficient() {
 }
 
 // Each of these rules occurs in only one of the documented users.
-const PLAIN_RULE: &str = "&quorlock:wake:*";
+pub(crate) const PLAIN_RULE: &str = "&quorlock:wake:*";
 const SENTINEL_RULE: &str = "+sentinel|master";
 const CLUSTER_RULE: &str = "+cluster|slots";
 
 /// Returns the words of the `ACL SETUSER` line in `docs/acl.md` that has `rule`.
-fn documented_user(rule: &str) -> Vec<&'static str> {
+pub(crate) fn documented_user(rule: &str) -> Vec<&'static str> {
     let lines = include_str!("../../../docs/acl.md").lines();
     let users: Vec<_> =
         lines.filter(|line| line.starts_with("ACL SETUSER") && line.contains(rule)).collect();

@@ -1,6 +1,6 @@
 //! Server compatibility: versions, missing features, error replies and restarts.
 
-mod access;
+pub(crate) mod access;
 mod counters;
 mod crowded;
 mod emulated;
