@@ -36,7 +36,7 @@ fn failed_over_shard_is_quarantined_until_old_locks_expire() {
     let locker = unhurried().node(cluster.url()).ttl(secs(8)).connect().unwrap();
     let [ill, well] = [0, 1].map(|master| cluster.name_at(master));
     let kept = locker.lock(format!("{{{well}}}kept")).try_acquire().unwrap();
-    let lost = locker.lock(&ill).try_acquire().unwrap();
+    let lost = locker.lock(&ill).without_keep_alive().try_acquire().unwrap();
     let taken_at = Instant::now();
     cluster.servers[0].kill().unwrap();
     promoted(&cluster, 3);

@@ -120,7 +120,7 @@ fn inspect_reports_the_least_healthy_master() {
     // Whether the servers still count as young depends on how fast the cluster formed.
     let kinds = well.findings.iter().map(|it| it.kind).filter(|kind| *kind != Kind::Young);
     let is_fast = can(&cluster.servers[0], SHARD_CHANNELS);
-    let expected = &[Kind::NoPersistence, Kind::SlowHandoff][..2 - usize::from(is_fast)];
+    let expected = &[Kind::SlowHandoff][..usize::from(!is_fast)];
     assert_eq!(kinds.collect::<Vec<_>>(), expected, "{well:?}");
     if is_fast {
         test_support::on_all(&cluster.servers, &["ACL", "SETUSER", "default", "-ssubscribe"]);

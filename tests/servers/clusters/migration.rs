@@ -62,7 +62,8 @@ fn try_reaches_a_new_master_despite_outdated_slot_maps() {
         cluster.servers[added].resume().unwrap();
         request.join().unwrap().unwrap()
     });
-    assert_eq!(cluster.get(&name).as_deref(), Some(guard.token().as_str()));
+    let value = cluster.get(&name).unwrap();
+    assert_eq!(value.split(' ').next(), Some(guard.token().as_str()));
     guard.release().unwrap();
 }
 

@@ -51,7 +51,8 @@ impl Node {
 
     fn drop_idle_connections(&self) {
         eventually("the lock is held", || self.is_held());
-        thread::sleep(ms(1100));
+        // A connection is idle after a second without input, and a lock's watch starts after 0.1 s.
+        thread::sleep(ms(1500));
         self.proxy.set_live(Plan::silent());
         self.proxy.set(Plan::default());
     }

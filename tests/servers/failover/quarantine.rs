@@ -6,7 +6,7 @@ use std::{
 };
 
 use quorlock::{
-    AcquireError, Builder, FindingKind, NodeError,
+    AcquireError, Builder, FindingKind, NodeError, RestartGuard,
     testing::{Data, Server},
 };
 use test_support::{cluster::Cluster, eventually, info, secs, unhurried};
@@ -156,7 +156,7 @@ fn check_reports_restart_risks_for_every_node_type() {
     let (master, cluster) = (start_server(), Cluster::start(3, &[]));
     let sentinel = monitor(&master);
     for url in [master.tcp_url(), service_url(&[sentinel.port()]), cluster.url()] {
-        let report = builder(&url).inspect().unwrap();
+        let report = builder(&url).restart_guard(RestartGuard::AfterChange).inspect().unwrap();
         let kinds = report.findings.iter().map(|finding| finding.kind);
         // Cluster mode and Redis 5 add this finding, which is unrelated to restarts.
         let kinds: Vec<_> = kinds.filter(|kind| *kind != FindingKind::SlowHandoff).collect();

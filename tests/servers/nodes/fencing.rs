@@ -91,11 +91,12 @@ fn server_restarted_between_rounds_does_not_confirm() {
     let count = guard.fencing_token().unwrap().to_string();
     let script = Script::Confirm.source();
     let token = guard.token().as_str();
-    let confirm = ["EVAL", script, "2", "r", COUNTER, token, &count, "60000", ""];
+    let value = server.get("r").unwrap().unwrap();
+    let confirm = ["EVAL", script, "2", "r", COUNTER, &value, &count, "60000", ""];
     let said = |answer| Answer::Text(format!("{answer} {}", &token[..8]));
     assert_eq!(server.command(&confirm).unwrap(), said(format!("count {count}")));
     server.restart(Data::Keep).unwrap();
-    assert_eq!(server.get("r").unwrap().as_deref(), Some(token), "the lock is there");
+    assert_eq!(server.get("r").unwrap().as_deref(), Some(&*value), "the lock is there");
     assert_eq!(server.command(&confirm).unwrap(), said("gone".into()));
 }
 

@@ -63,7 +63,8 @@ fn guard_that_expires_during_the_wait_is_named(nodes: &Nodes) {
     // A guard is valid for a second, and its keys outlast the test.
     let drift = Drift::new(0, TTL - secs(1));
     let nest = |prefix: String, api, outer, inner| {
-        let client = Client::connect(nodes.builder().key_prefix(prefix).drift(drift), api);
+        let builder = nodes.builder().key_prefix(prefix).drift(drift).without_keep_alive();
+        let client = Client::connect(builder, api);
         let _guard = client.acquire(outer);
         let error = client.wait(inner, ms(1500)).err().unwrap();
         assert!(matches!(error, AcquireError::DeadlineExceeded(_)), "{error}");
@@ -92,7 +93,7 @@ fn guard_that_expires_during_the_wait_is_named(nodes: &Nodes) {
 
 on_nodes!(expired_guard_is_still_named_after_many_others_have_expired: plain);
 fn expired_guard_is_still_named_after_many_others_have_expired(nodes: &Nodes) {
-    let locker = connect(nodes.builder().drift(Drift::new(0, TTL - secs(1))));
+    let locker = connect(nodes.builder().drift(Drift::new(0, TTL - secs(1))).without_keep_alive());
     let _outer = locker.lock(RESOURCE).acquire().unwrap();
     let inner = locker.lock(RESOURCE).timeout(secs(2)).acquire_async();
     let _others: Vec<_> =
@@ -105,7 +106,8 @@ fn expired_readers_that_shared_an_entry_are_named(nodes: &Nodes) {
     let other = connect(nodes.builder());
     let _theirs = request(&other, Kind::Shared).acquire().unwrap();
     let locker = connect(nodes.builder());
-    let read = || request(&locker, Kind::Shared).ttl(secs(1)).acquire().unwrap();
+    let read =
+        || request(&locker, Kind::Shared).ttl(secs(1)).without_keep_alive().acquire().unwrap();
     let mut readers: Vec<_> = (0..4).map(|_| read()).collect();
     // Only the later readers share an entry.
     let _last = readers.pop();

@@ -3,7 +3,7 @@
 use std::{thread, time::Instant};
 
 use quorlock::{LostReason, LostSignal};
-use test_support::{all_have, ms, on_all};
+use test_support::{all_have, ms, on_all, stalls::assert_order};
 
 use crate::queue::{
     client::connect,
@@ -69,6 +69,9 @@ fn term_ends_while_a_standby_waits(nodes: &Nodes) {
     wait_until("the standby has joined", || nodes.queues(RESOURCE).iter().all(|it| it.len() == 1));
     delete_and_expect(nodes, &term.lost_signal());
     drop(leader);
+    // The term keeps the standby out while its work stops.
+    assert_order(standby.elected(ms(500)).is_err(), "the standby was elected");
+    drop(term);
     standby.elected(LIMIT).unwrap();
 }
 
@@ -103,17 +106,18 @@ fn watch_stores_nothing_and_ignores_rivals(nodes: &Nodes) {
     assert_eq!(take_reads(nodes), usize::from(notifies));
 }
 
-on_nodes!(other_readers_cause_at_most_one_read_a_second: single);
-fn other_readers_cause_at_most_one_read_a_second(nodes: &Nodes) {
-    let lockers = [(); 2].map(|()| connect(nodes.builder()));
-    let [guard, other] = lockers.map(|it| it.lock(RESOURCE).shared().acquire().unwrap());
+on_nodes!(each_of_ten_readers_reads_at_most_ten_times_a_second: single);
+fn each_of_ten_readers_reads_at_most_ten_times_a_second(nodes: &Nodes) {
+    let lockers = [(); 10].map(|()| connect(nodes.builder()));
     let started = Instant::now();
+    let [guard, .., other] = &lockers.map(|it| it.lock(RESOURCE).shared().acquire().unwrap());
     guard.watch_deletion();
     for _ in 0..30 {
         other.extend(TTL).unwrap();
         thread::sleep(ms(15));
     }
-    assert!(take_reads(nodes) as u64 <= 1 + started.elapsed().as_secs());
+    // The first read shows how many readers there are.
+    assert!(take_reads(nodes) as u128 <= 2 + started.elapsed().as_millis() / 100);
 }
 
 on_nodes!(watch_follows_a_migrated_slot: ; long: cluster);

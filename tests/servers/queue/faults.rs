@@ -105,7 +105,8 @@ fn waiters_restore_their_places_in_a_rolling_restart(nodes: &mut Nodes) {
     waiters.assert_waiting();
     holder.release();
     waiters.assert_served_in_order();
-    nodes.assert_keys(&[]);
+    // The lock has outlived a restart, so its release leaves a record.
+    nodes.assert_keys(&[&format!("{KEY}:wait-queue:released")]);
 }
 
 on_nodes!(waiters_keep_their_places_after_their_connections_are_cut: plain);

@@ -169,7 +169,7 @@ fn only_frequent_token_reads_stop_the_sharing(nodes: &Nodes) {
 
 on_nodes!(each_reader_ends_at_its_own_time: single);
 fn each_reader_ends_at_its_own_time(nodes: &Nodes) {
-    let locker = connect(nodes.builder());
+    let locker = connect(nodes.builder().without_keep_alive());
     let [short, usual, long] = readers(nodes, &locker, 3).try_into().unwrap();
     long.extend(TTL * 2).unwrap();
     short.extend(secs(2)).unwrap();

@@ -65,7 +65,8 @@ fn lock_is_not_handed_off_after_a_cluster_failover() {
     let name = cluster.name_at(0);
     // A slow grant lets a streak of handoffs outlast the failover.
     cluster.servers[0].command(&["CLIENT", "PAUSE", "500"]).unwrap();
-    let guard = locker.lock(&name).acquire().unwrap();
+    // Keep-alive would confirm the lock on the new master, which makes a handoff safe again.
+    let guard = locker.lock(&name).without_keep_alive().acquire().unwrap();
     cluster.servers[0].kill().unwrap();
     wait_until("the failover is seen", || locker.stats().unwrap().nodes[0].restarts == 1);
     assert!(!is_handed_off(&locker, guard, locker.lock(&name)));

@@ -97,14 +97,16 @@ fn single_and_batched_releases_grant_the_next_fencing_token(nodes: &Nodes) {
         let hold = |index| {
             let resource = format!("{index}-of-{count}");
             let key = format!("{PREFIX}{resource}");
-            let guard = locker.lock(resource).fencing(Fencing::OneRoundTrip).acquire().unwrap();
-            (guard, queue(nodes, &key, Wish::Fenced), key)
+            // A closing locker releases all locks together if no caller has taken their guards.
+            let request = locker.lock(resource).fencing(Fencing::OneRoundTrip).acquire_async();
+            (request, queue(nodes, &key, Wish::Fenced), key)
         };
         let locks: Vec<_> = (0..count).map(hold).collect();
+        wait_until("all are granted", || locker.stats().unwrap().acquired == count);
         let before: Vec<_> = locks.iter().map(|(.., key)| counter(server, key)).collect();
         reset_calls(nodes.servers());
         locker.close(LIMIT).unwrap();
-        for ((_guard, mut waiter, key), (last, run)) in locks.into_iter().zip(before) {
+        for ((_request, mut waiter, key), (last, run)) in locks.into_iter().zip(before) {
             assert_eq!(assert_granted(nodes, &key, &mut waiter), last + 1);
             assert_eq!(counter(server, &key), (last + 1, run));
         }

@@ -138,7 +138,10 @@ fn checks_during_extensions(nodes: &Nodes, holder: Holder, waiters: &Waiters) ->
     let mut commands = nodes.take_commands(0);
     let (elapsed, extensions) = (start.elapsed(), (extended() - before).try_into().unwrap());
     let token = holder.guard.token().to_string();
-    commands.retain(|it| it.contains(KEY) && !it.contains(&token));
+    // The holder's watch reads the key after each extension.
+    let extension = commands.iter().find(|it| it.contains(&token)).unwrap();
+    let sender = format!("[{}]", extension.split(['[', ']']).nth(1).unwrap());
+    commands.retain(|it| it.contains(KEY) && !it.contains(&token) && !it.contains(&sender));
     holder.release();
     waiters.assert_served_in_order();
     println!("{} commands during {extensions} extensions", commands.len());

@@ -74,10 +74,10 @@ fn deleted_lock_is_lost_without_an_extension(nodes: &Nodes) {
         let wanted = guard.wanted();
         test_support::all_have(nodes.servers(), KEY);
         on_all(&nodes.servers()[..1], &["DEL", KEY]);
+        test_support::all_have(nodes.servers(), KEY);
         assert_eq!(guard.lost_signal().wait_until(Instant::now() + ms(50)), None);
-        // A prompt repair would keep an operator from breaking the lock node by node.
-        assert_eq!(nodes.servers()[0].get(KEY).unwrap(), None);
-        on_all(nodes.servers(), &["DEL", KEY]);
+        // The write-back must not keep an operator from breaking the lock node by node.
+        on_all(&nodes.servers()[1..2], &["DEL", KEY]);
         let reason = guard.lost_signal().wait_until(Instant::now() + LIMIT);
         assert_eq!((reason, wanted.wait()), (Some(LostReason::Refused), false));
         drop(guard);
