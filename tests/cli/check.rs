@@ -84,12 +84,14 @@ fn healthy_nodes_have_no_findings_and_keep_no_keys() {
 
 /// Most servers run without persistence.
 #[test]
-fn missing_persistence_is_a_remark_unless_the_restart_guard_is_off() {
+fn missing_persistence_is_reported_only_for_a_weaker_restart_guard() {
     let server = Server::start().expect("a server starts");
     let command = || check(&[server.tcp_url()], &[]);
     let name = name(&server.tcp_url());
     let remarks = ["young", "no-persistence"].map(|kind| format!("remark {kind} {name}"));
-    assert_eq!(found(&mut command()), (0, remarks.to_vec()));
+    assert_eq!(found(&mut command()), (0, remarks[..1].to_vec()));
+    let weaker = found(command().env("QUORLOCK_RESTART_GUARD", "after-change"));
+    assert_eq!(weaker, (0, remarks.to_vec()));
     let off = found(command().env("QUORLOCK_RESTART_GUARD", "off"));
     assert_eq!(off, (1, vec![format!("warning no-persistence {name}"), remarks[0].clone()]));
 }

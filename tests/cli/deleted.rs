@@ -1,4 +1,10 @@
-//! `run` and `hold` notice the deletion of their lock without an extension.
+//! `run` and `hold` notice the deletion of their lock without an extension, and keep others out
+//! until the job has stopped.
+
+use test_support::{
+    secs,
+    stalls::{assert_order, repeat_if_stalled},
+};
 
 use crate::*;
 
@@ -54,6 +60,36 @@ fn eviction_ends_the_holder() {
 #[test]
 fn forced_release_ends_the_holder() {
     check_all(3, |servers| {
-        assert_code(&output(&mut quorlock_on(servers, &["release", "--force", "--yes", "r"])), 0);
+        let released = output(&mut quorlock_on(servers, &["release", "--force", "--yes", "r"]));
+        assert_code(&released, 0);
+        assert!(
+            stderr(&released).contains("can keep others out for up to its TTL"),
+            "{released:?}"
+        );
     });
+}
+
+/// The waiter gives the holder only a moment to write its key back, which a stall can use up.
+#[test]
+fn waiting_job_starts_after_the_holder_has_stopped() {
+    for nodes in [1, 3] {
+        repeat_if_stalled(|| {
+            let servers = servers(nodes);
+            if features::lacks(&servers[0], features::TRACKING) {
+                return;
+            }
+            let scratch = Scratch::new("flush");
+            let first = start(&mut run(&servers, &["r", "-c", &scratch.slow_to_stop(secs(1))]));
+            assert_eq!(scratch.line("log"), "first");
+            eventually("the watch", || servers.iter().all(tracks_keys));
+            let job = format!("echo second >> {}", scratch.text("log"));
+            let second = start(&mut run(&servers, &["r", "-c", &job]));
+            eventually("it waits", || servers.iter().all(is_queued));
+            test_support::on_all(&servers, &["FLUSHALL"]);
+            assert_code(&second.output(), 0);
+            assert_code(&first.output(), 75);
+            let log = scratch.line("log");
+            assert_order(log == "first\nstopped\nsecond", log);
+        });
+    }
 }

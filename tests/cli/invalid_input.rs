@@ -152,7 +152,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "QUORLOCK_RESTART_GUARD=on",
         "run -N redis://a r true",
-        "invalid value \"on\" for QUORLOCK_RESTART_GUARD: expected one of off, after-change, always, trust-persisted",
+        "invalid value \"on\" for QUORLOCK_RESTART_GUARD: expected one of off, after-change, always, trust-persisted, after-start",
     ),
     (
         "QUORLOCK_REPAIR=maybe",

@@ -36,8 +36,11 @@ fn repair_keeps_the_lock_across_a_rolling_restart() {
     let running = start(&mut run(&servers, &args));
     wait_until_held(&servers);
     for i in 0..3 {
-        // Wait until repaired nodes count towards the quorum.
-        wait_until_extended(&servers, 3);
+        if i > 0 {
+            // A repaired node counts towards the quorum once its quarantine has ended.
+            eventually("the quarantine to end", || uptime(&servers[i - 1]) > 4);
+        }
+        wait_until_extended(&servers, 1);
         servers[i].restart(Data::Wipe).unwrap();
         eventually("the key to be back", || servers[i].get("r").unwrap().is_some());
     }

@@ -33,6 +33,7 @@ mod recipes;
 mod releases;
 mod report;
 mod signals;
+mod startup;
 mod status;
 mod steps;
 mod switched_user;
@@ -262,6 +263,13 @@ impl Scratch {
         format!("while ! [ -e {} ]; do sleep 0.05; done", self.text("end"))
     }
 
+    /// A shell line that appends `first` to the file `log`, and `stopped` at `delay` after `SIGTERM`.
+    fn slow_to_stop(&self, delay: Duration) -> String {
+        let log = self.text("log");
+        let stop = format!("sleep {}; echo stopped >> {log}; exit", delay.as_secs());
+        format!("trap '{stop}' TERM; echo first >> {log}; while :; do sleep 0.05; done")
+    }
+
     fn end(&self) {
         fs::write(self.path("end"), "").expect("a file");
     }
@@ -319,6 +327,18 @@ fn keys(servers: &Servers) -> usize {
 #[track_caller]
 fn wait_until_held(servers: &Servers) {
     eventually("the lock on every server", || keys(servers) == servers.len());
+}
+
+/// Returns the server's uptime in seconds.
+fn uptime(server: &Server) -> u64 {
+    let info = test_support::info(server, "server");
+    let uptime = info.lines().find_map(|line| line.strip_prefix("uptime_in_seconds:"));
+    uptime.expect("an uptime").parse().expect("a number")
+}
+
+/// Returns `true` if the lock `r` has a wait queue on the server.
+fn is_queued(server: &Server) -> bool {
+    server.get("r:wait-queue").expect("an answer").is_some()
 }
 
 /// Returns the total number of times that the server ran these commands.

@@ -108,15 +108,18 @@ fn watch_shows_holder_changes_and_node_outages() {
     // The node that gets the first release last may refuse the second holder, whose next extension
     // repairs it.
     let bob = ["--label", "bob", "--repair", "-t", "10", "r", "sleep", "600"];
-    let _second = start_waiting(&servers, &bob);
+    let second = start_waiting(&servers, &bob);
     scratch.end();
     assert_code(&first.output(), 0);
     watch.wait_for("… (bob) on 3 of 3 nodes, expires in ");
     servers[2].kill().expect("it ends");
     let address = servers[2].tcp_url().replace("redis://", "");
     watch.wait_for(&format!("; {address}: no answer"));
+    // A running holder would write its key back at once.
+    second.signal(Signal::STOP);
     servers[2].restart(Data::Wipe).expect("it starts");
     watch.wait_for(&format!("; {address}: free"));
+    second.signal(Signal::CONT);
     watch.running.signal(Signal::INT);
     assert_ended_by(&watch.running.output(), Signal::INT);
 }

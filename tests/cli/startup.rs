@@ -1,0 +1,189 @@
+//! The command with default settings on servers that have just started or restarted.
+
+use quorlock::testing::ServerBuilder;
+use test_support::{
+    cluster::Cluster,
+    fleet::{monitor, service_url},
+    secs,
+};
+
+use crate::*;
+
+/// The uptime in seconds at which a start-up quarantine on loopback ends.
+const QUARANTINE_END: u64 = 2;
+
+/// A node whose master has just started.
+struct NewNode {
+    url: String,
+    /// The master, then its sentinel if it has one.
+    servers: Vec<Server>,
+    /// The master's uptime at the end of its quarantine.
+    end: u64,
+}
+
+impl NewNode {
+    fn plain() -> Self {
+        let server = ordinary_server().start().expect("the server starts");
+        Self { url: server.tcp_url(), servers: vec![server], end: QUARANTINE_END }
+    }
+
+    fn sentinel() -> Self {
+        let mut node = Self::plain();
+        let sentinel = monitor(&node.servers[0]);
+        node.url = service_url(&[sentinel.port()]);
+        node.servers.push(sentinel);
+        node
+    }
+
+    /// A cluster's master rejects writes for two seconds, which its quarantine allows for.
+    fn cluster() -> Self {
+        let cluster = Cluster::patient(&ordinary_server(), 1);
+        Self { url: cluster.url_by(&[0]), servers: cluster.servers, end: QUARANTINE_END + 2 }
+    }
+
+    fn quorlock(&self, args: &[&str]) -> Command {
+        let mut command = quorlock(args);
+        command.env("QUORLOCK_NODES", &self.url);
+        command.env("QUORLOCK_NODE_TIMEOUT", "10s").env("QUORLOCK_CONNECT_TIMEOUT", "10s");
+        command
+    }
+
+    fn uptime(&self) -> u64 {
+        uptime(&self.servers[0])
+    }
+
+    fn has_client(&self) -> bool {
+        format!("{:?}", self.servers[0].command(&["CLIENT", "LIST"])).contains("name=quorlock")
+    }
+}
+
+/// Returns a builder for a server without the test kit's exemption from the quarantine.
+fn ordinary_server() -> ServerBuilder {
+    Server::builder()
+        .binary(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/overlaps/server.sh"))
+}
+
+/// Runs a job with `run -n` and `flags` on a new node, and returns its stderr. Asserts that it
+/// waits for the quarantine, and that the next job does not.
+///
+/// Takes another node if less than a second of the quarantine was left when the command connected.
+fn run_in_quarantine(start_node: fn() -> NewNode, flags: &[&str]) -> String {
+    let args = [&["run", "-n"], flags, &["r", "--", "echo", "ran"]].concat();
+    let mut told = String::new();
+    eventually("a command that connects in time", || {
+        let node = start_node();
+        let mut job = start(&mut node.quorlock(&args));
+        let child = job.child.as_mut().expect("a process");
+        eventually("it connects", || node.has_client() || matches!(child.try_wait(), Ok(Some(_))));
+        let is_in_time = node.uptime() + 1 < node.end;
+        let first = job.output();
+        assert!(node.uptime() >= node.end, "{first:?}");
+        assert_eq!((first.status.code(), stdout(&first)), (Some(0), "ran\n"), "{first:?}");
+        let next = output(&mut node.quorlock(&args));
+        assert_eq!((next.status.code(), stdout(&next), stderr(&next)), (Some(0), "ran\n", ""));
+        told = stderr(&first).into();
+        is_in_time
+    });
+    told
+}
+
+#[track_caller]
+fn assert_explains_the_wait(told: &str) {
+    assert_eq!(told.lines().count(), 1, "{told}");
+    for words in ["waiting up to ", "a server has just started", "--restart-guard after-change"] {
+        assert!(told.contains(words), "{told}");
+    }
+}
+
+/// Repeats `steps` on new nodes until they end within the quarantine. Steps that wait never do.
+fn assert_no_wait(steps: impl Fn(&NewNode)) {
+    eventually("steps that end in the quarantine", || {
+        let node = NewNode::plain();
+        steps(&node);
+        node.uptime() < node.end
+    });
+}
+
+#[test]
+fn no_wait_waits_for_a_new_server_and_says_why() {
+    assert_explains_the_wait(&run_in_quarantine(NewNode::plain, &[]));
+}
+
+#[test]
+fn no_wait_waits_for_a_new_sentinel_service() {
+    assert_explains_the_wait(&run_in_quarantine(NewNode::sentinel, &[]));
+}
+
+#[test]
+fn no_wait_waits_for_a_new_cluster() {
+    assert_explains_the_wait(&run_in_quarantine(NewNode::cluster, &[]));
+}
+
+#[test]
+fn quiet_command_waits_silently() {
+    assert_eq!(run_in_quarantine(NewNode::plain, &["-q"]), "");
+}
+
+#[test]
+fn strict_quarantine_does_not_return_for_the_next_command() {
+    let node = NewNode::plain();
+    for wait in ["--wait=60", "-n", "-n"] {
+        let args = ["run", "--restart-guard", "always", "-t", "3", wait, "r", "true"];
+        assert_code(&output(&mut node.quorlock(&args)), 0);
+        assert!(node.uptime() >= 3);
+    }
+}
+
+#[test]
+fn extend_and_release_do_not_wait() {
+    assert_no_wait(|node| {
+        let succeed = |args: &[&str]| {
+            let output = output(&mut node.quorlock(args));
+            assert_eq!((output.status.code(), stderr(&output)), (Some(0), ""), "{args:?}");
+            stdout(&output).trim_end().to_owned()
+        };
+        let handle = succeed(&["acquire", "--restart-guard", "after-change", "-t", "10m", "r"]);
+        succeed(&["extend", &handle]);
+        succeed(&["release", &handle]);
+        assert_eq!(node.servers[0].get("r").expect("an answer"), None);
+    });
+}
+
+/// The commands that follow the check wait for the quarantine, so they do not fail.
+#[test]
+fn check_accepts_a_new_server() {
+    assert_no_wait(|node| assert_code(&output(&mut node.quorlock(&["check"])), 0));
+}
+
+#[test]
+fn new_job_waits_until_the_holder_has_stopped_after_a_restart() {
+    let mut node = NewNode::plain();
+    let scratch = Scratch::new("restart");
+    let first = start(&mut node.quorlock(&["run", "r", "-c", &scratch.slow_to_stop(secs(3))]));
+    assert_eq!(scratch.line("log"), "first");
+    node.servers[0].restart(Data::Wipe).expect("it restarts");
+    let second = format!("echo second >> {}", scratch.text("log"));
+    assert_code(&output(&mut node.quorlock(&["run", "r", "-c", &second])), 0);
+    assert_code(&first.output(), 75);
+    assert_eq!(scratch.line("log"), "first\nstopped\nsecond");
+}
+
+/// A script with a handle cannot write its key back.
+#[test]
+fn waiter_respects_a_forgotten_lock_until_its_release() {
+    let mut node = NewNode::plain();
+    let scratch = Scratch::new("forgotten");
+    let acquired = output(&mut node.quorlock(&["acquire", "-t", "10m", "r"]));
+    assert_code(&acquired, 0);
+    let job = format!("echo ran > {}", scratch.text("log"));
+    let waiter = start(&mut node.quorlock(&["run", "-t", "2", "r", "-c", &job]));
+    eventually("it waits", || is_queued(&node.servers[0]));
+    // The reply to the join must reach the waiter before the server dies.
+    node.servers[0].command(&["PING"]).expect("an answer");
+    node.servers[0].restart(Data::Wipe).expect("it restarts");
+    eventually("the quarantine for the waiter's own TTL is over", || node.uptime() > 5);
+    assert!(!scratch.path("log").exists());
+    assert_code(&output(&mut node.quorlock(&["release", stdout(&acquired).trim_end()])), 75);
+    assert_eq!(scratch.line("log"), "ran");
+    assert_code(&waiter.output(), 0);
+}
