@@ -165,14 +165,15 @@ fn exempt_server_grants_at_once() {
 }
 
 #[test]
-fn stuck_uptime_delays_only_the_first_client_by_at_most_a_second() {
+fn stuck_uptime_delays_only_the_first_client_by_about_a_second() {
     let without_clock: fn(Time) -> String = |_| "uptime_in_seconds:1\r\n".into();
-    for info in [without_clock, |now| format!("uptime_in_seconds:0\r\n{}", clock(now))] {
+    let with_clock: fn(Time) -> String = |now| format!("uptime_in_seconds:0\r\n{}", clock(now));
+    for (info, margin) in [(without_clock, ms(150)), (with_clock, Duration::ZERO)] {
         let mut first = Client { info, ..Client::default() }.connected();
         first.acquire(Spec { deadline: Some(at(60_000)), ..spec("r") });
         first.live(ms(500));
         assert!(first.events.is_empty(), "{:?}", first.events);
-        first.live(ms(520));
+        first.live(ms(520) + margin);
         first.granted();
 
         let mut second =

@@ -1,7 +1,7 @@
 //! A model server and its connection, which executes commands only when a test requests it.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, BTreeSet, HashSet},
     ops::{Deref, DerefMut},
     time::Duration,
 };
@@ -64,7 +64,7 @@ pub struct Node {
     pub sources: Vec<Script>,
     tracking: Tracking,
     /// The keys that the server tracks for invalidation notifications.
-    pub watched: HashSet<Vec<u8>>,
+    pub watched: BTreeSet<Vec<u8>>,
     /// A hook that sees every command. If it returns a reply, the command is not executed.
     pub instead: Option<Instead>,
     /// Returns the lines of `INFO` after the run ID. By default, they show a long uptime.
@@ -85,7 +85,7 @@ impl Node {
             scripts: CACHED.iter().map(|script| script.digest().to_vec()).collect(),
             sources: Vec::new(),
             tracking: Tracking::default(),
-            watched: HashSet::new(),
+            watched: BTreeSet::new(),
             instead: None,
             info: None,
         }
@@ -224,21 +224,30 @@ impl Node {
             model::command::Command::Track(told) => self.tracking.apply(told).into(),
             // The subscription would end with the connection.
             model::command::Command::Subscribe { .. } if !self.connected => Vec::new(),
-            command => self.execute_tracked(now, &command),
+            command => self.execute_tracked(now, words, &command),
         }
     }
 
     /// Executes `command`, and reports the changes to tracked keys ahead of its reply.
-    fn execute_tracked(&mut self, now: Time, command: &model::command::Command) -> Vec<u8> {
+    fn execute_tracked(
+        &mut self,
+        now: Time,
+        words: &[&[u8]],
+        command: &model::command::Command,
+    ) -> Vec<u8> {
         let value = |server: &Server, key: &[u8]| {
             (server.live(now, key).cloned(), server.queues.get(key).cloned())
         };
-        let mut before: Vec<_> =
-            self.watched.iter().map(|key| (key.clone(), value(&self.server, key))).collect();
+        // A command can change only the keys that it names, and those that extend their names.
+        let mut before = BTreeMap::new();
+        for word in words.iter().filter(|word| !word.is_empty()) {
+            for key in self.watched.range(word.to_vec()..).take_while(|key| key.starts_with(word)) {
+                before.insert(key.clone(), value(&self.server, key));
+            }
+        }
         let reply = self.server.execute(now, command);
-        before.retain(|(key, old)| value(&self.server, key) != *old);
-        before.sort_by(|a, b| a.0.cmp(&b.0));
-        for (key, _) in before {
+        before.retain(|key, old| value(&self.server, key) != *old);
+        for key in before.into_keys() {
             self.watched.remove(&key);
             self.outbox.extend(invalidation(&key).into_iter().filter(|_| self.connected));
         }

@@ -199,7 +199,7 @@ pub const FEATURES: &[Feature] = &[
         name: "deletion watch",
         scope: Scope::All,
         needs: &[P::Getrange, P::Pttl, P::Time, P::ClientCaching, P::ClientTracking],
-        without: "A job or leader notices a deleted lock only at its next extension.",
+        without: "A holder notices a deleted lock only at its next extension.",
     },
     FAST_EXTENSION,
     Feature {
