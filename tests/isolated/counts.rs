@@ -10,11 +10,12 @@ use std::{
     env, mem,
     process::{self, Command},
     sync::{Mutex, PoisonError},
-    time::Duration,
+    thread,
+    time::{Duration, Instant},
 };
 
 use quorlock::{
-    Fencing, LocalLocker, RetryPolicy,
+    Fencing, LocalLocker, Locker, RetryPolicy, Token,
     internal::{
         engine::{Event, Reporting, Settings},
         nodes::NodeId,
@@ -28,7 +29,7 @@ use test_support::{
     child::{again_under, is_child},
     connected_by, eventually,
     features::own_release,
-    patient, patient_shared, unhurried,
+    info, labelled, patient, patient_shared, reset_calls, unhurried,
     world::{NODE_TIMEOUT, TTL, World, spec, ttl, watched},
 };
 
@@ -39,6 +40,9 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 static ALONE: Mutex<()> = Mutex::new(());
 
 const PAIRS: usize = 200;
+
+/// How long a lock is held before it is watched.
+const WATCH_DELAY: Duration = Duration::from_millis(100);
 
 /// Asserts that `PAIRS` calls of `pair` make `expected` allocations in the steady state.
 #[track_caller]
@@ -289,25 +293,30 @@ fn batch_allocates_nothing() {
 }
 
 /// The count is a power of two, so that the tables that grow by doubling are full. Telemetry adds
-/// its own state to each lock.
+/// its own state to each lock. The watch and keep-alive take about 300 bytes each.
 #[cfg(not(any(feature = "metrics", feature = "tracing")))]
 #[test]
-fn held_lock_takes_less_than_800_bytes() {
+fn held_lock_takes_less_than_1450_bytes() {
     const LOCKS: usize = 4096;
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(1).unwrap();
     let hour = Duration::from_secs(3600);
-    let [ordinary, long] = [hour, 2 * hour].map(|ttl| {
-        let builder = unhurried().nodes(servers.tcp_urls()).ttl(hour);
+    let cases =
+        [(unhurried(), hour), (unhurried(), 2 * hour), (unhurried().without_keep_alive(), hour)];
+    let [ordinary, long, fixed] = cases.map(|(builder, ttl)| {
+        let builder = builder.nodes(servers.tcp_urls()).ttl(hour);
         let locker = builder.connect().unwrap();
         let region = Region::new(ALLOCATOR);
         let acquire = |number| locker.lock(format!("orders/{number}")).ttl(ttl).try_acquire();
         let guards: Vec<_> = (0..LOCKS).map(|number| acquire(number).unwrap()).collect();
+        thread::sleep(2 * WATCH_DELAY);
         let change = region.change();
+        drop(guards);
         locker.close(hour).unwrap();
-        change.bytes_allocated.saturating_sub(change.bytes_deallocated) / guards.len()
+        change.bytes_allocated.saturating_sub(change.bytes_deallocated) / LOCKS
     });
-    assert!(ordinary < 800, "{ordinary} bytes per lock");
+    assert!(ordinary < 1450, "{ordinary} bytes per lock");
+    assert!(fixed < 1150, "{fixed} bytes per lock without keep-alive");
     // A TTL above the locker's is also recorded for the quarantine of its key.
     assert!(long < ordinary + 100, "{long} bytes per lock with a long TTL, against {ordinary}");
 }
@@ -358,8 +367,10 @@ fn long_shared_multi_resource_and_permit_locks_allocate_little() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(5).unwrap();
     let (local, shared) = (patient(&servers), patient_shared(servers.tcp_urls()));
-    let others = shared.lock("read by others").shared().try_acquire().unwrap();
-    let other = shared.semaphore("had by another", 3).try_acquire().unwrap();
+    // These holders keep no guard, whose watch would read each change of its key.
+    for request in [shared.lock("read by others").shared(), shared.semaphore("had by another", 3)] {
+        request.ttl(Duration::from_secs(3600)).try_acquire().unwrap().into_token();
+    }
     macro_rules! assert_pairs {
         ($locker:ident) => {
             for resource in ["r", "read by others"] {
@@ -373,18 +384,19 @@ fn long_shared_multi_resource_and_permit_locks_allocate_little() {
             assert_allocations(6 * PAIRS, "four resources", || {
                 $locker.lock_all(["a", "b", "c", "d"]).try_acquire().unwrap().release().unwrap();
             });
-            for resource in ["p", "had by another"] {
-                // One allocation per node, but the replies after the quorum may arrive later.
-                let least = allocations(5 * PAIRS, &mut || {
+            // A permit beside another holder needs a confirmation round.
+            for (resource, rounds) in [("p", 1), ("had by another", 2)] {
+                let replies = 3 * rounds * PAIRS..=5 * rounds * PAIRS;
+                // One allocation per reply, but those after the quorum may arrive later.
+                let least = allocations(*replies.end(), &mut || {
                     $locker.semaphore(resource, 3).try_acquire().unwrap().release().unwrap();
                 });
-                assert!((3 * PAIRS..=5 * PAIRS).contains(&least), "{resource}: {least}");
+                assert!(replies.contains(&least), "{resource}: {least}");
             }
         };
     }
     assert_pairs!(local);
     assert_pairs!(shared);
-    drop((others, other));
 }
 
 /// Covers a `Locker` whose event loop runs as a tokio task.
@@ -447,7 +459,8 @@ fn with_forgotten_guards(check: impl FnOnce(&mut dyn FnMut(u64) -> u64)) {
     let mut forgotten = 0;
     let mut forget_batch = || {
         let ttl = Duration::from_secs(2);
-        let begin = |i: u64| locker.lock(i.to_string()).ttl(ttl).try_acquire_async();
+        let begin =
+            |i: u64| locker.lock(i.to_string()).ttl(ttl).without_keep_alive().try_acquire_async();
         // Each batch has its own names, because a key outlasts its guard by the drift allowance.
         let begun: Vec<_> = (forgotten..forgotten + GUARDS).map(begin).collect();
         begun.into_iter().for_each(|lock| mem::forget(block_on(lock).unwrap()));
@@ -515,6 +528,8 @@ fn handoffs(urls: &[&str], count: usize) {
         std::io::Read::read_exact(&mut server, &mut [0; 5]).unwrap();
     }
     let mut guard = locker.lock("x").try_acquire().unwrap();
+    // A slow run would start the lock's watch at some point, so every run starts it here.
+    thread::sleep(2 * WATCH_DELAY);
     let wait = |_| locker.lock("x").timeout(LONG).acquire_async();
     let waiters: Vec<_> = (0..count).map(wait).collect();
     eventually("the first is refused", || locker.stats().unwrap().contended == 1);
@@ -770,7 +785,9 @@ impl<'a> Books<'a> {
 fn commands_and_bytes_of_a_pair() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(3).unwrap();
-    let (set, script) = (102, 133);
+    let value = labelled(Token::NONE).len();
+    let set = u64::try_from(60 + value.to_string().len() + value).unwrap();
+    let script = 133;
     for wait_queue in [true, false] {
         let locker = connected_by(unhurried().wait_queue(wait_queue), &servers);
         locker.set_nudges(false);
@@ -786,6 +803,50 @@ fn commands_and_bytes_of_a_pair() {
         let cost = Books::new(&locker, &servers).of(|| (0..100).for_each(|_| pair()));
         assert_eq!(cost, [each; 3], "wait_queue({wait_queue})");
     }
+}
+
+/// Neither keep-alive nor the watch acts on a lock that is released within [`WATCH_DELAY`].
+#[test]
+fn short_hold_costs_no_more_with_the_default_keep_alive() {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let servers = Servers::start(3).unwrap();
+    // Returns the commands of some short holds, unless the machine has made one of them long.
+    let commands = |locker: &Locker| {
+        reset_calls(&servers);
+        let mut longest = Duration::ZERO;
+        for request in [locker.lock("a"), locker.lock("b").shared(), locker.lock_all(["c", "d"])] {
+            let started = Instant::now();
+            let guard = request.try_acquire().unwrap();
+            thread::sleep(WATCH_DELAY / 10);
+            guard.release().unwrap();
+            longest = longest.max(started.elapsed());
+        }
+        // A timer that has outlived its lock would fire now.
+        thread::sleep(2 * WATCH_DELAY);
+        assert_eq!(locker.flush(Duration::from_secs(60)), 0);
+        (longest < WATCH_DELAY).then(|| servers.iter().map(lock_commands).collect::<Vec<_>>())
+    };
+    let [default, fixed] = [unhurried(), unhurried().without_keep_alive()].map(|builder| {
+        let locker = builder.nodes(servers.tcp_urls()).connect().unwrap();
+        eventually("all are connected", || test_support::is_ready(&locker));
+        // The first run loads the scripts.
+        commands(&locker);
+        let commands = (0..20).find_map(|_| commands(&locker)).expect("a run without a stall");
+        let pair = || locker.lock("x").acquire().unwrap().run_blocking(|_| ()).unwrap();
+        assert_allocations(0, "run", pair);
+        commands
+    });
+    assert!(default.iter().all(|calls| calls.contains_key("cmdstat_set")), "{default:?}");
+    assert_eq!(default, fixed);
+}
+
+/// Returns how often the server has run each command, except for nudges and the test's own.
+fn lock_commands(server: &Server) -> BTreeMap<String, String> {
+    let stats = info(server, "commandstats");
+    let calls = stats.lines().filter_map(|line| line.split(',').next()?.split_once(":calls="));
+    let is_counted = |name: &str| !["time", "info", "config"].iter().any(|it| name.contains(it));
+    let calls = calls.filter(|(name, _)| is_counted(name));
+    calls.map(|(name, count)| (name.into(), count.into())).collect()
 }
 
 fn counters(servers: &Servers) -> Vec<Answer> {

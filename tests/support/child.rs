@@ -127,7 +127,8 @@ fn prepared(mut command: Command) -> Command {
     command
 }
 
-pub(crate) fn succeeds(command: &mut Command) {
+/// Runs a test with `command`, which comes from [`again`]. Panics if that test fails.
+pub fn succeeds(command: &mut Command) {
     let output = command.stdin(Stdio::null()).output().unwrap();
     let shown = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (stdout, stderr) = (shown(&output.stdout), shown(&output.stderr));

@@ -28,6 +28,8 @@ pub mod files;
 pub mod fleet;
 #[cfg(unix)]
 pub mod kinds;
+#[cfg(unix)]
+mod label;
 pub mod markdown;
 #[cfg(unix)]
 pub mod occupancy;
@@ -58,7 +60,7 @@ use std::{
 pub use quorlock::testing::{model, proxy, random};
 
 #[cfg(unix)]
-pub use self::servers::*;
+pub use self::{label::*, servers::*};
 
 pub const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)

@@ -74,8 +74,11 @@ const BUILD: &str = r#"
     ${CC:-cc} -shared -fPIC -O1 -x c -o "$1/preload.so" - -ldl || exit
     cat > "$1/server" <<END
 #!/bin/sh
+server=\$(command -v "\${QUORLOCK_SERVER:-redis-server}" || command -v valkey-server)
+# A link beside the test kit's own keeps the server exempt from the start-up quarantine.
+ln -sfr "\$server" "\$0-preloaded"
 export LD_PRELOAD="$1/preload.so" PRELOAD_CLOCK="$1/clock"
-exec "\${QUORLOCK_SERVER:-\$(command -v redis-server || command -v valkey-server)}" "\$@"
+exec "\$0-preloaded" "\$@"
 END
     chmod +x "$1/server"
 "#;

@@ -24,6 +24,12 @@ pub fn durable() -> ServerBuilder {
     Server::builder().persistent(true).config("appendfsync", "no")
 }
 
+/// Returns a builder for a server that lockers cannot tell from a real one, so that it has a
+/// start-up quarantine.
+pub fn unexempt() -> ServerBuilder {
+    Server::builder().binary(concat!(env!("CARGO_MANIFEST_DIR"), "/overlaps/server.sh"))
+}
+
 /// Returns the value of `key` on each server.
 pub fn values(servers: &[Server], key: &str) -> Vec<Option<String>> {
     servers.iter().map(|server| server.get(key).unwrap()).collect()

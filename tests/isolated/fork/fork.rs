@@ -61,11 +61,10 @@ fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
     IS_OVER.store(true, Ordering::Relaxed);
     check(driver.join().is_ok(), "another thread goes on");
     for server in servers.iter() {
-        check(server.get("local")?.as_deref() == Some(guards.0.token().as_str()), "local is held");
-        check(
-            server.get("shared")?.as_deref() == Some(guards.1.token().as_str()),
-            "shared is held",
-        );
+        for (key, token) in [("local", guards.0.token()), ("shared", guards.1.token())] {
+            let value = server.get(key)?.unwrap_or_default();
+            check(value.split(' ').next() == Some(token.as_str()), &format!("{key} is held"));
+        }
     }
     // The parent's connections are unaffected.
     guards.0.extend(Duration::from_secs(5))?;

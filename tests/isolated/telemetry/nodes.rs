@@ -1,4 +1,4 @@
-//! Events for nodes that disconnect and reconnect.
+//! Events for nodes that start, disconnect and reconnect.
 
 use std::time::Duration;
 
@@ -7,7 +7,9 @@ use quorlock::{
     internal::Nodes,
     testing::{Data, Servers},
 };
-use test_support::{eventually, is_ready, ms, patient_shared, secs, world::World};
+use test_support::{
+    eventually, is_ready, ms, patient_shared, secs, unexempt, unhurried, world::World,
+};
 use tracing::Level;
 
 use crate::collector::{find, told};
@@ -94,4 +96,25 @@ fn failing_queue_logs_one_event() {
     eventually("it is logged", || !events().is_empty());
     let [(_, event)] = &events()[..] else { panic!("more than one event") };
     assert!(event.field("error.message").contains("holds another value"));
+}
+
+#[test]
+fn wait_for_a_new_server_logs_one_event_that_says_how_to_skip_it() {
+    told();
+    let events = || told().into_iter().filter(|entry| entry.name == "quorlock.startup");
+    // On a busy machine, the quarantine can end before the locker connects.
+    let has_waited = (0..5).any(|_| {
+        let server = unexempt().start().unwrap();
+        for _ in 0..2 {
+            let locker = unhurried().node(server.tcp_url()).connect().unwrap();
+            locker.close(secs(60)).unwrap();
+        }
+        events().count() > 0
+    });
+    assert!(has_waited);
+    let [event] = &events().collect::<Vec<_>>()[..] else { panic!("more than one event") };
+    assert_eq!(event.level, Level::INFO);
+    assert!(event.field("message").contains("set restart_guard to after-change"), "{event:?}");
+    let seconds: f64 = event.field("quorlock.no_vote_seconds").parse().unwrap();
+    assert!(seconds > 0.0 && seconds <= 2.0, "{seconds}");
 }

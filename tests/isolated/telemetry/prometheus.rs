@@ -78,7 +78,9 @@ fn requests_and_locks_are_counted() {
     request().timeout(ms(1)).acquire().unwrap_err();
     drop(guard);
     // A lock that expires before its delivery is acquired, and counted, again.
-    let lost = block_on(request().ttl(secs(2)).timeout(secs(60)).acquire_async()).unwrap();
+    let lost =
+        block_on(request().ttl(secs(2)).without_keep_alive().timeout(secs(60)).acquire_async())
+            .unwrap();
     lost.lost_signal().wait();
     locker.close(secs(60)).unwrap();
     drop(lost);
@@ -185,10 +187,11 @@ fn every_request_is_counted_with_an_outcome() {
     let guard = locker.lock("r").adopt(&token).unwrap();
     let waiting = locker.lock("r").timeout(secs(3600)).acquire_async();
     locker.lock("other").adopt(&token).unwrap_err();
-    locker.clone().close(secs(60)).unwrap();
+    let closing = locker.clone().close_async(secs(60));
     block_on(waiting).unwrap_err();
-    locker.lock("r").try_acquire().unwrap_err();
     drop(guard);
+    block_on(closing).unwrap();
+    locker.lock("r").try_acquire().unwrap_err();
 
     let own = r#"resource="settled""#;
     let count = |outcome| value("quorlock_requests_total", &[own, outcome]);

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use quorlock::{LocalLocker, Locker, RetryPolicy, testing::Server, testing::Servers};
+use quorlock::{CloseError, LocalLocker, Locker, RetryPolicy, testing::Server, testing::Servers};
 use test_support::{
     block_on, eventually,
     features::{ACL, lacks},
@@ -174,7 +174,8 @@ fn lost_lock_logs_one_warning_with_the_reason() {
     told();
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
-    let short = locker.lock("lost-expired").ttl(ms(200)).try_acquire().unwrap();
+    let short =
+        locker.lock("lost-expired").ttl(ms(200)).without_keep_alive().try_acquire().unwrap();
     let refused = locker.lock("lost-refused").try_acquire().unwrap();
     let closed = locker.lock("lost-closed").try_acquire().unwrap();
     let released = locker.lock("lost-not").try_acquire().unwrap();
@@ -184,7 +185,7 @@ fn lost_lock_logs_one_warning_with_the_reason() {
     refused.extend(secs(10)).unwrap_err();
     refused.extend(secs(10)).unwrap_err();
     released.release().unwrap();
-    locker.close(secs(60)).unwrap();
+    assert_eq!(locker.close(ms(50)), Err(CloseError::InUse { guards: 2 }));
     drop((refused, closed));
     assert_eq!(losses("lost-expired"), ["expired"]);
     assert_eq!(losses("lost-refused"), ["refused"]);
@@ -230,7 +231,7 @@ fn traces_contain_no_tokens_or_passwords() {
     Locker::connect([url(WRONG)]).unwrap_err();
     let locker = Locker::connect([url(PASSWORD)]).unwrap();
     locker.set_credentials("", WRONG).unwrap();
-    let guard = locker.lock("secret").ttl(ms(200)).acquire().unwrap();
+    let guard = locker.lock("secret").ttl(ms(200)).without_keep_alive().acquire().unwrap();
     let token = guard.token().to_string();
     drop(locker.lock("secret").try_acquire());
     guard.extend(ms(200)).unwrap();
@@ -273,7 +274,7 @@ fn subscriber_panic_does_not_affect_locks() {
     let locker = impatient(&servers);
     let guard = locker.lock("bystander").ttl(secs(3600)).try_acquire().unwrap();
     // A panic's backtrace can take longer than a short TTL, so the lock is shortened afterwards.
-    let short = locker.lock(UNBEARABLE).ttl(secs(3600)).try_acquire().unwrap();
+    let short = locker.lock(UNBEARABLE).ttl(secs(3600)).without_keep_alive().try_acquire().unwrap();
     drop(short.extend_async(ms(200)));
     let waiting = locker.lock(UNBEARABLE).timeout(secs(60)).acquire_async();
     eventually("the loss is reported", || !losses(UNBEARABLE).is_empty());
@@ -292,10 +293,11 @@ fn different_number_of_permits_logs_one_warning_per_request() {
     told();
     let servers = Servers::start(1).unwrap();
     let locker = patient_shared(servers.tcp_urls());
-    let _held = [(); 2].map(|()| locker.semaphore("mismatch", 2).try_acquire().unwrap());
+    let held = [(); 2].map(|()| locker.semaphore("mismatch", 2).try_acquire().unwrap());
     locker.semaphore("mismatch", 1).timeout(ms(500)).acquire().unwrap_err();
     let warnings = || find("quorlock.permits.mismatch", "quorlock.resource", "mismatch");
     eventually("the warning is logged", || !warnings().is_empty());
+    drop(held);
     locker.close(secs(60)).unwrap();
     let [(_, warning)] = &warnings()[..] else { panic!("expected one warning") };
     assert_eq!((warning.level, warning.field("quorlock.other_permits")), (Level::WARN, "2"));

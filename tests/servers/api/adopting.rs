@@ -7,7 +7,8 @@ use quorlock::{
     testing::Servers,
 };
 use test_support::{
-    all_have, connected, eventually, is_ready, ms, patient_shared, pttl, secs, unhurried, values,
+    all_have, connected, eventually, is_ready, labelled, ms, patient_shared, pttl, secs, unhurried,
+    values,
 };
 
 /// Returns two fully connected lockers with different labels.
@@ -72,7 +73,7 @@ fn dropped_adopt_future_does_not_release_the_lock() {
     for locker in [one, two] {
         locker.close(secs(60)).unwrap();
     }
-    assert_eq!(values(&servers, "r"), vec![Some(token.to_string()); 3]);
+    assert_eq!(values(&servers, "r"), vec![Some(labelled(token)); 3]);
 }
 
 #[test]
@@ -81,7 +82,7 @@ fn local_locker_detaches_and_adopts() {
     let (one, two) = (connected(&servers), connected(&servers));
     let token = one.lock("r").ttl(secs(60)).try_acquire().unwrap().into_token();
     drop(one);
-    assert_eq!(values(&servers, "r"), vec![Some(token.to_string()); 3]);
+    assert_eq!(values(&servers, "r"), vec![Some(labelled(token)); 3]);
     let guard = two.lock("r").adopt(&token).unwrap();
     guard.release().unwrap();
     assert!(matches!(two.lock("r").adopt(&token), Err(AcquireError::NotHeld(_))));

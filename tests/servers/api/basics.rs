@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use quorlock::{AcquireError, Builder, LocalLocker, Locker, testing::Servers};
-use test_support::{connected_by, eventually, is_ready, ms, on_all, pttl, secs, unhurried, values};
+use test_support::{
+    connected_by, eventually, is_ready, labelled, ms, on_all, pttl, secs, unhurried, values,
+};
 
 fn builder() -> Builder {
     unhurried().linger(secs(60))
@@ -42,9 +44,9 @@ for_both_lockers!(
         assert!(guard.validity() <= secs(50) - ms(502) && guard.validity() > secs(40));
         assert_eq!(guard.attempt().quorum(), 3);
         assert!(guard.attempt().granted() >= 3);
-        let token = guard.token().to_string();
+        let value = labelled(guard.token());
         eventually("every node has it", || {
-            values(&servers, "orders/42") == vec![Some(token.clone()); 5]
+            values(&servers, "orders/42") == vec![Some(value.clone()); 5]
         });
         assert!(locker.lock("orders/42").try_acquire().unwrap_err().is_contended());
 

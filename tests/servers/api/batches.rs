@@ -20,6 +20,16 @@ fn hold_all(locker: &Locker) -> Vec<LockGuard> {
     acquires.into_iter().map(|acquire| block_on(acquire).unwrap()).collect()
 }
 
+/// Returns requests that are granted but not polled, so that `close` releases their locks at once.
+fn grant_all(locker: &Locker) -> Vec<impl Future + use<>> {
+    let acquire = |number| locker.lock(format!("locks/{number}")).ttl(secs(60)).try_acquire_async();
+    let acquires = (0..LOCKS).map(acquire).collect();
+    eventually("all are granted", || {
+        locker.stats().unwrap().acquired == u64::try_from(LOCKS).unwrap()
+    });
+    acquires
+}
+
 /// Extends all locks at once, and returns the indices and errors of those that fail.
 fn extend_all(guards: &[LockGuard]) -> Vec<(usize, ExtendError)> {
     let extensions: Vec<_> = guards.iter().map(|guard| guard.extend_async(secs(600))).collect();
@@ -54,13 +64,12 @@ fn closing_releases_labelled_locks_in_a_few_calls_with_or_without_mget() {
         drop(connect_as_user(&server, rules));
         let url = server.tcp_url().replace("redis://", "redis://u:p@");
         let locker = unhurried().node(url).label("me@here").connect().unwrap();
-        let guards = hold_all(&locker);
+        let _grants = grant_all(&locker);
         reset_calls(std::slice::from_ref(&server));
         locker.close(secs(60)).unwrap();
         assert_eq!(size(&server), 0);
         let scripts = calls(&server, "evalsha") + calls(&server, "eval");
         assert!((4..=8).contains(&scripts), "{scripts} script calls");
-        drop(guards);
     }
 }
 
@@ -118,7 +127,7 @@ fn without_the_queue_compare_and_delete_replaces_batched_releases() {
         return println!("skipped: this server knows neither DELEX nor DELIFEQ");
     };
     let locker = unhurried().nodes(servers.tcp_urls()).wait_queue(false).connect().unwrap();
-    let _guards = hold_all(&locker);
+    let _grants = grant_all(&locker);
     reset_calls(&servers);
     locker.close(secs(60)).unwrap();
     assert_eq!((calls(&servers[0], command), calls(&servers[0], "mget")), (200, 0));

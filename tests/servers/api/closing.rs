@@ -24,13 +24,14 @@ fn close_ends_held_locks_and_waiters() {
     let guard = locker.lock("r").try_acquire().unwrap();
     let waiter = locker.lock("r").timeout(secs(60)).acquire_async();
     let copy = locker.clone();
-    copy.close(secs(60)).unwrap();
+    all_have(&servers, "r");
+    assert_eq!(copy.close(ms(50)), Err(CloseError::InUse { guards: 1 }));
     assert!(matches!(block_on(waiter), Err(AcquireError::Closed)));
     assert_eq!(guard.lost_signal().reason(), Some(LostReason::Closed));
     assert!(matches!(guard.extend(secs(1)), Err(ExtendError::Closed)));
     assert!(matches!(guard.release(), Err(ReleaseError::Closed)));
     assert!(matches!(locker.lock("r").try_acquire(), Err(AcquireError::Closed)));
-    assert_eq!(values(&servers, "r"), [None, None, None]);
+    assert!(values(&servers, "r").iter().all(Option::is_some), "the keys are left to expire");
     assert_eq!(locker.close(secs(1)), Err(CloseError::Closed));
 }
 
@@ -65,7 +66,8 @@ fn flush_waits_for_releases_and_keeps_held_locks() {
     assert_eq!(locker.flush(secs(60)), 0);
 }
 
-/// Starts closing the locker on another thread, which finishes once every node has replied.
+/// Starts closing the locker on another thread, which finishes once the guards are gone and every
+/// node has replied.
 fn closing(locker: &Locker, guard: &LockGuard) -> JoinHandle<Result<(), CloseError>> {
     let locker = locker.clone();
     let closing = thread::spawn(move || locker.close(secs(60)));
@@ -105,6 +107,7 @@ fn extensions_fail_immediately_on_close() {
         assert!(matches!(block_on(extension), Err(ExtendError::Closed)));
     }
     assert!(matches!(guard.extend(secs(60)), Err(ExtendError::Closed)));
+    drop(guard);
     assert!(!closing.is_finished());
     servers.iter().for_each(|server| server.resume().unwrap());
     assert_eq!(closing.join().unwrap(), Ok(()));
@@ -117,6 +120,8 @@ fn concurrent_closes_each_return_their_own_result() {
     let guard = locker.lock("r").ttl(secs(60)).try_acquire().unwrap();
     servers[..2].iter().for_each(|server| server.pause().unwrap());
     let closing = closing(&locker, &guard);
+    assert_eq!(locker.clone().close(ms(50)), Err(CloseError::InUse { guards: 1 }));
+    drop(guard);
     assert_eq!(locker.clone().close(ms(50)), Err(CloseError::Unconfirmed { releases: 1 }));
     assert!(!closing.is_finished());
     servers[..2].iter().for_each(|server| server.resume().unwrap());
@@ -215,7 +220,7 @@ fn waker_panic_does_not_affect_other_callers() {
     let locker = connect(&servers);
     let bomb = Waker::from(Arc::new(Bomb));
     let mut context = Context::from_waker(&bomb);
-    let guard = locker.lock("r").ttl(ms(500)).try_acquire().unwrap();
+    let guard = locker.lock("r").ttl(ms(500)).without_keep_alive().try_acquire().unwrap();
     let mut lost = pin!(guard.lost_signal().lost());
     assert!(lost.as_mut().poll(&mut context).is_pending());
     let request = || locker.lock("r").ttl(secs(60)).timeout(secs(60));

@@ -9,7 +9,7 @@ use quorlock::{
 use test_support::{
     NUDGE, block_on, connected, eventually,
     fake::{Act, Fake},
-    ms, proxies,
+    labelled, ms, proxies,
     proxy::{Plan, Proxy},
     secs, size, unhurried,
 };
@@ -81,6 +81,8 @@ fn acquire_sends_one_set_and_release_one_evalsha() {
             let before = proxy.sent()[0].len();
             let guard = locker.lock("orders/42").ttl(secs(10)).try_acquire().unwrap();
             let token = guard.token().to_string();
+            let value = labelled(&token);
+            let len = value.len();
             guard.release().unwrap();
             let sent = String::from_utf8(proxy.sent()[0][before..].to_vec()).unwrap();
             let sent = sent.replace(NUDGE, "");
@@ -88,7 +90,7 @@ fn acquire_sends_one_set_and_release_one_evalsha() {
             assert_eq!(
                 sent,
                 format!(
-                    "*6\r\n$3\r\nSET\r\n$9\r\norders/42\r\n$40\r\n{token}\r\n$2\r\nNX\r\n$2\r\nPX\r\n$5\r\n10000\r\n\
+                    "*6\r\n$3\r\nSET\r\n$9\r\norders/42\r\n${len}\r\n{value}\r\n$2\r\nNX\r\n$2\r\nPX\r\n$5\r\n10000\r\n\
                      {load}\
                      *5\r\n$7\r\nEVALSHA\r\n$40\r\n{digest}\r\n$1\r\n1\r\n$9\r\norders/42\r\n$40\r\n{token}\r\n"
                 )

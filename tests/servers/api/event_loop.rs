@@ -34,7 +34,7 @@ fn expiry_is_signalled_promptly() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let lateness = || {
-        let Ok(guard) = locker.lock("r").ttl(ms(100)).try_acquire() else {
+        let Ok(guard) = locker.lock("r").ttl(ms(100)).without_keep_alive().try_acquire() else {
             return Duration::MAX;
         };
         let end = Instant::now() + guard.validity();

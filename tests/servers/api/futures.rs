@@ -12,9 +12,10 @@ use std::{
 };
 
 use quorlock::{
-    Acquire, AcquireError, InvalidRequest, KeepAlive, Locker, LostReason, testing::Servers,
+    Acquire, AcquireError, CloseError, InvalidRequest, KeepAlive, Locker, LostReason,
+    testing::Servers,
 };
-use test_support::{eventually, ms, patient_shared, random::Random, secs, values};
+use test_support::{eventually, labelled, ms, patient_shared, random::Random, secs, values};
 use tokio::time::{sleep, timeout};
 
 /// Runs `test` on a current-thread runtime and on a multi-thread runtime.
@@ -171,10 +172,11 @@ fn close_fails_every_future() {
         let locker = patient_shared(servers.tcp_urls());
         let guard = locker.lock("r").acquire_async().await.unwrap();
         let waiting = locker.lock("r").timeout(secs(60)).acquire_async();
-        locker.clone().close(secs(60)).unwrap();
+        let token = guard.token().to_string();
+        assert_eq!(locker.clone().close(ms(50)), Err(CloseError::InUse { guards: 1 }));
         assert!(matches!(waiting.await, Err(AcquireError::Closed)));
         assert!(guard.extend_async(secs(5)).await.is_err());
         assert!(guard.release_async().await.is_err());
-        eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
+        eventually("the keys remain", || values(&servers, "r") == vec![Some(labelled(&token)); 3]);
     });
 }

@@ -23,7 +23,8 @@ fn run_fails_if_the_lock_is_lost() {
     let servers = Servers::start(3).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-    let short = || locker.lock("r").ttl(ms(200)).timeout(secs(20)).acquire().unwrap();
+    let request = locker.lock("r").ttl(ms(200)).without_keep_alive();
+    let short = || request.clone().timeout(secs(20)).acquire().unwrap();
     assert_eq!(runtime.block_on(short().run(pending::<()>())), Err(LostReason::Expired));
     assert_eq!(short().run_blocking(|lost| lost.wait()), Err(LostReason::Expired));
     // Done within one poll, and yet too late.

@@ -153,8 +153,10 @@ fn election_does_not_yield_a_term_that_has_ended() {
     holder.release().unwrap();
     let first = leader.elected(secs(60)).unwrap();
     assert!(locker.lose("r"));
+    let first_token = first.fencing_token();
+    drop(first);
     let term = block_on(elected).unwrap();
-    assert!(term.fencing_token() > first.fencing_token() && !term.lost_signal().is_lost());
+    assert!(term.fencing_token() > first_token && !term.lost_signal().is_lost());
 }
 
 /// A tracing subscriber stands in for a thread that is descheduled after its grant.

@@ -10,7 +10,7 @@ use quorlock::{
     testing::Servers,
 };
 use test_support::{
-    all_have, connected, connected_by, eventually, features, ms, proxies,
+    all_have, connected, connected_by, eventually, features, labelled, ms, proxies,
     proxy::{Plan, Proxy},
     secs, unhurried, values,
 };
@@ -44,10 +44,10 @@ fn connects_by_unix_socket_ipv6_and_host_name() {
     // Name resolution runs on a thread, so the third node may connect later.
     eventually("all nodes vote", || {
         let guard = locker.lock("r").try_acquire().unwrap();
-        let token = guard.token().to_string();
+        let value = labelled(guard.token());
         guard.extend(secs(5)).unwrap();
         locker.flush(ms(1));
-        values(&servers, "r") == vec![Some(token); 3]
+        values(&servers, "r") == vec![Some(value); 3]
     });
 }
 
@@ -102,7 +102,7 @@ fn keys_are_prefixed_and_binary_safe() {
     let builder = unhurried().nodes(servers.tcp_urls()).key_prefix("locks:");
     let locker = builder.connect_local().unwrap();
     let guard = locker.lock("a b").try_acquire().unwrap();
-    assert_eq!(servers[0].get("locks:a b").unwrap().as_deref(), Some(guard.token().as_str()));
+    assert_eq!(servers[0].get("locks:a b").unwrap(), Some(labelled(guard.token())));
 
     let every_byte: Vec<u8> = (0..=255).collect();
     let guard = locker.lock(&every_byte).try_acquire().unwrap();
@@ -154,14 +154,14 @@ fn lock_expires_with_its_validity() {
     let theirs = locker.lock("r").timeout(secs(60)).acquire().unwrap();
     assert!(matches!(guard.release(), Err(ReleaseError::NotHeld(_))));
     locker.flush(secs(60));
-    let token = theirs.token().to_string();
+    let value = labelled(theirs.token());
     // The new lock may have been granted before the last node's key expired. Redis 5 stores no
     // offer, so that node then reserves the lock for the holder instead of granting it.
     let may_reserve = !features::can(&servers[0], features::HELLO);
     let is_reservation = |value: &str| may_reserve && value.ends_with(Token::NONE.as_str());
     let held = values(&servers, "r");
-    assert!(held.iter().flatten().all(|it| *it == token || is_reservation(it)), "{held:?}");
-    assert!(held.iter().flatten().filter(|it| **it == token).count() >= 2, "{held:?}");
+    assert!(held.iter().flatten().all(|it| *it == value || is_reservation(it)), "{held:?}");
+    assert!(held.iter().flatten().filter(|it| **it == value).count() >= 2, "{held:?}");
     theirs.release().unwrap();
     locker.flush(secs(60));
     assert_eq!(values(&servers, "r"), [None, None, None]);

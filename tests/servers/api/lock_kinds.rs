@@ -11,8 +11,8 @@ use quorlock::{
     testing::{Answer, Server, Servers},
 };
 use test_support::{
-    block_on, calls, ms, occupancy::Occupancy, on_all, patient_shared, reset_calls, unhurried,
-    values,
+    block_on, calls, labelled, ms, occupancy::Occupancy, on_all, patient_shared, reset_calls,
+    unhurried, values,
 };
 
 const TTL: Duration = Duration::from_secs(10);
@@ -552,7 +552,7 @@ fn repair_stores_the_number_of_permits_if_it_is_known() {
         server.command(&["SET", "s", &old_format, "EX", "600"]).unwrap();
     }
     let adopted = other.semaphore("s", 1).adopt(&token).unwrap();
-    assert!(entry_after_repair(&adopted, &other).ends_with(&token.to_string()));
+    assert!(entry_after_repair(&adopted, &other).ends_with(&labelled(token)));
 }
 
 #[test]

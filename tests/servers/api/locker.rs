@@ -151,7 +151,8 @@ fn guard_reports_keep_alive_status() {
     servers[1].kill().unwrap();
     eventually("an extension fails", || guard.failed_extension().is_some());
     assert!(guard.is_valid() && guard.extended_ago().is_some());
-    servers[2].command(&["DEL", "r"]).unwrap();
+    // A deleted key would be written back.
+    servers[2].command(&["SET", "r", "other"]).unwrap();
     eventually("it says what the nodes say now", || {
         let attempt = guard.failed_extension().unwrap();
         (attempt.refused(), attempt.failed()) == (1, 2)
@@ -280,7 +281,7 @@ fn stats_count_attempts_votes_and_losses() {
     assert!(locker.lock("r").try_acquire().is_err());
     guard.extend(secs(5)).unwrap();
     guard.release().unwrap();
-    let guard = locker.lock("lost").ttl(secs(2)).try_acquire().unwrap();
+    let guard = locker.lock("lost").ttl(secs(2)).without_keep_alive().try_acquire().unwrap();
     assert_eq!(guard.lost_signal().wait(), LostReason::Expired);
     drop(guard);
     let stats = locker.stats().unwrap();
@@ -297,7 +298,7 @@ fn stats_count_attempts_votes_and_losses() {
     assert!(stats.nodes.iter().all(|node| node.ready && node.last_error.is_none()));
 
     servers[0].kill().unwrap();
-    let guard = locker.lock("lost").ttl(secs(2)).try_acquire().unwrap();
+    let guard = locker.lock("lost").ttl(secs(2)).without_keep_alive().try_acquire().unwrap();
     guard.lost_signal().wait();
     eventually("the loss is counted, and why the node is gone", || {
         let stats = locker.stats().unwrap();

@@ -6,6 +6,7 @@ mod batches;
 mod closing;
 mod costs;
 mod defaults;
+mod defence;
 mod errors;
 mod event_loop;
 mod fairness;

@@ -2,7 +2,7 @@
 
 use quorlock::{AcquireError, Builder, KeepAlive, Locker, testing::Servers};
 use test_support::{
-    block_on, eventually, ms, on_all, secs,
+    block_on, connected_by, eventually, ms, on_all, secs,
     stalls::{assert_order, repeat_if_stalled},
     unhurried,
 };
@@ -83,7 +83,8 @@ fn writer_names_the_readers_of_its_locker_until_the_last_has_left() {
 #[test]
 fn released_or_expired_guard_is_not_blamed() {
     let servers = Servers::start(3).unwrap();
-    let locker = builder(&servers).connect_local().unwrap();
+    // The minimum hold must reach every node, or a waiter may time out without a refused attempt.
+    let locker = connected_by(unhurried().ttl(secs(600)), &servers);
     let mut released = locker.lock("released").acquire().unwrap();
     assert_cause!(locker.lock("released"), OWN);
     released.at_least(secs(600)).unwrap();

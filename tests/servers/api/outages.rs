@@ -7,7 +7,7 @@ use quorlock::{
     testing::{Data, Servers},
 };
 use test_support::{
-    connected_by, eventually, ms, no_quorum,
+    connected_by, eventually, labelled, ms, no_quorum,
     proxy::{Plan, Proxy},
     said, secs, unhurried, values,
 };
@@ -41,7 +41,7 @@ fn locks_work_while_one_of_three_nodes_fails() {
     eventually("it votes again", || {
         let guard = locker.lock("r").try_acquire().unwrap();
         locker.flush(ms(5));
-        let votes = servers[1].get("r").unwrap().as_deref() == Some(guard.token().as_str());
+        let votes = servers[1].get("r").unwrap() == Some(labelled(guard.token()));
         guard.release().unwrap();
         votes
     });

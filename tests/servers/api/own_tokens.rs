@@ -237,7 +237,7 @@ fn ended_member_of_a_group_leaves_the_minimum_hold() {
 fn shortened_guard_is_lost_before_the_next_holder() {
     let servers = Servers::start(1).unwrap();
     let locker = patient_shared(servers.tcp_urls());
-    let first = locker.lock("r").ttl(secs(600)).acquire().unwrap();
+    let first = locker.lock("r").ttl(secs(600)).without_keep_alive().acquire().unwrap();
     locker.lock("r").ttl(secs(2)).adopt(first.token()).unwrap().into_token();
     let _next = patient(&servers).lock("r").timeout(secs(60)).acquire().unwrap();
     assert!(!first.is_valid());

@@ -124,7 +124,8 @@ fn lost_signal_wakes_a_task() {
         let servers = Servers::start(3).unwrap();
         let locker = turned_in(runtime.handle(), &servers);
         runtime.block_on(async {
-            let guard = locker.lock("r").ttl(ms(500)).acquire_async().await.unwrap();
+            let guard =
+                locker.lock("r").ttl(ms(500)).without_keep_alive().acquire_async().await.unwrap();
             assert_eq!(guard.lost_signal().lost().await, LostReason::Expired);
         });
     }

@@ -7,7 +7,7 @@ use quorlock::{
     ShardedBuilder, ShardedLocker, Vote,
     testing::{Server, Servers},
 };
-use test_support::{eventually, ms, occupancy::Occupancy, secs, size, unhurried, values};
+use test_support::{eventually, labelled, ms, occupancy::Occupancy, secs, size, unhurried, values};
 
 /// Starts two groups of three servers and returns them with a builder for both.
 fn two_groups() -> ([Servers; 2], ShardedBuilder) {
@@ -65,8 +65,8 @@ fn keys_are_stored_only_in_their_group() {
         let key = format!("p/{name}");
         // A quorum has the key now, and the third node follows shortly.
         eventually("the key is on each server of the group", || {
-            let token = Some(guard.token().as_str().to_owned());
-            values(own, &key).iter().all(|value| *value == token)
+            let expected = Some(labelled(guard.token()));
+            values(own, &key).iter().all(|value| *value == expected)
         });
         assert_eq!(values(other, &key), [None, None, None], "{name}");
         assert!(guard.validity() > secs(30), "the settings count");
@@ -214,10 +214,11 @@ fn keep_alive_and_close_cover_every_group() {
     let waiter = locker.lock(&names[1]).timeout(secs(60)).acquire_async();
 
     let copy = locker.clone();
-    copy.close(secs(60)).unwrap();
-    for guard in &guards {
-        assert_eq!(guard.lost_signal().reason(), Some(LostReason::Closed));
+    let closing = copy.close_async(secs(60));
+    for guard in guards {
+        assert_eq!(guard.lost_signal().wait(), LostReason::Closed);
     }
+    runtime.block_on(closing).unwrap();
     assert!(matches!(runtime.block_on(waiter), Err(AcquireError::Closed)));
     for (servers, name) in groups.iter().zip(&names) {
         assert_eq!(values(servers, name), [None, None, None]);

@@ -1,15 +1,24 @@
-//! Lazy and async startup of a `Locker`, and async shutdown.
+//! Lazy and async startup of a `Locker`, its wait for a new server, and async shutdown.
 
-use std::time::{Duration, Instant};
+use std::{
+    env, fs,
+    sync::Arc,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
 
 use quorlock::{
-    AcquireError, Builder, CloseError, ConnectError, Locker, RestartGuard, ShardedLocker,
-    testing::{Data, Servers},
+    AcquireError, Builder, CloseError, ConnectError, Locker, NodeError, RestartGuard,
+    ShardedLocker, Vote,
+    testing::{Answer, Data, Server, ServerBuilder, Servers},
 };
 use test_support::{
-    block_on, eventually, ms, no_quorum,
+    block_on,
+    child::{again, succeeds},
+    eventually,
+    fake::{Act, Command, Fake},
+    info, ms, no_quorum,
     proxy::{Plan, Proxy},
-    said, secs, unhurried, values,
+    said, secs, size, unexempt, unhurried, values,
 };
 
 fn lazily(builder: Builder, servers: &Servers) -> Locker {
@@ -114,4 +123,156 @@ fn sharded_locker_supports_lazy_and_async_startup_and_shutdown() {
     assert_eq!(block_on(connected.flush_async(secs(60))), 0);
     assert_eq!(block_on(connected.clone().close_async(secs(60))), Ok(()));
     assert_eq!(block_on(connected.close_async(secs(60))), Err(CloseError::Closed));
+}
+
+/// Returns one number from the server's `INFO`.
+fn reported(server: &Server, field: &str) -> u64 {
+    let info = info(server, "server");
+    let value = info.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    value.unwrap().parse().unwrap()
+}
+
+/// Returns `true` if the start-up quarantine of `server` would be over.
+fn is_of_age(server: &Server) -> bool {
+    reported(server, "uptime_in_seconds") >= 2
+}
+
+/// Runs `test` with new servers until it returns `true`. It returns `false` if the machine was too
+/// slow to show the result.
+#[track_caller]
+fn with_young_server(builder: &ServerBuilder, mut test: impl FnMut(&Server) -> bool) {
+    assert!((0..5).any(|_| test(&builder.clone().start().unwrap())), "every run was delayed");
+}
+
+/// Asserts that `connect` waits for a new server, and that it leaves the server usable and empty.
+fn assert_waits_once(connect: impl Fn(Builder)) {
+    with_young_server(&unexempt(), |server| {
+        let builder = unhurried().node(server.tcp_url());
+        let early = builder.clone().connect_lazily().unwrap();
+        let Err(error) = early.lock("r").try_acquire() else {
+            return false;
+        };
+        let attempt = no_quorum(error);
+        let (_, vote) = attempt.votes().next().unwrap();
+        assert!(matches!(vote, Vote::NotSent(NodeError::Restarted { .. })), "{attempt}");
+
+        connect(builder.clone());
+        assert!(is_of_age(server));
+        let later = builder.connect_lazily().unwrap();
+        later.lock("r").try_acquire().unwrap().release().unwrap();
+        assert_eq!(size(server), 0);
+        true
+    });
+}
+
+#[test]
+fn connect_waits_once_for_a_new_server() {
+    assert_waits_once(|builder| {
+        builder.connect().unwrap().lock("r").try_acquire().unwrap().release().unwrap();
+    });
+}
+
+#[test]
+fn connect_local_waits_once_for_a_new_server() {
+    assert_waits_once(|builder| {
+        builder.connect_local().unwrap().lock("r").try_acquire().unwrap().release().unwrap();
+    });
+}
+
+#[test]
+fn ready_waits_once_for_a_new_server() {
+    assert_waits_once(|builder| {
+        let locker = builder.connect_lazily().unwrap();
+        locker.ready(secs(60)).unwrap();
+        locker.lock("r").try_acquire().unwrap().release().unwrap();
+    });
+}
+
+/// Asserts that a new server grants a lock to a locker of `settings` before it is of age.
+#[track_caller]
+fn assert_no_wait(server: &ServerBuilder, settings: &Builder) {
+    with_young_server(server, |server| {
+        let locker = settings.clone().node(server.tcp_url()).connect().unwrap();
+        locker.lock("r").try_acquire().unwrap().release().unwrap();
+        !is_of_age(server)
+    });
+}
+
+#[test]
+fn after_change_does_not_wait_for_a_new_server() {
+    assert_no_wait(&unexempt(), &unhurried().restart_guard(RestartGuard::AfterChange));
+}
+
+#[test]
+fn servers_of_the_test_kit_cause_no_wait() {
+    assert_no_wait(&Server::builder(), &unhurried());
+}
+
+#[test]
+fn servers_of_the_test_kit_cause_no_wait_with_a_relative_or_bare_name() {
+    const NAME: &str = "QUORLOCK_TEST_SERVER_NAME";
+    if let Ok(name) = env::var(NAME) {
+        return assert_no_wait(&Server::builder().binary(name), &unhurried());
+    }
+    let server = Server::start().unwrap();
+    let info = info(&server, "server");
+    let link = info.lines().find_map(|line| line.strip_prefix("executable:")).unwrap();
+    let binary = fs::read_link(link).unwrap();
+    let dir = binary.parent().unwrap();
+    let name = binary.file_name().unwrap().to_str().unwrap();
+    let path = env::var("PATH").unwrap();
+    succeeds(again().env(NAME, format!("./{name}")).current_dir(dir));
+    succeeds(again().env(NAME, name).env("PATH", format!("{}:{path}", dir.display())));
+    succeeds(again().env(NAME, name).env("PATH", format!(".:{path}")).current_dir(dir));
+}
+
+/// Starts a proxy that reports a constant `uptime`, or none, and hides the test kit.
+fn with_uptime(server: &Arc<Server>, uptime: Option<u64>) -> Fake {
+    let upstream = server.clone();
+    let rewrite = move |line: &str| match line.split_once(':') {
+        Some(("executable", _)) => None,
+        Some(("uptime_in_seconds", _)) => Some(format!("uptime_in_seconds:{}\r\n", uptime?)),
+        _ => Some(format!("{line}\r\n")),
+    };
+    let decide = move |command: &Command| {
+        if command[0] != b"INFO" {
+            return Act::Forward;
+        }
+        let words: Vec<_> = command.iter().map(|word| std::str::from_utf8(word).unwrap()).collect();
+        let Answer::Text(info) = upstream.command(&words).unwrap() else {
+            return Act::Forward;
+        };
+        let info: String = info.lines().filter_map(rewrite).collect();
+        Act::Reply(format!("${}\r\n{info}\r\n", info.len()).into())
+    };
+    Fake::start(server.tcp_url(), decide).unwrap()
+}
+
+/// Connects and takes a lock. Returns `true` if that has ended in the second of the clock in which
+/// it began, which rules out a wait for the uptime to advance.
+fn locks_within_one_second(proxy: &Fake) -> bool {
+    let second = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let started = second();
+    let locker = unhurried().node(proxy.url()).connect().unwrap();
+    locker.lock("r").try_acquire().unwrap().release().unwrap();
+    second() == started
+}
+
+#[test]
+fn service_without_an_uptime_causes_no_wait() {
+    let server = Arc::new(Server::start().unwrap());
+    let proxy = with_uptime(&server, None);
+    assert!((0..10).any(|_| locks_within_one_second(&proxy)));
+    assert_eq!(size(&server), 0);
+}
+
+#[test]
+fn service_with_a_constant_uptime_delays_only_the_first_connection() {
+    for uptime in [0, 1] {
+        let server = Arc::new(Server::start().unwrap());
+        let proxy = with_uptime(&server, Some(uptime));
+        assert!(!locks_within_one_second(&proxy), "uptime {uptime}");
+        assert!((0..10).any(|_| locks_within_one_second(&proxy)), "uptime {uptime}");
+        assert_eq!(size(&server), 1, "only the record of the uptime {uptime} remains");
+    }
 }

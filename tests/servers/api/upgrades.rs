@@ -10,7 +10,7 @@ use quorlock::{
     testing::{Answer, Data, Server, ServerBuilder, Servers},
     *,
 };
-use test_support::{connected, unhurried};
+use test_support::{connected, labelled, unhurried};
 
 #[test]
 fn lock_accepts_mutable_references() {
@@ -82,7 +82,7 @@ fn failover_marker_name_is_an_ordinary_resource_on_plain_nodes() {
     let locker = unhurried().nodes(servers.tcp_urls()).connect().unwrap();
     for resource in ["quorlock:run", "my-quorlock:run"] {
         let guard = locker.lock(resource).try_acquire().unwrap();
-        assert_eq!(servers[0].get(resource).unwrap().as_deref(), Some(guard.token().as_str()));
+        assert_eq!(servers[0].get(resource).unwrap(), Some(labelled(guard.token())));
         guard.release().unwrap();
     }
 }

@@ -116,7 +116,9 @@ fn expiry_deletion_and_flushall_wake_the_waiter() {
     // would then remove its key.
     let hold = |ttl| {
         eventually("nothing is left", || values(&servers, "r") == [None, None, None]);
-        std::mem::forget(ours.lock("r").ttl(ttl).try_acquire().unwrap());
+        // A guard would extend the lock, and write it back.
+        ours.lock("r").ttl(ttl).try_acquire().unwrap().into_token();
+        assert_eq!(ours.flush(LONG), 0);
         all_have(&servers, "r");
     };
     let till_free = |free: &dyn Fn()| {
@@ -287,6 +289,7 @@ fn recheck_recovers_from_missing_notifications() {
             });
             // A release would call the waiter through its subscription.
             guard.into_token();
+            assert_eq!(ours.flush(LONG), 0);
             on_all(&servers, &["DEL", "r"]);
             await_guard(waiter).release().unwrap();
         });

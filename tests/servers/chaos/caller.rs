@@ -14,7 +14,7 @@ use quorlock::{
     Acquire, AcquireError, Attempt, ExtendError, LockGuard, Locker, NodeError, ReleaseError, Vote,
     testing::{Server, Servers},
 };
-use test_support::{block_on, ms, pttl, random::Random, secs};
+use test_support::{block_on, labelled, ms, pttl, random::Random, secs};
 
 use super::counters::Seen;
 
@@ -79,7 +79,10 @@ struct Request {
 
 impl Request {
     fn start(&self, locker: &Locker) -> Acquire {
-        let request = locker.lock(&self.resource).ttl(self.ttl);
+        let mut request = locker.lock(&self.resource).ttl(self.ttl);
+        if self.ttl == TTL_SHORT {
+            request = request.without_keep_alive();
+        }
         match self.timeout {
             Some(timeout) => request.timeout(timeout).acquire_async(),
             None => request.try_acquire_async(),
@@ -217,7 +220,7 @@ impl<'a> Caller<'a> {
     }
 
     fn holds(server: &Server, request: &Request, token: &str) -> bool {
-        server.get(&request.resource).unwrap().as_deref() == Some(token)
+        server.get(&request.resource).unwrap() == Some(labelled(token))
     }
 
     /// Asserts that every node that has granted the lock stores its token.

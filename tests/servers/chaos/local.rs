@@ -10,14 +10,14 @@ use std::{
 };
 
 use quorlock::{
-    AcquireError, Builder, LocalGuard, LocalLocker, NodeError, Vote,
+    AcquireError, Builder, LocalGuard, LocalLocker, NodeError, Token, Vote,
     testing::{Server, Servers},
 };
 
 #[cfg(feature = "tls-ring")]
 use test_support::authority::Authority;
 use test_support::{
-    eventually, ms,
+    eventually, labelled, ms,
     proxy::{Chaos, Flow, Plan, Proxy},
     pttl,
     random::Random,
@@ -188,7 +188,7 @@ fn check(guard: &LocalGuard, servers: &Servers, resource: &str) {
     for (server, (_, vote)) in servers.iter().zip(guard.attempt().votes()) {
         if matches!(vote, Vote::Granted) {
             let value = server.get(resource).unwrap();
-            assert_eq!(value.as_deref(), Some(guard.token().as_str()), "{}", guard.attempt());
+            assert_eq!(value, Some(labelled(guard.token())), "{}", guard.attempt());
         }
     }
 }
@@ -197,10 +197,10 @@ fn check(guard: &LocalGuard, servers: &Servers, resource: &str) {
 /// connection that survived.
 fn left(server: &Server, proxy: &Proxy) -> usize {
     let tokens = RESOURCES.iter().filter_map(|resource| {
-        let token = server.get(resource).unwrap()?;
+        let value = server.get(resource).unwrap()?;
         let left = pttl(server, resource);
         assert!((1..=60_000).contains(&left), "{left}");
-        Some(token)
+        Some(value[..Token::NONE.as_str().len()].to_owned())
     });
     tokens
         .inspect(|token| assert!(!proxy.has_sent_on_open_connection(token.as_bytes()), "{token}"))

@@ -10,7 +10,7 @@ use quorlock::{
 use test_support::{
     connected_by, eventually,
     extending::{disconnection, extend_despite},
-    ms, no_quorum, patient, patient_shared,
+    labelled, ms, no_quorum, patient, patient_shared,
     preload::Preload,
     pttl, said, secs, values,
 };
@@ -23,8 +23,8 @@ fn unguarded(servers: &Servers) -> LocalLocker {
 /// Acquires a lock and waits until every node has it.
 fn hold(locker: &LocalLocker, servers: &Servers, ttl: Duration) -> LocalGuard {
     let guard = locker.lock("r").ttl(ttl).try_acquire().unwrap();
-    let token = guard.token().to_string();
-    eventually("every node has it", || values(servers, "r") == vec![Some(token.clone()); 3]);
+    let value = labelled(guard.token());
+    eventually("every node has it", || values(servers, "r") == vec![Some(value.clone()); 3]);
     guard
 }
 
@@ -55,7 +55,7 @@ fn c4_clean_restart_keeps_the_lock_and_its_expiry() {
     let before: Vec<_> = servers.iter().map(|server| pttl(server, "r")).collect();
     stop(&mut servers);
     start(&mut servers);
-    assert_eq!(values(&servers, "r"), vec![Some(guard.token().to_string()); 3]);
+    assert_eq!(values(&servers, "r"), vec![Some(labelled(guard.token())); 3]);
     for (server, before) in servers.iter().zip(before) {
         assert!((1..before).contains(&pttl(server, "r")));
     }

@@ -155,14 +155,16 @@ fn l8_split_votes_leave_no_keys_and_resolve_quickly() {
 }
 
 #[test]
-fn l9_leaked_locks_expire_with_their_ttl() {
+fn l9_leaked_fixed_leases_expire_with_their_ttl() {
     const LOCKS: usize = 1000;
     let servers = Servers::start(3).unwrap();
     let builder = Builder::new().nodes(servers.tcp_urls()).node_timeout(secs(1));
     let (ours, theirs) = (builder.clone().connect().unwrap(), builder.connect().unwrap());
     let names: Vec<_> = (0..LOCKS).map(|i| format!("r{i}")).collect();
     for name in &names {
-        std::mem::forget(theirs.lock(name).ttl(secs(2)).try_acquire().unwrap());
+        std::mem::forget(
+            theirs.lock(name).ttl(secs(2)).without_keep_alive().try_acquire().unwrap(),
+        );
     }
     let stats = theirs.stats().unwrap();
     assert_eq!((stats.acquired, stats.released), (1000, 0));

@@ -105,7 +105,7 @@ fn p1_process_stopped_beyond_the_ttl_sees_the_expiry_immediately() {
     if role().is_some() {
         let locker = patient_shared(nodes());
         let request = |resource| locker.lock(resource).ttl(secs(2));
-        let plain = request("plain").try_acquire().unwrap();
+        let plain = request("plain").without_keep_alive().try_acquire().unwrap();
         // The extension falls due while the process is stopped.
         let kept = request("kept").keep_alive(KeepAlive::default().every(ms(1900)));
         let kept = kept.try_acquire().unwrap();
@@ -178,7 +178,7 @@ fn p4_client_wall_clock_jumps_have_no_effect() {
         let began = SystemTime::now();
         let locker = patient_shared(nodes());
         let request = |resource| locker.lock(resource).ttl(secs(5));
-        let plain = request("plain").try_acquire().unwrap();
+        let plain = request("plain").without_keep_alive().try_acquire().unwrap();
         let kept = request("kept").keep_alive(KeepAlive::default().every(ms(50)));
         let kept = kept.try_acquire().unwrap();
         for _ in 0..2 {
@@ -342,7 +342,8 @@ fn p14_threads_share_a_guard_and_a_late_release_fails() {
     guard.release().unwrap();
     assert_eq!(signal.reason(), Some(LostReason::Released));
 
-    let guard = locker.lock("r").ttl(ms(500)).timeout(secs(60)).acquire().unwrap();
+    let guard =
+        locker.lock("r").ttl(ms(500)).without_keep_alive().timeout(secs(60)).acquire().unwrap();
     let signal = guard.lost_signal();
     assert_eq!(signal.wait(), LostReason::Expired);
     eventually("the keys are over", || values(&servers, "r") == [None, None, None]);

@@ -14,7 +14,7 @@ use test_support::{
     child::{in_namespace, ip},
     eventually,
     fake::{Act, Fake, Speaker},
-    first_is_out, ms, no_quorum, said, secs, unhurried, values,
+    first_is_out, labelled, ms, no_quorum, said, secs, unhurried, values,
 };
 
 /// A fake node that answers each `SET NX` with fixed bytes and forwards other commands, plus two
@@ -282,6 +282,10 @@ fn r8_extend_and_release_reject_replies_of_the_wrong_shape() {
             locker.reply_counts().1 >= 2
         });
         assert_eq!(locker.flush(ms(1)), 1, "it is owed all the time");
-        assert_eq!(server.get("r").unwrap(), Some(token), "nobody was asked to delete it");
+        assert_eq!(
+            server.get("r").unwrap(),
+            Some(labelled(token)),
+            "nobody was asked to delete it"
+        );
     }
 }

@@ -15,6 +15,7 @@ use test_support::{
     behind_proxies, calls, connected_by, connections_to, deletes, eventually,
     fake::{Act, Command, Fake, is_release},
     features::own_release,
+    labelled,
     model::NO_SCRIPT,
     ms, no_quorum,
     proxy::{Cut, Flow, Plan, Proxy},
@@ -77,7 +78,7 @@ fn r1_lost_reply_is_detected_and_never_causes_a_grant() {
         eventually("it hears of the other lock", || {
             locker.lock("other").try_acquire().unwrap_err().is_contended()
         });
-        assert_eq!(server.get("other").unwrap().as_deref(), Some(holder.token().as_str()));
+        assert_eq!(server.get("other").unwrap(), Some(labelled(holder.token())));
         assert_eq!(server.get("r").unwrap(), None);
     }
 }
@@ -106,7 +107,7 @@ fn r1_unsolicited_ok_is_not_matched_to_the_next_command() {
     assert!(error.is_contended(), "{error}");
     assert_eq!(locker.reply_counts(), (0, 1));
     assert_eq!(proxies[0].connections(), 2);
-    assert_eq!(servers[0].get("r").unwrap().as_deref(), Some(holder.token().as_str()));
+    assert_eq!(servers[0].get("r").unwrap(), Some(labelled(holder.token())));
     holder.release().unwrap();
 }
 
@@ -313,7 +314,7 @@ fn r10_set_is_never_resent_and_does_not_block_the_next_attempt() {
         assert_eq!(verb, SET);
         assert_ne!(first, second);
         assert_eq!(sent[earlier], [(RELEASE, first), (SET, second.clone())]);
-        assert_eq!(servers[0].get("r").unwrap(), Some(second));
+        assert_eq!(servers[0].get("r").unwrap(), Some(labelled(second)));
         guard.release().unwrap();
     }
     assert_eq!(calls(&servers[0], "set"), 4);

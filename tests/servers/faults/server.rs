@@ -10,7 +10,7 @@ use quorlock::{
 };
 use test_support::{
     Address, all_have, connected_by, eventually, features::can, info, is_ready, ms, no_quorum,
-    on_all, patient, patient_shared, said, secs, send, size, values,
+    on_all, patient, patient_shared, pttl, said, secs, send, size, values,
 };
 
 /// Asserts that the first two of three nodes failed with a message that starts with `words`. The
@@ -186,7 +186,9 @@ fn s2_failover_behind_one_address_counts_as_a_restart() {
     guard.release().unwrap();
     other.release().unwrap();
     locker.close(secs(60)).unwrap();
-    assert_eq!(size(&promoted), 0);
+    // Only the record for the waiters that have seen the failover remains, and it expires.
+    assert_eq!(size(&promoted), 1);
+    assert!(pttl(&promoted, "held:wait-queue:released") > 0);
 }
 
 #[test]

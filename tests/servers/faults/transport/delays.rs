@@ -6,7 +6,7 @@ use quorlock::{Builder, Vote, testing::Servers};
 use test_support::{
     all_vote,
     asked::{RELEASE, SET, asked},
-    behind_proxies, calls, connected_by, deletes, eventually, ms, no_quorum, proxies,
+    behind_proxies, calls, connected_by, deletes, eventually, labelled, ms, no_quorum, proxies,
     proxy::{Cut, Flow, Plan, Proxy},
     pttl, releases, reset_calls, said, secs, size, unhurried, values,
 };
@@ -64,7 +64,7 @@ fn t4_a_slow_node_is_not_waited_for_and_its_late_grant_belongs_to_the_lock() {
     assert_eq!(said(guard.attempt()), ["not waited for", "granted", "granted"]);
     assert!(guard.attempt().elapsed() < secs(2), "{}", guard.attempt());
     let token = guard.token().to_string();
-    eventually("its key is there", || servers[0].get("r").unwrap().as_deref() == Some(&token));
+    eventually("its key is there", || servers[0].get("r").unwrap() == Some(labelled(&token)));
 
     // The slow node's extension must count, because one of the faster nodes has lost the key.
     servers[1].take_away("r").unwrap();
@@ -144,8 +144,8 @@ fn t6_rest_of_a_stalled_reply_is_not_matched_to_the_next_command() {
         match second {
             Ok(guard) => {
                 assert_eq!(held, "first", "the OK was the first one's");
-                let token = servers[0].get("second").unwrap();
-                assert_eq!(token.as_deref(), Some(guard.token().as_str()));
+                let value = servers[0].get("second").unwrap();
+                assert_eq!(value, Some(labelled(guard.token())));
                 guard.release().unwrap();
             }
             Err(error) => assert!(error.is_contended() && held == "second", "{error}"),
@@ -153,7 +153,7 @@ fn t6_rest_of_a_stalled_reply_is_not_matched_to_the_next_command() {
         assert_eq!(locker.flush(secs(5)), 0);
         assert_eq!(locker.reply_counts(), (1, 0));
         assert_eq!(proxy.connections(), 1, "nothing was wrong with it");
-        assert_eq!(servers[0].get(held).unwrap().as_deref(), Some(holder.token().as_str()));
+        assert_eq!(servers[0].get(held).unwrap(), Some(labelled(holder.token())));
         holder.release().unwrap();
         assert_eq!(size(&servers[0]), 0);
     }

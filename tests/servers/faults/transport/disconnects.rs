@@ -12,7 +12,8 @@ use test_support::{
     asked::{RELEASE, SET, asked, command_len},
     behind_proxies, calls,
     child::{black_hole, in_namespace, ip, undo_black_hole},
-    connected_by, connections_to, deletes, eventually, handshake_passes, info, ms, no_quorum,
+    connected_by, connections_to, deletes, eventually, handshake_passes, info, labelled, ms,
+    no_quorum,
     proxy::{Cut, Flow, Plan},
     pttl, releases, reset_calls, said, secs, unhurried, values,
 };
@@ -103,7 +104,7 @@ fn t7_lost_reply_is_unknown_and_released_on_the_next_connection() {
             });
             // The SET was executed, and its key stays while the nodes are unreachable.
             for server in &scene.servers[..2] {
-                assert_eq!(server.get("r").unwrap().as_deref(), Some(&*token), "{cut:?}");
+                assert_eq!(server.get("r").unwrap(), Some(labelled(&token)), "{cut:?}");
                 let left = pttl(server, "r");
                 assert!((1..=10_000).contains(&left), "{left}");
             }
@@ -138,7 +139,7 @@ fn t7_a_set_that_is_followed_by_a_reset_is_executed_and_released() {
         });
         for server in &scene.servers[..2] {
             eventually("it is executed", || calls(server, "set") == 1);
-            assert_eq!(server.get("r").unwrap().as_deref(), Some(&*token), "{cut:?}");
+            assert_eq!(server.get("r").unwrap(), Some(labelled(&token)), "{cut:?}");
         }
         scene.mend(&token);
     }
@@ -153,7 +154,7 @@ fn t7_unreleased_key_expires_with_its_ttl() {
     for server in &scene.servers[..2] {
         let left = pttl(server, "r");
         assert!((1..=3000).contains(&left), "{left}");
-        assert_eq!(server.get("r").unwrap().as_deref(), Some(&*token));
+        assert_eq!(server.get("r").unwrap(), Some(labelled(&token)));
     }
     eventually("they are over", || values(&scene.servers, "r") == [None, None, None]);
     assert_eq!([0, 1].map(|node: usize| releases(&scene.servers[node])), [0, 0]);
