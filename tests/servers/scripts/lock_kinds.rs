@@ -466,10 +466,11 @@ const STEPS: [ExtendStep; 5] = {
 const KEYS: [&str; 3] = ["a", "b", "c"];
 const STAMP: &str = " stamp 1";
 const LABEL: &str = " me@here:1";
+/// A token that ended in zeros would be taken for a stand-in.
 const TOKENS: [&str; 3] = [
-    "a000000000000000000000000000000000000000",
-    "b000000000000000000000000000000000000000",
-    "c000000000000000000000000000000000000000",
+    "a000000000000000000000000000000000000001",
+    "b000000000000000000000000000000000000001",
+    "c000000000000000000000000000000000000001",
 ];
 /// The tolerance for real time that passes on the server. It is less than any TTL.
 const SLACK_MS: u128 = 40_000;
