@@ -108,7 +108,8 @@ impl<'a, L: Locking> Client<'a, L> {
         let guard = if always { RestartGuard::Always } else { RestartGuard::Off };
         let builder = Builder::new().nodes(setting("NODES").split(',')).restart_guard(guard);
         // A third of the clients repair their locks on nodes that lost them.
-        let builder = builder.repair(self.number % 3 == 0);
+        // Each request decides on keep-alive, so that the other locks can expire.
+        let builder = builder.without_keep_alive().repair(self.number % 3 == 0);
         let builder = builder.retry(RetryPolicy::jittered(ms(5), ms(30)));
         let builder = if always { builder.ttl_max(TTL) } else { builder };
         while self.locker.is_none() && self.orders.phase() <= until {

@@ -59,7 +59,7 @@ pub fn run(orders: &Orders) {
 fn connect(orders: &Orders) -> Option<Locker> {
     let builder =
         Builder::new().nodes(setting("NODES").split(',')).restart_guard(RestartGuard::Off);
-    let builder = builder.ttl(TTL).node_timeout(NODE_TIMEOUT);
+    let builder = builder.ttl(TTL).without_keep_alive().node_timeout(NODE_TIMEOUT);
     loop {
         match builder.clone().connect() {
             Ok(locker) => return Some(locker),
