@@ -255,7 +255,10 @@ impl World {
         let Node { clock, started, process, .. } = self.nodes[n];
         // The node measures its uptime with its own clock.
         let local = |at| clock.local(at) / 1_000_000_000;
-        let uptime = started.map_or(1000 + local(self.now), |at| local(self.now) - local(at));
+        let uptime = match started {
+            Some(at) => local(self.now) - local(at),
+            None => local(self.now) + 1000,
+        };
         let mut info = format!("uptime_in_seconds:{uptime:04}\r\nrun_id:n{n}-{process:08}\r\n");
         if !self.nodes[n].plain {
             info += &format!("server_time_usec:{:012}\r\n", clock.local(self.now) / 1000);
