@@ -79,8 +79,10 @@ impl Age {
             }
             _ => Self::of_process(uptime, now),
         };
+        // A short-lived client must still be there for the reading that exposes a false uptime.
+        let padding = if age.min.is_zero() { age.padding.max(uptime.lag()) } else { age.padding };
         // The age counts from up to a second after the start.
-        Some(Self { limit: Some(limit - UPTIME_PRECISION), ..age })
+        Some(Self { limit: Some(limit - UPTIME_PRECISION), padding, ..age })
     }
 
     pub(super) fn is_at_startup(&self) -> bool {

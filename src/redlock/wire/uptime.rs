@@ -50,8 +50,12 @@ impl Uptime {
     /// Returns the time until the second reading. Without the server's clock, only a margin keeps a
     /// slow clock from passing for a false uptime.
     pub(crate) fn recheck_delay(self) -> Duration {
-        let margin = if self.clock_micros.is_none() { CLOCK_LAG_MAX } else { Duration::ZERO };
-        self.until_next_second() + margin
+        self.until_next_second() + self.lag()
+    }
+
+    /// Returns how much later than expected the uptime can advance.
+    pub(crate) fn lag(self) -> Duration {
+        if self.clock_micros.is_none() { CLOCK_LAG_MAX } else { Duration::ZERO }
     }
 
     /// Returns `true` if the uptime has not advanced in the `later` reading, which was taken

@@ -184,6 +184,17 @@ fn stuck_uptime_delays_only_the_first_client_by_about_a_second() {
 }
 
 #[test]
+fn stuck_uptime_on_loopback_is_recorded_before_the_first_grant() {
+    let info = |_| "uptime_in_seconds:0\r\n".into();
+    let mut world = Client { info, is_local: true, ..Client::default() }.connected();
+    world.acquire(Spec { deadline: Some(at(60_000)), ..spec("r") });
+    while world.events.is_empty() {
+        world.live(ms(10));
+    }
+    assert_eq!(world.nodes[0].keys.len(), 2, "the lock and the record");
+}
+
+#[test]
 fn true_uptime_leaves_no_record() {
     let mut world = Client::default().connected();
     world.live(secs(5));
