@@ -41,5 +41,6 @@ pub(super) fn run(mut cell: Cell) {
     if is_pause && lost > 0 && cell.duration > PAUSE_MAX {
         return println!("skipped: {}: the pause took {:.1?}", cell.name, cell.duration);
     }
-    assert_eq!(lost, 0, "locks were lost in a routine of {:.1?}", cell.duration);
+    let reasons: Vec<_> = guards.iter().map(|guard| guard.lost_signal().reason()).collect();
+    assert_eq!(lost, 0, "locks were lost in a routine of {:.1?}: {reasons:?}", cell.duration);
 }
