@@ -69,9 +69,20 @@ fn forced_release_ends_the_holder() {
     });
 }
 
-/// The waiter gives the holder only a moment to write its key back, which a stall can use up.
 #[test]
-fn waiting_job_starts_after_the_holder_has_stopped() {
+fn waiting_job_starts_after_a_flushed_holder_has_stopped() {
+    check_waiting_job(|servers| test_support::on_all(servers, &["FLUSHALL"]));
+}
+
+#[test]
+fn waiting_job_starts_after_a_holder_that_was_forced_out_has_stopped() {
+    check_waiting_job(|servers| {
+        assert_code(&output(&mut quorlock_on(servers, &["release", "--force", "--yes", "r"])), 0);
+    });
+}
+
+/// The waiter gives the holder only a moment to write its key back, which a stall can use up.
+fn check_waiting_job(delete: fn(&Servers)) {
     for nodes in [1, 3] {
         repeat_if_stalled(|| {
             let servers = servers(nodes);
@@ -85,7 +96,7 @@ fn waiting_job_starts_after_the_holder_has_stopped() {
             let job = format!("echo second >> {}", scratch.text("log"));
             let second = start(&mut run(&servers, &["r", "-c", &job]));
             eventually("it waits", || servers.iter().all(is_queued));
-            test_support::on_all(&servers, &["FLUSHALL"]);
+            delete(&servers);
             assert_code(&second.output(), 0);
             assert_code(&first.output(), 75);
             let log = scratch.line("log");

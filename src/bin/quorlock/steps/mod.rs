@@ -9,7 +9,7 @@ pub(crate) mod release;
 use std::{os::unix::ffi::OsStrExt, time::Duration};
 
 use clap::Args;
-use quorlock::{FencingToken, LockGuard, Locker, RestartGuard};
+use quorlock::{Builder, FencingToken, LockGuard, Locker, RestartGuard};
 use serde::Serialize;
 
 use self::handle::Handle;
@@ -66,7 +66,10 @@ fn print_handle(
 
 /// Connects to the nodes that are responsible for `target`, without retrying.
 fn connect(config: &Config, target: &Target) -> Result<Locker, Failure> {
-    let mut builder = config.builder_for_all(&target.resources)?;
+    connect_with(config, config.builder_for_all(&target.resources)?)
+}
+
+fn connect_with(config: &Config, mut builder: Builder) -> Result<Locker, Failure> {
     // A new server extends and releases locks at once, so its start is not worth waiting for.
     if config.settings().restart_guard == Some(RestartGuard::AfterStart) {
         builder = builder.restart_guard(RestartGuard::AfterChange);

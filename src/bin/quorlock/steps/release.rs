@@ -11,7 +11,7 @@ use std::{
 use clap::Args;
 use quorlock::{KeyState, NodeStatus, ReleaseError, Settings, Token};
 
-use super::{connect, handle::Handle, lost_error};
+use super::{connect, connect_with, handle::Handle, lost_error};
 use crate::{
     config::{Config, NodeArgs, Scope},
     escape::quoted,
@@ -179,7 +179,9 @@ fn confirm() -> Result<bool, Failure> {
 }
 
 fn release_tokens(config: &Config, target: &Target, tokens: &[Token]) -> Result<(), Failure> {
-    let locker = connect(config, target)?;
+    // Serving the queue would start the next job before a live holder can write its key back.
+    let builder = config.builder_for_all(&target.resources)?.wait_queue(false);
+    let locker = connect_with(config, builder)?;
     let results: Vec<_> =
         tokens.iter().map(|token| target.request(&locker).release(token)).collect();
     let _ = locker.close(CLOSE_TIMEOUT);
