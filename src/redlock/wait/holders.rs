@@ -22,6 +22,8 @@ enum Holder {
     Unknown,
     /// The latest read was the first to find this holder.
     New(RivalId),
+    /// The latest read has found this holder, and the one before it another.
+    Successor(RivalId),
     /// The two latest reads have found this holder.
     Staying(RivalId),
     /// The node has denied a read, because the user lacks `+getrange`.
@@ -49,13 +51,22 @@ impl KnownHolders {
             *known = Holder::Unreadable;
             return;
         };
-        *known = match (occupants.sharing, &occupants.ids[..], *known) {
-            (Sharing::None, &[id], Holder::New(old) | Holder::Staying(old)) if id == old => {
-                Holder::Staying(id)
-            }
-            (Sharing::None, &[id], _) => Holder::New(id),
+        let previous = match *known {
+            Holder::New(id) | Holder::Successor(id) | Holder::Staying(id) => Some(id),
+            Holder::Unknown | Holder::Unreadable => None,
+        };
+        *known = match (occupants.sharing, &occupants.ids[..], previous) {
+            (Sharing::None, &[id], Some(old)) if id == old => Holder::Staying(id),
+            (Sharing::None, &[id], Some(_)) => Holder::Successor(id),
+            (Sharing::None, &[id], None) => Holder::New(id),
             _ => Holder::Unknown,
         };
+    }
+
+    /// Returns `true` if the two latest reads of the key with the index `key` on `node` have found
+    /// different exclusive holders.
+    pub(super) fn has_changed_hands(&self, key: usize, node: NodeId) -> bool {
+        matches!(self.get(key, node), Some(Holder::Successor(_)))
     }
 
     /// Returns `true` if the two latest reads of the key with the index `key` on `node` have found

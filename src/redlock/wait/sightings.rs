@@ -3,7 +3,8 @@
 //! A waiter remembers until when it has seen each key held. Before that time, it *rejoins*: its
 //! join has no effect if the key is absent. A release by this crate leaves a grant or a reservation
 //! in the key, so an absent key was deleted, lost, or released by another library. The waiter gives
-//! the holder [a moment](write_back_time) to write it back.
+//! the holder [a moment](write_back_time) to write it back. It does not if the lock keeps changing
+//! hands outside the queue, because those clients would then always come first.
 //!
 //! If the node restarts, the lock is *forgotten*, and the locker's waiters keep away until the
 //! expiry that one of them has seen. The holder may be a script that cannot write back. That wait
@@ -39,6 +40,8 @@ struct Sighting {
     /// Until when an absent key does not show a free lock, because a release would have served this
     /// waiter or an earlier one. It is in the past unless the waiter is queued.
     doubted_until: Time,
+    /// `true` if the holder did not come through the queue.
+    has_bypassed_queue: bool,
 }
 
 /// The expiry of each forgotten lock, by the hash of its key and the index of the node.
@@ -118,8 +121,12 @@ impl Waiting<'_> {
         node: NodeId,
     ) -> bool {
         let key = key_at(&self.requests[id], index);
-        self.waiters.forgotten.expiry(now, key, node).is_some()
-            || now < self.sighting(id, index, node).doubted_until
+        if self.waiters.forgotten.expiry(now, key, node).is_some() {
+            return true;
+        }
+        let sighting = *self.sighting(id, index, node);
+        let has_changed_hands = self.waiter(id).holders.has_changed_hands(index, node);
+        now < sighting.doubted_until && !(has_changed_hands && sighting.has_bypassed_queue)
     }
 
     /// Records the `place` that `node` has reported to request `id` for its key `index`.
@@ -134,7 +141,9 @@ impl Waiting<'_> {
         let expiry = place.ttl.map(|ttl| now.after(ttl)).unwrap_or_default();
         let sighting = self.sighting(id, index, node);
         *sighting = match place.state {
-            State::Held => Sighting { expiry, doubted_until: expiry },
+            State::Held => {
+                Sighting { expiry, doubted_until: expiry, has_bypassed_queue: !place.is_managed }
+            }
             // The place of a waiter for a holder list does not show the list's expiry.
             State::Listed => Sighting { doubted_until: Time::NEVER, ..*sighting },
             State::Reserved | State::Turn => Sighting::default(),
@@ -186,7 +195,7 @@ impl Waiting<'_> {
         sighting.doubted_until = sighting.doubted_until.min(now.after(grace));
         let until = match forgotten_until {
             Some(expiry) => expiry.min(now.after(REJOIN_INTERVAL)),
-            None => sighting.doubted_until,
+            None => sighting.doubted_until.min(now.after(grace / CHECKS_PER_GRACE)),
         };
         Status::Quarantined { until }
     }
@@ -250,6 +259,10 @@ impl Waiting<'_> {
 fn key_at(request: &Request, index: usize) -> &[u8] {
     request.keys().nth(index).expect("the request has that key")
 }
+
+/// How often a waiter checks while it gives a holder time. One that missed a write-back would give
+/// no time after a second deletion.
+const CHECKS_PER_GRACE: u32 = 4;
 
 /// The interval at which a waiter asks for a forgotten lock, because no notification reports a
 /// write-back or a release record.

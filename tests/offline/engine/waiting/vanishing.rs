@@ -159,13 +159,51 @@ fn withdrawn_grant_has_no_grace() {
 }
 
 #[test]
-fn grace_costs_one_more_join() {
+fn grace_costs_four_more_joins() {
     let mut world = wait(World::new(1), LockKind::Exclusive);
     world.take_logs();
     world.delete(0, "r");
     world.live(GRACE);
     world.granted();
-    assert_eq!(take_joins(&mut world), 2);
+    assert_eq!(take_joins(&mut world), 5);
+}
+
+/// Replaces the value of "r" on the only node, and reports that change.
+fn set_holder(world: &mut World, token: Option<u8>) {
+    match token {
+        Some(digit) => {
+            world.nodes[0].keys.insert(KEY.into(), (vec![digit; 40], world.now.after(LONG)))
+        }
+        None => world.nodes[0].keys.remove(KEY),
+    };
+    world.tell(0, "r");
+}
+
+#[test]
+fn second_deletion_gets_its_own_grace() {
+    let mut world = wait(World::new(1), LockKind::Exclusive);
+    for _ in 0..5 {
+        set_holder(&mut world, None);
+        world.live(ms(5));
+        set_holder(&mut world, Some(b'a'));
+        world.live(GRACE - ms(10));
+        assert!(world.events.is_empty(), "{:?}", world.events);
+    }
+    set_holder(&mut world, None);
+    assert_granted_after(&mut world, GRACE, ms(10));
+}
+
+#[test]
+fn clients_outside_the_queue_do_not_starve_a_waiter() {
+    let mut world = wait(World::new(1), LockKind::Exclusive);
+    let turns = (0..100).take_while(|turn| {
+        set_holder(&mut world, Some(b'0' + turn % 10));
+        world.live(ms(5));
+        set_holder(&mut world, None);
+        world.live(ms(1));
+        world.events.is_empty()
+    });
+    assert!(ms(6) * u32::try_from(turns.count()).unwrap() <= GRACE);
 }
 
 #[test]
