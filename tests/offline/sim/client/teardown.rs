@@ -178,6 +178,8 @@ impl World {
         trace!(self, "c{c} closes");
         let now = self.clients[c].time(self.now);
         self.clients[c].pending.clear();
+        // The extensions that a holder has requested by now still run, one after the other.
+        let is_extending = self.clients[c].holds.iter().any(|hold| hold.extending > 0);
         self.clients[c].engine.close(now);
         self.carry(c);
         if self.clients[c].holds.is_empty() {
@@ -186,7 +188,8 @@ impl World {
         let stopping = self.rng.pick(&[0, 4 * self.plan.latency, self.plan.longest_life()]);
         self.pass(stopping);
         let is_valid = |hold: &Hold| hold.is_believed(self.now);
-        if stopping == self.plan.longest_life() && self.clients[c].holds.iter().any(is_valid) {
+        let has_outlasted_all = stopping == self.plan.longest_life() && !is_extending;
+        if has_outlasted_all && self.clients[c].holds.iter().any(is_valid) {
             self.violated(Check::Extension, format!("c{c} keeps a lock alive after it has closed"));
         }
     }
