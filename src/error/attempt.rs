@@ -77,6 +77,10 @@ pub(crate) enum QuarantineCause {
     TtlMax,
     Extension,
     MinHold,
+    /// The server is new to the locker, and has just started.
+    Start,
+    /// A waiter has seen the lock before the restart.
+    ForgottenLock,
 }
 
 impl QuarantineCause {
@@ -91,6 +95,10 @@ impl QuarantineCause {
             Self::TtlMax => (format!("ttl_max, {time}"), "lower ttl_max on all clients"),
             Self::Extension => (format!("an extension for {time}"), shorter),
             Self::MinHold => return format!("a minimum hold of {time} on this resource"),
+            Self::Start => return "any locks from before the server's start: wait for it".into(),
+            Self::ForgottenLock => {
+                return "the lock that was seen before: wait for its expiry or release".into();
+            }
         };
         match ttl_min_secs {
             None => format!("{cause}: wait for it, or {remedy}"),

@@ -4,6 +4,7 @@ mod campaign;
 
 use std::{
     future::poll_fn,
+    panic::AssertUnwindSafe,
     sync::{Arc, OnceLock},
     task::Poll,
     time::Duration,
@@ -213,13 +214,14 @@ impl Drop for Leader {
 ///
 /// Returned by [`Leader::elected`] and [`Leader::term`]. Like a [`LockGuard`], a term that is lost
 /// early keeps every candidate out until its last validity ends, or it and its clones are dropped.
-/// Keep it until its work has stopped, and drop it before you wait for the next one.
+/// Keep it until its work has stopped, and drop it before you wait for the next one. Resigning or
+/// dropping the [`Leader`] frees the lock at once, so stop the work first.
 #[derive(Clone, Debug)]
 pub struct Term {
     fencing_token: FencingToken,
     lost: LostSignal,
-    /// The lock's guard, once it is lost.
-    guard: Arc<OnceLock<LockGuard>>,
+    /// The lock's guard, once it is lost. It is only ever dropped, so no panic can expose its state.
+    guard: Arc<AssertUnwindSafe<OnceLock<LockGuard>>>,
 }
 
 impl Term {

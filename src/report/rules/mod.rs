@@ -392,8 +392,8 @@ fn recent_restarts(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
                 if all_restarted { Severity::Remark } else { Severity::Warning },
                 Kind::Young,
                 format!("started less than {longest:.0?} ago, which is the longest ttl"),
-                "If the node has lost held locks, it can grant them to other clients.",
-                "Keep a stopped server down for the longest ttl, or set `restart_guard` to always and set `ttl_max`.",
+                "If the node has lost locks that their holders cannot write back, it can grant them to other clients.",
+                "For such holders, as in other libraries, keep a stopped server down for the longest ttl.",
             ),
         };
         for_node(node, finding)

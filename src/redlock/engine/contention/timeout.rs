@@ -7,7 +7,7 @@
 //! little time.
 
 use crate::{
-    error::{AcquireError, Attempt, Ending, NodeError, Vote},
+    error::{AcquireError, Attempt, Ending, NodeError, QuarantineCause, Vote},
     redlock::{
         engine::Engine,
         kind::LockKind,
@@ -54,7 +54,18 @@ impl Engine {
         let votes = self.nodes().zip(attempt.votes.iter());
         let causes = votes
             .filter(|(_, vote)| matches!(vote.error(), Some(NodeError::Restarted { .. })))
-            .map(|(node, _)| self.quarantines.cause(now, node, request.keys()));
+            .map(|(node, _)| {
+                let (cause, ttl) = self.quarantines.cause(now, node, request.keys());
+                let forgotten =
+                    self.waiters.forgotten_lock_error(now, request, request.keys(), node);
+                match cause {
+                    _ if forgotten.is_some() => (QuarantineCause::ForgottenLock, ttl),
+                    QuarantineCause::Ttl if self.quarantines.is_starting(node) => {
+                        (QuarantineCause::Start, ttl)
+                    }
+                    cause => (cause, ttl),
+                }
+            });
         if let Some((cause, ttl)) = causes.max_by_key(|(_, ttl)| *ttl) {
             let millis = u32::try_from(ttl.millis()).unwrap_or(u32::MAX);
             attempt.ending = self.quarantines.ending(cause, millis);

@@ -91,7 +91,7 @@ impl Engine {
     }
 
     /// Returns the end of the validity of an unreleased guard for one of the keys of `request`:
-    /// either a guard that is valid, or the one that has expired last.
+    /// either a guard that keeps others out, or the one that has expired last.
     fn own_validity(&mut self, now: Time, request: RequestId) -> Option<Time> {
         self.update_guard_index();
         let mut ended = SmallVec::<[u32; 4]>::new();
@@ -104,8 +104,10 @@ impl Engine {
                     continue;
                 };
                 let lease = self.lease_behind(id);
-                if lease.phase().is_held() && lease.keys().any(|own| own == key) {
-                    latest = latest.max(Some(self.valid_until(id)));
+                if lease.phase().excludes_others() && lease.keys().any(|own| own == key) {
+                    let is_lost = lease.is_defending();
+                    let until = if is_lost { lease.excludes_until() } else { self.valid_until(id) };
+                    latest = latest.max(Some(until));
                 }
                 if latest > Some(now) {
                     break 'keys;
