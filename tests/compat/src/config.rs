@@ -25,6 +25,10 @@ const CHANGED_DEFAULTS: &[(&str, &str)] = &[
     ("72e01de1", r#"default: counter_ttl = "604800s""#),
 ];
 
+/// Defaults that were changed on purpose after every release that reports them.
+const FORMER_DEFAULTS: &[&str] =
+    &["default: keep_alive = false", r#"default: restart_guard = "after-change""#];
+
 /// URL parameters, and the spellings of other clients, that format 3 documents.
 const URLS_FORMAT_3: &[&str] = &[
     "'redis://a.example'",
@@ -105,6 +109,7 @@ fn defaults_are_preserved() {
         let [mut old, current] = [release, Build::current()]
             .map(|build| resolve("default", &Cli::new(build), &["-N", "redis://a.example"]));
         old.retain(|fact| !CHANGED_DEFAULTS.contains(&(release.name, fact)));
+        old.retain(|fact| !FORMER_DEFAULTS.contains(&fact.as_str()));
         assert_subset(release, &old, &current);
     }
 }

@@ -240,7 +240,8 @@ fn check_over_tls() {
 }
 
 fn check_node(build: &Build, case: &str, url: &str) -> Facts {
-    let cli = Cli::with_nodes(build, &[url.into()]);
+    // The default restart guard does not produce the finding `no-persistence`.
+    let cli = Cli::with_nodes(build, &[url.into()]).env("QUORLOCK_RESTART_GUARD", "after-change");
     let output = cli.run(&["check", "--json", "--key-prefix", "locks/"]).stdout;
     let mut report: Value = serde_json::from_str(&output).unwrap();
     // These findings depend on the machine's load and on how long the server has run.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorlock::{
-    Builder,
+    Builder, Settings,
     testing::{Cluster, Outcome},
 };
 
@@ -47,6 +47,23 @@ impl State {
         matches!(self, Self::Expired | Self::Simulated(Outcome::LostAfter(_)))
     }
 
+    /// Returns `true` if the keys of a valid guard can disappear or be overwritten in this state.
+    pub fn loses_keys(self) -> bool {
+        use Outcome::{Granted, LostAfter};
+        matches!(self, Self::Deleted | Self::Replaced | Self::Simulated(Granted | LostAfter(_)))
+    }
+
+    /// Returns the settings with which a lock can reach this state.
+    pub fn builder(self) -> Builder {
+        if self != Self::Expired {
+            return Builder::new();
+        }
+        // Releases before 0.2.0 lack `without_keep_alive`.
+        let mut settings = Settings::default();
+        settings.keep_alive = Some(false);
+        settings.into()
+    }
+
     pub fn name(self) -> String {
         match self {
             Self::Simulated(outcome) => format!("Outcome{}", super::operations::variant(&outcome)),
@@ -80,13 +97,14 @@ impl Nodes {
         Self::Real { sockets: sockets.to_vec(), user }
     }
 
-    pub fn builder(&self) -> Builder {
+    /// Adds these nodes to `builder`.
+    pub fn configure(&self, builder: Builder) -> Builder {
         match self {
             Self::Real { sockets, user } => {
                 let urls = sockets.iter().map(|socket| format!("unix:{socket}"));
-                Builder::new().nodes(urls).user(&**user).password("unchecked")
+                builder.nodes(urls).user(&**user).password("unchecked")
             }
-            Self::Simulated(cluster) => Builder::new().nodes(cluster.urls()),
+            Self::Simulated(cluster) => builder.nodes(cluster.urls()),
         }
     }
 

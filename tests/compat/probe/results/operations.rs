@@ -48,6 +48,9 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("into_token_release", |scene, it| pass_on(scene, into_tokens(it), it, release_by_token)),
 ];
 
+/// The operations in which the other locker releases a lock whose guard still exists.
+pub const TAKE_OVERS: [&str; 2] = ["token_adopt", "token_release"];
+
 /// Enough for a request to be refused, to join the queue, and to have a grant confirmed.
 const ROUND_TRIPS: usize = 8;
 

@@ -10,18 +10,22 @@ use quorlock::{Builder, LockGuard, Locker, testing::Outcome};
 use super::{
     kind::Kind,
     nodes::{LIFETIME, Nodes, State},
-    operations::{OPERATIONS, Operation, join, value},
+    operations::{OPERATIONS, Operation, TAKE_OVERS, join, value},
 };
 use crate::{NODE_TIMEOUT, TTL};
 
 /// Covers a server's rounding of an expiry time.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(100);
+/// The time after which every guard has started to watch its lock.
+const WATCH_DELAY: Duration = Duration::from_millis(150);
 
 pub struct Scene {
     pub kind: Kind,
     pub state: State,
-    /// The locker of the guards.
+    /// The locker of the guards, except those of [`TAKE_OVERS`].
     pub own: Locker,
+    /// The locker of the guards of [`TAKE_OVERS`].
+    lender: Locker,
     /// A locker that stands for another process.
     pub other: Locker,
     pub builder: Builder,
@@ -43,15 +47,22 @@ impl Scene {
     /// Acquires `count` guards for each operation.
     pub fn prepare(sockets: &[String], kind: Kind, count: u32, state: State) -> Self {
         let nodes = Nodes::new(sockets, state);
-        let builder = nodes.builder().ttl(TTL).linger(Duration::ZERO);
+        let builder = nodes.configure(state.builder()).ttl(TTL).linger(Duration::ZERO);
         let builder = builder.node_timeout(NODE_TIMEOUT).connect_timeout(NODE_TIMEOUT);
         let builder = builder.timeout(NODE_TIMEOUT).spin(Duration::ZERO);
-        let [own, other] = [(); 2].map(|()| builder.clone().connect().unwrap());
+        // By default, a holder notices that its key is gone and writes it back. That would race with
+        // the operations, so a locker whose keys are taken away does neither.
+        let passive = builder.clone().tracking(false).repair(false);
+        let own = if state.loses_keys() { &passive } else { &builder };
+        let [own, lender, other] =
+            [own, &passive, &builder].map(|it| it.clone().connect().unwrap());
         let (subjects, acquired_at) = (Vec::new(), Instant::now());
-        let mut scene = Self { kind, state, own, other, builder, nodes, subjects, acquired_at };
+        let mut scene =
+            Self { kind, state, own, lender, other, builder, nodes, subjects, acquired_at };
         for (name, operation) in OPERATIONS {
+            let locker = if TAKE_OVERS.contains(name) { &scene.lender } else { &scene.own };
             let name = format!("{kind:?}/{count}/{}/{name}", state.name());
-            let guards: Vec<_> = (0..count).map(|index| scene.hold(&name, index)).collect();
+            let guards: Vec<_> = (0..count).map(|index| scene.hold(locker, &name, index)).collect();
             let resources = guards.iter().flat_map(LockGuard::resources);
             let mut resources: Vec<_> =
                 resources.map(|it| String::from_utf8_lossy(it).into()).collect();
@@ -90,20 +101,26 @@ impl Scene {
     }
 
     fn flush(&self) {
-        assert_eq!([&self.own, &self.other].map(|locker| locker.flush(NODE_TIMEOUT)), [0, 0]);
+        let lockers = [&self.own, &self.lender, &self.other];
+        assert_eq!(lockers.map(|locker| locker.flush(NODE_TIMEOUT)), [0; 3]);
     }
 
-    fn hold(&self, name: &str, index: u32) -> LockGuard {
+    fn hold(&self, locker: &Locker, name: &str, index: u32) -> LockGuard {
         let ttl = if self.state == State::Expired { LIFETIME } else { TTL };
         if self.kind == Kind::Downgraded && index == 0 {
-            let mut writer = self.own.lock(name).ttl(ttl).acquire().expect(name);
+            let mut writer = locker.lock(name).ttl(ttl).acquire().expect(name);
             writer.downgrade(ttl).expect(name);
             return writer;
         }
-        self.kind.request(&self.own, name, index).ttl(ttl).acquire().expect(name)
+        self.kind.request(locker, name, index).ttl(ttl).acquire().expect(name)
     }
 
     fn enter_state(&self) {
+        // A watch starts with a read, which must not see the effects of the state or an operation.
+        thread::sleep(WATCH_DELAY.saturating_sub(self.acquired_at.elapsed()));
+        for locker in [&self.own, &self.lender] {
+            locker.is_locked("unused").unwrap();
+        }
         if self.state.expires() {
             thread::sleep((LIFETIME + EXPIRY_MARGIN).saturating_sub(self.acquired_at.elapsed()));
         }
