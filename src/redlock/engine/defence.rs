@@ -62,6 +62,15 @@ impl Engine {
         self.write_back(now, id);
     }
 
+    /// Ends the defence of the lease `id` with its last validity. No guard could release a host later.
+    pub(super) fn defence_timeout(&mut self, now: Time, id: LeaseId) {
+        if self.leases[id].is_host() {
+            self.release_lease(now, id, Reporting::Unawaited);
+        } else {
+            self.abandon_defence(now, id);
+        }
+    }
+
     /// Stops defending the lease `id`, and leaves its keys to expire.
     pub(super) fn abandon_defence(&mut self, now: Time, id: LeaseId) {
         self.leases[id].lose(now);

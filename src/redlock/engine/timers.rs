@@ -119,7 +119,7 @@ impl Engine {
             _ if is_excused => {}
             Phase::Held if lease.valid_until() <= now => self.lose(now, id, LostReason::Expired),
             Phase::Held => self.next_extension(now, id),
-            Phase::Defending if lease.excludes_until() <= now => self.abandon_defence(now, id),
+            Phase::Defending if lease.excludes_until() <= now => self.defence_timeout(now, id),
             Phase::Releasing(Reporting::Unawaited) => {
                 let targets = lease.take_release_retries();
                 self.broadcast(now, id, Verb::Release, targets);

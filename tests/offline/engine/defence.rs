@@ -573,6 +573,20 @@ fn group_of_readers_is_defended_until_its_last_guard_is_dropped() {
 }
 
 #[test]
+fn lost_group_frees_its_entry_with_its_last_validity() {
+    let mut world = world(1);
+    let reader = Spec { kind: LockKind::Shared, max_holders: 100, ..world.kept_by_default("r") };
+    let lone = world.acquired_by(reader);
+    let member = world.acquired_by(reader);
+    drop_guard(&mut world, &lone);
+    world.live(secs(2));
+    flush_all(&mut world);
+    assert_eq!(world.lost(member.lease), Some(LostReason::Refused));
+    world.live(TTL - secs(2));
+    assert!(is_free(&world) && !world.engine.has_locks());
+}
+
+#[test]
 fn cached_lock_is_written_back_only_for_a_guard() {
     for (nodes, has_guard) in [(1, false), (1, true), (3, false), (3, true)] {
         let mut world = world(nodes);
