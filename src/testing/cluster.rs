@@ -2,6 +2,7 @@
 //! outcome of lock requests.
 
 use std::{
+    collections::HashSet,
     fmt,
     ops::Deref,
     path::PathBuf,
@@ -111,8 +112,8 @@ pub enum Outcome {
     /// created, or when its initial TTL ends if that is earlier. Extensions succeed until then, but
     /// do not postpone the expiry.
     ///
-    /// As with a real node, the holder notices the loss the next time it extends the lock.
-    /// [`KeepAlive`](crate::KeepAlive) does that after a third of the TTL.
+    /// The holder notices the loss at its next read or extension of the lock, which comes within a
+    /// third of the TTL.
     LostAfter(Duration),
     /// The nodes reject acquires and extensions with an out-of-memory error.
     NoQuorum,
@@ -168,6 +169,7 @@ impl Node {
         let state = State {
             server: Server::new(number),
             outcome: Outcome::default(),
+            shared_keys: HashSet::new(),
             trackers: Vec::new(),
             subscribers: Vec::new(),
         };
@@ -233,6 +235,9 @@ fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> Input
                 Some(Command::Subscribe { channel }) => {
                     replies.add(&state.subscribe(&channel, &replies));
                 }
+                Some(Command::Read { key }) if is_tracked && state.shared_keys.contains(&key) => {
+                    replies.add(b"-ERR the key has several holders\r\n");
+                }
                 Some(command) => {
                     if is_tracked {
                         if let Some(key) = command.key() {
@@ -257,6 +262,9 @@ fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> Input
 struct State {
     server: Server,
     outcome: Outcome,
+    /// The keys that [`Outcome::Granted`] has given to a second holder. Their watches get no answer,
+    /// because the first holder would find the other's token.
+    shared_keys: HashSet<Vec<u8>>,
     /// The keys that clients watch through `CLIENT TRACKING`. Each is paired with the connection
     /// that gets one invalidation when the key changes.
     trackers: Vec<(Vec<u8>, Weak<ReplyBuffer>)>,
@@ -269,6 +277,7 @@ impl State {
     /// `Outcome::Contended` created to make locks appear held.
     fn set(&mut self, outcome: Outcome) {
         self.outcome = outcome;
+        self.shared_keys.clear();
         let others = self.server.keys.iter().filter(|(_, (token, _))| *token == OTHER_TOKEN);
         let others: Vec<_> = others.map(|(key, _)| key.clone()).collect();
         others.iter().for_each(|key| self.delete(key));
@@ -276,6 +285,7 @@ impl State {
 
     fn delete(&mut self, key: &[u8]) {
         self.server.keys.remove(key);
+        self.shared_keys.remove(key);
         self.notify(key);
     }
 
@@ -332,6 +342,9 @@ impl State {
         let was_vacant = self.server.is_vacant(now, key);
         self.drop_closed_subscribers();
         self.apply_outcome(now, key, command);
+        if !was_vacant && self.server.is_vacant(now, key) {
+            self.shared_keys.insert(key.into());
+        }
         let reply = self.server.execute(now, command);
         if let Outcome::LostAfter(time) = self.outcome {
             let end = match &before {

@@ -46,8 +46,8 @@ impl Servers {
 
     /// Deletes a key on all servers. See [`Server::take_away`].
     ///
-    /// Another client can then acquire the lock. The previous holder notices the loss the next time
-    /// it extends the lock.
+    /// The holder then [loses the lock](crate::manual::lock_types#losing-a-lock). Another client can
+    /// acquire it once that guard is dropped.
     ///
     /// # Examples
     ///

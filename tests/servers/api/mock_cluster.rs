@@ -102,6 +102,16 @@ fn granted_outcome_grants_every_request() {
 }
 
 #[test]
+fn granted_outcome_keeps_a_watched_guard_beside_the_next() {
+    let (_cluster, locker) = with(Outcome::Granted);
+    let first = locker.lock("r").try_acquire().unwrap();
+    first.watch_deletion();
+    let second = locker.lock("r").try_acquire().unwrap();
+    thread::sleep(ms(300));
+    assert!(first.is_valid() && second.is_valid());
+}
+
+#[test]
 fn no_outcome_lets_a_waiter_displace_holders_of_other_kinds() {
     type Request = fn(&Locker) -> LockRequest<'static, Locker>;
     let writer: Request = |locker| locker.lock("r");
