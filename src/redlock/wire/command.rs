@@ -133,7 +133,7 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
         Script::ExtendPermit => {
             with_step(&[token, ttl().as_bytes(), number(round).as_bytes()], script_args, run_with);
         }
-        Script::RepairListed => with_stand_ins(value, args, run_with),
+        Script::RepairListed => with_stand_ins([value, ttl().as_bytes()], args, run_with),
         Script::ReleaseAny => run_with(&[token]),
         Script::Release | Script::ReleaseAll | Script::ReleaseListed => with_hold(args, run_with),
         Script::Align | Script::Batch | Script::Queue => unreachable!("no verb uses this script"),
@@ -152,15 +152,14 @@ fn encode_serving(out: &mut impl BufMut, args: CommandArgs<'_>) {
 
 /// Calls `run` with the arguments of a holder list's repair: the entry's `value` and TTL, any
 /// number of permits, and any stand-ins.
-fn with_stand_ins(value: &[u8], args: CommandArgs<'_>, mut run: impl FnMut(&[&[u8]])) {
+fn with_stand_ins([value, ttl]: [&[u8]; 2], args: CommandArgs<'_>, mut run: impl FnMut(&[&[u8]])) {
     let ScriptArgs { max_holders, stand_ins, stand_in_ttl, .. } = args.script_args;
     let is_permit = args.kind.has_admission_rule();
     let len = if stand_ins > 0 { 5 } else { 2 + usize::from(is_permit) };
-    let ttl = number(args.ttl.millis());
     let permits = number(if is_permit { max_holders } else { 0 });
     let count = number(stand_ins);
     let lifetime = millis(stand_in_ttl);
-    run(&[value, ttl.as_bytes(), permits.as_bytes(), count.as_bytes(), lifetime.as_bytes()][..len]);
+    run(&[value, ttl, permits.as_bytes(), count.as_bytes(), lifetime.as_bytes()][..len]);
 }
 
 /// Calls `run` with the arguments of a release: the token, any minimum hold and any shared entry.
