@@ -59,7 +59,7 @@ fn configuration_file_is_accepted() {
         "unset QUORLOCK_NODES; cat >file <<'END'\n{}END\nquorlock config --config file",
         blocks("toml")[0]
     );
-    assert!(run_example(&script).contains("restart_guard = \"always\" # file, group billing"));
+    assert!(run_example(&script).contains("key_prefix = \"locks/\" # file, group billing"));
 }
 
 #[test]

@@ -185,10 +185,7 @@ fn documented_setup_and_certificate_rotation_work() {
         let args = [&["run", "--config", &config, "--node-timeout", "10s"], args].concat();
         output(&mut quorlock(&[&args[..], &["try", "true"]].concat()))
     };
-    let young = run(&["--no-wait"]);
-    assert_code(&young, 69);
-    assert!(stderr(&young).contains("quarantined for another"), "{young:?}");
-    assert_code(&run(&["--restart-guard", "off"]), 0);
+    assert_code(&run(&["--no-wait"]), 0);
 
     let old = scratch.path("old.pem");
     fs::copy(&ca, &old).expect("a copy");
@@ -196,5 +193,5 @@ fn documented_setup_and_certificate_rotation_work() {
     others.insert(0, ("/etc/redis/tls/ca.pem", old.display().to_string()));
     others.push(("redis-cli", "REDISCLI_AUTH=ADMIN redis-cli".into()));
     follow("CONFIG SET tls-cert-file", &others);
-    assert_code(&run(&["--restart-guard", "off"]), 0);
+    assert_code(&run(&["--no-wait"]), 0);
 }

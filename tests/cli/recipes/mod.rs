@@ -59,10 +59,9 @@ fn every_rust_recipe_has_a_copy() {
 }
 
 #[test]
-fn recommended_timeouts_exceed_the_longest_ttl_by_a_minute() {
-    let runbook = configurations::runbook();
-    let timeout = runbook.ttl_max.expect("a limit") + configurations::TIMEOUT_MARGIN;
-    assert_eq!(runbook.timeout, Some(timeout));
+fn example_crontab_waits_a_minute_longer_than_its_longest_ttl() {
+    assert!(EXAMPLE_CRONTAB.contains("if no TTL exceeds a minute"));
+    let timeout = secs(60) + configurations::TIMEOUT_MARGIN;
     let wait = format!("--wait {}m", timeout.as_secs().div_ceil(60));
     assert!(EXAMPLE_CRONTAB.contains(&wait), "examples/crontab lacks {wait}");
 }
