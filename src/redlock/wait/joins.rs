@@ -128,7 +128,10 @@ impl Waiting<'_> {
         let id = query.request;
         let needs_any_key = self.requests[id].needs_any_key();
         if let Answer::Notice { notice: Notice::Place(place), .. } = answer {
-            self.place_seen(now, id, query.key_index.into(), node, place);
+            // A waiter that has left the queues meanwhile would miss the holder's release.
+            if self.waiters.is_queued(id) {
+                self.place_seen(now, id, query.key_index.into(), node, place);
+            }
         }
         let waiter = self.waiter(id);
         let status = match answer {
