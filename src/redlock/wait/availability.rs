@@ -83,6 +83,10 @@ impl NodeReport {
         match self.place() {
             Some(place) if is_staying && is_standby(place) => self.doubted_at = Some(now),
             Some(place) => self.status = Status::Changed { place, at: now },
+            // A vanished key may have been written back, or reserved for this waiter.
+            None if matches!(self.status, Status::Quarantined { .. }) => {
+                self.status = Status::Quarantined { until: now };
+            }
             None => {}
         }
     }

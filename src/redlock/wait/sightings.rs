@@ -182,21 +182,24 @@ impl Waiting<'_> {
         query: WaitQuery,
         is_released: bool,
     ) -> Status {
+        let id = query.request;
         let index = query.key_index.into();
         if is_released {
-            self.clear_forgotten(query.request, index, node);
+            self.clear_forgotten(id, index, node);
         }
-        let request = &self.requests[query.request];
+        let request = &self.requests[id];
         let forgotten_until = self.waiters.forgotten.expiry(now, key_at(request, index), node);
         // The waiter knows how many holders a semaphore has, but not how many readers.
         let is_permit = request.kind().sharing() == Sharing::Permits;
         let grace = write_back_time(if is_permit { request.spec().max_holders } else { 1 });
-        let sighting = self.sighting(query.request, index, node);
+        let sighting = self.sighting(id, index, node);
         sighting.doubted_until = sighting.doubted_until.min(now.after(grace));
         let until = match forgotten_until {
             Some(expiry) => expiry.min(now.after(REJOIN_INTERVAL)),
             None => sighting.doubted_until.min(now.after(grace / CHECKS_PER_GRACE)),
         };
+        // No notification ends this wait, and the other nodes' reports may not prompt a check.
+        self.refresh_by(id, until);
         Status::Quarantined { until }
     }
 

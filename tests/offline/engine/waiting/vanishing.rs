@@ -207,6 +207,31 @@ fn clients_outside_the_queue_do_not_starve_a_waiter() {
 }
 
 #[test]
+fn key_that_vanishes_from_one_node_does_not_end_the_polling() {
+    let mut greetings = World::greetings(2);
+    greetings.iter_mut().for_each(|greeting| greeting.tracking = false);
+    let mut world = wait(World::with_settings(greetings, |_| ()).connected(), LockKind::Exclusive);
+    world.delete(0, "r");
+    world.live(ms(300));
+    world.delete(1, "r");
+    world.live(secs(1));
+    world.granted();
+}
+
+/// In a cluster, a release and the call that serves its queue are two commands.
+#[test]
+fn queue_that_is_served_late_ends_the_grace() {
+    let mut world = World::new(1);
+    world.nodes[0].pubsub.is_denied = true;
+    let mut world = wait(world, LockKind::Exclusive);
+    world.delete(0, "r");
+    world.live(ms(1));
+    world.release_as_other(0);
+    world.live(ms(2));
+    world.granted();
+}
+
+#[test]
 fn expired_lock_has_no_grace() {
     for_each_kind(|mut world, _| assert_granted_after(&mut world, LONG - secs(1), ms(3)));
 }
