@@ -14,6 +14,11 @@ use crate::redlock::{
 pub(super) struct KnownHolders {
     nodes: usize,
     by_key_and_node: Vec<Holder>,
+    /// Set once a key has vanished. Each rejoin then reads the holder.
+    pub(super) has_seen_vanishing: bool,
+    /// Set once a later read has found another holder, so that a key which vanishes was probably
+    /// released. A denied read counts too, because a holder with that user cannot watch its key.
+    pub(super) has_changed_hands: bool,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -22,8 +27,6 @@ enum Holder {
     Unknown,
     /// The latest read was the first to find this holder.
     New(RivalId),
-    /// The latest read has found this holder, and the one before it another.
-    Successor(RivalId),
     /// The two latest reads have found this holder.
     Staying(RivalId),
     /// The node has denied a read, because the user lacks `+getrange`.
@@ -49,24 +52,23 @@ impl KnownHolders {
         let known = &mut self.by_key_and_node[key * self.nodes + node.index()];
         let Some(occupants) = occupants else {
             *known = Holder::Unreadable;
+            self.has_changed_hands = true;
             return;
         };
         let previous = match *known {
-            Holder::New(id) | Holder::Successor(id) | Holder::Staying(id) => Some(id),
+            Holder::New(id) | Holder::Staying(id) => Some(id),
             Holder::Unknown | Holder::Unreadable => None,
         };
         *known = match (occupants.sharing, &occupants.ids[..], previous) {
             (Sharing::None, &[id], Some(old)) if id == old => Holder::Staying(id),
-            (Sharing::None, &[id], Some(_)) => Holder::Successor(id),
-            (Sharing::None, &[id], None) => Holder::New(id),
+            (Sharing::None, &[id], _) => {
+                self.has_changed_hands |= self.has_seen_vanishing && previous.is_some();
+                Holder::New(id)
+            }
+            // The next holder is compared with the one before the gap.
+            (_, &[], Some(old)) => Holder::New(old),
             _ => Holder::Unknown,
         };
-    }
-
-    /// Returns `true` if the two latest reads of the key with the index `key` on `node` have found
-    /// different exclusive holders.
-    pub(super) fn has_changed_hands(&self, key: usize, node: NodeId) -> bool {
-        matches!(self.get(key, node), Some(Holder::Successor(_)))
     }
 
     /// Returns `true` if the two latest reads of the key with the index `key` on `node` have found

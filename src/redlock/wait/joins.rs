@@ -58,6 +58,13 @@ impl Waiting<'_> {
             waiter.presence.reject(now, node);
             return self.refresh_by(id, now);
         }
+        let holders = &waiter.holders;
+        if is_rejoin
+            && holders.has_seen_vanishing
+            && holders.is_wanted(query.key_index.into(), node)
+        {
+            session.query_occupants(now, Purpose::Holder(query), call.key, overdue);
+        }
         let can_track =
             ticket.is_some() && session.supports_tracking() && !waiter.distrusts_tracking();
         let tracks_at_once =

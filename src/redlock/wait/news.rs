@@ -90,7 +90,7 @@ impl Waiting<'_> {
     }
 
     /// Makes request `id` read the holders of its keys from now on.
-    fn record_change(&mut self, id: RequestId) {
+    pub(super) fn record_change(&mut self, id: RequestId) {
         let nodes = self.sessions.len();
         let (request, waiter) = self.parts(id);
         waiter.holders.record_change(request.keys().count(), nodes);

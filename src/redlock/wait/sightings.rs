@@ -125,7 +125,7 @@ impl Waiting<'_> {
             return true;
         }
         let sighting = *self.sighting(id, index, node);
-        let has_changed_hands = self.waiter(id).holders.has_changed_hands(index, node);
+        let has_changed_hands = self.waiter(id).holders.has_changed_hands;
         now < sighting.doubted_until && !(has_changed_hands && sighting.has_bypassed_queue)
     }
 
@@ -187,6 +187,8 @@ impl Waiting<'_> {
         if is_released {
             self.clear_forgotten(id, index, node);
         }
+        self.record_change(id);
+        self.waiter(id).holders.has_seen_vanishing = true;
         let request = &self.requests[id];
         let forgotten_until = self.waiters.forgotten.expiry(now, key_at(request, index), node);
         // The waiter knows how many holders a semaphore has, but not how many readers.

@@ -195,7 +195,14 @@ fn second_deletion_gets_its_own_grace() {
 
 #[test]
 fn clients_outside_the_queue_do_not_starve_a_waiter() {
-    let mut world = wait(World::new(1), LockKind::Exclusive);
+    for has_pubsub in [true, false] {
+        let mut world = World::new(1);
+        world.nodes[0].pubsub.is_denied = !has_pubsub;
+        assert_wins_a_gap(wait(world, LockKind::Exclusive));
+    }
+}
+
+fn assert_wins_a_gap(mut world: World) {
     let turns = (0..100).take_while(|turn| {
         set_holder(&mut world, Some(b'0' + turn % 10));
         world.live(ms(5));
