@@ -73,7 +73,13 @@ impl Campaign {
         let stage = mem::replace(&mut state.stage, Stage::Ended);
         let waiters = mem::take(&mut state.waiters);
         drop(state);
-        drop((stage, waiters));
+        drop(waiters);
+        // The holder of the term can see the loss, and resign, before the campaign has advanced.
+        if let Stage::Leading(guard, _, term) = stage {
+            if guard.lost_signal().is_lost() {
+                term.keep(*guard);
+            }
+        }
     }
 
     pub(super) fn term(&self) -> Option<Term> {
