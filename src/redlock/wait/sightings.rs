@@ -1,14 +1,14 @@
 //! Keeps a waiter from taking a lock whose key has vanished while its holder may still work.
 //!
 //! A waiter remembers until when it has seen each key held. Before that time, it *rejoins*: its
-//! join has no effect if the key is absent. A release by this crate leaves a grant or a reservation
-//! in the key, so an absent key was deleted, lost, or released by another library. The waiter gives
+//! join has no effect if the key is absent. A release by this crate leaves a grant or a call in the
+//! queue. Otherwise an absent key was deleted, lost, or released by another library. The waiter gives
 //! the holder [a moment](write_back_time) to write it back. It does not if the lock keeps changing
 //! hands outside the queue, because those clients would then always come first.
 //!
 //! If the node restarts, the lock is *forgotten*, and the locker's waiters keep away until the
 //! expiry that one of them has seen. The holder may be a script that cannot write back. That wait
-//! ends if the key returns, or a release record appears.
+//! ends if the key returns with that expiry, if the queue is served, or if a release record appears.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -148,7 +148,11 @@ impl Waiting<'_> {
             State::Listed => Sighting { doubted_until: Time::NEVER, ..*sighting },
             State::Reserved | State::Turn => Sighting::default(),
         };
-        self.clear_forgotten(id, index, node);
+        match place.state {
+            State::Held => self.clear_forgotten(id, index, node, expiry),
+            State::Listed => {}
+            State::Reserved | State::Turn => self.clear_forgotten(id, index, node, Time::NEVER),
+        }
     }
 
     /// Records that the key of `query` exists on `node` until `expiry`.
@@ -159,7 +163,7 @@ impl Waiting<'_> {
         if now < sighting.doubted_until {
             sighting.doubted_until = expiry;
         }
-        self.clear_forgotten(query.request, index, node);
+        self.clear_forgotten(query.request, index, node, expiry);
     }
 
     /// Records that a polling waiter has not found the key of `query` on `node`, and returns the
@@ -185,7 +189,7 @@ impl Waiting<'_> {
         let id = query.request;
         let index = query.key_index.into();
         if is_released {
-            self.clear_forgotten(id, index, node);
+            self.clear_forgotten(id, index, node, Time::NEVER);
         }
         self.record_change(id);
         self.waiter(id).holders.has_seen_vanishing = true;
@@ -248,10 +252,15 @@ impl Waiting<'_> {
         self.waiter(id).sightings.confine_to(&KeySet::default());
     }
 
-    /// Records that `node` no longer hides a forgotten lock on the key `index` of request `id`.
-    fn clear_forgotten(&mut self, id: RequestId, index: usize, node: NodeId) {
-        if !self.waiters.forgotten.0.is_empty() {
-            let key = key_at(&self.requests[id], index);
+    /// Records that `node` hides no lock on the key `index` of request `id` that ends by `until`. A
+    /// key with an earlier expiry may come from an old snapshot.
+    fn clear_forgotten(&mut self, id: RequestId, index: usize, node: NodeId, until: Time) {
+        if self.waiters.forgotten.0.is_empty() {
+            return;
+        }
+        let until = until.after(self.waiter(id).patience());
+        let key = key_at(&self.requests[id], index);
+        if self.waiters.forgotten.expiry(until, key, node).is_none() {
             self.waiters.forgotten.remove(key, node);
         }
     }

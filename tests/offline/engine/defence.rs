@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorlock::{
     ExtendError, Fencing, LostReason, ReleaseError, Token,
     internal::{
-        engine::{Event, Grant, Reporting, Settings},
+        engine::{Event, Grant, Reporting, SendWindow, Settings},
         kind::LockKind,
         lease::Ownership,
         names,
@@ -608,6 +608,17 @@ fn cached_lock_is_written_back_only_for_a_guard() {
 }
 
 #[test]
+fn refusal_names_a_lost_guard_of_the_same_locker() {
+    let (mut world, _grant) = holding(1, watched("r"));
+    flush_all(&mut world);
+    world.events.clear();
+    world.acquire(watched("r"));
+    world.settle();
+    let error = world.not_acquired().to_string();
+    assert!(error.contains("already locked by this locker"), "{error}");
+}
+
+#[test]
 fn closing_locker_defends_its_locks_but_does_not_extend_them() {
     for_each_kind(&[1, 3], |nodes, spec| {
         let (mut world, grant) = holding(nodes, spec);
@@ -637,4 +648,24 @@ fn release_of_a_long_lock_is_recorded_only_on_a_restarted_node() {
         let records = world.holders("r:wait-queue:released");
         assert_eq!(records.iter().map(Option::is_some).collect::<Vec<_>>(), expected);
     }
+}
+
+#[test]
+fn close_returns_while_an_extension_is_postponed() {
+    let mut world = World::with_settings(World::greetings(1), |settings| {
+        settings.send_window = SendWindow { bytes_per_ms: 0, bytes_min: 1, bytes_max: 1 };
+    })
+    .connected();
+    let grants = ["a", "b"].map(|resource| world.acquired(resource));
+    for grant in &grants {
+        world.extend(grant.lease, 2 * TTL).unwrap();
+    }
+    world.engine.close(world.now);
+    world.carry();
+    for grant in &grants {
+        assert_eq!(world.lost(grant.lease), Some(LostReason::Closed));
+    }
+    world.events.clear();
+    world.settle();
+    assert_eq!([world.extended(), world.extended()].map(|result| result.is_ok()), [true; 2]);
 }

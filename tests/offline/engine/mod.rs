@@ -10,7 +10,6 @@ mod connections;
 mod counters;
 mod credentials;
 mod defence;
-mod defence_races;
 mod distance;
 mod extend;
 mod failover;

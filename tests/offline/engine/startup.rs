@@ -1,12 +1,14 @@
 //! A server that has started shortly before the first connection grants nothing yet.
 
-use std::time::Duration;
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use quorlock::{
     RestartGuard, Token,
     internal::{request::Spec, time::Time},
 };
 use test_support::world::{KEY, TTL, World, ms, secs, spec, ttl, votes};
+
+use super::model::bulk;
 
 /// Returns the time `millis` after the start of the second in which the servers have started.
 fn at(millis: u64) -> Time {
@@ -76,6 +78,7 @@ fn assert_grants_from(world: &mut World, end: Time) {
     world.settle();
     let attempt = world.no_quorum();
     assert!(votes(&attempt).iter().all(|vote| vote.contains("quarantined")), "{attempt}");
+    assert!(attempt.to_string().contains("locks from before the server's start"), "{attempt}");
     world.acquire(Spec { deadline: Some(end.after(secs(60))), ..spec("r") });
     world.live(ms(20));
     world.granted();
@@ -199,4 +202,44 @@ fn true_uptime_leaves_no_record() {
     let mut world = Client::default().connected();
     world.live(secs(5));
     assert!(remaining(&world).is_some() && world.nodes[0].keys.is_empty());
+}
+
+/// Redis 5 reports no clock, and takes its uptime from a time that it updates ten times a second.
+#[test]
+fn lagging_uptime_does_not_end_the_startup_quarantine() {
+    let mut world = World::unconnected(1);
+    let uptime = Rc::new(Cell::new(0));
+    let reported = Rc::clone(&uptime);
+    world.nodes[0].instead = Some(Box::new(move |command| {
+        let info = format!("run_id:new\r\nuptime_in_seconds:{}\r\n", reported.get());
+        (command[0] == b"INFO").then(|| bulk(&info))
+    }));
+    world.engine.set_default_ttl(ttl(TTL));
+    let mut world = world.connected();
+    world.acquire(Spec { deadline: Some(world.now.after(secs(30))), ..spec("r") });
+    world.live(ms(1100));
+    uptime.set(1);
+    world.live(secs(8));
+    assert!(world.events.is_empty(), "{:?}", world.events);
+    world.live(secs(3));
+    world.granted();
+}
+
+#[test]
+fn second_restart_does_not_make_the_uptime_seem_false() {
+    let mut world = World::unconnected(1);
+    let run = Rc::new(Cell::new(1));
+    let reported = Rc::clone(&run);
+    world.nodes[0].instead = Some(Box::new(move |command| {
+        let info = format!("run_id:{}\r\nuptime_in_seconds:0\r\n", reported.get());
+        (command[0] == b"INFO").then(|| bulk(&info))
+    }));
+    world.engine.set_default_ttl(ttl(TTL));
+    let mut world = world.connected();
+    world.live(ms(700));
+    run.set(2);
+    world.cut(0);
+    world.live(ms(900));
+    assert_eq!(world.ready(), 1);
+    assert!(world.nodes[0].keys.is_empty(), "the uptime is recorded as false");
 }

@@ -4,14 +4,22 @@ use std::time::Duration;
 
 use quorlock::{
     RestartGuard,
-    internal::{engine::Settings, kind::LockKind, names, request::Spec},
+    internal::{
+        engine::{Reporting, Settings},
+        kind::LockKind,
+        names,
+        request::Spec,
+    },
 };
-use test_support::world::{KEY, TTL, World, ms, secs, watched};
+use test_support::world::{KEY, Rival, TTL, World, ms, secs, watched};
 
 use super::{GRACE, patient, take_joins, world_with};
 
 /// How long the other client's lock lasts. It outlasts the quarantine of a restarted node.
 const LONG: Duration = Duration::from_secs(60);
+
+/// How long a node reserves the lock for a waiter that it has called.
+const CALL: Duration = Duration::from_millis(300);
 
 const KINDS: [LockKind; 5] = [
     LockKind::Exclusive,
@@ -238,6 +246,49 @@ fn queue_that_is_served_late_ends_the_grace() {
     world.granted();
 }
 
+/// The release calls a rival that does not respond. The waiter checks only after that call has lapsed.
+#[test]
+fn call_that_has_lapsed_has_no_grace() {
+    for nodes in [1, 3] {
+        let mut world = World::new(nodes);
+        world.nodes.iter_mut().for_each(|node| node.pubsub.is_denied = true);
+        world.taken_until(world.now.after(LONG));
+        on_all(&mut world, |world, node| world.join_as(Rival::older(), node));
+        let mut world = wait(world, LockKind::Exclusive);
+        on_all(&mut world, World::release_as_other);
+        world.pass(CALL + ms(10));
+        world.live(ms(5));
+        world.granted();
+    }
+}
+
+/// Both waiters join at the first release. The reader steps back once enough nodes have refused it, and
+/// then reads the replies of the others.
+#[test]
+fn waiter_that_has_left_the_queue_gives_a_local_release_no_grace() {
+    for nodes in 1..=3 {
+        let mut world = World::new(nodes);
+        let mut holder = world.acquired_by(watched("r"));
+        let writer =
+            |world: &World| Spec { deadline: Some(world.now.after(ms(250))), ..watched("r") };
+        world.acquire(writer(&world));
+        world.live(ms(4));
+        world.acquire(Spec { kind: LockKind::Shared, max_holders: 3, ..patient(&world) });
+        world.live(ms(246));
+        world.not_acquired();
+        world.live(ms(1));
+        world.acquire(writer(&world));
+        world.live(ms(60));
+        for _ in 0..2 {
+            world.engine.release(world.now, holder.lease, Reporting::Unawaited);
+            world.carry();
+            world.pass(Duration::ZERO);
+            world.live(ms(20));
+            holder = world.granted();
+        }
+    }
+}
+
 #[test]
 fn expired_lock_has_no_grace() {
     for_each_kind(|mut world, _| assert_granted_after(&mut world, LONG - secs(1), ms(3)));
@@ -308,6 +359,18 @@ fn lock_that_a_restart_has_lost_is_taken_at_its_expiry() {
 }
 
 #[test]
+fn old_snapshot_does_not_shorten_the_wait_after_a_restart() {
+    for (nodes, wait_queue) in [(1, true), (3, true), (1, false), (3, false)] {
+        for kind in KINDS {
+            let mut world = wait(world_with(nodes, wait_queue), kind);
+            restart(&mut world);
+            world.taken_until(world.now.after(2 * TTL));
+            assert_granted_after(&mut world, LONG - secs(1), ms(50));
+        }
+    }
+}
+
+#[test]
 fn later_request_does_not_take_a_lock_that_a_restart_has_lost() {
     for wait_queue in [true, false] {
         let mut world = world_with(1, wait_queue);
@@ -320,6 +383,18 @@ fn later_request_does_not_take_a_lock_that_a_restart_has_lost() {
         world.acquire(patient(&world));
         assert_granted_after(&mut world, LONG / 2 - secs(1), ms(50));
     }
+}
+
+#[test]
+fn timeout_names_a_lock_that_a_restart_has_lost() {
+    let mut world = World::new(1);
+    world.taken_until(world.now.after(LONG));
+    world.acquire(Spec { deadline: Some(world.now.after(LONG / 2)), ..watched("r") });
+    world.live(secs(1));
+    restart(&mut world);
+    world.live(LONG / 2);
+    let error = world.not_acquired().to_string();
+    assert!(error.contains("the lock that was seen before"), "{error}");
 }
 
 #[test]
@@ -373,4 +448,43 @@ fn restart_is_ignored_without_a_restart_guard() {
     restart(&mut world);
     world.live(secs(1));
     world.granted();
+}
+
+/// Returns one node on which another client holds "r" for a minute, and a labelled waiter that
+/// checks only when it is notified.
+fn quiet_waiter() -> World {
+    let world = World::with_settings(World::greetings(1), |settings| {
+        settings.label = "host:1".into();
+        settings.recheck = secs(3600);
+    })
+    .connected();
+    wait(world, LockKind::Exclusive)
+}
+
+/// A waiter replaces its token when its connection closes.
+#[test]
+fn withdrawn_offer_does_not_erase_the_expiry_seen_before_a_restart() {
+    let mut world = quiet_waiter();
+    world.nodes[0].keys.clear();
+    world.nodes[0].queues.clear();
+    world.nodes[0].run_id = "restarted".into();
+    world.cut(0);
+    world.live(secs(58));
+    assert!(world.events.is_empty(), "{:?}", world.events);
+    world.live(secs(2));
+    world.granted();
+}
+
+/// A waiter replaces a token whose date is ten seconds old at its next check.
+#[test]
+fn outdated_offer_does_not_take_a_vanished_lock() {
+    let mut world = quiet_waiter();
+    let offered = world.entries(0);
+    world.live(secs(11));
+    assert_eq!(world.entries(0), offered);
+    world.delete(0, "r");
+    world.live(ms(90));
+    assert!(world.events.is_empty(), "{:?}", world.events);
+    world.live(ms(100));
+    assert_ne!(Some(world.granted().token), offered[0].1);
 }
