@@ -171,16 +171,25 @@ fn new_job_waits_until_the_holder_has_stopped_after_a_restart() {
 /// A script with a handle cannot write its key back.
 #[test]
 fn waiter_respects_a_forgotten_lock_until_its_release() {
-    let mut node = NewNode::plain();
-    let scratch = Scratch::new("forgotten");
+    assert_forgotten_lock_lasts_until_its_release(NewNode::plain(), "forgotten");
+}
+
+#[test]
+fn waiter_on_a_cluster_respects_a_forgotten_lock_until_its_release() {
+    assert_forgotten_lock_lasts_until_its_release(NewNode::cluster(), "forgotten-in-cluster");
+}
+
+fn assert_forgotten_lock_lasts_until_its_release(mut node: NewNode, name: &str) {
+    let scratch = Scratch::new(name);
     let acquired = output(&mut node.quorlock(&["acquire", "-t", "10m", "r"]));
     assert_code(&acquired, 0);
     let job = format!("echo ran > {}", scratch.text("log"));
     let waiter = start(&mut node.quorlock(&["run", "-t", "2", "r", "-c", &job]));
-    eventually("it waits", || is_queued(&node.servers[0]));
+    let queues = || format!("{:?}", node.servers[0].command(&["KEYS", "*"]));
+    eventually("it waits", || queues().contains("wait-queue"));
     // The reply to the join must reach the waiter before the server dies.
     node.servers[0].command(&["PING"]).expect("an answer");
-    node.servers[0].restart(Data::Wipe).expect("it restarts");
+    node.servers[0].restart(Data::Keep).expect("it restarts");
     eventually("the quarantine for the waiter's own TTL is over", || node.uptime() > 5);
     assert!(!scratch.path("log").exists());
     assert_code(&output(&mut node.quorlock(&["release", stdout(&acquired).trim_end()])), 75);
