@@ -45,6 +45,7 @@ fn arguments_override_variables_and_variables_override_the_file() {
     assert_eq!(shown(&mut config(&[]), "nodes"), format!("{nodes}{group}"));
     assert_eq!(shown(&mut config(&[]), "ttl"), format!(r#"ttl = "60s"{group}"#));
     assert_eq!(shown(&mut config(&[]), "spin"), r#"spin = "0ns" # default"#);
+    assert_eq!(shown(&mut config(&[]), "keep_alive"), "keep_alive = true # default");
     assert_eq!(
         shown(config(&[]).env("QUORLOCK_CONNECT_TIMEOUT", "3s"), "connect_timeout"),
         r#"connect_timeout = "3s" # QUORLOCK_CONNECT_TIMEOUT"#

@@ -25,9 +25,11 @@ const CHANGED_DEFAULTS: &[(&str, &str)] = &[
     ("72e01de1", r#"default: counter_ttl = "604800s""#),
 ];
 
-/// Defaults that were changed on purpose after every release that reports them.
-const FORMER_DEFAULTS: &[&str] =
-    &["default: keep_alive = false", r#"default: restart_guard = "after-change""#];
+/// Defaults that were changed on purpose after every release that reports them, with their new values.
+const REPLACED_DEFAULTS: &[(&str, &str)] = &[
+    ("default: keep_alive = false", "default: keep_alive = true"),
+    (r#"default: restart_guard = "after-change""#, r#"default: restart_guard = "after-start""#),
+];
 
 /// URL parameters, and the spellings of other clients, that format 3 documents.
 const URLS_FORMAT_3: &[&str] = &[
@@ -109,7 +111,11 @@ fn defaults_are_preserved() {
         let [mut old, current] = [release, Build::current()]
             .map(|build| resolve("default", &Cli::new(build), &["-N", "redis://a.example"]));
         old.retain(|fact| !CHANGED_DEFAULTS.contains(&(release.name, fact)));
-        old.retain(|fact| !FORMER_DEFAULTS.contains(&fact.as_str()));
+        for (former, new) in REPLACED_DEFAULTS {
+            if old.remove(*former) {
+                old.insert((*new).into());
+            }
+        }
         assert_subset(release, &old, &current);
     }
 }

@@ -68,6 +68,7 @@ impl Config {
         let ttl_max = layers.iter().find_map(|(_, settings)| settings.ttl_max);
         defaults.ttl = Some(ttl_max.unwrap_or(DEFAULT_TTL).clamp(TTL_MIN, DEFAULT_TTL));
         defaults.timeout = None; // The command waits indefinitely by default.
+        defaults.keep_alive = Some(true); // Only a `LocalLocker` has another default.
         layers.push((String::from("default"), defaults));
         let key_prefix = nodes.key_prefix.as_ref().map(|prefix| prefix.as_bytes().to_vec());
         Ok(Self { layers, key_prefix, password: environment::password(), scope })
