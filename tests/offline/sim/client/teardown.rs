@@ -179,17 +179,17 @@ impl World {
         let now = self.clients[c].time(self.now);
         self.clients[c].pending.clear();
         // The extensions that a holder has requested by now still run, one after the other.
-        let is_extending = self.clients[c].holds.iter().any(|hold| hold.extending > 0);
+        let extensions = self.clients[c].holds.iter().map(|hold| hold.extending).max();
+        let lifetime = self.plan.longest_life() * u64::from(1 + extensions.unwrap_or(0));
         self.clients[c].engine.close(now);
         self.carry(c);
         if self.clients[c].holds.is_empty() {
             return;
         }
-        let stopping = self.rng.pick(&[0, 4 * self.plan.latency, self.plan.longest_life()]);
+        let stopping = self.rng.pick(&[0, 4 * self.plan.latency, lifetime]);
         self.pass(stopping);
         let is_valid = |hold: &Hold| hold.is_believed(self.now);
-        let has_outlasted_all = stopping == self.plan.longest_life() && !is_extending;
-        if has_outlasted_all && self.clients[c].holds.iter().any(is_valid) {
+        if stopping == lifetime && self.clients[c].holds.iter().any(is_valid) {
             self.violated(Check::Extension, format!("c{c} keeps a lock alive after it has closed"));
         }
     }

@@ -2,7 +2,7 @@
 
 use quorlock::internal::kind::LockKind;
 
-use super::{BLOCK, CALL, Check, POLL, Wait, isolation::OVERSIGHT_MAX};
+use super::{BLOCK, CALL, Check, GRACE, POLL, Wait, isolation::OVERSIGHT_MAX};
 use crate::sim::progress::{
     caller::Caller,
     plan::{Lock, MS, Patience, SECOND},
@@ -93,6 +93,10 @@ impl World {
         // One poll finds the lock free, and a second follows if the pollers split the nodes.
         if self.plan.may_poll() {
             bound += 2 * POLL;
+        }
+        // A waiter that thaws reads old notices of a holder, and gives it time to write back.
+        if self.running_since(c).is_some_and(|thawed| thawed > free_since) {
+            bound += GRACE;
         }
         // If the release notifies nobody who responds, the next waiter acts after its stagger. A
         // call that was made before then must lapse. So must the longer one behind a holder list.

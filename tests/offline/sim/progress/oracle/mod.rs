@@ -287,6 +287,9 @@ const BLOCK: u64 = 750 * MS;
 /// The delay of a waiter's check for each waiter ahead of it.
 const STAGGER: u64 = 150 * MS;
 
+/// The longest time that a waiter gives the holders of a vanished key to write it back.
+const GRACE: u64 = 130 * MS;
+
 /// The longest delay of the default retry policy.
 const POLL: u64 = 250 * MS;
 
