@@ -302,9 +302,9 @@ impl Driver {
         self.engine.sessions().is_awaiting()
     }
 
-    /// Returns `true` if a node may report a change to a watched or cached lock.
+    /// Returns `true` if a node may report a waiter for a watched or cached lock.
     pub(crate) fn expects_notifications(&self) -> bool {
-        self.engine.has_watches()
+        self.engine.watches_for_waiters()
     }
 
     /// Returns the time of the earliest timer.

@@ -637,6 +637,33 @@ fn long_alone_blocking_caller_wakes_no_other_thread() {
     assert!(wakes.any(|wakes| wakes < MORE / 10), "each pair wakes another thread");
 }
 
+/// The watch of a long hold must not make every short one move the background thread's alarm.
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_alone_watched_lock_adds_no_system_calls_to_a_pair() {
+    const COMMANDS: i64 = 400;
+    let pairs: Work = |urls, count| {
+        let locker = patient_shared(urls);
+        let _held = locker.lock("held").try_acquire().unwrap();
+        thread::sleep(2 * WATCH_DELAY);
+        for _ in 0..count {
+            locker.lock("x").try_acquire().unwrap().release().unwrap();
+        }
+    };
+    if ran_traced(pairs) {
+        return;
+    }
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    if cannot_trace() {
+        return;
+    }
+    let servers = Servers::start(1).unwrap();
+    let alarms = |pairs| system_calls(&servers.tcp_urls(), pairs).remove("timerfd_settime");
+    // The alarm also moves once a millisecond, so a slow run has more calls.
+    let mut costs = (0..20).map(|_| alarms(300).unwrap_or(0) - alarms(100).unwrap_or(0));
+    assert!(costs.any(|cost| cost < COMMANDS), "each command moves the alarm");
+}
+
 /// Each command takes a fork check, a write, a read and at most three polls: one after the write,
 /// the runtime's own, and one for the reply. No other thread is woken.
 #[cfg(feature = "tokio")]

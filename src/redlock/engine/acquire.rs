@@ -125,7 +125,7 @@ impl Engine {
         request.adapt_node_timeout(distance);
         step.asks_nodes()
             && (request.terms().is_some() && self.try_join(now, id)
-                || !self.watches.is_empty() && self.take_idle(now, id))
+                || self.watches.detect_waiters() && self.take_idle(now, id))
     }
 
     #[inline]

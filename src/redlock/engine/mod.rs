@@ -283,9 +283,9 @@ impl Engine {
         self.ended.len()
     }
 
-    /// Returns `true` if a lock is watched, as every cached lock is.
-    pub fn has_watches(&self) -> bool {
-        !self.watches.is_empty()
+    /// Returns `true` if a lock is watched for waiters, as every cached lock is.
+    pub fn watches_for_waiters(&self) -> bool {
+        self.watches.detect_waiters()
     }
 
     fn watching(&mut self) -> Watching<'_> {

@@ -113,7 +113,7 @@ pub(super) enum Replies {
     None,
     /// Replies that no caller waits for, such as those that follow a quorum.
     Unawaited,
-    /// Notifications about watched or cached locks, and possibly unawaited replies.
+    /// Notifications of waiters for watched or cached locks, and possibly unawaited replies.
     Notifications,
     /// Input that must be read as it arrives.
     Awaited,

@@ -30,6 +30,8 @@ pub(in crate::redlock::engine) struct Watches {
     /// The hash of each watched name, with the slot of its lease.
     by_name: BTreeSet<(u64, u32)>,
     timers: Timers,
+    /// The number of watches that detect waiters.
+    for_waiters: usize,
 }
 
 /// The watch of one lease, which lasts through its handoffs.
@@ -86,6 +88,12 @@ impl Watches {
     #[inline]
     pub(in crate::redlock::engine) fn is_empty(&self) -> bool {
         self.by_slot.is_empty()
+    }
+
+    /// Returns `true` if any watch detects waiters.
+    #[inline]
+    pub(in crate::redlock::engine) fn detect_waiters(&self) -> bool {
+        self.for_waiters > 0
     }
 
     pub(in crate::redlock::engine) fn contains(&self, id: LeaseId) -> bool {
@@ -208,6 +216,7 @@ impl Watching<'_> {
     /// Returns the watch of the held lock `id`, and makes it detect waiters.
     fn open_for_waiters(&mut self, id: LeaseId) -> &mut Watched {
         let nodes = NodeSet::first_n(self.sessions.len());
+        self.watches.for_waiters += usize::from(self.watches.get(id).is_none());
         let watched = self.open(id);
         if watched.scope == Scope::Deletion {
             watched.scope = Scope::Waiters;
@@ -351,6 +360,7 @@ impl Watching<'_> {
     /// Ends the watch of lease `id`, and deletes its empty queues unless its release does so.
     pub(in crate::redlock::engine) fn close(&mut self, now: Time, id: LeaseId) {
         let watched = self.watches.by_slot.remove(&id.slot()).expect("the lease is watched");
+        self.watches.for_waiters -= usize::from(watched.scope == Scope::Waiters);
         for hash in watched.keys.iter().chain(&watched.queues) {
             self.watches.by_name.remove(&(*hash, id.slot()));
         }
