@@ -277,7 +277,7 @@ impl NodeConfig {
     }
 
     /// Returns `true` if the address lists sentinels or cluster seeds instead of a master.
-    fn needs_discovery(&self) -> bool {
+    pub(super) fn needs_discovery(&self) -> bool {
         matches!(self.address, Address::Cluster(_) | Address::Service(_))
     }
 }

@@ -1,6 +1,6 @@
 //! Lock tokens, which are unique across all attempts of all processes.
 
-use std::{fmt, io::Write, str::FromStr};
+use std::{fmt, str::FromStr};
 
 use crate::error::InvalidRequest;
 
@@ -41,12 +41,18 @@ impl Token {
     #[inline]
     pub(crate) fn from_random(random: [u8; Self::BYTES]) -> Self {
         let mut digits = [0; Self::LEN];
-        for (pair, byte) in digits.chunks_exact_mut(2).zip(random) {
-            // Arithmetic in place of a table lets the compiler convert many bytes at once.
-            let hex = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
-            pair.copy_from_slice(&[hex(byte >> 4), hex(byte & 15)]);
-        }
+        write_hex(&mut digits, random);
         Self { digits }
+    }
+}
+
+/// Fills `digits` with two hex digits for each of the `bytes`.
+#[inline]
+fn write_hex<const N: usize>(digits: &mut [u8], bytes: [u8; N]) {
+    for (pair, byte) in digits.chunks_exact_mut(2).zip(bytes) {
+        // Arithmetic in place of a table lets the compiler convert many bytes at once.
+        let hex = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
+        pair.copy_from_slice(&[hex(byte >> 4), hex(byte & 15)]);
     }
 }
 
@@ -60,8 +66,9 @@ impl Token {
 
     /// Returns this token with `date`, in Unix seconds, in place of its last digits.
     pub(crate) fn with_date(mut self, date: u32) -> Self {
-        let mut end = &mut self.digits[Self::DATE_AT..];
-        write!(end, "{date:08x}{}", Self::DATED_SUFFIX).expect("the digits fit");
+        let (digits, suffix) = self.digits[Self::DATE_AT..].split_at_mut(8);
+        write_hex(digits, date.to_be_bytes());
+        suffix.copy_from_slice(Self::DATED_SUFFIX.as_bytes());
         self
     }
 

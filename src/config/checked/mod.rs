@@ -90,7 +90,7 @@ impl Config {
     /// because no other node can extend it meanwhile.
     pub(crate) fn has_failover_window(&self) -> bool {
         self.restart_guard != RestartGuard::Off
-            && matches!(&self.nodes[..], [node] if node.fails_over())
+            && matches!(&self.nodes[..], [node] if node.needs_discovery())
     }
 
     /// Returns this configuration for a locker that cannot extend locks by itself.
