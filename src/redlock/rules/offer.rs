@@ -30,6 +30,8 @@ pub struct Offering {
     previous_sent_at: Option<Time>,
     /// The nodes that may have stored or granted the token.
     stored: NodeSet,
+    /// The nodes for which the latest sending was marked as new.
+    sent_as_new: NodeSet,
     granted: NodeSet,
     /// The earliest sending that a counted grant names.
     started: Option<Time>,
@@ -55,6 +57,11 @@ impl Offering {
     pub fn send(&mut self, node: NodeId) -> bool {
         let is_new = !self.stored.contains(node);
         self.stored.insert(node);
+        if is_new {
+            self.sent_as_new.insert(node);
+        } else {
+            self.sent_as_new.remove(node);
+        }
         is_new
     }
 
@@ -68,9 +75,10 @@ impl Offering {
         }
     }
 
-    /// Records that `node` has not run the current round. It may still store an earlier one.
+    /// Records that the latest sending has had no effect on `node`. Unless it was marked as new, the
+    /// node may still store an earlier one.
     pub fn not_run(&mut self, node: NodeId) {
-        if self.round == 0 {
+        if self.sent_as_new.contains(node) {
             self.not_stored(node);
         }
     }
@@ -150,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_round_is_repeated_as_new() {
+    fn only_a_new_offer_is_repeated_as_new() {
         let (mut offer, nodes) = offered_to_three();
         offer.not_run(nodes[0]);
         assert!(offer.send(nodes[0]));
@@ -158,5 +166,9 @@ mod tests {
         assert!(!offer.send(nodes[0]));
         offer.not_run(nodes[0]);
         assert!(!offer.send(nodes[0]));
+        offer.not_stored(nodes[0]);
+        assert!(offer.send(nodes[0]));
+        offer.not_run(nodes[0]);
+        assert!(offer.send(nodes[0]));
     }
 }

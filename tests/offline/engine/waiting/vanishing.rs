@@ -243,7 +243,7 @@ fn queue_that_is_served_late_ends_the_grace() {
     world.live(ms(1));
     world.release_as_other(0);
     world.live(ms(2));
-    world.granted();
+    assert!(world.granted().is_queue_grant, "the waiter had to claim its turn");
 }
 
 /// The release calls a rival that does not respond. The waiter checks only after that call has lapsed.
