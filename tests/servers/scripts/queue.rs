@@ -721,6 +721,8 @@ fn encode(waiter: Waiter, has_resp3: bool, run_id: &str, rng: &mut Random) -> Ve
         5 | 6 => Operation::Rejoin(entry, Some(offer).filter(|_| rng.permille(800))),
         _ => Operation::Join(entry, Some(offer)),
     };
+    let is_observer = matches!(operation, Operation::Leave) && rng.permille(150);
+    let ticket = if is_observer { Ticket::OBSERVER } else { ticket };
     let peer = Peer {
         by: Invocation::Source,
         is_cluster_mode: rng.permille(50),

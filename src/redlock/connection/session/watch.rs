@@ -126,8 +126,7 @@ impl Session {
     /// Makes the node forget that it tracks the lock `key` or its queue, whichever is absent. Also
     /// deletes an empty queue.
     pub fn untrack(&mut self, now: Time, key: &[u8], deadline: Time) {
-        // Any `leave` with a ticket does both.
-        self.leave_queues(now, [key], Ticket::new(0, 0, 1), Caller::None, deadline);
+        self.leave_queues(now, [key], Ticket::OBSERVER, Caller::None, deadline);
     }
 
     /// Returns the lease for which the next reply is a read, if any.

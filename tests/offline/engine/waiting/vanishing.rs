@@ -8,6 +8,7 @@ use quorlock::{
         engine::{Reporting, Settings},
         kind::LockKind,
         names,
+        queue::{Call, Operation, Ticket},
         request::Spec,
     },
 };
@@ -117,6 +118,16 @@ fn waiter_leaves_the_absent_key_to_its_holder() {
         world.live(Duration::ZERO);
         world.granted();
     });
+}
+
+/// An observer or the holder itself has found the key absent, and ends its tracking.
+#[test]
+fn observer_does_not_end_the_grace() {
+    let mut world = wait(World::new(1), LockKind::Exclusive);
+    world.delete(0, "r");
+    let call = Call { key: KEY, ticket: Ticket::OBSERVER, operation: Operation::Leave };
+    world.nodes[0].call_as_other(world.now, call);
+    assert_granted_after(&mut world, GRACE, ms(1));
 }
 
 /// A labelled waiter replaces a token that is ten seconds old at its next check.
