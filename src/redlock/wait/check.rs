@@ -313,7 +313,8 @@ impl Waiting<'_> {
         self.adapt_to_load(now, query.request);
         let (request, waiter) = self.parts(query.request);
         if waiter.timers.is_running(Timer::Yield, now) {
-            waiter.timers.advance(Timer::Yield, now.after(waiter.yield_after(request)));
+            let yield_at = now.after(waiter.yield_after(request));
+            waiter.timers.advance(Timer::Yield, yield_at);
         }
         true
     }

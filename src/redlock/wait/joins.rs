@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     Waiting,
-    availability::{BACKUP_STEP, Status, Tracking, backup_delay, is_standby},
+    availability::{BACKUP_STEP, NodeReport, Status, Tracking, backup_delay, is_standby},
     entries::{entry, overdue, queried_key},
     history::RetryHistory,
     presence::{OfferMode, Relay},
@@ -293,11 +293,16 @@ impl Waiter {
     /// Returns how long the waiter keeps a minority of grants.
     ///
     /// A reader's entry is in no other reader's way, and many readers can make one node lag behind
-    /// another. Giving up early would only add to that load.
-    pub(super) fn yield_after(&self, request: &Request) -> Duration {
+    /// another. Giving up early would only add to that load, unless a node has called an earlier
+    /// waiter, which needs the other nodes.
+    pub(super) fn yield_after(&mut self, request: &Request) -> Duration {
+        let is_reserved = |place: Place| place.state == queue::State::Reserved;
+        let is_in_the_way = self
+            .results()
+            .is_some_and(|it| it.reports().filter_map(NodeReport::place).any(is_reserved));
         match request.kind().sharing() {
-            Sharing::Readers => self.patience().max(request.spec().node_timeout),
-            Sharing::None | Sharing::Permits => self.patience(),
+            Sharing::Readers if !is_in_the_way => self.patience().max(request.spec().node_timeout),
+            Sharing::Readers | Sharing::None | Sharing::Permits => self.patience(),
         }
     }
 

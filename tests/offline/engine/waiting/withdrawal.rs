@@ -50,6 +50,23 @@ fn minority_is_given_up_without_losing_the_turn() {
     assert!(commands <= 10, "{commands} in two seconds");
 }
 
+/// The granting node sends no `yield` if a release has deleted its record of the grant.
+#[test]
+fn reader_gives_up_a_minority_soon_if_an_earlier_waiter_is_called() {
+    for (notice, is_kept) in [("reserved 0 301 7", false), ("held 0 9000 7", true)] {
+        let mut world = World::new(2);
+        let (_, token) =
+            offer(&mut world, Spec { kind: LockKind::Shared, max_holders: 100, ..watched("r") });
+        world.answer_joins(1, notice);
+        world.feed(1, b">2\r\n$10\r\ninvalidate\r\n_\r\n");
+        world.live(ms(20));
+        grant_on(&mut world, &[0]);
+        assert!(is_on_first_node(&world, token));
+        world.live(NODE_TIMEOUT / 2);
+        assert_eq!(is_on_first_node(&world, token), is_kept, "{notice}");
+    }
+}
+
 const OFFERING_KINDS: [(LockKind, u32); 3] =
     [(LockKind::Exclusive, 1), (LockKind::Shared, 100), (LockKind::Permit, 2)];
 
