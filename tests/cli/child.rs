@@ -263,13 +263,13 @@ fn nodes_are_inherited_unless_the_environment_is_cleared() {
     assert_eq!(stdout(&output(&mut run(&servers, &args))), "none r\n");
 }
 
-/// The lock is released without waiting for background processes or killing them.
+/// With `-o`, the lock is released without waiting for background processes or killing them.
 #[test]
 fn background_processes_outlive_the_command() {
     let servers = servers(1);
     let scratch = Scratch::new("background");
     let line = format!("sleep 30 >/dev/null 2>&1 & echo $! > {}", scratch.text("pid"));
-    assert_code(&output(&mut run(&servers, &["r", "-c", &line])), 0);
+    assert_code(&output(&mut run(&servers, &["-o", "r", "-c", &line])), 0);
     assert_eq!(keys(&servers), 0);
     let left = scratch.pid("pid");
     assert!(is_running(left));

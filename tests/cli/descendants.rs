@@ -96,7 +96,7 @@ fn later_signals_reach_the_remaining_descendants() {
 }
 
 #[test]
-fn lost_lock_ends_the_wait_for_descendants() {
+fn on_lost_applies_to_the_wait_for_descendants() {
     let servers = servers(1);
     let jobs = ["kill", "ignore"].map(|on_lost| {
         let args = ["-t", "3", "--kill-after", "0.1", "--on-lost", on_lost, on_lost, "-c", JOB];
@@ -107,11 +107,19 @@ fn lost_lock_ends_the_wait_for_descendants() {
     for (scratch, mut running, on_lost) in jobs {
         wait_until_kept(&scratch, &mut running);
         servers[0].command(&["DEL", on_lost]).unwrap();
-        match on_lost {
-            "kill" => assert_code(&running.output(), 75),
-            _ => assert_ended_by(&running.output(), Signal::TERM),
+        if on_lost == "kill" {
+            assert_code(&running.output(), 75);
+        } else {
+            scratch.wait_until_told("--on-lost ignore");
+            // The lost lock keeps others out for as long as it can.
+            eventually("the restored key", || servers[0].get(on_lost).unwrap().is_some());
+            std::thread::sleep(Duration::from_millis(300));
+            wait_until_kept(&scratch, &mut running);
+            assert!(is_running(scratch.pid("pid")));
+            scratch.end();
+            assert_ended_by(&running.output(), Signal::TERM);
         }
-        assert_eq!(is_running(scratch.pid("pid")), on_lost == "ignore");
+        assert!(!is_running(scratch.pid("pid")));
     }
 }
 

@@ -103,6 +103,7 @@ fn commands_run_in_the_same_way() {
         ("$LOCK 9 -c 'echo number'", 0, "number\n"),
         ("$LOCK -- -x echo dash", 0, "dash\n"),
         ("$LOCK -o f -c 'sleep 1 >&- 2>&- &'; $LOCK -n f echo free", 0, "free\n"),
+        ("$LOCK f -c '(sleep .3; echo first) & exit 3'; $LOCK f echo second", 0, "first\nsecond\n"),
         (waits, 0, "first\nsecond\n"),
         (
             "for option in -V --version -h --help; do $LOCK $option | grep -q lock || exit; done",

@@ -156,7 +156,10 @@ fn nested_run_does_not_wait_for_an_enclosing_lock() {
         "env -u QUORLOCK_TOKEN {quorlock} run r -c 'echo behind > {}'",
         scratch.text("behind")
     );
-    assert_code(&output(&mut run(&servers, &["r", "-c", &format!("{behind} >&- 2>&- &")])), 0);
+    assert_code(
+        &output(&mut run(&servers, &["-o", "r", "-c", &format!("{behind} >&- 2>&- &")])),
+        0,
+    );
     assert_eq!(scratch.line("behind"), "behind");
     eventually("its end", || keys(&servers) == 0);
 }

@@ -4,7 +4,7 @@
 use std::io::Write;
 
 use crate::{
-    switched_user::{SU, prepare, wait_until_session_is_known},
+    switched_user::{SU, prepare},
     *,
 };
 
@@ -79,7 +79,9 @@ fn late_session_of_a_large_job_dies_with_quorlock() {
     let quorlock = Pid::from_child(child);
     writeln!(child.stdin.as_mut().unwrap(), "{SU} 'sh worker; true'").unwrap();
     let worker = scratch.pid("pid");
-    wait_until_session_is_known(quorlock);
+    let sleeps = || counts(&quorlock.as_raw_nonzero().to_string())[1];
+    let before = sleeps();
+    eventually("two scans", || sleeps() >= before + 3);
     kill_process_group(quorlock, Signal::KILL).unwrap();
     eventually("the end of the worker", || !is_running(worker));
 }

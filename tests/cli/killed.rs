@@ -126,7 +126,7 @@ fn job_dies_after_the_program_was_removed() {
 fn background_process_of_a_finished_nested_run_dies() {
     let (servers, scratch) = (servers(1), Scratch::new("killed"));
     install(&scratch, "idle", &format!("trap 'echo >>got-$1' USR1; {IDLE}"));
-    install(&scratch, "job", "quorlock run b -c 'idle left &'; exec idle command");
+    install(&scratch, "job", "quorlock run -o b -c 'idle left &'; exec idle command");
     let running = start(&mut shell(&servers, &scratch, "exec quorlock run a job"));
     let [left, _] = ["left", "command"].map(|name| scratch.pid(name));
     // A forwarded signal shows that quorlock has woken since it adopted the process.

@@ -1,117 +1,118 @@
-//! A service that `su -c` has left in the background just before its job ends.
+//! The lock covers the processes that the command leaves behind, however it has ended. Each test
+//! runs with and without `/proc`.
 #![cfg(target_os = "linux")]
 
 use crate::{
-    switched_user::{SU, awaits_exit, is_asleep, prepare, wait_until_session_is_known},
-    without_proc::{install, prepare_with_ps},
+    descendants::{received, wait_until_kept, write_worker},
+    without_proc::{install, prepare_with_ps, wait_for_scan},
     *,
 };
 
-/// Starts the service under `su`, which returns once the file `return` exists. The service
-/// inherits no handler, so `TERM` ends it, but it ignores `HUP`.
-const DEPLOY: &str = r#"trap : HUP; echo $PPID >quorlock-pid; echo $$ >script-pid
-    $1 'nohup sh service >/dev/null 2>&1 & until [ -e return ] || ! [ -e service ]; do sleep 0.01; done'
-    echo >returned; while [ -e service ] && ! [ -e end ]; do sleep 0.05; done"#;
-
-const SERVICE: &str = "echo $$ >pid; while [ -e service ]; do sleep 0.1; done";
-
-/// Calls `end` with quorlock's PID just after `su` has returned, with and without `/proc`. Asserts
-/// that quorlock exits and that the service survives.
-fn assert_service_survives(end: impl Fn(&Scratch, Pid)) {
-    assert_service_survives_after(let_return, end);
-}
-
-fn let_return(scratch: &Scratch) {
-    fs::write(scratch.path("return"), "").expect("a file");
-}
-
-/// Like [`assert_service_survives`], but `finish` makes the command of `su` exit.
-fn assert_service_survives_after(finish: impl Fn(&Scratch), end: impl Fn(&Scratch, Pid)) {
+/// Starts `quorlock run OPTIONS r` for `script` without a terminal, and calls `check` once the
+/// worker runs.
+fn on_both_back_ends(options: &str, script: &str, check: impl Fn(&Servers, &Scratch, Running)) {
     for (wrapper, scratch) in [("", Some(Scratch::new("left"))), ("hidden", prepare_with_ps())] {
-        let Some(scratch) = scratch.filter(prepare) else { continue };
-        if Command::new("script").arg("--version").output().is_err() {
-            return println!("skipped: there is no `script` to make a terminal");
-        }
-        // A user namespace has no other user to switch to.
-        let hide = r#"exec unshare -m sh -c 'mount -t tmpfs none /proc && exec "$@"' sh "$@""#;
-        install(&scratch, "hidden", hide);
-        install(&scratch, "deploy", DEPLOY);
-        install(&scratch, "service", SERVICE);
+        let Some(scratch) = scratch else { continue };
         let servers = servers(1);
-        if !output(&mut shell(&servers, &scratch, &format!("{wrapper} true"))).status.success() {
-            return println!("skipped: no right to hide /proc");
-        }
-        // Without `/proc`, quorlock scans periodically only on a terminal. `set -m` gives it a
-        // process group of its own.
-        let run = format!("{wrapper} quorlock run r deploy '{SU}'");
-        let stay = "while [ -e service ]; do sleep 0.1; done";
-        install(&scratch, "session", &format!("set -m; {run}; echo $? >code; {stay}"));
-        let mut script = shell(&servers, &scratch, "exec script -qec session /dev/null");
-        let _terminal = start(script.stdin(Stdio::piped()));
-        let [quorlock, command, service] =
-            ["quorlock-pid", "script-pid", "pid"].map(|name| scratch.pid(name));
-        wait_until_session_is_known(quorlock);
-        finish(&scratch);
-        scratch.line("returned");
-        eventually("the end of the session", || !awaits_exit(quorlock) && is_asleep(quorlock));
-        end(&scratch, quorlock);
-        scratch.line("code");
-        eventually("the end of the command", || !is_running(command));
-        // The service would get a signal together with the command, but may take longer to exit.
-        std::thread::sleep(Duration::from_millis(200));
-        assert!(is_running(service), "{run}");
+        write_worker(&scratch);
+        install(&scratch, "job", &format!("ulimit -c 0; echo $$ >command; {script}"));
+        let line = format!("exec setsid {wrapper} quorlock run {options} r job");
+        println!("{line}: {script}");
+        let running = start_telling(&mut shell(&servers, &scratch, &line), &scratch);
+        scratch.pid("pid");
+        check(&servers, &scratch, running);
+    }
+}
+
+/// Asserts that the lock lasts exactly as long as the worker, which quorlock names once and does
+/// not signal. Returns quorlock's output.
+fn assert_worker_keeps_lock(servers: &Servers, scratch: &Scratch, mut running: Running) -> Output {
+    wait_until_kept(scratch, &mut running);
+    assert_code(&output(&mut run(servers, &["-n", "r", "true"])), 1);
+    scratch.end();
+    let ended = running.output();
+    assert!(!is_running(scratch.pid("pid")));
+    assert_eq!(servers[0].get("r").expect("an answer"), None);
+    assert_eq!(received(scratch), 0);
+    let named = format!("{} \"sh\"", scratch.line("pid"));
+    assert_eq!(scratch.told().matches(&named).count(), 1, "{}", scratch.told());
+    ended
+}
+
+#[test]
+fn worker_keeps_the_lock_after_the_command_has_exited() {
+    for (script, code) in [("sh worker &", 0), ("set -e; (nohup sh worker >&2 &); false; wait", 1)]
+    {
+        on_both_back_ends("", script, |servers, scratch, running| {
+            assert_code(&assert_worker_keeps_lock(servers, scratch, running), code);
+        });
     }
 }
 
 #[test]
-fn service_survives_a_signal_for_quorlock() {
-    assert_service_survives(|_, quorlock| kill_process(quorlock, Signal::TERM).unwrap());
+fn worker_keeps_the_lock_after_the_command_has_crashed() {
+    for signal in [Signal::KILL, Signal::ABORT, Signal::ALARM] {
+        on_both_back_ends("", "sh worker; true", |servers, scratch, running| {
+            kill_process(scratch.pid("command"), signal).unwrap();
+            assert_ended_by(&assert_worker_keeps_lock(servers, scratch, running), signal);
+        });
+    }
 }
 
+/// `timeout` moves itself and the worker to another process group.
 #[test]
-fn service_survives_a_signal_for_the_group() {
-    assert_service_survives(|_, quorlock| kill_process_group(quorlock, Signal::TERM).unwrap());
-}
-
-/// On a busy machine, a scan can find the command of `su` before `su` has reaped it.
-#[test]
-fn service_survives_if_su_is_slow_to_reap() {
-    let only_child = |pid: Pid| {
-        let path = format!("/proc/{0}/task/{0}/children", pid.as_raw_nonzero());
-        Pid::from_raw(fs::read_to_string(path).unwrap().trim().parse().unwrap()).unwrap()
-    };
-    let finish_late = |scratch: &Scratch| {
-        let su = only_child(scratch.pid("script-pid"));
-        let leader = only_child(su);
-        kill_process(su, Signal::STOP).unwrap();
-        eventually("su has stopped", || state(su) == Some('T'));
-        let_return(scratch);
-        eventually("the leader has exited", || state(leader) == Some('Z'));
-        std::thread::sleep(Duration::from_millis(1500)); // Longer than the interval of the scans.
-        kill_process(su, Signal::CONT).unwrap();
-    };
-    assert_service_survives_after(finish_late, |_, quorlock| {
-        kill_process_group(quorlock, Signal::TERM).unwrap();
+fn worker_in_another_group_keeps_the_lock() {
+    on_both_back_ends("", "timeout 300 sh worker; true", |servers, scratch, running| {
+        wait_for_scan(scratch);
+        kill_process(scratch.pid("command"), Signal::KILL).unwrap();
+        assert_worker_keeps_lock(servers, scratch, running);
     });
 }
 
+/// No single process lasts from the command's exit to the end of the job.
 #[test]
-fn service_survives_the_death_of_quorlock() {
-    assert_service_survives(|_, quorlock| kill_process(quorlock, Signal::KILL).unwrap());
-}
-
-#[test]
-fn service_does_not_keep_the_lock_after_a_trapped_signal() {
-    assert_service_survives(|scratch, quorlock| {
-        kill_process(quorlock, Signal::HUP).unwrap();
+fn chain_of_short_processes_keeps_the_lock() {
+    let script = "[ -e pid ] || echo $$ >pid; [ -e end ] || { sleep 0.01; job; } &";
+    on_both_back_ends("", script, |servers, scratch, mut running| {
+        wait_until_kept(scratch, &mut running);
+        assert_eq!(keys(servers), 1);
         scratch.end();
-        assert_eq!(scratch.line("code"), "0");
+        assert_code(&running.output(), 0);
     });
 }
 
 #[test]
-fn service_does_not_keep_the_lock_after_a_signal_for_the_command() {
-    assert_service_survives(|scratch, _| {
-        kill_process(scratch.pid("script-pid"), Signal::TERM).unwrap();
-    });
+fn daemon_does_not_keep_the_lock() {
+    let late = "(sleep 0.3; exec setsid sh worker) &";
+    for script in ["setsid sh worker &", "setsid sh -c 'sh worker &'", late] {
+        on_both_back_ends("", script, |servers, scratch, running| {
+            assert_code(&running.output(), 0);
+            assert_eq!(keys(servers), 0);
+            assert!(is_running(scratch.pid("pid")));
+        });
+    }
+}
+
+#[test]
+fn close_releases_the_lock_however_the_command_has_ended() {
+    for signal in [Signal::KILL, Signal::TERM] {
+        on_both_back_ends("-o", "sh worker; true", |servers, scratch, running| {
+            kill_process(scratch.pid("command"), signal).unwrap();
+            assert_ended_by(&running.output(), signal);
+            assert_eq!((keys(servers), &*scratch.told()), (0, ""));
+            assert!(is_running(scratch.pid("pid")));
+        });
+    }
+}
+
+#[test]
+fn lost_lock_ends_the_worker() {
+    for (options, script) in [("", "sh worker &"), ("-o", "sh worker; true")] {
+        let options = format!("{options} --kill-after 0.1");
+        on_both_back_ends(&options, script, |servers, scratch, running| {
+            servers[0].command(&["DEL", "r"]).unwrap();
+            assert_code(&running.output(), 75);
+            assert!(!is_running(scratch.pid("pid")));
+        });
+    }
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use crate::{
     descendants::{received, wait_until_kept, write_worker},
-    without_proc::{install, prepare_with_ps},
+    without_proc::{install, prepare_with_ps, wait_for_scan},
     *,
 };
 
@@ -77,27 +77,6 @@ fn wait_until_scanned(scratch: &Scratch, running: &Running) {
     }
 }
 
-/// Returns `true` if `quorlock` has a thread that waits for the leader of a session to exit.
-pub(crate) fn awaits_exit(quorlock: Pid) -> bool {
-    let threads = fs::read_dir(format!("/proc/{}/task", quorlock.as_raw_nonzero()));
-    let name = |thread: fs::DirEntry| fs::read_to_string(thread.path().join("comm")).ok();
-    threads.expect("it runs").flatten().filter_map(name).any(|name| name == "quorlock-exit\n")
-}
-
-/// Returns `true` if the main thread of `quorlock` waits for its next event, and not for `ps`.
-pub(crate) fn is_asleep(quorlock: Pid) -> bool {
-    let channel = fs::read_to_string(format!("/proc/{}/wchan", quorlock.as_raw_nonzero()));
-    let channel = channel.unwrap_or_default();
-    // The channel is 0 while the thread is on a run queue, even if it has begun to wait for `ps`.
-    let is_known = channel != "0";
-    is_known && state(quorlock) == Some('S') && !channel.contains("poll") && channel != "do_wait"
-}
-
-/// Waits until `quorlock` and its watchdog know the session of a `su` that a script has started.
-pub(crate) fn wait_until_session_is_known(quorlock: Pid) {
-    eventually("the scan", || awaits_exit(quorlock) && is_asleep(quorlock));
-}
-
 #[test]
 fn lost_lock_ends_the_session_and_names_the_daemon() {
     for switch in [SU, "timeout 300 runuser -s /bin/sh nobody -c", "su -Ps /bin/sh nobody -c"] {
@@ -150,37 +129,97 @@ fn session_dies_with_quorlock() {
     }
 }
 
-/// Init scripts start services in this way.
-#[test]
-fn background_process_of_a_finished_su_survives() {
-    let args = format!("-c \"{SU} './idle daemon & sleep 1'; sh worker\"");
-    on_both_back_ends(&args, |servers, scratch, running| {
-        let pids = ["pid", "daemon"].map(|name| scratch.pid(name));
-        servers[0].command(&["DEL", "r"]).unwrap();
-        assert_code(&running.output(), 75);
-        assert_eq!(pids.map(is_running), [false, true]);
+/// Leaves a service and a daemon behind once the file `return` exists.
+const DEPLOY: &str = "nohup ./idle service & setsid ./idle daemon &
+    until [ -e return ] || ! [ -e idle ]; do sleep 0.05; done";
+
+/// Runs [`DEPLOY`] under `switch` in a script that continues until the test ends it, and calls
+/// `check` after `switch` has returned.
+fn after_deployment(switch: &str, check: impl Fn(&Servers, &Scratch, Running)) {
+    let script = format!(
+        "trap 'echo >trapped' USR1; {switch} '{DEPLOY}' >/dev/null 2>&1; echo >returned
+        while [ -e idle ] && ! [ -e end ]; do sleep 0.05; done"
+    );
+    let args = format!("--forward-signals command --kill-after 0.3 r -c \"{script}\"");
+    run_on_both_back_ends(&args, |servers, scratch, running| {
+        scratch.pid("service");
+        scratch.pid("daemon");
+        wait_for_scan(scratch);
+        fs::write(scratch.path("return"), "").expect("a file");
+        scratch.line("returned");
+        check(servers, scratch, running);
     });
 }
 
-/// A backup script restarts the service that it has stopped, even if it is interrupted.
+/// Asserts that the lock lasts exactly as long as the process of `./idle service`.
+fn assert_service_keeps_lock(servers: &Servers, scratch: &Scratch, mut running: Running) {
+    wait_until_kept(scratch, &mut running);
+    assert_eq!(keys(servers), 1);
+    let named = format!("{} \"idle\"", scratch.line("service"));
+    assert!(scratch.told().contains(&named), "{}", scratch.told());
+    fs::write(scratch.path("end-service"), "").expect("a file");
+    running.output();
+    assert_eq!(keys(servers), 0);
+    assert_eq!(["service", "daemon"].map(|name| is_running(scratch.pid(name))), [false, true]);
+}
+
 #[test]
-fn service_that_the_clean_up_starts_with_su_survives() {
-    let restart = format!("{SU} './idle daemon & sleep 1.5'");
-    let args = format!(
-        r#"--kill-after 10 r -c "trap : TERM; sh -c 'echo >on; exec sleep 300'; {restart}""#
-    );
-    for loses_lock in [true, false] {
-        run_on_both_back_ends(&args, |servers, scratch, running| {
-            scratch.line("on");
-            if loses_lock {
-                servers[0].command(&["DEL", "r"]).unwrap();
-            } else {
-                running.signal(Signal::TERM);
+fn background_process_of_a_finished_su_keeps_the_lock() {
+    for switch in [SU, "runuser -s /bin/sh nobody -c", "su -s /bin/sh root -c"] {
+        after_deployment(switch, |servers, scratch, running| {
+            scratch.end();
+            assert_service_keeps_lock(servers, scratch, running);
+        });
+    }
+}
+
+#[test]
+fn signal_does_not_change_which_processes_keep_the_lock() {
+    for signal in [Signal::USR1, Signal::TERM] {
+        after_deployment(SU, |servers, scratch, running| {
+            running.signal(signal);
+            if signal == Signal::USR1 {
+                scratch.line("trapped");
+                scratch.end();
             }
-            assert_code(&running.output(), if loses_lock { 75 } else { 0 });
+            assert_service_keeps_lock(servers, scratch, running);
+        });
+    }
+}
+
+#[test]
+fn background_process_of_a_finished_su_ends_with_the_lock() {
+    for is_quorlock_killed in [false, true] {
+        after_deployment(SU, |servers, scratch, running| {
+            if is_quorlock_killed {
+                running.signal(Signal::KILL);
+            } else {
+                servers[0].command(&["DEL", "r"]).unwrap();
+                assert_code(&running.output(), 75);
+            }
+            eventually("the end of the service", || !is_running(scratch.pid("service")));
             assert!(is_running(scratch.pid("daemon")));
         });
     }
+}
+
+/// The scans are furthest apart after two seconds, so they miss such a short `su`. Only `/proc`
+/// leads to its orphans.
+#[test]
+fn background_process_of_a_brief_su_keeps_the_lock() {
+    let scratch = Scratch::new("brief-su");
+    if !prepare(&scratch) {
+        return;
+    }
+    let servers = servers(1);
+    // The second daemon forks twice, so it does not lead its session either.
+    let daemons = "setsid ./idle daemon &
+        setsid sh -c \"(exec env --default-signal=INT ./idle forked) & until [ -s forked ]; do :; done\"";
+    install(&scratch, "deploy", &format!("sleep 2.5; {SU} './idle service &'; {SU} '{daemons}'"));
+    let running =
+        start_telling(&mut shell(&servers, &scratch, "exec quorlock run r deploy"), &scratch);
+    assert_service_keeps_lock(&servers, &scratch, running);
+    assert!(is_running(scratch.pid("forked")));
 }
 
 /// `su` passes on `INT` as `TERM`, so the kernel cannot merge it with a copy from quorlock.
@@ -294,161 +333,5 @@ fn stopped_command_gets_an_exit_request() {
         running.signal(Signal::TERM);
         running.output();
         assert!(!scratch.path("next").exists());
-    });
-}
-
-/// Starts a service once the file `start` exists, and exits once the file `end-leader` does.
-const DEPLOY: &str = "until ! [ -e idle ] || [ -e start ]; do sleep 0.05; done; ./idle service &
-    while [ -e idle ] && ! [ -e end-leader ]; do sleep 0.05; done";
-
-/// Runs a script that traps signals with `handler`, and waits while `switch` runs `job`.
-fn with_trapping_script(
-    switch: &str,
-    job: &str,
-    handler: &str,
-    check: impl Fn(&Servers, &Scratch, Running),
-) {
-    let args =
-        "--forward-signals command r sh -c 'until [ -e deploy ]; do sleep 0.01; done; . ./deploy'";
-    run_on_both_back_ends(args, |servers, scratch, running| {
-        let script = format!(
-            "trap 'echo >trapped; {handler}' HUP TERM USR1; echo $$ >script
-            {switch} 'echo $$ >leader; {job}' &
-            su=$!; while kill -0 $su; do wait $su; done; echo >returned
-            while [ -e idle ] && ! [ -e end ]; do sleep 0.05; done"
-        );
-        fs::write(scratch.path("draft"), script).expect("a file");
-        fs::rename(scratch.path("draft"), scratch.path("deploy")).expect("a file");
-        scratch.pid("leader");
-        // Otherwise quorlock scans only when it forwards a signal.
-        if shares_group(scratch, &running) {
-            wait_until_session_is_known(group(&running));
-        }
-        check(servers, scratch, running);
-    });
-}
-
-/// Returns `true` if the script of [`with_trapping_script`] is in quorlock's process group. Without
-/// `/proc` and a terminal, it has its own.
-fn shares_group(scratch: &Scratch, running: &Running) -> bool {
-    rustix::process::getpgid(Some(scratch.pid("script"))) == Ok(group(running))
-}
-
-/// Ends the script of [`with_trapping_script`] after its `su` has returned.
-fn end_script(scratch: &Scratch, running: &Running) {
-    scratch.line("returned");
-    let quorlock = group(running);
-    eventually("the end of the leader", || !awaits_exit(quorlock) && is_asleep(quorlock));
-    scratch.end();
-}
-
-/// Lets [`DEPLOY`] start its service after the script has trapped a signal.
-fn start_service(scratch: &Scratch) {
-    scratch.line("trapped");
-    fs::write(scratch.path("start"), "").expect("a file");
-    scratch.pid("service");
-}
-
-/// Ends the script of [`with_trapping_script`], and asserts that the lock lasts exactly as long as
-/// the process that `./idle service` has started.
-fn assert_service_keeps_lock(servers: &Servers, scratch: &Scratch, mut running: Running) {
-    end_script(scratch, &running);
-    wait_until_kept(scratch, &mut running);
-    assert_eq!(keys(servers), 1);
-    assert!(is_running(scratch.pid("service")));
-    fs::write(scratch.path("end-service"), "").expect("a file");
-    assert_code(&running.output(), 0);
-    assert_eq!(keys(servers), 0);
-}
-
-#[test]
-fn signal_for_the_script_alone_keeps_no_later_service_in_the_job() {
-    with_trapping_script(SU, DEPLOY, ":", |servers, scratch, running| {
-        running.signal(Signal::USR1);
-        start_service(scratch);
-        fs::write(scratch.path("end-leader"), "").unwrap();
-        end_script(scratch, &running);
-        let is_kept = || scratch.told().contains("keeping the lock");
-        eventually("the end of the script", || keys(servers) == 0 || is_kept());
-        assert!(!is_kept());
-        assert_code(&running.output(), 0);
-        assert!(is_running(scratch.pid("service")));
-    });
-}
-
-/// `su` reaps its command and exits as usual, so nothing shows that the command was signalled.
-#[test]
-fn worker_keeps_the_lock_if_the_script_signals_the_command_of_su() {
-    let foreground = "./idle service; true";
-    let background = "trap \"exit 0\" TERM; ./idle service & wait";
-    for (switch, job, signal) in [
-        (SU, foreground, Signal::TERM),
-        (SU, foreground, Signal::USR1),
-        (SU, background, Signal::USR1),
-        ("runuser -s /bin/sh nobody -c", background, Signal::HUP),
-    ] {
-        with_trapping_script(switch, job, "kill $(cat leader)", |servers, scratch, running| {
-            scratch.pid("service");
-            running.signal(signal);
-            assert_service_keeps_lock(servers, scratch, running);
-        });
-    }
-}
-
-/// The script grants a period of grace, in which the command of `su` starts its next step.
-#[test]
-fn worker_that_starts_after_an_exit_request_keeps_the_lock() {
-    let handler = format!("{AWAIT_SERVICE}; kill $(cat leader)");
-    for signal in [Signal::TERM, Signal::HUP] {
-        with_trapping_script(SU, DEPLOY, &handler, |servers, scratch, running| {
-            running.signal(signal);
-            start_service(scratch);
-            assert_service_keeps_lock(servers, scratch, running);
-        });
-    }
-}
-
-const AWAIT_SERVICE: &str = "until ! [ -e idle ] || [ -s service ]; do sleep 0.01; done";
-
-#[test]
-fn session_stays_in_the_job_if_the_script_passes_its_signal_to_su() {
-    let handler = format!("{AWAIT_SERVICE}; kill $su");
-    for signal in [Signal::TERM, Signal::USR1] {
-        with_trapping_script(SU, DEPLOY, &handler, |servers, scratch, running| {
-            running.signal(signal);
-            start_service(scratch);
-            assert_service_keeps_lock(servers, scratch, running);
-        });
-    }
-}
-
-/// A backup script restarts the service that it has stopped, even if it is interrupted.
-#[test]
-fn service_that_a_trap_starts_with_su_keeps_no_lock() {
-    let handler = format!("{SU} \"./idle daemon & sleep 1.5\"; kill $(cat leader)");
-    with_trapping_script(SU, DEPLOY, &handler, |servers, scratch, running| {
-        running.signal(Signal::TERM);
-        end_script(scratch, &running);
-        assert_code(&running.output(), 0);
-        assert_eq!(keys(servers), 0);
-        assert!(is_running(scratch.pid("daemon")));
-    });
-}
-
-#[test]
-fn signal_for_the_script_alone_does_not_cancel_one_for_the_group() {
-    with_trapping_script(SU, DEPLOY, ":", |servers, scratch, running| {
-        if !shares_group(scratch, &running) {
-            return println!("skipped: without /proc, the script is not in quorlock's group");
-        }
-        kill_process_group(group(&running), Signal::USR1).unwrap();
-        scratch.line("trapped");
-        // The relay merges a second signal that arrives while it waits for its witness.
-        std::thread::sleep(Duration::from_millis(1200));
-        fs::remove_file(scratch.path("trapped")).unwrap();
-        running.signal(Signal::USR1);
-        start_service(scratch);
-        fs::write(scratch.path("end-leader"), "").unwrap();
-        assert_service_keeps_lock(servers, scratch, running);
     });
 }

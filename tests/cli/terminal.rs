@@ -263,8 +263,8 @@ fn job_control_suspends_and_resumes_the_command() {
     terminal.enter("fg");
     terminal.enter("1");
     terminal.see("got 1");
-    terminal.see_status(5);
     kill_process(all[2], Signal::KILL).unwrap();
+    terminal.see_status(5);
     assert_eq!(keys(&servers), 0);
 }
 

@@ -98,7 +98,7 @@ fn background_run_with_bounded_wait_follows_its_parent() {
         "({quorlock} run -w 200 r -- echo next; echo $? > {code}) & {}; echo first",
         scratch.until_end()
     );
-    let parent = start(&mut patient_run(&servers, &["-t", "1h", "r", "-c", &line]));
+    let parent = start(&mut patient_run(&servers, &["-o", "-t", "1h", "r", "-c", &line]));
     // The first SET is the parent's.
     eventually("the follow-up's attempt", || {
         calls(&servers[0], &["set"]) >= 2 || scratch.path("code").exists()

@@ -33,9 +33,21 @@ pub(crate) fn prepare_with_ps() -> Option<Scratch> {
     install(
         &scratch,
         "ps",
-        r#"exec unshare -m sh -c 'umount -n /proc; exec /bin/ps "$@"' sh "$@""#,
+        r#"echo >>"${0%/*}/listings"; exec unshare -m sh -c 'umount -n /proc; exec /bin/ps "$@"' sh "$@""#,
     );
     Some(scratch)
+}
+
+/// Waits until quorlock has seen the job's current processes.
+pub(crate) fn wait_for_scan(scratch: &Scratch) {
+    if scratch.path("ps").exists() {
+        let scans = || fs::read(scratch.path("listings")).unwrap_or_default().len();
+        let before = scans();
+        eventually("a whole scan", || scans() >= before + 2);
+    } else {
+        // The scans of `/proc` leave no trace, and are at most a second apart.
+        std::thread::sleep(Duration::from_millis(1500));
+    }
 }
 
 pub(crate) fn install(scratch: &Scratch, name: &str, script: &str) {
@@ -110,10 +122,10 @@ fn lost_lock_ends_descendants_in_other_process_groups() {
 }
 
 #[test]
-fn job_dies_with_quorlock_but_outlives_a_normal_exit() {
+fn job_dies_with_quorlock_but_outlives_an_exit_with_close() {
     let Some(scratch) = prepare() else { return };
     let servers = servers(1);
-    let finished = start_job(&servers, &scratch, "a -c 'sh worker &'");
+    let finished = start_job(&servers, &scratch, "-o a -c 'sh worker &'");
     assert_code(&finished.output(), 0);
     let background = scratch.pid("pid");
     fs::remove_file(scratch.path("pid")).unwrap();

@@ -7,20 +7,21 @@
 //!
 //! - The command itself started the session.
 //! - The session has a terminal. `sudo` and `script` create one to run part of the job.
-//! - A user-switching program has started the session and waits for it, as `su -c` does. Such
-//!   programs are recognized by name, because any other may be the parent of `setsid daemon &`.
+//! - A user-switching program has started the session, as `su -c` does. Such programs are
+//!   recognized by name, because any other may be the parent of `setsid daemon &`. The session
+//!   belongs to the job until its last process has exited.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     iter,
 };
 
-use rustix::process::{Pid, Signal, getpid};
-
-use super::{
-    mark::Mark,
-    sessions::{Sessions, session_or_group},
+use rustix::{
+    io::Errno,
+    process::{Pid, Signal, getpid, test_kill_process},
 };
+
+use super::mark::Mark;
 use crate::system::{
     processes::{self, Process, raw},
     signals,
@@ -31,11 +32,13 @@ use crate::system::{
 pub(super) struct Membership {
     /// The PID that the command was given, which is also the ID of any session that it starts.
     command: Option<i32>,
-    /// The sessions of user-switching programs.
-    pub(super) sessions: Sessions,
+    /// The sessions of user-switching programs. They must be remembered, because the program can
+    /// exit before the session's processes, and PAM resets their [`Mark`].
+    sessions: BTreeSet<i32>,
 }
 
 /// The descendants that a scan has found.
+#[derive(Default)]
 pub(super) struct Selection {
     /// The job's processes. Parents come first, so that no script starts its next step after a
     /// signal.
@@ -45,7 +48,7 @@ pub(super) struct Selection {
 }
 
 /// A process of the job.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) process: Process,
     /// Whether the process is in quorlock's process group.
@@ -91,18 +94,13 @@ impl Member {
 }
 
 impl Membership {
-    pub(super) fn new(command: Option<i32>, sessions: Sessions) -> Self {
-        Self { command, sessions }
+    pub(super) fn new(command: Option<i32>, sessions: &[i32]) -> Self {
+        Self { command, sessions: sessions.iter().copied().collect() }
     }
 
-    /// Keeps the sessions of `members` if `signal`, which they are about to receive, can end them.
-    pub(super) fn note_signal(&mut self, signal: Signal, members: &[Member]) {
-        if signals::can_terminate(signal) {
-            self.sessions.keep_all();
-            for member in members {
-                self.sessions.keep_for(&member.process);
-            }
-        }
+    /// Returns the sessions of user-switching programs that had a process in the last scan.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = i32> {
+        self.sessions.iter().copied()
     }
 
     /// Finds the job's processes in `all`, and updates its sessions. The search starts at the
@@ -112,13 +110,13 @@ impl Membership {
         all: &[Process],
         is_known: impl Fn(&Process) -> bool,
     ) -> Selection {
-        let ended = self.sessions.remove_ended(all);
-        let is_known = |it: &Process| is_known(it) && !ended.contains(&session_or_group(it));
+        // The ID of an empty session can be reused.
+        self.sessions.retain(|&id| all.iter().any(|process| process.session_or_group() == id));
         loop {
-            let count = self.sessions.ids().count();
-            let selection = self.search(all, is_known);
-            // The search may have passed over the orphans of a session before it found the leader.
-            if self.sessions.ids().count() == count {
+            let count = self.sessions.len();
+            let selection = self.search(all, &is_known);
+            // The search may have passed over some processes of a session before it found that.
+            if self.sessions.len() == count {
                 return selection;
             }
         }
@@ -127,18 +125,19 @@ impl Membership {
     fn search(&mut self, all: &[Process], is_known: impl Fn(&Process) -> bool) -> Selection {
         let pid = getpid();
         let this = all.iter().find(|process| process.pid == pid);
-        let roots = roots(all, |process| is_known(process) || self.sessions.contains(process));
+        let roots = roots(all, |process| is_known(process) || self.is_in_switched_session(process));
         let mut queue: VecDeque<_> =
             roots.into_iter().map(|root| (root, Ancestry::default())).collect();
         let mut children: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for process in all {
             children.entry(process.parent).or_default().push(process);
         }
-        let mut selection = Selection { members: Vec::new(), daemons: Vec::new() };
+        let mut selection = Selection::default();
         // No root is its own ancestor, so this visits each process at most once.
         while let Some((process, ancestry)) = queue.pop_front() {
-            if let Some(parent) = ancestry.parent.filter(|it| awaits_session(it, process)) {
-                self.sessions.record(process, parent, Some(process.parent) == self.command);
+            let is_awaited = ancestry.parent.is_some_and(|parent| awaits_session(parent, process));
+            if is_awaited || self.is_daemon(process, this) && is_left_by_switcher(process) {
+                self.sessions.insert(process.session_or_group());
             }
             if is_watchdog(process) {
                 continue;
@@ -168,7 +167,7 @@ impl Membership {
     }
 
     fn route(&self, process: &Process, ancestry: Ancestry<'_>) -> Route {
-        let is_switched = ancestry.is_switched || self.sessions.contains(process);
+        let is_switched = ancestry.is_switched || self.is_in_switched_session(process);
         // A program that provides a terminal, such as `sudo`, has other rules for signals.
         if !is_switched || process.terminal.is_some() {
             return Route::Direct;
@@ -180,10 +179,14 @@ impl Membership {
         }
     }
 
+    fn is_in_switched_session(&self, process: &Process) -> bool {
+        self.sessions.contains(&process.session_or_group())
+    }
+
     fn is_daemon(&self, process: &Process, this: Option<&Process>) -> bool {
         let ours = [this.and_then(|this| this.session), self.command];
         let has_left = process.session.is_some() && !ours.contains(&process.session);
-        has_left && process.terminal.is_none() && !self.sessions.contains(process)
+        has_left && process.terminal.is_none() && !self.is_in_switched_session(process)
     }
 }
 
@@ -195,6 +198,17 @@ pub(super) fn awaits_session(parent: &Process, child: &Process) -> bool {
         b"sudo" => child.leads_session() && child.terminal.is_some(),
         _ => false,
     }
+}
+
+/// Returns `true` if `process` appears to remain from a `su -c 'worker &'` that ran between two
+/// scans.
+///
+/// The kernel does not record who started a session. A daemon normally leads its own, or has forked
+/// without a shell. `setsid su -c 'daemon &'` cannot be told apart, and keeps the lock too.
+fn is_left_by_switcher(process: &Process) -> bool {
+    let Some(leader) = process.session.and_then(Pid::from_raw) else { return false };
+    test_kill_process(leader) == Err(Errno::SRCH)
+        && processes::is_background_of_other_user(process.pid)
 }
 
 /// Returns the known processes that have no known ancestor.
@@ -218,8 +232,6 @@ fn is_watchdog(process: &Process) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{process::Command, task::Waker};
-
     use super::*;
     use crate::system::ps;
 
@@ -240,47 +252,25 @@ mod tests {
             "15 13 13 S ? a",
             "20 5 5 S ? a",
         ];
-        assert_eq!(members(&mut Membership::new(Some(10), Sessions::new(None)), &all), [10, 12, 8]);
-    }
-
-    /// The scan has read `su` before its command exited, and the command afterwards.
-    #[test]
-    fn session_ends_with_a_leader_that_has_exited_during_a_scan() {
-        let mut child = Command::new("sleep").arg("60").spawn().unwrap();
-        let leader = child.id();
-        let sessions = Sessions::new(Some(Waker::noop().clone()));
-        let mut membership = Membership::new(Some(10), sessions);
-        let mut scan = |state: &str| {
-            let row = format!("{leader} 11 {leader} {state} ? sh");
-            members(&mut membership, &["10 5 5 S ? sh", "11 10 5 S ? su", &row]);
-        };
-        scan("Ss");
-        child.kill().unwrap();
-        child.wait().unwrap();
-        scan("Zs");
-        assert!(membership.sessions.end_finished());
-        assert_eq!(membership.sessions.ids().count(), 0);
+        assert_eq!(members(&mut Membership::new(Some(10), &[]), &all), [10, 12, 8]);
     }
 
     #[test]
-    fn session_outlasts_its_leader_only_if_the_job_is_ending() {
-        for (program, terminal, is_ending, is_kept) in [
-            ("/usr/bin/su", "?", true, true),
-            ("su", "?", false, false),
-            ("sudo", "pts/1", true, true),
-            ("sudo", "?", true, false),
-            ("sh", "?", true, false),
+    fn only_the_session_of_a_switcher_outlasts_its_leader() {
+        for (program, terminal, is_kept) in [
+            ("/usr/bin/su", "?", true),
+            ("runuser", "?", true),
+            ("sudo", "pts/1", true),
+            ("sudo", "?", false),
+            ("sh", "?", false),
         ] {
-            let mut membership = Membership::new(Some(10), Sessions::new(None));
+            let mut membership = Membership::new(Some(10), &[]);
             let command = format!("10 5 5 S ? {program}");
             members(&mut membership, &[&command, &format!("11 10 11 Ss {terminal} sh")]);
-            if is_ending {
-                membership.sessions.keep_all();
-            }
             assert_eq!(members(&mut membership, &["12 1 11 S ? a"]) == [12], is_kept, "{program}");
             // The ID of an empty session can be reused.
             members(&mut membership, &[]);
-            assert_eq!(membership.sessions.ids().count(), 0);
+            assert_eq!(membership.sessions().count(), 0);
         }
     }
 }

@@ -13,7 +13,6 @@ mod mark;
 mod membership;
 mod newcomers;
 mod relay;
-mod sessions;
 pub(crate) mod sweep;
 mod switched;
 mod tracker;
@@ -37,15 +36,12 @@ pub(crate) use self::{
     relay::Recipients,
 };
 use self::{
-    relay::Relay, sessions::Sessions, tracker::Tracker, watchdog::Watchdog, with_proc::ProcTracker,
-    with_ps::PsTracker, witness::Witness,
+    membership::Selection, relay::Relay, tracker::Tracker, watchdog::Watchdog,
+    with_proc::ProcTracker, with_ps::PsTracker, witness::Witness,
 };
 use crate::{
     exit::{self, Exit, Failure},
-    system::{
-        processes::{self, Process, raw},
-        signals,
-    },
+    system::processes::{self, Process, raw},
 };
 
 /// A command that has been started, and its descendants.
@@ -94,8 +90,7 @@ impl Job {
         // If this fails, orphaned descendants cannot be found.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
-        let sessions = Sessions::new(Some(waker.clone()));
-        let (pid, tracker) = T::spawn(invocation, sessions, watchdog.as_mut())?;
+        let (pid, tracker) = T::spawn(invocation, watchdog.as_mut())?;
         let relay = Relay::new(witness);
         let mut job =
             Self { pid, end: None, unrelated, tracker: Box::new(tracker), watchdog, relay };
@@ -144,15 +139,9 @@ impl Job {
     /// Sends `signal` to the command alone, if it is running and among `recipients`. Returns
     /// `false` if quorlock lacks permission.
     pub(crate) fn signal_command(&mut self, signal: Signal, recipients: Recipients) -> bool {
-        if !self.relay.may_have_reached_group(signal) {
-            signals::set_job_wide(signal, false);
-        }
         self.tracker.prepare_for(signal);
         if self.end.is_some() || !recipients.include(self.shares_group()) {
             return true;
-        }
-        if signals::can_terminate(signal) {
-            self.tracker.note_command_signal(signal);
         }
         kill_process(self.pid, signal) != Err(Errno::PERM)
     }
@@ -180,13 +169,21 @@ impl Job {
     /// Returns `true` if the command or a descendant still runs, even as another user. Ignores
     /// daemonized processes.
     pub(crate) fn has_processes(&mut self) -> bool {
-        self.tracker.probe().iter().any(|result| *result != Err(Errno::SRCH))
+        self.tracker.has_processes()
+    }
+
+    /// Returns the job's running processes. Without `/proc`, the list can be incomplete.
+    pub(crate) fn processes(&mut self) -> Vec<Process> {
+        let members = self.tracker.remaining().members.into_iter();
+        members.map(|member| member.process).filter(|process| !process.is_zombie()).collect()
     }
 
     /// Returns the descendants that still run once the job [is gone](Self::is_gone): daemons, and
     /// processes that quorlock may not signal.
     pub(crate) fn survivors(&mut self) -> Vec<Process> {
-        self.tracker.remaining().into_iter().filter(|process| !process.is_zombie()).collect()
+        let Selection { members, daemons } = self.tracker.remaining();
+        let all = members.into_iter().map(|member| member.process).chain(daemons);
+        all.filter(|process| !process.is_zombie()).collect()
     }
 
     /// Returns `true` if signals for quorlock's group reach the command directly. They do not if

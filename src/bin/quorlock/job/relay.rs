@@ -10,14 +10,14 @@
 //! [`SENDER_WAIT`] before it, counts as clean-up and does not receive it.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::VecDeque,
     time::{Duration, Instant},
 };
 
 use rustix::process::Signal;
 
 use super::witness::Witness;
-use crate::system::signals::{self, Event};
+use crate::system::signals::Event;
 
 /// The processes of the job that still need a signal.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -42,8 +42,6 @@ pub(crate) struct Relay {
     queue: VecDeque<Queued>,
     /// The signals of the witness that no signal of quorlock has matched yet, oldest first.
     reports: Vec<(Signal, Instant)>,
-    /// The numbers of the signals that have ever reached the whole group.
-    group_signals: BTreeSet<i32>,
 }
 
 #[derive(Debug)]
@@ -63,18 +61,11 @@ impl Relay {
         if let Some(witness) = &mut witness {
             witness.ping();
         }
-        Self {
-            witness,
-            queue: VecDeque::new(),
-            reports: Vec::new(),
-            group_signals: BTreeSet::new(),
-        }
+        Self { witness, queue: VecDeque::new(), reports: Vec::new() }
     }
 
     /// Queues `event`, which carries `signal`.
     pub(crate) fn push(&mut self, event: Event, signal: Signal) {
-        // The delivery of an earlier copy may have cleared the flag since this one arrived.
-        signals::set_job_wide(signal, true);
         self.update_reports();
         let arrived = Instant::now();
         self.queue.push_back(Queued { event, signal, arrived, ping: None, is_covered: false });
@@ -106,7 +97,6 @@ impl Relay {
             let Queued { event, signal, arrived, is_covered, .. } = self.queue.pop_front()?;
             if let Some(index) = self.reports.iter().position(|(seen, _)| *seen == signal) {
                 self.reports.remove(index);
-                self.group_signals.insert(signal.as_raw());
                 // `timeout` signals quorlock and then the group, so quorlock can have two copies.
                 self.queue.iter_mut().for_each(|it| it.is_covered |= it.signal == signal);
                 let since = arrived.checked_sub(SENDER_WAIT).unwrap_or(arrived);
@@ -116,12 +106,6 @@ impl Relay {
                 return Some((event, Recipients::All));
             }
         }
-    }
-
-    /// Returns `true` if a copy of `signal` has reached the whole group, or a queued one may have.
-    pub(super) fn may_have_reached_group(&self, signal: Signal) -> bool {
-        self.group_signals.contains(&signal.as_raw())
-            || self.queue.iter().any(|queued| queued.signal == signal)
     }
 
     /// Returns the time until [`pop`](Self::pop) must be called again.

@@ -7,8 +7,6 @@
 //!
 //! A nested `quorlock run` signals its own part of the session. The command can still receive `TERM`
 //! twice with `--pty`, with `runuser -u`, or if the target user is root.
-//!
-//! A process that outlives `su` becomes a daemon, unless the job was signalled while `su` ran.
 
 use std::{
     thread,

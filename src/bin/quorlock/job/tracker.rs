@@ -8,10 +8,9 @@ use rustix::{
 };
 
 use super::{
-    description::Description, exec::Invocation, relay::Recipients, sessions::Sessions,
+    description::Description, exec::Invocation, membership::Selection, relay::Recipients,
     watchdog::Watchdog,
 };
-use crate::system::processes::Process;
 
 /// A back end that follows the processes of one job.
 pub(super) trait Tracker: Debug + 'static {
@@ -21,11 +20,7 @@ pub(super) trait Tracker: Debug + 'static {
         Self: Sized;
 
     /// Spawns the command so that `watchdog` can find it, and returns its PID with its tracker.
-    fn spawn(
-        invocation: &Invocation,
-        sessions: Sessions,
-        watchdog: Option<&mut Watchdog>,
-    ) -> io::Result<(Pid, Self)>
+    fn spawn(invocation: &Invocation, watchdog: Option<&mut Watchdog>) -> io::Result<(Pid, Self)>
     where
         Self: Sized;
 
@@ -43,10 +38,6 @@ pub(super) trait Tracker: Debug + 'static {
     /// Records the descendants that could not be found after the command has received `signal`.
     fn prepare_for(&mut self, signal: Signal);
 
-    /// Records that only the command is about to receive `signal`, which can end a process. Must
-    /// follow [`prepare_for`](Self::prepare_for).
-    fn note_command_signal(&mut self, signal: Signal);
-
     /// Sends `signal` to the job's processes among `recipients`. Returns `false` if quorlock lacks
     /// permission to signal the command.
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool;
@@ -57,8 +48,11 @@ pub(super) trait Tracker: Debug + 'static {
     /// Returns the results of test signals for the job's processes.
     fn probe(&mut self) -> Vec<Result<(), Errno>>;
 
-    /// Returns the daemons and the job's processes that still exist.
-    fn remaining(&mut self) -> Vec<Process>;
+    /// Returns `true` if a process of the job exists, even one that quorlock may not signal.
+    fn has_processes(&mut self) -> bool;
+
+    /// Returns the job's processes and the daemons, as far as they can be listed.
+    fn remaining(&mut self) -> Selection;
 
     /// Returns `true` if signals for quorlock's process group reach the command.
     fn shares_group(&self) -> bool;

@@ -11,7 +11,7 @@ use std::{
 
 use rustix::{
     io::Errno,
-    process::{Pid, Signal, getpid, kill_process, test_kill_process},
+    process::{Pid, Signal, getpid, kill_process, test_kill_process, test_kill_process_group},
 };
 
 use super::{
@@ -21,7 +21,6 @@ use super::{
     membership::{Member, Membership, Route, Selection},
     newcomers::Newcomers,
     relay::Recipients,
-    sessions::Sessions,
     switched,
     tracker::Tracker,
     watchdog::Watchdog,
@@ -41,17 +40,20 @@ pub(super) struct ProcTracker {
     unrelated: Vec<Pid>,
     mark: Option<Mark>,
     membership: Membership,
-    started: Instant,
+    /// The time at which the command started or, if it has been reaped, exited.
+    changed_at: Instant,
     /// The time of the next search for sessions.
     next_scan: Instant,
     newcomers: Option<Newcomers>,
     /// The number of processes that the last search for sessions has read.
     scan_len: usize,
+    /// A process of the job from the last scan. While it stays as it is, the job has not ended.
+    straggler: Option<Process>,
 }
 
 /// Kills `job`, whose quorlock has died, including the processes that it starts meanwhile.
 pub(super) fn kill(job: &MarkedJob) {
-    let mut membership = Membership::new(job.command, Sessions::restore(&job.sessions));
+    let mut membership = Membership::new(job.command, &job.sessions);
     let is_known = |process: &Process| {
         job.children.contains(&raw(process.pid))
             || job.mark.is_some() && Mark::of(process.pid) == job.mark
@@ -60,9 +62,7 @@ pub(super) fn kill(job: &MarkedJob) {
     let mut quiet_scans = 0;
     for _ in 0..SCANS_MAX {
         quiet_scans += 1;
-        let members = membership.select(&processes::all(), is_known).members;
-        membership.note_signal(Signal::KILL, &members);
-        for member in members {
+        for member in membership.select(&processes::all(), is_known).members {
             let pid = member.process.pid;
             if seen.insert(raw(pid)) && kill_process(pid, Signal::KILL).is_ok() {
                 quiet_scans = 0;
@@ -79,11 +79,7 @@ impl Tracker for ProcTracker {
         true
     }
 
-    fn spawn(
-        invocation: &Invocation,
-        sessions: Sessions,
-        watchdog: Option<&mut Watchdog>,
-    ) -> io::Result<(Pid, Self)> {
+    fn spawn(invocation: &Invocation, watchdog: Option<&mut Watchdog>) -> io::Result<(Pid, Self)> {
         let mut mark = None;
         if let Some(watchdog) = watchdog {
             mark = Mark::random();
@@ -91,34 +87,37 @@ impl Tracker for ProcTracker {
         }
         let newcomers = Newcomers::start();
         let command = Pid::from_child(&invocation.prepare(mark).spawn()?);
-        let membership = Membership::new(Some(raw(command)), sessions);
-        let started = Instant::now();
+        let membership = Membership::new(Some(raw(command)), &[]);
+        let changed_at = Instant::now();
         let tracker = Self {
             command,
             is_running: true,
             unrelated: Vec::new(),
             mark,
             membership,
-            started,
-            next_scan: started + SCAN_INTERVAL_MIN,
+            changed_at,
+            next_scan: changed_at + SCAN_INTERVAL_MIN,
             newcomers,
             scan_len: 0,
+            straggler: None,
         };
         Ok((command, tracker))
     }
 
     fn update(&mut self, is_running: bool, unrelated: &[Pid]) {
+        // A daemon may call `setsid` only after the command has exited, and that raises no signal.
+        if self.is_running && !is_running {
+            self.changed_at = Instant::now();
+            self.next_scan = self.changed_at + SCAN_INTERVAL_MIN;
+        }
         self.is_running = is_running;
         self.unrelated = unrelated.to_vec();
-        if !is_running {
-            self.membership.sessions.keep_all();
-        }
-        let is_due = self.poll_interval().is_zero();
-        if self.membership.sessions.end_finished() || is_due && self.may_have_other_sessions() {
-            self.update_sessions();
-        }
-        if is_due {
-            let interval = (self.started.elapsed() / 2).clamp(SCAN_INTERVAL_MIN, SCAN_INTERVAL_MAX);
+        if self.poll_interval().is_zero() {
+            if self.may_have_other_sessions() {
+                self.update_sessions();
+            }
+            let interval =
+                (self.changed_at.elapsed() / 2).clamp(SCAN_INTERVAL_MIN, SCAN_INTERVAL_MAX);
             self.next_scan = Instant::now() + interval;
         }
     }
@@ -135,17 +134,12 @@ impl Tracker for ProcTracker {
             mark: self.mark,
             command: Some(raw(self.command)),
             children: children.into_iter().map(raw).collect(),
-            sessions: self.membership.sessions.ids().collect(),
+            sessions: self.membership.sessions().collect(),
         })
     }
 
     fn prepare_for(&mut self, _signal: Signal) {
         self.update_sessions();
-    }
-
-    fn note_command_signal(&mut self, signal: Signal) {
-        let members = self.members();
-        self.membership.sessions.note_command_signal(signal, members.iter().map(|it| &it.process));
     }
 
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool {
@@ -162,7 +156,6 @@ impl Tracker for ProcTracker {
             self.signal_command(Signal::STOP, recipients);
         }
         let members = self.members_among(recipients, signal);
-        self.membership.note_signal(signal, &members);
         let is_permitted = self.signal_command(signal, recipients);
         self.signal_descendants(signal, members.iter());
         switched::signal_sessions(signal, &members, |pid, _| processes::find(pid));
@@ -181,9 +174,24 @@ impl Tracker for ProcTracker {
         self.members().iter().map(|member| test_kill_process(member.process.pid)).collect()
     }
 
-    fn remaining(&mut self) -> Vec<Process> {
-        let Selection { members, daemons } = self.select(&processes::all());
-        members.into_iter().map(|member| member.process).chain(daemons).collect()
+    fn has_processes(&mut self) -> bool {
+        // Every descendant leads to a child, so a job that leaves nothing behind needs no scan.
+        let is_unrelated = |child: &Pid| self.unrelated.contains(child);
+        if processes::listed_children().is_some_and(|children| children.iter().all(is_unrelated)) {
+            return false;
+        }
+        if !self.straggler.as_ref().is_some_and(Process::is_still_in_session) {
+            // A child may have forked during the scan, so it counts until it has been reaped. Any
+            // other zombie must not count, because its parent may be a daemon that never reaps it.
+            let counts =
+                |process: &Process| !process.is_zombie() || process.parent == raw(getpid());
+            self.straggler = self.members().into_iter().map(|member| member.process).find(counts);
+        }
+        self.straggler.is_some()
+    }
+
+    fn remaining(&mut self) -> Selection {
+        self.select(&processes::all())
     }
 
     fn shares_group(&self) -> bool {
@@ -218,23 +226,26 @@ impl ProcTracker {
 
     /// Records the job's sessions ahead of a signal for the whole group, which can kill `su`.
     fn update_sessions(&mut self) {
-        let has_leaders = |tree: &[Process]| {
-            self.membership.sessions.ids().all(|id| tree.iter().any(|it| raw(it.pid) == id))
+        let has_sessions = |tree: &[Process]| {
+            let is_in_tree = |id| tree.iter().any(|process| process.session == Some(id));
+            self.membership.sessions().all(is_in_tree)
         };
         // Only a full scan can show that a session has ended.
         let scan = match processes::own_tree() {
-            Some(tree) if has_leaders(&tree) => tree,
+            Some(tree) if has_sessions(&tree) => tree,
             _ => processes::all(),
         };
         self.select(&scan);
         self.scan_len = scan.len();
     }
 
-    /// Returns `false` if no session has started or changed, so that a scan is unnecessary.
+    /// Returns `false` if no session has started or ended, so that a scan is unnecessary.
     fn may_have_other_sessions(&mut self) -> bool {
         let Some(newcomers) = &mut self.newcomers else { return true };
+        // A group lies within one session, and the leader's group has the session's ID.
+        let may_have_ended = |leader| test_kill_process_group(leader) == Err(Errno::SRCH);
         newcomers.may_lead_session(self.scan_len * PIDS_PER_SCANNED_PROCESS)
-            || !self.membership.sessions.are_unchanged()
+            || self.membership.sessions().filter_map(Pid::from_raw).any(may_have_ended)
     }
 
     fn members_among(&mut self, recipients: Recipients, signal: Signal) -> Vec<Member> {
@@ -265,8 +276,8 @@ impl ProcTracker {
     }
 }
 
-/// The bounds of the time between searches for sessions. It grows with the job's age, because most
-/// jobs switch users as they start, and a long one should cost little CPU time.
+/// The bounds of the time between searches for sessions. It grows after the command's start and
+/// after its exit, because most changes follow those, and a long job should cost little CPU time.
 const SCAN_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(1);
 

@@ -6,8 +6,8 @@
 //! - Without a terminal, the job gets a process group of its own, which its orphans stay in. On a
 //!   terminal it must share quorlock's group, or it could not read its input.
 //! - Descendants outside the job's groups are found with `ps` and remembered. That happens before
-//!   each signal and, on a terminal, periodically. A process that starts and loses its parent
-//!   between two scans is missed.
+//!   each signal, and periodically. A process that starts and loses its parent between two scans
+//!   is missed.
 //!
 //! quorlock can name only the daemons that a scan has seen while they had their parent.
 
@@ -30,7 +30,6 @@ use super::{
     exec::Invocation,
     membership::{Member, Membership, Route, Selection},
     relay::Recipients,
-    sessions::Sessions,
     switched,
     tracker::Tracker,
     watchdog::Watchdog,
@@ -40,7 +39,7 @@ use crate::{
     system::{
         processes::{Process, raw},
         ps::{self, Failure},
-        signals::{self, EXIT_REQUESTS},
+        signals::EXIT_REQUESTS,
         terminal,
     },
 };
@@ -53,6 +52,8 @@ pub(super) struct PsTracker {
     /// The groups that contain only processes of the job: the one that quorlock created, if any,
     /// and the one that the command may create. A group is removed once its ID could be reused.
     groups: Vec<Pid>,
+    /// The command and the processes in `groups`, as of the last scan.
+    grouped: Vec<Member>,
     /// The descendants outside `groups`, as of the last scan.
     others: Vec<Member>,
     /// The daemons that any scan has found, and that still existed at the last one.
@@ -70,8 +71,7 @@ pub(super) struct PsTracker {
 /// Kills `job`, whose quorlock has died, with the descendants that it has started since.
 pub(super) fn kill(job: &TrackedJob) {
     let groups = job.groups.iter().copied().filter_map(target).collect();
-    let sessions = Sessions::restore(&job.sessions);
-    let mut tracker = PsTracker::new(job.command.and_then(target), groups, sessions);
+    let mut tracker = PsTracker::new(job.command.and_then(target), groups, &job.sessions);
     let mut known = job.others.clone();
     // A process can fork until it is stopped, so the last scan must find no new one.
     for _ in 0..KILL_SCANS_MAX {
@@ -93,11 +93,7 @@ impl Tracker for PsTracker {
         terminal::is_attached()
     }
 
-    fn spawn(
-        invocation: &Invocation,
-        sessions: Sessions,
-        watchdog: Option<&mut Watchdog>,
-    ) -> io::Result<(Pid, Self)> {
+    fn spawn(invocation: &Invocation, watchdog: Option<&mut Watchdog>) -> io::Result<(Pid, Self)> {
         let mut command = invocation.prepare(None);
         // Without the watchdog, a job in another group would survive a `KILL` for quorlock's group.
         let may_separate = watchdog.is_some() && !Self::needs_our_group();
@@ -108,22 +104,17 @@ impl Tracker for PsTracker {
             command.process_group(raw(group));
         }
         let pid = Pid::from_child(&command.spawn()?);
-        let tracker = Self::new(Some(pid), group.into_iter().chain([pid]).collect(), sessions);
+        let tracker = Self::new(Some(pid), group.into_iter().chain([pid]).collect(), &[]);
         Ok((pid, Self { shares_group: group.is_none(), ..tracker }))
     }
 
     fn update(&mut self, is_running: bool, _unrelated: &[Pid]) {
-        if !is_running {
-            self.command = None;
-            self.membership.sessions.keep_all();
-        }
+        let has_just_exited = !is_running && self.command.take().is_some();
         let exists = |group: Pid| test_kill_process_group(group) != Err(Errno::SRCH);
         self.groups.retain(|&group| Some(group) == self.command || exists(group));
         self.others.retain(|other| test_kill_process(other.process.pid) != Err(Errno::SRCH));
-        let has_sessions = self.membership.sessions.ids().next().is_some();
-        let needs_scans = self.shares_group || !self.others.is_empty() || has_sessions;
-        let has_finished_session = self.membership.sessions.end_finished();
-        if has_finished_session || needs_scans && self.scanned_at.elapsed() >= SCAN_INTERVAL {
+        // The remaining processes may have children that are about to become orphans too.
+        if has_just_exited && self.has_processes() || self.scanned_at.elapsed() >= SCAN_INTERVAL {
             self.record_scan(ps::list(SCAN_TIMEOUT));
         }
     }
@@ -133,11 +124,7 @@ impl Tracker for PsTracker {
         if self.command.is_none() {
             return ORPHAN_POLL;
         }
-        // Only a scan shows that the command has passed a signal on to `su`.
-        if signals::was_signalled() && self.membership.sessions.ids().next().is_some() {
-            return SCAN_INTERVAL.saturating_sub(self.scanned_at.elapsed());
-        }
-        Duration::MAX
+        SCAN_INTERVAL.saturating_sub(self.scanned_at.elapsed())
     }
 
     fn describe(&self) -> Description {
@@ -145,7 +132,7 @@ impl Tracker for PsTracker {
             command: self.command.map(raw),
             groups: self.groups.iter().copied().map(raw).collect(),
             others: self.known(),
-            sessions: self.membership.sessions.ids().collect(),
+            sessions: self.membership.sessions().collect(),
         })
     }
 
@@ -168,14 +155,8 @@ impl Tracker for PsTracker {
         self.record_scan(all);
     }
 
-    fn note_command_signal(&mut self, signal: Signal) {
-        let members = self.others.iter().map(|other| &other.process);
-        self.membership.sessions.note_command_signal(signal, members);
-    }
-
     fn signal(&mut self, signal: Signal, recipients: Recipients) -> bool {
         self.prepare_for(signal);
-        self.membership.note_signal(signal, &self.others);
         self.send(signal, recipients, |member| member.route(signal) == Route::Direct);
         switched::signal_sessions(signal, &self.others, ps::find);
         self.command.is_none_or(|command| test_kill_process(command) != Err(Errno::PERM))
@@ -193,9 +174,17 @@ impl Tracker for PsTracker {
         processes.map(test_kill_process).chain(groups.map(test_kill_process_group)).collect()
     }
 
-    fn remaining(&mut self) -> Vec<Process> {
-        let seen = self.others.iter().map(|other| &other.process).chain(&self.daemons);
-        seen.filter(|process| test_kill_process(process.pid) != Err(Errno::SRCH)).cloned().collect()
+    fn has_processes(&mut self) -> bool {
+        self.probe().iter().any(|result| *result != Err(Errno::SRCH))
+    }
+
+    fn remaining(&mut self) -> Selection {
+        let exists = |process: &Process| test_kill_process(process.pid) != Err(Errno::SRCH);
+        let seen = self.grouped.iter().chain(&self.others);
+        Selection {
+            members: seen.filter(|member| exists(&member.process)).cloned().collect(),
+            daemons: self.daemons.iter().filter(|daemon| exists(daemon)).cloned().collect(),
+        }
     }
 
     fn shares_group(&self) -> bool {
@@ -209,10 +198,11 @@ impl Tracker for PsTracker {
 }
 
 impl PsTracker {
-    fn new(command: Option<Pid>, groups: Vec<Pid>, sessions: Sessions) -> Self {
+    fn new(command: Option<Pid>, groups: Vec<Pid>, sessions: &[i32]) -> Self {
         Self {
             command,
             groups,
+            grouped: Vec::new(),
             others: Vec::new(),
             daemons: Vec::new(),
             membership: Membership::new(command.map(raw), sessions),
@@ -276,7 +266,7 @@ impl PsTracker {
 
     /// Returns the leader's group of each session, which can have processes that no scan has seen.
     fn session_groups(&self) -> impl Iterator<Item = Pid> {
-        self.membership.sessions.ids().filter_map(target)
+        self.membership.sessions().filter_map(target)
     }
 
     /// Returns the PID and the group of each of `others`. The group guards against a reused PID.
@@ -297,8 +287,8 @@ impl PsTracker {
                 && self.daemons.iter().chain(&daemons).any(|it| it.pid == process.pid)
         };
         self.daemons = all.iter().filter(is_daemon).cloned().collect();
-        self.others = members;
-        self.others.retain(|other| !is_covered(&other.process) && !other.process.is_zombie());
+        let running = members.into_iter().filter(|member| !member.process.is_zombie());
+        (self.grouped, self.others) = running.partition(|member| is_covered(&member.process));
     }
 }
 
@@ -350,7 +340,7 @@ mod tests {
     #[test]
     fn descendants_are_remembered_after_their_parent_exits() {
         let command = Pid::from_raw(10);
-        let mut tracker = PsTracker::new(command, Vec::from_iter(command), Sessions::new(None));
+        let mut tracker = PsTracker::new(command, Vec::from_iter(command), &[]);
         // Process 6 is another member of quorlock's pipeline, and 13 is a daemon.
         let all = [
             "6 2 5 S ?",

@@ -1,7 +1,8 @@
 //! The options of `flock(1)` that concern its file descriptor.
 //!
 //! A lock is a lease that quorlock must keep extending, and no descriptor represents it. `--close`
-//! therefore has no effect, and the other forms fail with an error that names the alternative.
+//! has the same effect as in flock, and the other forms fail with an error that names the
+//! alternative.
 
 use std::{ffi::OsString, os::unix::ffi::OsStrExt};
 
@@ -11,10 +12,10 @@ use crate::{exit::Failure, output::truncated};
 
 #[derive(Args, Debug)]
 pub(crate) struct DescriptorArgs {
-    /// Accepted for compatibility with flock(1). It has no effect, because the command never
-    /// inherits the lock.
+    /// Release the lock as soon as the command exits, even if it was killed. Its background
+    /// processes then run on without the lock.
     #[arg(short = 'o', long)]
-    close: bool,
+    pub(crate) close: bool,
 
     #[arg(short = 'F', long, hide = true)]
     no_fork: bool,
@@ -51,4 +52,4 @@ const NO_FORK: &str = "-F (--no-fork) is not supported, because quorlock must ke
     extend the lock; omit it, and quorlock forwards signals to the command and returns its exit status";
 
 const UNLOCK: &str = "-u (--unlock) is not supported, because `quorlock run` releases the lock \
-    when the command exits; to release it earlier, use `quorlock acquire` and `quorlock release`";
+    when the job exits; to release it earlier, use `quorlock acquire` and `quorlock release`";

@@ -1,5 +1,5 @@
-//! `quorlock run`: acquires the lock, runs the command, and releases the lock however the command
-//! ends.
+//! `quorlock run`: acquires the lock, runs the command, and releases the lock when the whole job
+//! has ended.
 
 mod acquire;
 mod conflict;

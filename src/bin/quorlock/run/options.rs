@@ -75,7 +75,7 @@ pub(crate) struct Options {
     shell: Option<OsString>,
 
     #[command(flatten)]
-    _descriptor_args: DescriptorArgs,
+    descriptor_args: DescriptorArgs,
 
     /// The command to run. All later arguments are passed to it.
     #[arg(
@@ -115,7 +115,14 @@ impl Options {
     /// right after acquiring the lock, because the `--max-hold` time counts from this call.
     pub(crate) fn policy(&self, ttl: Duration) -> HoldPolicy {
         let &Self { on_lost, kill_after, forward_signals, max_hold, .. } = self;
-        HoldPolicy { ttl, on_lost, kill_after, forward_signals, hold_until: max_hold.map(after) }
+        HoldPolicy {
+            ttl,
+            on_lost,
+            kill_after,
+            forward_signals,
+            waits_for_descendants: !self.descriptor_args.close,
+            hold_until: max_hold.map(after),
+        }
     }
 
     /// Returns the configuration for extending the lock automatically. If `--max-hold` is set, the

@@ -12,6 +12,8 @@ pub(crate) struct HoldPolicy {
     pub(crate) on_lost: OnLost,
     pub(crate) kill_after: Duration,
     pub(crate) forward_signals: ForwardSignals,
+    /// Whether the lock is kept for the processes that outlive the command.
+    pub(crate) waits_for_descendants: bool,
     /// The time at which `--max-hold` is reached, if it is set.
     pub(crate) hold_until: Option<Instant>,
 }

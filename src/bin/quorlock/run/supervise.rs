@@ -2,7 +2,7 @@
 //! command if the lock is lost. The locker's keep-alive extends the lock.
 //!
 //! The supervisor is one event loop on the main thread. It has no error path, because the lock must
-//! not be released before the command has exited.
+//! not be released before the job has exited.
 
 use std::{
     future::Future,
@@ -25,13 +25,13 @@ use crate::{
     job::{Job, Recipients},
     output::log,
     system::{
-        processes::raw,
+        processes::{Process, raw},
         signals::{self, EXIT_REQUESTS, Event},
         terminal,
     },
 };
 
-/// The event loop of `quorlock run`, which watches the child command and its lock until the command
+/// The event loop of `quorlock run`, which watches the child command and its lock until the job
 /// exits.
 pub(crate) struct Supervisor<'a> {
     locker: &'a Locker,
@@ -55,9 +55,11 @@ pub(crate) struct Supervisor<'a> {
 
 /// The wait for the descendants of a command that has exited.
 #[derive(Clone, Copy, Debug)]
-struct Aftermath {
-    since: Instant,
-    is_logged: bool,
+enum Aftermath {
+    /// The descendants are expected to exit in a moment.
+    Quiet { until: Instant },
+    /// The descendants have outlasted [`QUIET_WAIT`].
+    Prolonged,
 }
 
 /// The counts of successful and failed lock extensions at the last check, and whether the current
@@ -126,15 +128,14 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Runs the event loop until the child command exits. If quorlock terminated the command or
-    /// the job was signalled, also waits for the command's descendants.
+    /// Runs the event loop until the job has exited.
     ///
     /// Returns the exit status, and the reason if the lock was lost. Reaching `--max-hold` counts
     /// as a loss, and so does terminating the command because extensions kept failing.
     pub(crate) fn supervise(mut self) -> (Exit, Option<Loss>) {
         let end = loop {
             match self.job.try_wait() {
-                Some(end) if !self.must_wait_for_descendants(end) => break end,
+                Some(end) if !self.must_wait_for_descendants() => break end,
                 Some(_) => self.note_descendants(),
                 None => {}
             }
@@ -170,50 +171,47 @@ impl<'a> Supervisor<'a> {
     /// Names the descendants of a terminated command that can overlap with the next holder.
     fn warn_about_survivors(&mut self) {
         let survivors = self.job.survivors();
-        let named = survivors.iter().take(SURVIVORS_NAMED_MAX);
-        let mut names: Vec<_> =
-            named.map(|it| format!("{} {}", raw(it.pid), quoted(&it.name))).collect();
-        if survivors.len() > names.len() {
-            names.push(format!("and {} more", survivors.len() - names.len()));
-        }
-        if !names.is_empty() {
+        if !survivors.is_empty() {
             log(format_args!(
                 "warning: descendants in another session or of another user keep running without the lock: {}",
-                names.join(", ")
+                describe_processes(&survivors)
             ));
         }
     }
 
-    /// Returns `true` if processes of the job remain that must not outlive the lock. `end` is the
-    /// exit status of the command.
-    ///
-    /// After a signal, a shell exits at once while its programs are still shutting down. Any
-    /// earlier signal counts, because nothing shows whether it caused the exit. Otherwise the
-    /// command has left its descendants in the background on purpose, or has crashed.
-    fn must_wait_for_descendants(&mut self, end: Exit) -> bool {
-        match self.phase {
-            Phase::Holding => {
-                let is_cause = |signal: &Signal| end == Exit::Signal(signal.as_raw());
-                let was_signalled = signals::was_signalled() || EXIT_REQUESTS.iter().any(is_cause);
-                was_signalled && self.job.has_processes()
-            }
-            Phase::Terminating { .. } | Phase::Killing => !self.job.is_gone(),
-            Phase::Ignoring => false,
+    /// Returns `true` if the command has left processes behind that must not outlive the lock.
+    fn must_wait_for_descendants(&mut self) -> bool {
+        if self.is_terminating() {
+            return !self.job.is_gone();
         }
+        self.policy.waits_for_descendants && self.job.has_processes()
     }
 
-    /// Records that the command has exited before its descendants, and logs once if they take long.
+    /// Records that the command has exited before its descendants, and names them once if they take
+    /// long.
     fn note_descendants(&mut self) {
-        let is_terminating = self.is_terminating();
+        let is_holding = matches!(self.phase, Phase::Holding);
         let aftermath = self.aftermath.get_or_insert_with(|| {
             // A command that ignored Ctrl-Z must not get its descendants suspended now.
             self.stop_pending = false;
-            Aftermath { since: Instant::now(), is_logged: false }
+            Aftermath::Quiet { until: after(QUIET_WAIT) }
         });
-        if !is_terminating && !aftermath.is_logged && aftermath.since.elapsed() >= QUIET_WAIT {
-            aftermath.is_logged = true;
-            log("the command has exited; keeping the lock until its descendants have exited too");
+        if !matches!(*aftermath, Aftermath::Quiet { until } if time_until(until).is_zero()) {
+            return;
         }
+        *aftermath = Aftermath::Prolonged;
+        if self.is_terminating() {
+            return;
+        }
+        let action = if is_holding { "keeping the lock" } else { "waiting" };
+        let names = match &self.job.processes()[..] {
+            [] => String::new(),
+            processes => format!(": {}", describe_processes(processes)),
+        };
+        log(format_args!(
+            "the command has exited; {action} until its descendants have exited too{names}; \
+             to leave a service running, start it with setsid or pass -o"
+        ));
     }
 
     fn is_terminating(&self) -> bool {
@@ -237,6 +235,10 @@ impl<'a> Supervisor<'a> {
             }
             Phase::Terminating { kill_at, .. } => time_until(kill_at),
             Phase::Killing | Phase::Ignoring => Duration::MAX,
+        };
+        let due = match self.aftermath {
+            Some(Aftermath::Quiet { until }) => due.min(time_until(until)),
+            _ => due,
         };
         due.min(self.job.poll_interval()).min(self.job.relay.timeout()).min(SLEEP_MAX)
     }
@@ -406,7 +408,7 @@ impl<'a> Supervisor<'a> {
             }
             // What remains ignores the terminal's signals, as a script's background processes do,
             // or is in another process group.
-            Event::Terminal(_) if self.aftermath.is_some_and(|aftermath| aftermath.is_logged) => {
+            Event::Terminal(_) if matches!(self.aftermath, Some(Aftermath::Prolonged)) => {
                 self.send(Signal::TERM, Recipients::All, Job::signal_members);
             }
             Event::Terminal(_) if self.reached_command(event) => {
@@ -484,6 +486,16 @@ impl<'a> Supervisor<'a> {
     }
 }
 
+/// Formats the PID and name of the first few of `processes`.
+fn describe_processes(processes: &[Process]) -> String {
+    let describe = |process: &Process| format!("{} {}", raw(process.pid), quoted(&process.name));
+    let mut names: Vec<_> = processes.iter().take(PROCESSES_NAMED_MAX).map(describe).collect();
+    if processes.len() > names.len() {
+        names.push(format!("and {} more", processes.len() - names.len()));
+    }
+    names.join(", ")
+}
+
 /// Formats the name and last error of each disconnected node, for appending to a message.
 fn describe_disconnected(stats: &Stats) -> String {
     let disconnected = stats.nodes.iter().filter(|node| !node.ready);
@@ -496,7 +508,7 @@ fn describe_disconnected(stats: &Stats) -> String {
 const QUIET_WAIT: Duration = Duration::from_secs(1);
 
 /// The number of processes that fit in a readable warning.
-const SURVIVORS_NAMED_MAX: usize = 20;
+const PROCESSES_NAMED_MAX: usize = 20;
 
 const MAX_HOLD_REACHED: &str = "the --max-hold limit was reached";
 

@@ -1,7 +1,6 @@
 //! Operating system support that is independent of locks: signals, the terminal, the process tree
 //! and the process's identity.
 
-pub(crate) mod exits;
 pub(crate) mod identity;
 pub(crate) mod processes;
 pub(crate) mod ps;

@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use rustix::process::{Pid, getpgrp, getpid};
+use rustix::process::{Pid, Signal, getpgrp, getpid, getuid};
+
+use super::signals;
 
 /// An entry of the process table, from `/proc` or from `ps`.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -90,6 +92,19 @@ fn children_of_thread(directory: &Path) -> Option<Vec<Pid>> {
     list.split_whitespace().map(|pid| Pid::from_raw(pid.parse().ok()?)).collect()
 }
 
+/// Returns `true` if `pid` runs as another user and ignores `INT`, as a process does that a script
+/// has started with `&`. Returns `false` if `/proc` is not usable.
+pub(crate) fn is_background_of_other_user(pid: Pid) -> bool {
+    if !is_proc_usable() {
+        return false;
+    }
+    // The first line has the program's name, which may contain any bytes.
+    let status = fs::read(format!("/proc/{}/status", raw(pid))).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let own_user = format!("\nUid:\t{}\t", getuid().as_raw());
+    !status.contains(&own_user) && signals::is_ignored(Signal::INT, &status)
+}
+
 /// Returns the PID that was last given to a process or thread in this PID namespace, or `None` if
 /// the kernel does not reveal it.
 pub(crate) fn last_pid() -> Option<i32> {
@@ -150,6 +165,21 @@ pub(crate) fn raw(pid: Pid) -> i32 {
 impl Process {
     pub(crate) fn leads_session(&self) -> bool {
         self.session == Some(raw(self.pid))
+    }
+
+    /// Reads the process again. Returns `true` if it still runs, with the same session and terminal.
+    pub(crate) fn is_still_in_session(&self) -> bool {
+        let Some(current) = find(self.pid) else { return false };
+        !current.is_zombie()
+            && current.started == self.started
+            && current.session == self.session
+            && current.terminal == self.terminal
+    }
+
+    /// Returns the session. If that is unknown, returns the group, which has the same ID unless the
+    /// process has left the group of the session's leader.
+    pub(crate) fn session_or_group(&self) -> i32 {
+        self.session.unwrap_or(self.group)
     }
 
     /// Returns `false` if the process is known to have started at the [`uptime`] `time` or later.

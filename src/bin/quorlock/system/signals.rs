@@ -2,7 +2,6 @@
 //! wake-ups from futures.
 
 use std::{
-    collections::BTreeMap,
     io::{self, Read},
     process::{Command, Stdio},
     sync::{
@@ -49,8 +48,6 @@ pub(crate) fn listen(events: Sender<Event>) -> io::Result<()> {
     let numbers = handled.clone().chain([Signal::CHILD]).map(Signal::as_raw);
     let mut signals = SignalsInfo::<WithOrigin>::new(numbers)?;
     for signal in handled.filter(|&signal| can_terminate(signal)) {
-        signal_hook::flag::register(signal.as_raw(), Arc::clone(&WAS_SIGNALLED))?;
-        signal_hook::flag::register(signal.as_raw(), Arc::clone(&IS_JOB_WIDE[&signal.as_raw()]))?;
         // This fails for the few signals whose default action signal-hook does not know.
         let _ = signal_hook::flag::register_conditional_default(
             signal.as_raw(),
@@ -77,34 +74,6 @@ pub(crate) fn listen(events: Sender<Event>) -> io::Result<()> {
     thread::Builder::new().name("quorlock-signals".into()).spawn(forward)?;
     Ok(())
 }
-
-/// Returns `true` if a signal that [can terminate](can_terminate) a process has arrived, even if its
-/// event is still on its way. A signal for the whole group can end the command that quickly.
-pub(crate) fn was_signalled() -> bool {
-    WAS_SIGNALLED.load(Ordering::SeqCst)
-}
-
-static WAS_SIGNALLED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
-
-/// Returns `true` if a signal that [can terminate](can_terminate) a process may reach more of the
-/// job than its command. That is assumed from the signal's arrival, until [`set_job_wide`] denies
-/// it.
-pub(crate) fn is_any_job_wide() -> bool {
-    IS_JOB_WIDE.values().any(|flag| flag.load(Ordering::SeqCst))
-}
-
-/// Records whether `signal`, which has arrived, may reach more of the job than its command.
-pub(crate) fn set_job_wide(signal: Signal, is_job_wide: bool) {
-    if let Some(flag) = IS_JOB_WIDE.get(&signal.as_raw()) {
-        flag.store(is_job_wide, Ordering::SeqCst);
-    }
-}
-
-/// A flag for each handled signal that can terminate a process, by its number.
-static IS_JOB_WIDE: LazyLock<BTreeMap<i32, Arc<AtomicBool>>> = LazyLock::new(|| {
-    let signals = HANDLED.iter().filter(|&&signal| can_terminate(signal));
-    signals.map(|signal| (signal.as_raw(), Arc::default())).collect()
-});
 
 /// Lets signals terminate the process again, as they did before [`listen`].
 pub(crate) fn restore_termination() {
@@ -135,7 +104,15 @@ impl Wake for ChannelWaker {
 
 /// Returns the mask of ignored signals from `/proc`.
 fn read_ignored_mask() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    ignored_mask(&std::fs::read_to_string("/proc/self/status").ok()?)
+}
+
+/// Returns `true` if the process whose `/proc/PID/status` is `status` ignores `signal`.
+pub(super) fn is_ignored(signal: Signal, status: &str) -> bool {
+    ignored_mask(status).is_some_and(|mask| mask & bit(signal.as_raw()) != 0)
+}
+
+fn ignored_mask(status: &str) -> Option<u64> {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
     u64::from_str_radix(mask.trim(), 16).ok()
 }
