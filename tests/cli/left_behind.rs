@@ -116,3 +116,18 @@ fn lost_lock_ends_the_worker() {
         });
     }
 }
+
+/// The worker would record a `TERM` within its grace period of a second.
+#[test]
+fn job_gets_no_grace_period_after_its_lock_has_expired() {
+    for script in ["exec sh worker", "sh worker &"] {
+        on_both_back_ends("-t 4", script, |servers, scratch, running| {
+            running.signal(Signal::STOP);
+            assert_code(&output(&mut run(servers, &["r", "true"])), 0);
+            running.signal(Signal::CONT);
+            assert_code(&running.output(), 75);
+            assert!(!is_running(scratch.pid("pid")));
+            assert_eq!(received(scratch), 0);
+        });
+    }
+}

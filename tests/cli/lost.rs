@@ -402,7 +402,7 @@ fn lock_that_expires_while_stopped_is_lost() {
     running.signal(Signal::CONT);
     let output = running.output();
     assert_code(&output, 75);
-    assert_eq!(scratch.line("term"), "term");
+    assert!(!scratch.path("term").exists());
     assert!(stderr(&output).contains("the TTL ran out"), "{output:?}");
 }
 

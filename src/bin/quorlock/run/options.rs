@@ -45,7 +45,7 @@ pub(crate) struct Options {
 
     /// With --on-lost kill, the time between TERM and KILL, limited to a quarter of the TTL. If the
     /// lock cannot be extended, TERM is sent early enough for KILL to arrive before the lock
-    /// expires.
+    /// expires. If it has expired already, as after a freeze, KILL is sent at once.
     #[arg(long, value_name = "DURATION", default_value = "5s", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_KILL_AFTER", hide_env = true)]
     pub(crate) kill_after: Duration,
 

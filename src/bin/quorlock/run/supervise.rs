@@ -42,6 +42,8 @@ pub(crate) struct Supervisor<'a> {
     phase: Phase,
     aftermath: Option<Aftermath>,
     loss: Option<Loss>,
+    /// The end of the last validity that was seen. A lost lock keeps others out only until then.
+    valid_until: Instant,
     outage: Outage,
     final_extension: Option<FinalExtension>,
     /// The source of signals and wake-ups for the event loop. The deadline in this `Wait` applied
@@ -96,7 +98,7 @@ enum Phase {
     /// lock was still valid when `TERM` was sent. In that case, losing the lock triggers `KILL` at
     /// once.
     Terminating { kill_at: Instant, in_time: bool },
-    /// The command was sent `KILL`, because the grace period ended or the lock was lost during it.
+    /// The command was sent `KILL`, because the grace period ended or the lock has expired.
     Killing,
     /// The lock was lost or `--max-hold` was reached, and `--on-lost ignore` lets the command run
     /// on.
@@ -120,6 +122,7 @@ impl<'a> Supervisor<'a> {
             phase: Phase::Holding,
             aftermath: None,
             loss: None,
+            valid_until: after(guard.validity()),
             outage: Outage::default(),
             final_extension: None,
             wait,
@@ -245,6 +248,7 @@ impl<'a> Supervisor<'a> {
 
     /// Acts on expired timers and on a lost lock, and returns the next phase.
     fn advance(&mut self) -> Phase {
+        self.valid_until = self.valid_until.max(after(self.guard.validity()));
         let lost = self.lost.reason();
         match self.phase {
             Phase::Holding => match lost {
@@ -368,11 +372,23 @@ impl<'a> Supervisor<'a> {
     /// lost or `--max-hold` was reached. Logs `cause` and the action taken.
     fn on_lost(&mut self, loss: Loss, cause: &str) -> Phase {
         self.loss = Some(loss);
-        let is_still_valid = loss == Loss::MaxHold;
+        // `valid_until` does not count the time for which the machine was suspended.
+        let remaining = match loss {
+            Loss::Expired => Duration::ZERO,
+            _ => time_until(self.valid_until).saturating_sub(self.policy.margin()),
+        };
+        let grace = self.policy.grace();
         let (phase, action) = match self.policy.on_lost {
             OnLost::Ignore => (Phase::Ignoring, "the command keeps running (--on-lost ignore)"),
+            OnLost::Kill if loss == Loss::MaxHold => {
+                (self.terminate(grace, true), "terminating the command")
+            }
+            // The next holder may be at work already.
+            OnLost::Kill if remaining.is_zero() => {
+                (self.kill(), "terminating the command with KILL")
+            }
             OnLost::Kill => {
-                (self.terminate(self.policy.grace(), is_still_valid), "terminating the command")
+                (self.terminate(grace.min(remaining), false), "terminating the command")
             }
         };
         log(format_args!("{cause}; {action}"));
@@ -391,6 +407,14 @@ impl<'a> Supervisor<'a> {
             self.job.signal(Signal::CONT);
         }
         Phase::Terminating { kill_at: kill_at.unwrap_or_else(|| after(grace)), in_time }
+    }
+
+    /// Sends `KILL` to the job without a grace period.
+    fn kill(&mut self) -> Phase {
+        if !self.job.signal(Signal::KILL) {
+            self.warn_cannot_signal();
+        }
+        Phase::Killing
     }
 
     fn handle_event(&mut self, event: Event, recipients: Recipients) {
