@@ -229,6 +229,14 @@ impl NodeConfig {
         self
     }
 
+    /// Returns `true` if the node has a password for itself or its sentinels. It is for the
+    /// environment of `quorlock run`.
+    #[doc(hidden)]
+    #[cfg(feature = "cli")]
+    pub fn __has_password(&self) -> bool {
+        self.credentials.password.is_some() || self.sentinel_credentials.password.is_some()
+    }
+
     pub(crate) fn address(&self) -> &Address {
         &self.address
     }

@@ -15,7 +15,7 @@ use crate::{exit::Failure, output::log};
 
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
 const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
-pub(super) const PASSWORD: &str = "QUORLOCK_PASSWORD";
+pub(crate) const PASSWORD: &str = "QUORLOCK_PASSWORD";
 
 /// The variables of flags that are not settings.
 const FLAGS: [&str; 4] =

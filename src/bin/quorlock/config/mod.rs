@@ -26,7 +26,7 @@ use quorlock::{
 };
 
 pub(crate) use self::{
-    environment::{NODES, SECRETS, fencing_parser, flag_parser, normalize_variable},
+    environment::{NODES, PASSWORD, SECRETS, fencing_parser, flag_parser, normalize_variable},
     nodes::NodeArgs,
     scope::Scope,
     show::main,
@@ -157,7 +157,7 @@ impl Config {
         // Reading a pipe again could block.
         let (source, password) = match self.settings().password_file.filter(|path| path.is_file()) {
             Some(path) => (quoted(path.as_os_str().as_bytes()), FileKind::Password.read(path).ok()),
-            None => (environment::PASSWORD.into(), self.password.clone()),
+            None => (PASSWORD.into(), self.password.clone()),
         };
         let password = password.and_then(|bytes| String::from_utf8(bytes).ok());
         if let Some(flaw) = password.as_deref().and_then(invisible::in_password) {
