@@ -27,6 +27,7 @@ mod lock_kinds;
 mod lost;
 mod manual;
 mod operating;
+mod passwords;
 mod quarantine;
 mod queue_status;
 mod recipes;

@@ -31,11 +31,12 @@ use self::{
     exit::{Exit, Failure},
     job::{exec, sweep},
     output::{log, log_always, print},
+    run::passwords,
 };
 
 fn main() -> ExitCode {
     let args: Vec<_> = std::env::args_os().collect();
-    let end = dispatch(&args).unwrap_or_else(|failure| {
+    let end = dispatch(&args).map_err(passwords::explain_failure).unwrap_or_else(|failure| {
         let log = if failure.is_invocation_error() { log_always } else { log };
         if !failure.message.is_empty() {
             log(failure.message.trim_end());
@@ -63,9 +64,9 @@ fn dispatch(args: &[OsString]) -> Result<Exit, Failure> {
         Command::Extend(options) => steps::extend::main(&options),
         Command::Release(options) => steps::release::main(&options),
         Command::Hold(options) => steps::acquire::hold(&options),
-        Command::Status(options) => status::main(&options).map(Exit::Code),
+        Command::Status(options) => status::main(&options).map(passwords::explain_code),
         Command::Watch(options) => status::watch::main(&options).map(Exit::Code),
-        Command::Check(options) => check::main(&options).map(Exit::Code),
+        Command::Check(options) => check::main(&options).map(passwords::explain_code),
         Command::Config(nodes) => config::main(&nodes),
         Command::Demo(options) => demo::main(&options),
         Command::Completions(options) => manual::complete(&options, Cli::command()).map(Exit::Code),

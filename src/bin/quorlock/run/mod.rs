@@ -8,6 +8,7 @@ pub(crate) mod flock;
 pub(crate) mod lock_args;
 mod notice;
 pub(crate) mod options;
+pub(crate) mod passwords;
 mod policy;
 mod quarantine;
 mod release;
@@ -192,6 +193,8 @@ fn hold(
     let mut variables = variables::describe_lock(&guard, policy);
     if options.clear_env {
         variables.extend(SECRETS.map(|name| (name, None)));
+    } else if !options.inherit_passwords {
+        variables.extend(passwords::withhold());
     }
     let job = Job::start(&Invocation { command: options.command(), variables }, &wait.waker)?;
     let (end, mut loss) = Supervisor::new(locker, &guard, job, policy, wait).supervise();

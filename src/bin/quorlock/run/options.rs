@@ -60,8 +60,13 @@ pub(crate) struct Options {
     #[arg(long)]
     repair: bool,
 
-    /// Remove QUORLOCK_NODES and QUORLOCK_PASSWORD, which can contain passwords, from the command's
-    /// environment. A nested quorlock then needs another source for its nodes.
+    /// Pass QUORLOCK_PASSWORD and the passwords in QUORLOCK_NODES on to the command, as a nested
+    /// quorlock needs. By default they are removed from its environment.
+    #[arg(long)]
+    pub(crate) inherit_passwords: bool,
+
+    /// Remove QUORLOCK_NODES and QUORLOCK_PASSWORD from the command's environment, even with
+    /// --inherit-passwords. A nested quorlock then needs another source for its nodes.
     #[arg(long, env = "QUORLOCK_CLEAR_ENV", hide_env = true, value_parser = flag_parser())]
     pub(crate) clear_env: bool,
 
