@@ -139,7 +139,8 @@ fn nested_run_does_not_wait_for_an_enclosing_lock() {
     assert_eq!(
         stderr(&nested),
         "quorlock: cannot lock \"r\": this command runs under that lock, so waiting without a time \
-         limit could deadlock; to wait in the background, pass --wait or unset QUORLOCK_TOKEN\n"
+         limit could deadlock; to wait in the background, use setsid, and pass --wait or unset \
+         QUORLOCK_TOKEN\n"
     );
     // The enclosing lock may be several levels up.
     let line =

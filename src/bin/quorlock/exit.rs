@@ -131,7 +131,8 @@ Environment of the command:
   QUORLOCK_OUTER_TOKENS   the tokens of enclosing `quorlock run` commands
   QUORLOCK_FENCING_TOKEN  with --fencing, the fencing token
   QUORLOCK_DEADLINE       with --max-hold, the Unix time at which it is reached
-  QUORLOCK_NODES          inherited, unless --clear-env removes it
+  QUORLOCK_NODES          inherited without passwords, unless --clear-env is given
+  QUORLOCK_PASSWORD       inherited only with --inherit-passwords
 
 {RUN_NOTES}"
     )
@@ -142,15 +143,18 @@ Compatibility with flock(1):
   The spellings -e (for -x), --nb and --nonblock (-n), --command (-c) and --timeout
   (-w) are accepted. If a single-valued option is repeated, the last one applies.
   The resource is a name, not a file. -F, -u and file descriptors are not
-  supported; use `quorlock acquire` and `quorlock release`. The lock is released
-  when the command exits, even if it leaves processes in the background, unless
-  the job was signalled.
+  supported; use `quorlock acquire` and `quorlock release`.
+
+The job:
+  The lock is kept until the command and its descendants have exited, including
+  those under su -c. A daemon that has started its own session (setsid) is not
+  part of the job. With -o, the lock is released when the command exits.
 
 Nested locks:
   A nested quorlock that requests the same resource needs --no-wait, --wait or
   QUORLOCK_TIMEOUT. Otherwise it fails at once, because it could deadlock. With
   a time limit, a nested reader or permit holder is admitted as usual, and a
-  background job can queue behind its parent.
+  daemon can queue behind the job that has started it.
 
 Signals:
   The command stays in quorlock's process group and receives terminal signals
@@ -159,12 +163,6 @@ Signals:
   suspends the whole job. The lock is not extended while quorlock is suspended
   or stopped. If it expires meanwhile, quorlock applies --on-lost when the job
   resumes.
-
-  After a signal that can end a process, the lock is kept until the command and
-  its descendants have exited. Further signals go to those that remain. That
-  includes what a su -c leaves behind if it was running at the signal. With
-  --forward-signals command, only HUP, INT, QUIT and TERM also cover a process
-  that starts under that su after the signal.
 
   If quorlock is killed with KILL, so are the command and the descendants that
   would receive a signal. The lock then expires.
@@ -176,10 +174,10 @@ Losing the lock:
   With --on-lost kill, quorlock terminates the command and its descendants,
   including those under su -c. It spares and names those that started their own
   session (setsid). If extensions fail, the job is killed before the lock
-  expires. If the lock is lost without warning (its keys were deleted, or the
-  machine was suspended), the job gets the --kill-after time, during which
-  another client may hold the lock. quorlock warns if it may not signal the
-  command, for example because the command uses sudo.";
+  expires. If it has expired already, as after a freeze, the job is sent KILL at
+  once. If its keys were deleted, the job gets the --kill-after time. quorlock
+  warns if it may not signal the command, for example because the command uses
+  sudo.";
 
 /// Returns the help text on the exit codes of `quorlock acquire`, `extend`, `release` and `hold`.
 pub(crate) fn steps_help() -> String {

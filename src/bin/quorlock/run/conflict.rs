@@ -112,7 +112,9 @@ pub(super) fn find_deadlock(
         if is_held_by_enclosing_run(&nodes) {
             let remedy = match target.mode {
                 Mode::Exclusive => {
-                    format!("to wait in the background, pass --wait or unset {TOKEN}")
+                    format!(
+                        "to wait in the background, use setsid, and pass --wait or unset {TOKEN}"
+                    )
                 }
                 Mode::Shared | Mode::Permits(_) => "pass --no-wait or --wait".into(),
             };
