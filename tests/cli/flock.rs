@@ -149,7 +149,7 @@ fn forms_that_need_a_descriptor_name_the_alternative() {
 #[test]
 fn acquire_accepts_the_same_spellings() {
     let servers = servers(1);
-    let args = ["acquire", "-s", "-x", "--nb", "--nonblock", "--timeout", "900", "r"];
+    let args = ["acquire", "-t1m", "-s", "-x", "--nb", "--nonblock", "--timeout", "900", "r"];
     assert_code(&output(&mut quorlock_on(&servers, &args)), 0);
     assert_code(&output(&mut quorlock_on(&servers, &["hold", "-ssn", "r"])), 1);
 }

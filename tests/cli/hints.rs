@@ -10,7 +10,7 @@ fn guessed_subcommand_points_to_the_right_one() {
         (&["status", "--key-prefix", "locks/"], "quorlock status --all"),
         (&["list"], "quorlock status --all"),
         (&["ls", "-l"], "quorlock status --all"),
-        (&["lock", "r"], "quorlock acquire NAME"),
+        (&["lock", "r"], "quorlock acquire -t 5m NAME"),
         (&["unlock", "r"], "quorlock release --force NAME"),
         (&["release", "--token", "6d1bdd7b", "r"], "quorlock status --full-token"),
     ] {

@@ -26,7 +26,7 @@ fn age_counts_from_the_grant_and_survives_an_extension() {
     for kind in KINDS {
         let (servers, started) = (servers(1), Instant::now());
         let acquired =
-            output(quorlock_on(&servers, &["acquire", "--label", "ann", "r"]).args(kind));
+            output(quorlock_on(&servers, &["acquire", "-t30", "--label", "ann", "r"]).args(kind));
         std::thread::sleep(Duration::from_millis(1100));
         let extend = ["extend", "--ttl", "5m", stdout(&acquired).trim()];
         assert_code(&output(&mut quorlock_on(&servers, &extend)), 0);

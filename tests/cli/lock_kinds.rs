@@ -100,7 +100,7 @@ fn extend_and_release_accept_handles_of_every_kind() {
     let servers = servers(3);
     let step = |args: &[&str]| output(&mut quorlock_on(&servers, args));
     let acquire = |args: &[&str]| {
-        let acquired = step(&[&["acquire", "-n"], args].concat());
+        let acquired = step(&[&["acquire", "-t30", "-n"], args].concat());
         assert_code(&acquired, 0);
         stdout(&acquired).trim_end().to_owned()
     };
@@ -118,7 +118,7 @@ fn extend_and_release_accept_handles_of_every_kind() {
         // Without the handle, the token from `status` also works.
         let handle = acquire(args);
         assert_code(&step(&["release", "--token", &handle[..40], "r"]), 0);
-        assert_code(&step(&["acquire", "-n", "r"]), 0);
+        assert_code(&step(&["acquire", "-t30", "-n", "r"]), 0);
         assert_code(&step(&["release", "--force", "--yes", "r"]), 0);
         step(&["release", "--force", "--yes", "a"]);
         assert_eq!(keys(&servers), 0, "{args:?}");
@@ -198,7 +198,7 @@ fn extend_needs_the_number_of_permits_only_for_an_old_entry_if_no_node_lists_all
         "{refused:?}"
     );
     assert_code(&step(&["extend", "--permits", "3", &handles[0]]), 0);
-    let plain = step(&["acquire", "plain"]);
+    let plain = step(&["acquire", "-t30", "plain"]);
     assert_code(&step(&["extend", "--permits", "3", stdout(&plain).trim_end()]), 64);
 }
 
@@ -218,8 +218,10 @@ fn different_number_of_permits_causes_a_warning() {
     assert_eq!(warnings(&["hold", "--permits", "5", "r"], 0), 1);
     assert!(!status(&servers, &["r"], 0).contains("--permits"));
 
-    let bob =
-        output(&mut quorlock_on(&servers, &["acquire", "--label", "bob", "--permits", "5", "r"]));
+    let bob = output(&mut quorlock_on(
+        &servers,
+        &["acquire", "-t30", "--label", "bob", "--permits", "5", "r"],
+    ));
     assert!(stderr(&bob).contains("--permits 2, but this command uses --permits 5"), "{bob:?}");
     let shown = status(&servers, &["r"], 0);
     assert!(shown.contains("uses --permits 2") && shown.contains("uses --permits 5"), "{shown}");

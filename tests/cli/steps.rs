@@ -9,7 +9,7 @@ use crate::{json_examples::is_like, *};
 /// Acquires a lock and returns its handle.
 #[track_caller]
 fn acquire(servers: &Servers, args: &[&str]) -> String {
-    let acquired = output(&mut quorlock_on(servers, &[&["acquire"], args].concat()));
+    let acquired = output(&mut quorlock_on(servers, &[&["acquire", "-t30"], args].concat()));
     assert_code(&acquired, 0);
     stdout(&acquired).strip_suffix('\n').expect("a line").into()
 }
@@ -45,6 +45,49 @@ fn help_example_script_holds_the_lock_across_steps() {
     assert_eq!(keys(&servers), 0);
 }
 
+/// Each step deletes the key or not, as an expiry would.
+#[test]
+fn documented_scripts_fail_if_the_lock_is_lost_in_any_step() {
+    let (servers, scratch) = (servers(1), Scratch::new("lost-step"));
+    let help = output(&mut quorlock(&["acquire", "--help"]));
+    let (_, in_help) = stdout(&help).split_once("are separate processes:\n").expect("a script");
+    let (in_help, _) = in_help.split_once("\n\n").expect("its end");
+    let page = test_support::markdown::Page::read("docs/command-line.md");
+    let in_manual = page.code("sh").find(|code| code.contains("acquire")).expect("a script");
+    let lose = r#"quorlock release "$lock""#;
+    for script in [in_help, in_manual] {
+        let steps: Vec<_> = script.split_whitespace().filter(|it| it.starts_with("./")).collect();
+        for (first, last, code) in
+            [("true", "true", 0), ("true", "(exit 3)", 3), (lose, "true", 75), ("true", lose, 75)]
+        {
+            let script = script.replace(steps[0], first).replace(steps[1], last);
+            fs::write(scratch.path("script"), &script).expect("a file");
+            for interpreter in ["sh script", "bash script"] {
+                let ended = output(&mut shell(&servers, &scratch, interpreter));
+                assert_eq!((ended.status.code(), keys(&servers)), (Some(code), 0), "{script}");
+            }
+        }
+    }
+}
+
+#[test]
+fn acquire_needs_a_ttl_from_any_source() {
+    let (servers, scratch) = (servers(1), Scratch::new("ttl"));
+    let file = format!("[group.g]\nnodes = {:?}\nttl = '1m'", servers.tcp_urls());
+    fs::write(scratch.path("file"), file).expect("a file");
+    for script in ["quorlock acquire r", "QUORLOCK_TTL= quorlock acquire -q --ttl-max 1m r"] {
+        let refused = output(&mut shell(&servers, &scratch, script));
+        assert_code(&refused, 64);
+        let advice = ["--ttl", "quorlock run", "quorlock hold"];
+        assert!(advice.iter().all(|it| stderr(&refused).contains(it)), "{refused:?}");
+        assert_eq!(keys(&servers), 0);
+    }
+    let script = "set -e; quorlock acquire -t 1m a; QUORLOCK_TTL=1m quorlock acquire b
+        quorlock acquire --config file c";
+    assert_code(&output(&mut shell(&servers, &scratch, script)), 0);
+    assert_eq!(keys(&servers), 3);
+}
+
 /// The label names the parent process, which continues to use the lock.
 #[test]
 fn extend_defaults_to_the_original_ttl() {
@@ -66,7 +109,7 @@ fn extend_defaults_to_the_original_ttl() {
 fn stale_handle_neither_extends_nor_releases() {
     let servers = servers(3);
     let handle = acquire(&servers, &["r"]);
-    let refused = output(&mut quorlock_on(&servers, &["acquire", "-nq", "-E", "9", "r"]));
+    let refused = output(&mut quorlock_on(&servers, &["acquire", "-t30", "-nq", "-E", "9", "r"]));
     assert_code(&refused, 9);
     assert_eq!(stderr(&refused), "");
     assert_code(&output(&mut quorlock_on(&servers, &["release", &handle])), 0);
@@ -216,7 +259,7 @@ fn json_and_fencing_output_match_the_help() {
         assert!(is_like(&told, &example), "{told:#}");
         told
     };
-    let taken = told(&["acquire", "--json", "--fencing", "r"]);
+    let taken = told(&["acquire", "-t30", "--json", "--fencing", "r"]);
     assert!(taken["fencing_token"].is_u64(), "{taken}");
     let handle = taken["handle"].as_str().expect("a text");
     let extended = told(&["extend", "--json", "-t", "100s", handle]);
@@ -231,7 +274,7 @@ fn json_and_fencing_output_match_the_help() {
     for verb in ["extend", "release"] {
         assert_code(&output(&mut quorlock_on(&servers, &[verb, &line])), 0);
     }
-    assert_code(&output(&mut quorlock_on(&servers, &["acquire", "-n", "r"])), 0);
+    assert_code(&output(&mut quorlock_on(&servers, &["acquire", "-t30", "-n", "r"])), 0);
 }
 
 #[test]
@@ -247,7 +290,7 @@ fn unquoted_handle_may_be_followed_by_its_fencing_token() {
     let (servers, scratch) = (servers(1), Scratch::new("unquoted"));
     for lock in ["r", "--shared r", "-r a -r b"] {
         let script = format!(
-            "set -e; lock=$(quorlock acquire {lock}); set -- $lock; test $# = 2
+            "set -e; lock=$(quorlock acquire -t30 {lock}); set -- $lock; test $# = 2
              quorlock extend $lock; quorlock extend $lock --ttl 1m; quorlock release $lock"
         );
         assert_code(&output(shell(&servers, &scratch, &script).env("QUORLOCK_FENCING", "1")), 0);

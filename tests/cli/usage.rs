@@ -27,7 +27,7 @@ fn closed_stdout_exits_silently_with_sigpipe() {
     let servers = servers(1);
     for args in [
         &["--help"][..],
-        &["acquire", "r"],
+        &["acquire", "-t30", "r"],
         &["check"],
         &["completions", "bash"],
         &["config"],

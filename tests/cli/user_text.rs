@@ -22,7 +22,7 @@ fn labels_are_unchanged_in_text_and_json() {
         for args in [
             &["status", resource][..],
             &["status", "--all", resource],
-            &["acquire", "-n", resource],
+            &["acquire", "-t30", "-n", resource],
             &["release", "--force", resource],
         ] {
             let output = output(&mut quorlock_on(&servers, args));
@@ -83,11 +83,14 @@ fn resource_names_survive_every_output() {
         assert_eq!((&report["resource"], &report["resource_hex"]), expected);
         assert_eq!((&report["resources"][0], &report["resources_hex"][0]), expected);
 
-        let handle = lines(&with_name(&["acquire", "--json"], &[])).remove(0);
+        let handle = lines(&with_name(&["acquire", "-t30", "--json"], &[])).remove(0);
         let all = lines(&output(&mut quorlock_on(&servers, &["status", "--json", "--all"])));
         assert_eq!((&all[0]["resource"], &all[0]["resource_hex"]), expected);
         assert!(stdout(&with_name(&["status"], &[])).contains(&format!("\n{quoted}: held by ")));
-        assert!(stderr(&with_name(&["acquire", "-n"], &[])).contains(&format!("lock {quoted}: ")));
+        assert!(
+            stderr(&with_name(&["acquire", "-t30", "-n"], &[]))
+                .contains(&format!("lock {quoted}: "))
+        );
         let release = ["release", handle["handle"].as_str().unwrap()];
         assert_code(&output(&mut quorlock_on(&servers, &release)), 0);
         assert_eq!(keys(&servers), 0);

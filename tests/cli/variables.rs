@@ -93,7 +93,7 @@ fn unused_variable_stops_no_subcommand() {
     let script = r"set -e
         export QUORLOCK_KEEP_ALIVE=30 QUORLOCK_LEASE_CACHE=$(printf '\377')
         quorlock config 2>warnings; quorlock check 2>>warnings || test $? = 1
-        quorlock run r true; true | quorlock hold r; lock=$(quorlock acquire r)
+        quorlock run r true; true | quorlock hold r; lock=$(quorlock acquire -t30 r)
         export QUORLOCK_TIMEOUT=never QUORLOCK_RETRY_MIN=1000d QUORLOCK_MAX_HOLD=long
         QUORLOCK_TTL=long QUORLOCK_LABEL='a b' quorlock status r
         quorlock extend $lock; quorlock release $lock";

@@ -182,8 +182,8 @@ const STATUS_FORMS: &str = "
   quorlock status NAME   # show one lock";
 
 const LOCK_FORMS: &str = "
-  quorlock run NAME COMMAND  # hold a lock while a command runs
-  quorlock acquire NAME      # take a lock and print its handle";
+  quorlock run NAME COMMAND    # hold a lock while a command runs
+  quorlock acquire -t 5m NAME  # take a lock and print its handle";
 
 const UNLOCK_FORMS: &str = "
   quorlock release HANDLE        # release a lock from `quorlock acquire`

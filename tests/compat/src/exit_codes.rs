@@ -57,7 +57,7 @@ fn other_subcommands() {
         2,
         &[
             (0, &["acquire", "-t", "10m", "acquired"]),
-            (1, &["acquire", "-n", "held"]),
+            (1, &["acquire", "-t", "30", "-n", "held"]),
             (0, &["hold", "free"]),
             (1, &["hold", "-n", "held"]),
             (75, &["extend", stale]),
@@ -100,7 +100,7 @@ fn no_quorum() {
     let cases: [(u32, &[&str]); 7] = [
         (1, &["run", "-n", "job", "--", "true"]),
         (1, &["status", "job"]),
-        (2, &["acquire", "-n", "job"]),
+        (2, &["acquire", "-t", "30", "-n", "job"]),
         (2, &["hold", "-n", "job"]),
         (2, &["extend", handle]),
         (2, &["release", handle]),

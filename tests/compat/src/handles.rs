@@ -65,7 +65,7 @@ fn releases_honour_a_stamped_lock() {
             let stamped = value.replace(token, &format!("{token} stamp {}", u64::MAX));
             execute(server, &["SET", &key, &stamped, "KEEPTTL"]);
 
-            old.run(&["acquire", "-n", resource]).expect_code(1);
+            old.run(&["acquire", "-n", "-t", "10m", resource]).expect_code(1);
             assert!(old.stdout(&["status", resource]).contains(&token[..6]), "{handle}");
             old.stdout(&["extend", handle]);
             old.stdout(&["release", handle]);

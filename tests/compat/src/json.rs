@@ -68,8 +68,8 @@ fn acquire_extend_and_hold() {
         let cli = Cli::with_nodes(build, &[server.tcp_url()]);
         let handle = cli.stdout(&["acquire", "-t", "10m", "extended"]);
         let cases: [(&str, &[&str]); 4] = [
-            ("acquire", &["acquire", "--json", "plain"]),
-            ("acquire --fencing", &["acquire", "--json", "--fencing", "fenced"]),
+            ("acquire", &["acquire", "-t", "30", "--json", "plain"]),
+            ("acquire --fencing", &["acquire", "-t", "30", "--json", "--fencing", "fenced"]),
             ("extend", &["extend", "--json", handle.trim_end()]),
             ("hold", &["hold", "--json", "held"]),
         ];
@@ -118,7 +118,8 @@ fn wait_queue() {
         let cli = Cli::with_nodes(build, &urls).env("QUORLOCK_KEY_PREFIX", "locks/");
         cli.stdout(&["acquire", "-t", "10m", "job"]);
         let modes: [&[&str]; 3] = [&["--no-label"], &["--shared"], &["--permits", "2"]];
-        let _waiters = modes.map(|mode| cli.spawn(&[&["acquire"], mode, &["job"]].concat()));
+        let _waiters =
+            modes.map(|mode| cli.spawn(&[&["acquire", "-t", "30"], mode, &["job"]].concat()));
         let mut probe = Probe::start(build, &urls);
         let mut facts = eventually(|| {
             let waiters = probe.request("waiters job");

@@ -133,7 +133,8 @@ fn releases_keep_the_stored_number_of_permits() {
         let [old, new] =
             [release, Build::current()].map(|it| Cli::with_nodes(it, &deployment.urls));
         let acquire = |cli: &Cli<'_>, permits| {
-            let args = ["acquire", "--key-prefix", "locks/", "--permits", permits, "job"];
+            let args =
+                ["acquire", "-t", "30", "--key-prefix", "locks/", "--permits", permits, "job"];
             cli.run(&args).expect_code(0)
         };
         let with = |step, output: &Output| {
@@ -169,7 +170,7 @@ fn each_version_reads_the_number_of_permits_of_the_other() {
             let resource = resource();
             let handle = cli(writer).stdout(&["acquire", "-t", "10m", "--permits", "3", &resource]);
             cli(reader).stdout(&["extend", "--permits", "3", handle.trim_end()]);
-            let differing = cli(reader).run(&["acquire", "--permits", "5", &resource]);
+            let differing = cli(reader).run(&["acquire", "-t", "30", "--permits", "5", &resource]);
             let warning = differing.expect_code(0).stderr;
             assert!(warning.contains("uses --permits 3"), "{reader}: {warning}");
         }

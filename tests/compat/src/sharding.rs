@@ -49,7 +49,7 @@ fn commands_choose_the_same_group() {
         }
         for resource in resources().take(12) {
             old.stdout(&["acquire", "-t", "10m", &resource]);
-            new.run(&["acquire", "-n", &resource]).expect_code(1);
+            new.run(&["acquire", "-n", "-t", "10m", &resource]).expect_code(1);
         }
     }
 }

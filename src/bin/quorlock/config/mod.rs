@@ -90,6 +90,11 @@ impl Config {
         settings
     }
 
+    /// Returns `true` if an argument, a variable or the file sets the TTL.
+    pub(crate) fn has_explicit_ttl(&self) -> bool {
+        self.layers.iter().any(|(source, settings)| source != "default" && settings.ttl.is_some())
+    }
+
     /// Returns the key of `resource` on the nodes, including the key prefix.
     pub(crate) fn key(&self, resource: &[u8]) -> Vec<u8> {
         let configured = self.settings().key_prefix.unwrap_or_default();

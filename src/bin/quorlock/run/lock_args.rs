@@ -42,7 +42,7 @@ pub(crate) struct LockArgs {
 
     /// The lock's time to live, in seconds or with a unit (500ms, 30s, 5m, 1h, 1d). `run` and
     /// `hold` extend the lock at least three times per TTL. If this machine fails, other clients
-    /// wait up to one TTL. Default: 30s. A shorter --ttl-max lowers the default.
+    /// wait up to one TTL. `acquire` has no default. Otherwise it is 30s, or a shorter --ttl-max.
     #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl: Option<Duration>,
 

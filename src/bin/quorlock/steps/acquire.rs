@@ -14,7 +14,7 @@ use quorlock::{KeepAlive, LockGuard, Locker, ReleaseError, Settings};
 
 use super::{AcquireOptions, print_handle};
 use crate::{
-    config::{Config, Scope},
+    config::Config,
     exit::{self, Exit, Failure},
     output::log,
     run::{RunRecord, Wait, release, with_lock},
@@ -24,9 +24,13 @@ use crate::{
 /// Runs `quorlock acquire`: takes the lock, prints the handle by which later commands refer to it,
 /// and exits without releasing it.
 pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
+    let config = options.config()?;
+    if !config.has_explicit_ttl() {
+        return Err(Failure::usage(NO_TTL));
+    }
     let mut defaults = Settings::default();
     defaults.label = Some(identity::parent_label());
-    acquire_and_print(options, defaults, None, |_, guard, _| {
+    acquire_and_print(options, &config.or(defaults), None, |_, guard, _| {
         guard.into_token();
         Ok(Exit::Code(0))
     })
@@ -35,22 +39,20 @@ pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
 /// Runs `quorlock hold`: takes the lock, prints the handle by which other commands refer to it, and
 /// keeps extending the lock until standard input ends, a signal ends the wait or the lock is lost.
 pub(crate) fn hold(options: &AcquireOptions) -> Result<Exit, Failure> {
-    acquire_and_print(options, Settings::default(), Some(KeepAlive::default()), hold_until_eof)
+    acquire_and_print(options, &options.config()?, Some(KeepAlive::default()), hold_until_eof)
 }
 
 /// Acquires the lock, prints its handle, and calls `work` with the guard. The handle is a string
-/// that identifies the lock to `quorlock extend` and `quorlock release`. `defaults` supplies the
-/// settings that are not configured elsewhere.
+/// that identifies the lock to `quorlock extend` and `quorlock release`.
 fn acquire_and_print(
     AcquireOptions { lock_args, json }: &AcquireOptions,
-    defaults: Settings,
+    config: &Config,
     keep_alive: Option<KeepAlive>,
     work: fn(&Locker, LockGuard, &Wait) -> Result<Exit, Failure>,
 ) -> Result<Exit, Failure> {
-    let config = Config::load(&lock_args.nodes, lock_args.settings(), Scope::Acquire)?.or(defaults);
     let ttl = config.settings().ttl.unwrap_or_default();
     let target = lock_args.target()?;
-    with_lock(lock_args, &config, keep_alive, &mut RunRecord::start(), |locker, guard, wait, _| {
+    with_lock(lock_args, config, keep_alive, &mut RunRecord::start(), |locker, guard, wait, _| {
         // If the handle cannot be printed, the guard is dropped and releases the lock.
         print_handle(&guard, target, ttl, *json)?;
         work(locker, guard, wait)
@@ -89,3 +91,8 @@ fn hold_until_eof(locker: &Locker, guard: LockGuard, wait: &Wait) -> Result<Exit
     }
     Ok(end)
 }
+
+const NO_TTL: &str = "acquire needs a TTL, because nothing extends its lock; use one of:
+  quorlock acquire --ttl 5m NAME  # the lock expires after five minutes
+  quorlock run NAME COMMAND       # hold the lock while a command runs
+  quorlock hold NAME              # hold the lock until standard input closes";

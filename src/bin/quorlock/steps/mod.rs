@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use self::handle::Handle;
 use crate::{
-    config::Config,
+    config::{Config, Scope},
     escape::quoted,
     exit::{self, Failure},
     output::print,
@@ -32,6 +32,12 @@ pub(crate) struct AcquireOptions {
     /// Print the handle, fencing token and validity as JSON.
     #[arg(long)]
     json: bool,
+}
+
+impl AcquireOptions {
+    fn config(&self) -> Result<Config, Failure> {
+        Config::load(&self.lock_args.nodes, self.lock_args.settings(), Scope::Acquire)
+    }
 }
 
 /// The `--json` output for a held lock.
@@ -105,20 +111,20 @@ pub(crate) fn help() -> String {
 
 const STEPS_HELP: &str = r#"A script whose steps are separate processes:
   lock=$(quorlock acquire -t 5m nightly-report) || exit
-  trap 'quorlock release "$lock"' EXIT   # also runs if a step fails
+  trap 'quorlock release "$lock" || exit $?' EXIT  # fails if the lock was lost
   ./first-step
   quorlock extend "$lock" || exit
   ./second-step
 
-Nothing extends the lock between these commands, so it expires during a step that
-takes longer than the TTL. If the steps can take any time, run the whole script
-under `quorlock run`, or keep the lock alive with `hold` (in bash):
+Nothing extends the lock between these commands, so `acquire` needs a TTL above
+the longest step, and within any ttl_max. If the steps can take any time, run
+the script under `quorlock run`, or keep the lock alive with `hold` (in bash):
   coproc quorlock hold nightly-report; read -r lock <&"${COPROC[0]}" || exit
 
 The handle is one word that contains the token, TTL, lock kind and resource
 names. Anyone who has it can extend or release the lock. With --fencing, a space
 and the fencing token follow it, which `extend` and `release` ignore:
-  lock=$(quorlock acquire --fencing nightly-report); fencing_token=${lock#* }
+  lock=$(quorlock acquire -t 5m --fencing report); fencing_token=${lock#* }
 
 JSON format (--json), written on one line. `fencing_token` is null without
 --fencing:
