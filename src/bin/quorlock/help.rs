@@ -50,7 +50,7 @@ fn examples(subcommand: &str) -> Option<&'static [&'static str]> {
         "acquire" => &[
             "lock=$(quorlock acquire -t 5m backup) || exit",
             "./backup",
-            "quorlock release \"$lock\"",
+            "quorlock release \"$lock\" || exit",
         ],
         "extend" => &["quorlock extend -t 5m \"$lock\" || exit"],
         "release" => &["quorlock release \"$lock\"", "quorlock release --force backup"],
@@ -72,7 +72,7 @@ const COMMON: &[(&str, &str)] = &[
     ("wait", "Limit the wait"),
     ("conflict_exit_code", "Exit code if the lock is held"),
     ("shell", "Run a shell command"),
-    ("ttl", "The lock's time to live (default: 30s)"),
+    ("ttl", "The lock's time to live (run and hold: 30s by default)"),
     ("shared", "Take a shared (read) lock"),
     ("permits", "Take one of N semaphore permits"),
     ("resources", "Repeat to lock several resources"),

@@ -41,7 +41,8 @@ pub(crate) fn reject_unsupported(run: &ArgMatches) -> Result<(), Failure> {
     match run.get_one::<OsString>("resource").filter(is_number) {
         Some(number) if !has_more => Err(Failure::usage(format_args!(
             "no command follows {}, and quorlock cannot lock a file descriptor; use `quorlock run \
-             NAME COMMAND`, or `lock=$(quorlock acquire NAME)` and later `quorlock release \"$lock\"`",
+             NAME COMMAND`, or `lock=$(quorlock acquire -t 5m NAME)` and later \
+             `quorlock release \"$lock\"`",
             truncated(&number.to_string_lossy())
         ))),
         _ => Ok(()),
