@@ -42,7 +42,7 @@ fn boolean_variables_accept_common_spellings() {
     }
     assert_eq!(setting("label", "yes"), "yes");
     assert_eq!(
-        ["1", "any", "no"].map(|value| setting("fencing", value)),
+        ["1", "Yes", "no"].map(|value| setting("fencing", value)),
         ["confirmed", "confirmed", "off"]
     );
 }

@@ -5,28 +5,19 @@ use crate::*;
 #[test]
 fn fencing_variable_accepts_the_words_of_the_file() {
     let servers = servers(1);
-    for (value, mode, warns) in [
-        ("one-round-trip", "one-round-trip", false),
-        ("confirmed\r", "confirmed", false),
-        ("\"off\"", "off", false),
-        ("YES", "confirmed", false),
-        ("0", "off", false),
-        ("none", "off", false),
-        ("Disabled", "off", false),
-        ("always", "confirmed", false),
-        ("enabled", "confirmed", false),
-        ("Fencing", "confirmed", false),
-        ("one-roundtrip", "confirmed", true),
-        ("quiet", "confirmed", true),
+    for (value, mode) in [
+        ("one-round-trip", "one-round-trip"),
+        ("confirmed\r", "confirmed"),
+        ("\"off\"", "off"),
+        ("YES", "confirmed"),
+        ("0", "off"),
     ] {
         let [shown, ran] = [&["config"][..], &["run", "r", "env"]]
             .map(|args| output(quorlock_on(&servers, args).env("QUORLOCK_FENCING", value)));
         assert!(stdout(&shown).contains(&format!("fencing = \"{mode}\"")), "{value}: {shown:?}");
         assert_eq!(stdout(&ran).contains("QUORLOCK_FENCING_TOKEN="), mode != "off", "{value}");
         for ended in [shown, ran] {
-            assert_code(&ended, 0);
-            let warnings = stderr(&ended).matches("QUORLOCK_FENCING").count();
-            assert_eq!(warnings, usize::from(warns), "{value}: {}", stderr(&ended));
+            assert_eq!((ended.status.code(), stderr(&ended)), (Some(0), ""), "{value}");
         }
     }
 }
@@ -52,38 +43,22 @@ fn fencing_mode_from_the_variable_reaches_the_nodes() {
 }
 
 #[test]
-fn plain_word_for_a_flag_causes_no_warning() {
+fn unknown_word_for_a_boolean_is_a_usage_error() {
     let servers = servers(1);
-    assert_code(&output(&mut quorlock_on(&servers, &["acquire", "-t", "1h", "held"])), 0);
-    for (variable, name, args) in [
-        ("QUORLOCK_CLEAR_ENV", "clear-env", &["r", "printenv", "QUORLOCK_NODES"][..]),
-        ("QUORLOCK_QUIET", "quiet", &["-n", "held", "true"]),
-        ("QUORLOCK_VERBOSE", "verbose", &["r", "true"]),
-    ] {
-        let is_silent = |value| {
-            let ended = output(run(&servers, args).env(variable, value));
-            assert!(!stderr(&ended).contains(variable), "{ended:?}");
-            ended.stdout.is_empty() && ended.stderr.is_empty()
-        };
-        let when_on = is_silent("true");
-        for value in [name, "Enabled", "always", "2"] {
-            assert_eq!(is_silent(value), when_on, "{variable}={value}");
+    let flags = ["CLEAR_ENV", "FENCING", "QUIET", "RELEASE_ON_FAILURE", "VERBOSE"];
+    for name in flags.into_iter().chain(["REPAIR", "RETRY_GROWS", "TRACKING", "WAIT_QUEUE"]) {
+        let variable = format!("QUORLOCK_{name}");
+        let job = |value| output(run(&servers, &["r", "echo", "ran"]).env(&variable, value));
+        for value in ["flase", "flase\r", "disabled", "2"] {
+            let refused = job(value);
+            assert_eq!((refused.status.code(), stdout(&refused)), (Some(64), ""), "{refused:?}");
+            assert!(stderr(&refused).contains(&variable), "{refused:?}");
         }
-        for value in ["disabled", "never"] {
-            assert_ne!(is_silent(value), when_on, "{variable}={value}");
+        for value in ["", "False", "off\r", "1", "YES"] {
+            assert_eq!(stdout(&job(value)), "ran\n", "{variable}={value}");
         }
-    }
-}
-
-#[test]
-fn unknown_word_for_a_flag_causes_a_warning() {
-    let servers = servers(1);
-    for value in ["disabeld", "fencing", "please"] {
-        let mut command = run(&servers, &["r", "printenv", "QUORLOCK_NODES"]);
-        let variables = ["QUORLOCK_CLEAR_ENV", "QUORLOCK_QUIET", "QUORLOCK_VERBOSE"];
-        let ended = output(command.envs(variables.map(|name| (name, value))));
-        assert!(ended.stdout.is_empty(), "{ended:?}");
-        assert!(variables.iter().all(|name| stderr(&ended).contains(name)), "{ended:?}");
+        let shown = output(quorlock_on(&servers, &["config"]).env(&variable, "flase"));
+        assert_eq!(stderr(&shown).matches(&variable).count(), 1, "{shown:?}");
     }
 }
 

@@ -3,11 +3,14 @@
 use std::{
     env,
     ffi::{OsStr, OsString},
-    num::NonZeroU32,
     os::unix::ffi::OsStringExt,
 };
 
-use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::{
+    Arg, Command,
+    builder::{BoolishValueParser, OsStringValueParser, TypedValueParser},
+    error::ErrorKind,
+};
 use quorlock::{Fencing, FileKind, NodeConfig, Settings};
 
 use super::{Scope, explain, unused};
@@ -16,10 +19,6 @@ use crate::{exit::Failure, output::log};
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
 const NODES_FILE: &str = "QUORLOCK_NODES_FILE";
 pub(crate) const PASSWORD: &str = "QUORLOCK_PASSWORD";
-
-/// The variables of flags that are not settings.
-const FLAGS: [&str; 4] =
-    ["QUORLOCK_CLEAR_ENV", "QUORLOCK_QUIET", "QUORLOCK_RELEASE_ON_FAILURE", "QUORLOCK_VERBOSE"];
 
 /// Variables that may contain passwords.
 pub(crate) const SECRETS: [&str; 2] = [NODES, PASSWORD];
@@ -47,17 +46,12 @@ pub(super) fn settings(
         layers.extend(nodes()?);
     }
     for key in KEYS.into_iter().filter(|key| !overridden.contains_key(*key)) {
-        let variable = format!("QUORLOCK_{}", key.to_ascii_uppercase());
+        let variable = variable_of(key);
         match read(key, &variable) {
             Ok(settings) => layers.extend(settings.map(|settings| (variable, settings))),
             Err(failure) if scope.uses(key) => return Err(failure),
             Err(_) if scope != Scope::Diagnose => {}
             Err(failure) => log(format_args!("warning: {}; it is ignored", failure.message)),
-        }
-    }
-    if matches!(scope, Scope::Acquire | Scope::Diagnose) {
-        for variable in FLAGS {
-            read_switch(variable, "true or false");
         }
     }
     Ok(layers)
@@ -68,61 +62,52 @@ fn read(key: &str, variable: &str) -> Result<Option<Settings>, Failure> {
     if value(variable).is_none() {
         return Ok(None);
     }
-    let parsed = text(variable).and_then(|value| {
-        setting(key, &value).map_err(|error| {
-            let value = explain::value(&value);
-            let reason = explain::reason(error.message());
-            Failure::usage(format_args!("invalid value {value} for {variable}: {reason}"))
-        })
-    });
-    // This variable also belongs to the flag `--fencing`, so it accepts any value.
-    if key == "fencing" && parsed.is_err() {
-        let is_on = read_switch(variable, "off, confirmed, one-round-trip, true or false");
+    let value = text(variable)?;
+    // This variable also belongs to the flag `--fencing`.
+    if let ("fencing", Some(is_on)) = (key, boolean(&value)) {
         let mut settings = Settings::default();
         settings.fencing = Some(if is_on { Fencing::Confirmed } else { Fencing::Off });
         return Ok(Some(settings));
     }
-    parsed.map(Some)
+    setting(key, &value).map(Some).map_err(|error| {
+        Failure::usage(invalid_value(&value, variable, &explain::reason(error.message())))
+    })
 }
 
-/// Reads the variable of a flag. Warns with the `expected` words if its meaning is unclear.
-fn read_switch(variable: &str, expected: &str) -> bool {
-    let Some(value) = value(variable) else { return false };
-    let value = value.to_string_lossy();
-    let is_on = is_on(&value);
-    if is_on && !is_affirmative(variable, &value) {
-        log(format_args!(
-            "warning: the unknown value {} for {variable} counts as true; expected {expected}",
-            explain::value(&value)
-        ));
-    }
-    is_on
+fn invalid_value(value: &str, variable: &str, reason: &str) -> String {
+    format!("invalid value {} for {variable}: {reason}", explain::value(value))
 }
 
-/// Returns `true` unless `value` is a negative, because scripts enable a flag with any word.
-pub(super) fn is_on(value: &str) -> bool {
-    let is_negative = |word: &&str| value.eq_ignore_ascii_case(word);
-    boolean(value)
-        .unwrap_or_else(|| !["disable", "disabled", "never", "none"].iter().any(is_negative))
-}
-
-/// Returns `true` if `value` clearly enables the flag of `variable`. Any other word may be a
-/// misspelled negative or fencing mode.
-fn is_affirmative(variable: &str, value: &str) -> bool {
-    let value = value.to_ascii_lowercase();
-    match &*value {
-        "active" | "always" | "enable" | "enabled" | "require" | "required" => true,
-        "clear" | "clear-env" | "clear_env" => variable == "QUORLOCK_CLEAR_ENV",
-        "fence" | "fenced" | "fencing" => variable == "QUORLOCK_FENCING",
-        "quiet" | "silent" => variable == "QUORLOCK_QUIET",
-        "debug" | "verbose" => variable == "QUORLOCK_VERBOSE",
-        _ => boolean(&value) == Some(true) || value.parse::<NonZeroU32>().is_ok(),
-    }
-}
-
-/// Returns the parser for a flag whose variable is in [`FLAGS`].
+/// Returns the parser for a flag that has a variable.
 pub(crate) fn flag_parser() -> impl TypedValueParser<Value = bool> {
-    OsStringValueParser::new().map(|value| is_on(&value.to_string_lossy()))
+    FlagParser
+}
+
+/// A parser for booleans whose error names the variable, because the flag itself takes no value.
+#[derive(Clone)]
+struct FlagParser;
+
+impl TypedValueParser for FlagParser {
+    type Value = bool;
+
+    fn parse_ref(
+        &self,
+        _: &Command,
+        flag: Option<&Arg>,
+        value: &OsStr,
+    ) -> clap::error::Result<bool> {
+        let value = value.to_string_lossy();
+        boolean(&value).ok_or_else(|| {
+            let variable = variable_of(flag.and_then(Arg::get_long).unwrap_or_default());
+            let message = invalid_value(&value, &variable, "expected true or false");
+            clap::Error::raw(ErrorKind::InvalidValue, message)
+        })
+    }
+}
+
+/// Returns the name of the variable for a setting or a long option.
+pub(super) fn variable_of(name: &str) -> String {
+    format!("QUORLOCK_{}", name.to_ascii_uppercase().replace('-', "_"))
 }
 
 /// Returns the parser for `--fencing`. Only a boolean in its variable sets the flag; other values
@@ -154,7 +139,7 @@ fn has_carriage_return(variable: impl AsRef<OsStr>) -> bool {
 
 /// Applies the rules of [`value`] to the environment variable behind a clap option. An empty
 /// variable counts as unset, and trailing carriage returns are stripped.
-pub(crate) fn normalize_variable(option: clap::Arg) -> clap::Arg {
+pub(crate) fn normalize_variable(option: Arg) -> Arg {
     let Some(variable) = option.get_env() else {
         return option;
     };
@@ -213,14 +198,9 @@ fn setting(key: &str, value: &str) -> Result<Settings, toml::de::Error> {
     })
 }
 
-/// Parses a boolean. Accepts the spellings that clap accepts in a flag's environment variable, such
-/// as `1`, `yes` and `off`.
-fn boolean(value: &str) -> Option<bool> {
-    match &*value.to_ascii_lowercase() {
-        "1" | "on" | "t" | "true" | "y" | "yes" => Some(true),
-        "0" | "off" | "f" | "false" | "n" | "no" => Some(false),
-        _ => None,
-    }
+/// Parses a boolean, such as `true`, `1`, `yes` or `off`.
+pub(super) fn boolean(value: &str) -> Option<bool> {
+    BoolishValueParser::new().parse_ref(&Command::default(), None, value.as_ref()).ok()
 }
 
 /// Reads the node list from `QUORLOCK_NODES`, or else from the file in `QUORLOCK_NODES_FILE`.

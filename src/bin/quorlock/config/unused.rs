@@ -8,7 +8,7 @@ use clap::{ArgMatches, Command, parser::ValueSource};
 use quorlock::{NodeConfig, Settings};
 
 use super::{
-    environment::{KEYS, is_on, value},
+    environment::{KEYS, boolean, value, variable_of},
     explain,
 };
 use crate::output::log;
@@ -57,7 +57,7 @@ pub(super) fn warn_about_misspelled_variables(is_argument: impl Fn(&str) -> bool
     for (name, _) in env::vars_os().filter(|(name, _)| value(name).is_some()) {
         let name = name.to_string_lossy();
         let Some(key) = intended_key(&name) else { continue };
-        let variable = format!("QUORLOCK_{}", key.to_ascii_uppercase());
+        let variable = variable_of(key);
         if value(&variable).is_none() && !is_argument(key) {
             log(format_args!(
                 "warning: the variable {} is ignored; did you mean {variable}?",
@@ -79,8 +79,9 @@ pub(crate) fn warn_about_option_variables(subcommand: &Command, given: &ArgMatch
             None | Some("resource" | "token") => continue,
             Some(name) => name,
         };
-        let variable = format!("QUORLOCK_{}", name.to_ascii_uppercase().replace('-', "_"));
-        let is_wanted = value(&variable).is_some_and(|value| is_on(&value.to_string_lossy()));
+        let variable = variable_of(name);
+        let is_wanted =
+            value(&variable).is_some_and(|value| boolean(&value.to_string_lossy()) != Some(false));
         let is_given =
             given.value_source(option.get_id().as_str()) == Some(ValueSource::CommandLine);
         if is_wanted && !is_given && intended_key(&variable).is_none() {
