@@ -132,3 +132,32 @@ fn variable_for_an_option_that_has_none_causes_a_warning() {
         assert_eq!(stderr(&ended).contains(&variable), warns, "{variable}: {ended:?}");
     }
 }
+
+#[test]
+fn bare_number_for_a_ttl_above_an_hour_causes_a_warning() {
+    let (servers, scratch) = (servers(1), Scratch::new("bare"));
+    for (name, ttl) in [("number", "30000"), ("text", "'30000'"), ("unit", "'30000s'")] {
+        let file = format!("[group.g]\nnodes = {:?}\nttl = {ttl}", servers.tcp_urls());
+        fs::write(scratch.path(name), file).unwrap();
+    }
+    for (script, source) in [
+        ("quorlock run -q --ttl 30000 r true", Some("--ttl")),
+        ("quorlock run --ttl-max 30000 r true", Some("--ttl-max")),
+        ("quorlock extend -t30000 $(quorlock acquire -t 1m held)", Some("--ttl")),
+        ("QUORLOCK_TTL=30000 quorlock run r true", Some("QUORLOCK_TTL")),
+        ("quorlock run --config number r true", Some("ttl in number, group g")),
+        ("quorlock run --config text r true", Some("ttl in text, group g")),
+        ("quorlock run --config unit r true", None),
+        ("quorlock run --config number -t 30000ms r true", None),
+        ("QUORLOCK_TTL=30000 quorlock run -t 3600 r true", None),
+        ("quorlock run --wait 30000 -t 8h r true", None),
+    ] {
+        let ended = output(&mut shell(&servers, &scratch, script));
+        assert_code(&ended, 0);
+        let warnings: Vec<_> =
+            stderr(&ended).lines().filter_map(|it| it.split(';').next()).collect();
+        let warning =
+            |source| format!("quorlock: warning: {source} is 30000 seconds, or 8.3 hours");
+        assert_eq!(warnings, Vec::from_iter(source.map(warning)), "{script}");
+    }
+}

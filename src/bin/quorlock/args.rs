@@ -11,7 +11,9 @@ use clap::{
 
 use crate::{
     check,
-    config::{NodeArgs, normalize_variable, warn_about_option_variables},
+    config::{
+        NodeArgs, normalize_variable, warn_about_bare_ttl_options, warn_about_option_variables,
+    },
     escape::printable,
     exit::Failure,
     help, manual,
@@ -108,6 +110,7 @@ impl Cli {
             let cli = Self::command();
             let subcommand = cli.find_subcommand(name).expect("clap has matched the subcommand");
             warn_about_option_variables(subcommand, given);
+            warn_about_bare_ttl_options(given);
         }
         let error = match parsed.and_then(|found| Self::from_arg_matches(&found)) {
             Ok(cli) => return Ok(Parsed::Command(cli.command)),
@@ -216,7 +219,8 @@ Environment:
 
 Durations:
   Write 500ms, 30s, 1m30s, 90 sec, 1.5h or 1d. A number without a unit is in
-  seconds, except in a node URL, which requires the unit.
+  seconds, except in a node URL, which requires the unit. Such a number causes a
+  warning if it gives a TTL above an hour.
 
 Configuration file:
   If --node or QUORLOCK_NODES lists the nodes, the file is used only if --group

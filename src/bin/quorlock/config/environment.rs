@@ -13,7 +13,7 @@ use clap::{
 };
 use quorlock::{Fencing, FileKind, NodeConfig, Settings};
 
-use super::{Scope, explain, unused};
+use super::{Scope, bare_ttl, explain, unused};
 use crate::{exit::Failure, output::log};
 
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
@@ -47,6 +47,9 @@ pub(super) fn settings(
     }
     for key in KEYS.into_iter().filter(|key| !overridden.contains_key(*key)) {
         let variable = variable_of(key);
+        if scope.uses(key) {
+            bare_ttl::warn(key, &text(&variable).unwrap_or_default(), &variable);
+        }
         match read(key, &variable) {
             Ok(settings) => layers.extend(settings.map(|settings| (variable, settings))),
             Err(failure) if scope.uses(key) => return Err(failure),

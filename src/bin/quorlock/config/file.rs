@@ -10,6 +10,7 @@ use quorlock::{FileKind, Settings};
 use serde::Deserialize;
 
 use super::{
+    bare_ttl,
     environment::{text, value},
     explain, invisible,
     nodes::NodeArgs,
@@ -95,10 +96,17 @@ pub(super) fn settings(
         let name = explain::name(&name);
         Failure::usage(format_args!("{path}: group {name} not found; the file defines {names}"))
     })?;
+    let source = format!("{path}, group {name}");
+    // `Settings` does not show whether a duration had a unit.
+    let written: toml::Table = text.parse().map_err(Failure::system)?;
+    if let Some(group) = written.get("group").and_then(|groups| groups.get(&name)) {
+        let overrides = toml::Table::try_from(&given).map_err(Failure::system)?;
+        bare_ttl::warn_about_group(group, &overrides, &source);
+    }
     if explicit_path(nodes).is_none() {
         warn_about_default_files(Some(used), &given.or(settings.clone()));
     }
-    Ok(Some((format!("{path}, group {name}"), settings)))
+    Ok(Some((source, settings)))
 }
 
 fn explicit_path(nodes: &NodeArgs) -> Option<PathBuf> {

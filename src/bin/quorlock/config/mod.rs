@@ -3,6 +3,7 @@
 //! In order of precedence, a setting comes from the arguments, the environment, the configuration
 //! file or the defaults.
 
+mod bare_ttl;
 mod environment;
 mod explain;
 mod file;
@@ -26,6 +27,7 @@ use quorlock::{
 };
 
 pub(crate) use self::{
+    bare_ttl::warn_about_bare_ttl_options,
     environment::{NODES, PASSWORD, SECRETS, fencing_parser, flag_parser, normalize_variable},
     nodes::NodeArgs,
     scope::Scope,
