@@ -42,6 +42,8 @@ pub(crate) enum Ending {
     NoSlot(u8),
     /// A node lists this many readers, and admits no more.
     TooManyReaders(u8),
+    /// The nodes have refused because of a key without an expiry, which is no lock.
+    OtherData,
     /// The request's deadline passed before the nodes had used up their time to reply.
     CutShort,
     /// A node is quarantined for this many milliseconds after its restart or failover.
@@ -198,7 +200,8 @@ impl Attempt {
     /// Returns `true` if the attempt failed because of other clients, and not because of the nodes.
     pub(crate) fn is_contended(&self) -> bool {
         let is_refused = self.refused() > 0 && self.granted() < self.quorum();
-        self.has_met_limit() || is_refused && !self.lacks_quorum()
+        self.has_met_limit()
+            || is_refused && !self.lacks_quorum() && self.ending != Ending::OtherData
     }
 
     /// Returns `true` if the lock has as many holders as it admits.
@@ -232,7 +235,9 @@ impl Attempt {
             Ending::TooManyReaders(limit) => {
                 format!("the resource has too many readers (the limit is {limit})")
             }
-            Ending::Voted | Ending::CutShort | Ending::Quarantined { .. } => ALREADY_LOCKED.into(),
+            Ending::Voted | Ending::OtherData | Ending::CutShort | Ending::Quarantined { .. } => {
+                ALREADY_LOCKED.into()
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use std::{error::Error, fmt, io, sync::Arc, time::Duration};
 
 use super::{
-    attempt::{ALREADY_LOCKED, Attempt, Vote},
+    attempt::{ALREADY_LOCKED, Attempt, Ending, Vote},
     config::ConfigError,
     node::NodeError,
     request::InvalidRequest,
@@ -26,6 +26,9 @@ pub enum AcquireError {
     Closed,
     /// The request got no quorum because other clients hold the resource or are trying to acquire
     /// it. Enough nodes were working for a quorum to be possible.
+    ///
+    /// One attempt cannot tell a holder from other data under the resource's key. A request that
+    /// waits can, if that key has no expiry.
     #[doc(alias("WouldBlock", "Busy"))]
     Contended(Box<Attempt>),
     /// The request's timeout or deadline passed. Exactly one of [`is_contended`](Self::is_contended)
@@ -80,8 +83,9 @@ impl AcquireError {
     /// may be free.
     ///
     /// This covers [`NoQuorum`](Self::NoQuorum), and every timeout that is not
-    /// [contended](Self::is_contended): the nodes were down, quarantined or overloaded, or the
-    /// timeout was [too short](Attempt::is_cut_short) for them to reply.
+    /// [contended](Self::is_contended): the nodes were down, quarantined or overloaded, the
+    /// timeout was [too short](Attempt::is_cut_short) for them to reply, or the resource's key has
+    /// no expiry and so holds other data.
     /// [`attempt`](Self::attempt) has each node's outcome.
     ///
     /// # Examples
@@ -110,6 +114,7 @@ impl fmt::Display for AcquireError {
             Self::DeadlineExceeded(Some(attempt)) => {
                 let cause = match attempt {
                     _ if attempt.is_contended() => &attempt.contention(),
+                    _ if attempt.ending == Ending::OtherData => OTHER_DATA,
                     _ if attempt.is_cut_short() => "the nodes had too little time to reply",
                     _ if attempt.granted() >= attempt.quorum() => TOO_LATE,
                     _ => "no quorum",
@@ -125,6 +130,8 @@ impl fmt::Display for AcquireError {
         }
     }
 }
+
+const OTHER_DATA: &str = "the key never expires, so it holds other data and not a lock; use another name or a key prefix";
 
 const TOO_LATE: &str =
     "the lock reached its caller too late to leave enough validity; raise the ttl";

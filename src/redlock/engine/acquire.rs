@@ -453,6 +453,7 @@ impl Engine {
             *cause = self.substitute_attempt(now, id).map(Box::new);
         }
         self.explain_quarantine(now, id, &mut error);
+        self.explain_other_data(now, id, &mut error);
         self.explain_own_lock(now, id, &mut error);
         self.stats.timed_out += u64::from(matches!(error, AcquireError::DeadlineExceeded(_)));
         self.output.emit(Event::NotAcquired { request: id, error });

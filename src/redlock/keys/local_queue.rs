@@ -40,6 +40,8 @@ pub(crate) struct LocalQueue {
     window: Option<usize>,
     /// The latest failed attempt, if it has met the lock's limit on holders.
     pub(crate) limit_met: Option<Box<Attempt>>,
+    /// Whether the latest conclusive check has found a key without an expiry in every quorum.
+    pub(crate) has_other_data: bool,
     /// The requests that are not active yet. There are none unless one is active.
     behind: BTreeMap<Position, (RequestId, SharingClass)>,
     /// The rank of each request in `behind`, by its serial number.
@@ -154,6 +156,7 @@ impl LocalQueue {
         }
         if self.active.is_empty() && self.behind.is_empty() {
             self.window = None;
+            self.has_other_data = false;
         }
     }
 

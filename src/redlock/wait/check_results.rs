@@ -146,6 +146,22 @@ impl CheckResults {
         self.blocked_key(quorum, |place| place.state != State::Reserved).is_some()
     }
 
+    /// Returns whether a key lacks an expiry in every quorum, so that no holder will free it.
+    /// Returns `None` if too few nodes have reported.
+    pub(super) fn has_endless_key(&self, quorum: Quorum) -> Option<bool> {
+        let is_endless = |place: &Place| place.state == State::Held && place.ttl.is_none();
+        if self.blocked_key(quorum, is_endless).is_some() {
+            return Some(true);
+        }
+        let may_be_endless = |report: &&NodeReport| match report.status {
+            Status::Taken { place, .. } => is_endless(&place),
+            status => status != Status::Open,
+        };
+        let mut keys = self.reports.chunks(self.nodes());
+        keys.all(|reports| reports.iter().filter(may_be_endless).count() <= quorum.spare())
+            .then_some(false)
+    }
+
     /// Returns the index of the first key for which every quorum reports a place that `blocks`.
     fn blocked_key(&self, quorum: Quorum, blocks: fn(&Place) -> bool) -> Option<usize> {
         let count = |reports: &[NodeReport]| {

@@ -35,7 +35,7 @@ macro_rules! assert_cause {
 fn locker_tells_its_own_lock_from_that_of_another() {
     let servers = Servers::start(3).unwrap();
     let locker = builder(&servers).keep_alive(KeepAlive::default()).connect().unwrap();
-    on_all(&servers, &["SET", "theirs", "another process"]);
+    on_all(&servers, &["SET", "theirs", "another process", "EX", "600"]);
     let _guard = locker.lock("ours").acquire().unwrap();
     assert_cause!(locker.lock("ours"), OWN);
     assert_cause!(locker.lock("ours").shared(), OWN);
@@ -56,7 +56,7 @@ fn local_locker_names_itself() {
 fn any_resource_of_a_multi_resource_lock_counts() {
     let servers = Servers::start(3).unwrap();
     let locker = builder(&servers).connect().unwrap();
-    on_all(&servers, &["SET", "theirs", "another process"]);
+    on_all(&servers, &["SET", "theirs", "another process", "EX", "600"]);
     let _guards =
         [locker.lock_all(["a", "b"]).acquire(), locker.lock("c").acquire()].map(Result::unwrap);
     assert_cause!(locker.lock("b"), OWN);
@@ -93,7 +93,7 @@ fn released_or_expired_guard_is_not_blamed() {
 
     let expired = locker.lock("expired").ttl(secs(1)).acquire().unwrap();
     eventually("the guard has expired", || !expired.is_valid());
-    on_all(&servers, &["SET", "expired", "another process"]);
+    on_all(&servers, &["SET", "expired", "another process", "EX", "600"]);
     assert_cause!(locker.lock("expired"), OTHER);
 }
 

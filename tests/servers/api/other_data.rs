@@ -1,12 +1,12 @@
-//! Other data under a lock's key makes the resource appear taken, and is no failure of a node.
+//! Other data under a lock's key keeps the resource from being locked, and is no failure of a node.
 
 use quorlock::{
     AcquireError, ExtendError, Fencing, KeyState, LostReason, ReleaseError, testing::Servers,
 };
-use test_support::{ms, on_all, patient_shared, secs, unhurried};
+use test_support::{block_on, ms, on_all, patient_shared, secs, unhurried};
 
 #[test]
-fn key_of_another_type_is_contended_for_every_kind() {
+fn try_on_a_key_of_another_type_is_contended_for_every_kind() {
     let servers = Servers::start(1).unwrap();
     let locker = patient_shared(servers.tcp_urls());
     ["r", "s:0"].iter().for_each(|key| on_all(&servers, &["HSET", key, "a", "b"]));
@@ -19,10 +19,41 @@ fn key_of_another_type_is_contended_for_every_kind() {
     for request in requests {
         let error = request.clone().try_acquire().unwrap_err();
         assert!(matches!(error, AcquireError::Contended(_)), "{request:?}: {error}");
-        let error = request.clone().timeout(ms(20)).acquire().unwrap_err();
-        assert!(error.is_contended() || error.attempt().unwrap().is_cut_short(), "{error}");
     }
     assert_eq!(locker.stats().unwrap().nodes[0].errors, 0);
+}
+
+/// The second caller of each pair waits in the local queue.
+#[test]
+fn wait_names_a_key_without_expiry_for_every_kind() {
+    let servers = Servers::start(3).unwrap();
+    for has_queue in [true, false] {
+        let locker = unhurried().nodes(servers.tcp_urls()).wait_queue(has_queue).connect().unwrap();
+        for write in [&["HSET", "r:0", "a", "b"][..], &["SET", "r:0", "data"]] {
+            on_all(&servers[..2], write);
+            let plain = locker.lock("r:0");
+            let kinds = [
+                plain.clone().shared(),
+                plain.clone().fencing(Fencing::Confirmed),
+                locker.lock_all(["free", "r:0"]),
+                locker.semaphore("r:0", 2),
+                locker.slots("r", 1),
+                plain.clone(),
+            ];
+            for request in kinds {
+                let pair = [(); 2].map(|()| request.clone().timeout(ms(500)).acquire_async());
+                for acquire in pair {
+                    let error = block_on(acquire).unwrap_err();
+                    assert!(error.is_unavailable(), "{request:?}: {error}");
+                    assert!(error.to_string().contains("holds other data"), "{error}");
+                }
+            }
+            on_all(&servers[..2], &["PEXPIRE", "r:0", "600000"]);
+            let error = plain.timeout(ms(500)).acquire().unwrap_err();
+            assert!(error.is_contended(), "{error}");
+            on_all(&servers, &["DEL", "r:0"]);
+        }
+    }
 }
 
 #[test]

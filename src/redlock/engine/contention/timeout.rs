@@ -31,6 +31,7 @@ impl Engine {
         let id = self.first_waiter(kind, resource)?;
         let mut error = self.timeout_error(now, id);
         self.explain_quarantine(now, id, &mut error);
+        self.explain_other_data(now, id, &mut error);
         self.explain_own_lock(now, id, &mut error);
         Some(error)
     }
@@ -69,6 +70,24 @@ impl Engine {
         if let Some((cause, ttl)) = causes.max_by_key(|(_, ttl)| *ttl) {
             let millis = u32::try_from(ttl.millis()).unwrap_or(u32::MAX);
             attempt.ending = self.quarantines.ending(cause, millis);
+        }
+    }
+
+    /// Replaces contention as the cause in the timeout `error` of request `id`, if the key never
+    /// expires. No other client is then doing the work.
+    pub(in crate::redlock::engine) fn explain_other_data(
+        &self,
+        now: Time,
+        id: RequestId,
+        error: &mut AcquireError,
+    ) {
+        let request = &self.requests[id];
+        if !error.is_contended() || !self.waiters.has_other_data(request) {
+            return;
+        }
+        if let AcquireError::DeadlineExceeded(attempt) = error {
+            let attempt = attempt.get_or_insert_with(|| Box::new(self.node_states(now, request)));
+            attempt.ending = Ending::OtherData;
         }
     }
 
