@@ -131,7 +131,8 @@ impl fmt::Display for AcquireError {
     }
 }
 
-const OTHER_DATA: &str = "the key never expires, so it holds other data and not a lock; use another name or a key prefix";
+const OTHER_DATA: &str = "the key never expires, so it holds other data and not a lock; \
+    use another name or a key prefix";
 
 const TOO_LATE: &str =
     "the lock reached its caller too late to leave enough validity; raise the ttl";

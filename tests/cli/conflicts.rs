@@ -69,12 +69,11 @@ fn conflict_does_not_wait_for_a_silent_node() {
 }
 
 #[test]
-fn key_of_another_type_is_named_as_the_cause() {
+fn status_names_a_key_of_another_type() {
     let servers = servers(1);
     servers[0].command(&["LPUSH", "r", "x"]).unwrap();
     let cause = "\"r\": not a lock: the key holds other data on 1 of 1 nodes; \
                  use another name or a --key-prefix\n";
-    assert_eq!(conflict(&servers, &["-n", "r"]), format!("quorlock: cannot lock {cause}"));
     let status = output(&mut quorlock_on(&servers, &["status", "r"]));
     assert_code(&status, 1);
     assert!(stdout(&status).ends_with(cause), "{status:?}");
@@ -108,7 +107,7 @@ fn release_with_a_dead_minority_is_not_reported_as_unconfirmed() {
 fn end_of_the_wait_does_not_hide_a_quorum_of_refusals() {
     let servers = servers(3);
     for server in servers.iter() {
-        server.command(&["SET", "r", "other"]).unwrap();
+        server.command(&["SET", "r", "other", "EX", "600"]).unwrap();
     }
     servers[2].pause().unwrap();
     let waiter = start(&mut quorlock_on(&servers, &["run", "-v", "-w", "3", "r", "true"]));

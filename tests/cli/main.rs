@@ -26,6 +26,7 @@ mod left_behind;
 mod lock_kinds;
 mod lost;
 mod manual;
+mod obstacles;
 mod operating;
 mod passwords;
 mod quarantine;

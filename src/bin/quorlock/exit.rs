@@ -14,7 +14,8 @@ use signal_hook::low_level::emulate_default_handler;
 pub(crate) const CONFLICT: u8 = 1;
 /// Exit code of `quorlock check` if locking works but there are warnings or faults.
 pub(crate) const FINDINGS: u8 = 1;
-/// Exit code for an invalid argument, environment variable or configuration file.
+/// Exit code for an invalid argument, environment variable or configuration file. That includes a
+/// resource whose key holds other data.
 pub(crate) const USAGE: u8 = 64;
 /// Exit code if too few nodes could vote in time to form a quorum, for example because they are
 /// unreachable or quarantined after a restart.
@@ -115,7 +116,7 @@ pub(crate) fn run_help() -> String {
 Exit codes:
   N    the command's exit code
   {CONFLICT:<3}  another client holds the lock, and --no-wait or --wait applied (see -E)
-  {USAGE:<3}  invalid argument, environment variable or configuration file
+  {USAGE:<3}  invalid argument, variable or configuration file, or other data in the key
   {NO_QUORUM:<3}  no quorum: too few nodes could vote
   {SYSTEM:<3}  operating system error, such as a failure to start a process
   {LOST:<3}  the lock was lost or --max-hold was reached (see --on-lost)
@@ -186,7 +187,7 @@ pub(crate) fn steps_help() -> String {
 Exit codes:
   0    success
   {CONFLICT:<3}  another client holds the lock (see -E), or --force released nothing
-  {USAGE:<3}  invalid argument, environment variable or configuration file
+  {USAGE:<3}  invalid argument, variable or configuration file, or other data in the key
   {NO_QUORUM:<3}  no quorum: too few nodes could vote
   {SYSTEM:<3}  operating system error, such as a failure to write the output
   {LOST:<3}  the lock is no longer held: it expired or was released

@@ -1,6 +1,6 @@
 //! Connecting to the nodes and acquiring the lock, until the wait times out or a signal arrives.
 
-use std::{collections::BTreeSet, pin::pin, time::Duration};
+use std::{collections::BTreeSet, future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use quorlock::{
     AcquireError, Attempt, Builder, ConnectError, Fencing, KeepAlive, LockGuard, LockRequest,
@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use super::{
     lock_args::LockArgs,
     notice::WaitNotice,
+    obstacle::{Obstacle, Search},
     quarantine,
     report::RunRecord,
     wait::{CHECK_INTERVAL, Wait},
@@ -64,14 +65,12 @@ pub(super) fn connect(
 ///
 /// Returns `Ok(Err(_))` if another client holds the lock.
 pub(super) fn acquire(
-    locker: &Locker,
-    builder: &Builder,
+    search: &Search<'_>,
     lock_args: &LockArgs,
-    target: &Target,
     keep_alive: Option<KeepAlive>,
-    wait: &Wait,
     record: &mut RunRecord,
 ) -> Result<Result<LockGuard, AcquireError>, Failure> {
+    let &Search { locker, builder, target, wait, .. } = search;
     let mut request = target.request(locker);
     if lock_args.fencing {
         request = request.fencing(Fencing::Confirmed);
@@ -89,11 +88,17 @@ pub(super) fn acquire(
         check_permits(None);
         notice.start_if_blocked(locker, target);
     };
-    let result = try_then_wait(locker, &request, lock_args, wait, on_check).map_err(interrupted)?;
+    let result = try_then_wait(search, &request, lock_args, on_check)?;
     drop(notice);
     let attempt = result.as_ref().map_or_else(AcquireError::attempt, |guard| Some(guard.attempt()));
     check_permits(attempt);
     attempt.into_iter().for_each(|attempt| record.record_votes(attempt));
+    // The library does not count a timeout on other data as contention.
+    let is_refused = matches!(result, Err(AcquireError::DeadlineExceeded(_)))
+        && attempt.is_some_and(|it| it.refused() > it.votes().len() - it.quorum());
+    if is_refused || result.as_ref().is_err_and(AcquireError::is_contended) {
+        wait.block_on(search.other_data(attempt)).map_err(interrupted)?.map_or(Ok(()), Err)?;
+    }
     match result {
         // If a signal arrived during the last attempt, drop the guard, which releases the lock.
         Ok(guard) => wait.signalled().map_or(Ok(Ok(guard)), |signal| Err(interrupted(signal))),
@@ -136,28 +141,29 @@ fn warn_about_permits(locker: &Locker, target: &Target, last: Option<&Attempt>) 
 /// A request's deadline also cuts its attempts short, so a short wait could miss a free lock on
 /// slow nodes. A limited wait therefore starts with the same complete attempt as `--no-wait`.
 fn try_then_wait(
-    locker: &Locker,
+    search: &Search<'_>,
     request: &LockRequest<'_, Locker>,
     lock_args: &LockArgs,
-    wait: &Wait,
     on_check: impl FnMut(),
-) -> Result<Result<LockGuard, AcquireError>, Signal> {
+) -> Result<Result<LockGuard, AcquireError>, Failure> {
+    let &Search { locker, wait, .. } = search;
     if wait.limit.is_none() {
-        return wait_for_lock(locker, request, wait, on_check);
+        return wait_for_lock(search, request, on_check);
     }
-    let first = match quarantine::first_attempt(locker, request, lock_args, wait)? {
+    let first = quarantine::first_attempt(locker, request, lock_args, wait).map_err(interrupted)?;
+    let first = match first {
         Err(error) if error.attempt().is_some() && wait.remaining() != Some(Duration::ZERO) => {
             error
         }
         result => return Ok(result),
     };
-    let result = wait_for_lock(locker, request, wait, on_check)?;
+    let result = wait_for_lock(search, request, on_check)?;
     Ok(result.map_err(|last| if shows_less(&last, &first) { first } else { last }))
 }
 
 /// Returns `true` if the wait ended before the `last` attempt could show as much as the `first`.
 fn shows_less(last: &AcquireError, first: &AcquireError) -> bool {
-    let Some(last) = last.attempt() else { return false };
+    let Some(last) = last.attempt() else { return last.is_contended() && first.is_contended() };
     let is_refused = |attempt: &Attempt| attempt.refused() >= attempt.quorum();
     let could_refuse =
         last.votes().filter(|(_, vote)| matches!(vote, Vote::Refused | Vote::Pending));
@@ -169,20 +175,32 @@ fn shows_less(last: &AcquireError, first: &AcquireError) -> bool {
     last.is_cut_short() || lacks_replies && first.attempt().is_some_and(is_refused)
 }
 
-/// Waits for the lock, and logs each new cause that it finds for a missing quorum. Returns `Err` if
-/// a signal interrupts the wait. Calls `on_check` every [`CHECK_INTERVAL`].
+/// Waits for the lock, and logs each new cause that it finds for a missing quorum. Calls `on_check`
+/// every [`CHECK_INTERVAL`].
+///
+/// Returns `Err` if a signal interrupts the wait or a key holds other data. Times out early if a
+/// minimum hold outlasts the wait.
 fn wait_for_lock(
-    locker: &Locker,
+    search: &Search<'_>,
     request: &LockRequest<'_, Locker>,
-    wait: &Wait,
     mut on_check: impl FnMut(),
-) -> Result<Result<LockGuard, AcquireError>, Signal> {
+) -> Result<Result<LockGuard, AcquireError>, Failure> {
+    let &Search { locker, wait, .. } = search;
     let timeout = wait.remaining().unwrap_or(Duration::MAX);
     let mut acquire = pin!(request.clone().timeout(timeout).acquire_async());
+    let mut obstacle = pin!(search.watch());
+    let mut end = pin!(poll_fn(|context| match acquire.as_mut().poll(context) {
+        Poll::Ready(result) => Poll::Ready(Ok(result)),
+        Poll::Pending => obstacle.as_mut().poll(context).map(|obstacle| match obstacle {
+            Obstacle::OtherData(failure) => Err(failure),
+            Obstacle::MinimumHold => Ok(Err(AcquireError::DeadlineExceeded(None))),
+        }),
+    }));
     let mut failures = FailureTracker::default();
     loop {
-        if let Some(result) = wait.block_on_timeout(acquire.as_mut(), CHECK_INTERVAL)? {
-            return Ok(result);
+        let result = wait.block_on_timeout(end.as_mut(), CHECK_INTERVAL).map_err(interrupted)?;
+        if let Some(result) = result {
+            return result;
         }
         on_check();
         if !failures.has_new_failures(locker) {
@@ -190,7 +208,7 @@ fn wait_for_lock(
         }
         // The pending request reports nothing until it completes, and restarting it would lose its
         // place in the queue. Make a separate attempt to get an error to print.
-        match wait.block_on(request.clone().try_acquire_async())? {
+        match wait.block_on(request.clone().try_acquire_async()).map_err(interrupted)? {
             Ok(guard) => return Ok(Ok(guard)),
             Err(error @ AcquireError::NoQuorum(_)) if failures.has_new_cause(&error) => {
                 log(format_args!("{error}; trying again"));

@@ -1,14 +1,12 @@
 //! Failures caused by another holder of the lock, including an enclosing `quorlock run`.
 
-use std::{
-    env, ffi::OsStr, future::poll_fn, os::unix::ffi::OsStrExt, pin::pin, sync::mpsc::channel,
-    task::Poll, thread, time::Duration,
-};
+use std::{env, ffi::OsStr, os::unix::ffi::OsStrExt, pin::pin, time::Duration};
 
 use quorlock::{AcquireError, Attempt, Builder, Locker, NodeStatus};
 
 use super::{
     lock_args::LockArgs,
+    obstacle::read_status,
     variables::{OUTER_TOKENS, RESOURCE, TOKEN, enclosing_tokens},
     wait::Wait,
 };
@@ -83,16 +81,8 @@ impl Conflict {
     /// The query runs on its own thread, because a node's URL can set a longer connect timeout.
     fn look_up(&self, builder: &Builder, resource: &[u8], wait: &Wait) -> Option<Vec<NodeStatus>> {
         let builder = builder.clone().connect_timeout(self.lookup_timeout);
-        let resource = resource.to_vec();
-        let waker = wait.waker.clone();
-        let (sender, receiver) = channel();
-        let query = move || {
-            let _ = sender.send(builder.status(resource));
-            waker.wake();
-        };
-        thread::Builder::new().name("quorlock-status".into()).spawn(query).ok()?;
-        let reply = pin!(poll_fn(|_| receiver.try_recv().map_or(Poll::Pending, Poll::Ready)));
-        wait.block_on_timeout(reply, self.lookup_timeout + LOOKUP_MARGIN).ok()??.ok()
+        let status = pin!(read_status(builder, resource, wait));
+        wait.block_on_timeout(status, self.lookup_timeout + LOOKUP_MARGIN).ok()??
     }
 }
 

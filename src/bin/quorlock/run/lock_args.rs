@@ -48,7 +48,8 @@ pub(crate) struct LockArgs {
 
     /// Fail if the lock is not acquired within this time. As with --no-wait, the first attempt gets
     /// the full connect and node timeouts; 0 makes only that attempt. That attempt can also wait
-    /// for a quarantine (see --no-wait). Default: wait indefinitely.
+    /// for a quarantine (see --no-wait). The wait ends early if a finished job's minimum hold
+    /// (--at-least) outlasts it. Default: wait indefinitely.
     #[arg(short, long, visible_alias = "timeout", value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     wait: Option<Duration>,
 

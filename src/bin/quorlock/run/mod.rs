@@ -7,6 +7,7 @@ mod destination;
 pub(crate) mod flock;
 pub(crate) mod lock_args;
 mod notice;
+mod obstacle;
 pub(crate) mod options;
 pub(crate) mod passwords;
 mod policy;
@@ -25,6 +26,7 @@ use self::{
     acquire::{acquire, connect},
     conflict::{Conflict, find_deadlock},
     destination::Destination,
+    obstacle::Search,
     policy::{HoldPolicy, OnLost},
     report::Loss,
     supervise::Supervisor,
@@ -107,7 +109,9 @@ pub(crate) fn with_lock(
         warn_about_even_count(nodes);
     }
     warn_about_nodes(&locker, settings.restart_guard.unwrap_or_default());
-    let result = match acquire(&locker, &builder, lock_args, &target, keep_alive, &wait, record) {
+    let search =
+        Search { locker: &locker, builder: &builder, config, target: &target, wait: &wait };
+    let result = match acquire(&search, lock_args, keep_alive, record) {
         Ok(Ok(guard)) => {
             let waited = record.acquired();
             // A job is rarely short enough to do without its watch.

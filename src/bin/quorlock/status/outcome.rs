@@ -124,6 +124,16 @@ pub(crate) fn reserved(nodes: &[NodeStatus]) -> usize {
     nodes.iter().filter(|node| node.is_reserved()).count()
 }
 
+/// Returns the number of nodes whose key has another type or no expiry, if they prevent a quorum.
+pub(crate) fn other_data(nodes: &[NodeStatus]) -> Option<usize> {
+    let is_other_data = |node: &&NodeStatus| match node.state() {
+        KeyState::NotALock => true,
+        state => state.holders().iter().any(|holder| holder.remaining.is_none()),
+    };
+    let count = nodes.iter().filter(is_other_data).count();
+    (count > nodes.len() - quorum(nodes)).then_some(count)
+}
+
 /// Returns the waiting clients that have a reservation on any node, without duplicates. Each acquire
 /// attempt uses a new lock token, so such a waiter is identified by its label if it has one.
 pub(crate) fn waiting(nodes: &[NodeStatus]) -> Vec<&Holder> {
