@@ -48,14 +48,12 @@ fn default_ttl_is_lowered_to_ttl_max() {
 #[test]
 fn example_crontab_runs_the_job_on_one_host() {
     let crontab = include_str!("../../examples/crontab");
-    // Skip the five schedule fields and the user.
-    let job = crontab.lines().last().and_then(|line| line.splitn(7, ' ').last()).expect("a job");
-    // The hosts that do not run the job wait until their timeout.
-    let job = job.replace("--wait 2m", "--wait 2");
+    // Skip the five schedule fields.
+    let job = crontab.lines().last().and_then(|line| line.splitn(6, ' ').last()).expect("a job");
     let job = job.replace("quorlock", env!("CARGO_BIN_EXE_quorlock"));
     let servers = servers(3);
     let does = |command: &str, hosts: usize| {
-        let line = job.replace("make-report", command);
+        let line = job.replace("./backup", command);
         let host = |_| {
             let mut shell = Command::new("sh");
             shell.args(["-c", &line]).env("QUORLOCK_NODES", servers.tcp_urls().join(","));

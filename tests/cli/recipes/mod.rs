@@ -66,6 +66,13 @@ fn example_crontab_waits_a_minute_longer_than_its_longest_ttl() {
     assert!(EXAMPLE_CRONTAB.contains(&wait), "examples/crontab lacks {wait}");
 }
 
+#[test]
+fn every_crontab_has_the_same_line() {
+    let (_, line) = parse_crontab(EXAMPLE_CRONTAB);
+    assert!(line.contains(" --max-hold "), "{line}");
+    blocks("crontab").iter().for_each(|crontab| assert_eq!(parse_crontab(crontab).1, line));
+}
+
 /// Runs `recipe` on a server that has just started.
 fn run_during_quarantine(recipe: fn(copies::Connect<'_>)) {
     let servers = servers(1);
@@ -122,9 +129,7 @@ impl Site {
 
     /// Runs each crontab twice, as two hosts with different clocks would.
     fn run_crontabs(&self) {
-        // The second host waits until its timeout.
-        let example = EXAMPLE_CRONTAB.replace("--wait 2m", "--wait 1");
-        for crontab in blocks("crontab").into_iter().chain([example]) {
+        for crontab in blocks("crontab").into_iter().chain([EXAMPLE_CRONTAB.into()]) {
             let (exports, line) = parse_crontab(&crontab);
             let job = last_program(line);
             assert_ran(&self.run(&format!("{exports}{line}\n{line}"), &[job]), &[job]);
@@ -181,10 +186,10 @@ fn blocks(language: &str) -> Vec<String> {
 fn parse_crontab(crontab: &str) -> (String, &str) {
     let variables = crontab.lines().filter(|line| line.starts_with("QUORLOCK_"));
     let exports = variables.map(|line| format!("export {line}\n")).collect();
-    // A line starts with five schedule fields. In /etc/cron.d, the user follows them.
+    // A line starts with five schedule fields.
     let line = crontab.lines().last().expect("a job");
     let command = line.splitn(6, ' ').last().expect("a command line");
-    (exports, command.trim_start_matches("root "))
+    (exports, command)
 }
 
 fn last_program(line: &str) -> &str {

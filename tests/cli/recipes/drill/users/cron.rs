@@ -17,7 +17,7 @@ use super::{KEYS, builder};
 use crate::{
     Running, assert_code,
     recipes::{
-        EXAMPLE_CRONTAB, blocks,
+        EXAMPLE_CRONTAB,
         copies::once,
         drill::{
             TTL,
@@ -31,12 +31,10 @@ use crate::{
 /// The smallest fleet in which a job can run twice.
 const HOSTS: usize = 2;
 
-/// The documented crontab that does not wait.
-static CRONTAB: LazyLock<String> = LazyLock::new(|| {
-    blocks("crontab").into_iter().find(|block| block.contains(" -n ")).expect("a crontab with -n")
-});
+/// The documented crontab, changed so that it does not wait.
+static CRONTAB: LazyLock<String> = LazyLock::new(|| EXAMPLE_CRONTAB.replace(" --wait 2m ", " -n "));
 
-/// Runs the documented crontab over one quarantine after the routine, on a fleet that has used the
+/// Runs that crontab over one quarantine after the routine, on a fleet that has used the
 /// nodes before and on a new one.
 pub(super) fn run_fleet(mut cell: Cell) {
     // Yesterday's job waits for the new servers, and its minimum hold is over.
@@ -50,10 +48,13 @@ pub(super) fn run_fleet(mut cell: Cell) {
     assert_runs_once("the new fleet's job", new);
 }
 
-/// Runs `examples/crontab` right after the routine. A second host would wait for two minutes.
+/// Runs `examples/crontab` right after the routine.
 pub(super) fn run_example(mut cell: Cell) {
     cell.await_routine();
-    assert_runs_once("the job", [start_host(&cell, "example/", EXAMPLE_CRONTAB)]);
+    assert_runs_once(
+        "the job",
+        [(); HOSTS].map(|()| start_host(&cell, "example/", EXAMPLE_CRONTAB)),
+    );
 }
 
 /// Runs the library's recipe for a nightly job over one quarantine after the routine.

@@ -28,7 +28,7 @@ pub(super) const LEADER_KEY: &str = "scheduler";
 
 /// A key in each hash slot that the users lock.
 pub(super) const KEYS: [&str; 6] =
-    ["{orders}", LEADER_KEY, "old/backup", "new/backup", "example/report", "recipe/nightly"];
+    ["{orders}", LEADER_KEY, "old/backup", "new/backup", "example/backup", "recipe/nightly"];
 
 /// The timeout that the runbook recommends.
 const TIMEOUT: Duration = TTL.saturating_add(TIMEOUT_MARGIN);
