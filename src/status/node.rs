@@ -3,9 +3,9 @@
 use std::{cmp::Reverse, time::Duration};
 
 use crate::{
-    driver::inspect::{KeyStatus, holds::Holds, queues::Queue},
+    driver::inspect::{KeyStatus, holds::Holds, queues::Queue, starts::Start},
     error::NodeError,
-    types::{Holder, KeyState, Waiter, holders},
+    types::{Holder, KeyState, Token, Waiter, holders},
 };
 
 /// The state of a resource on one node. Returned by [`Builder::status`](crate::Builder::status).
@@ -18,13 +18,14 @@ pub struct NodeStatus {
     pub(super) queue: Queue,
     pub(super) holds: Holds,
     pub(super) unfit: Option<NodeError>,
+    pub(super) start: Option<Start>,
     pub(super) tells: Option<bool>,
 }
 
 impl NodeStatus {
     pub(super) fn new(name: Box<str>, status: KeyStatus, tells: Option<bool>) -> Self {
-        let KeyStatus { state, is_reserved, queue, holds, unfit, master } = status;
-        Self { name, master, state, is_reserved, queue, holds, unfit, tells }
+        let KeyStatus { state, is_reserved, queue, holds, unfit, start, master } = status;
+        Self { name, master, state, is_reserved, queue, holds, unfit, start, tells }
     }
 
     /// Returns the node's [name](crate::NodeConfig::name), which is its address without
@@ -71,13 +72,21 @@ impl NodeStatus {
         self.is_reserved
     }
 
-    /// Returns the reason why the node cannot vote even though it replies. Either it does not allow
-    /// Lua scripts, or an ACL permission is missing.
+    /// Returns the reason why the node cannot vote even though it replies: it does not allow Lua
+    /// scripts, an ACL permission is missing, or it is [quarantined](NodeError::Restarted) because
+    /// it has just started.
     ///
-    /// `None` does not prove that the node can vote. For example, the quarantine after a restart is
-    /// not checked.
+    /// `None` does not prove that the node can vote. The quarantine after a failover is not checked,
+    /// and a [`Watch`](crate::Watch) checks none.
     pub fn unfit(&self) -> Option<&NodeError> {
         self.unfit.as_ref()
+    }
+
+    /// Returns the server's uptime if it has started after the date in `token`.
+    #[doc(hidden)]
+    pub fn __restart_since(&self, token: &Token) -> Option<Duration> {
+        let start = self.start?;
+        (start.second > token.date()?.into()).then_some(start.uptime)
     }
 
     /// Returns whether the node notifies a [`Watch`](crate::Watch) of changes.
@@ -233,6 +242,7 @@ mod tests {
             queue,
             holds: Holds::default(),
             unfit: None,
+            start: None,
             master: None,
         };
         NodeStatus::new("".into(), status, None)

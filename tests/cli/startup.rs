@@ -196,3 +196,53 @@ fn assert_forgotten_lock_lasts_until_its_release(mut node: NewNode, name: &str) 
     assert_eq!(scratch.line("log"), "ran");
     assert_code(&waiter.output(), 0);
 }
+
+#[test]
+fn extend_and_release_name_a_restart_since_the_acquire() {
+    let mut node = NewNode::plain();
+    let acquired = output(&mut node.quorlock(&["acquire", "-t", "10m", "r"]));
+    let taken_at = node.uptime();
+    eventually("the next second", || node.uptime() > taken_at);
+    node.servers[0].restart(Data::Wipe).expect("it restarts");
+    let later = output(&mut node.quorlock(&["acquire", "-t", "10m", "r"]));
+    assert_code(&output(&mut node.quorlock(&["release", stdout(&later)])), 0);
+    for step in ["extend", "release"] {
+        for (handle, cause) in
+            [(&acquired, "is gone after a restart of 127.0.0.1:"), (&later, "has expired or was")]
+        {
+            let lost = output(&mut node.quorlock(&[step, stdout(handle)]));
+            assert_code(&lost, 75);
+            assert!(stderr(&lost).contains(cause), "{lost:?}");
+        }
+    }
+}
+
+#[test]
+fn status_names_the_startup_quarantine_while_it_lasts() {
+    let status = |node: &NewNode| stdout(&output(&mut node.quorlock(&["status", "r"]))).to_owned();
+    eventually("a status in time", || {
+        let node = NewNode::plain();
+        let early = status(&node);
+        if node.uptime() >= node.end {
+            return false;
+        }
+        assert!(early.contains("free on 1 of 1 nodes, but quarantined for another"), "{early}");
+        eventually("its end", || node.uptime() >= node.end);
+        assert!(!status(&node).contains("quarantined"));
+        true
+    });
+}
+
+#[test]
+fn status_follows_the_configured_restart_guard() {
+    let servers =
+        Servers::start_each(3, ordinary_server().persistent(true)).expect("servers start");
+    for (guard, is_quarantined) in [("always", true), ("trust-persisted", false), ("off", false)] {
+        let mut status = quorlock_on(&servers, &["status", "r"]);
+        let free =
+            output(status.env("QUORLOCK_RESTART_GUARD", guard).env("QUORLOCK_TTL_MAX", "1h"));
+        assert_code(&free, 1);
+        let lines = stdout(&free).matches("quarantined for another").count();
+        assert_eq!(lines, if is_quarantined { 4 } else { 0 }, "{free:?}");
+    }
+}

@@ -190,7 +190,7 @@ Exit codes:
   {USAGE:<3}  invalid argument, variable or configuration file, or other data in the key
   {NO_QUORUM:<3}  no quorum: too few nodes could vote
   {SYSTEM:<3}  operating system error, such as a failure to write the output
-  {LOST:<3}  the lock is no longer held: it expired or was released
+  {LOST:<3}  the lock is no longer held: it expired, was released or a node lost it
 If a signal interrupts `hold` or the wait for a lock, quorlock releases the lock
 and terminates with that signal. `hold` watches standard input only if it is a
 pipe, socket or terminal. With a file or /dev/null, it waits for a signal."

@@ -61,6 +61,8 @@ pub(super) struct BlockingConnection {
     notification: Option<Notification>,
     /// The key whose invalidations are reported as [`Notification::Queue`].
     queue_key: Option<Box<[u8]>>,
+    /// Whether the socket stays on this machine.
+    is_local: bool,
 }
 
 /// The subject of a push message. Later variants are more significant.
@@ -101,7 +103,7 @@ impl BlockingConnection {
         let connection = Untracked::for_inspection(handshake, NO_TIME);
         let deadline = Deadline::new(Instant::now().into());
         let stream = Box::new(io::empty());
-        Self { connection, stream, deadline, notification: None, queue_key: None }
+        Self { connection, stream, deadline, notification: None, queue_key: None, is_local: false }
     }
 
     /// Connects to `node` and completes a handshake with the given settings.
@@ -170,7 +172,7 @@ impl BlockingConnection {
         self.notification = None;
         self.set_deadline(deadline);
         self.connection.start_connecting(NO_TIME);
-        self.stream = socket(node, self.deadline.clone())?;
+        (self.stream, self.is_local) = socket(node, self.deadline.clone())?;
         Ok(())
     }
 
@@ -201,6 +203,11 @@ impl BlockingConnection {
     /// Returns `true` if the handshake has shown that the server runs in cluster mode.
     pub(super) fn is_cluster_mode(&self) -> bool {
         self.handshake().capabilities().identity.is_cluster_mode
+    }
+
+    /// Returns `true` if the connection uses loopback or a Unix socket.
+    pub(super) fn is_local(&self) -> bool {
+        self.is_local
     }
 
     /// Raises the reply size limits, so that a cluster's slot map or a page of keys fits. Call this
@@ -332,15 +339,16 @@ impl<S: AsFd + Write> Write for Timed<S> {
     }
 }
 
-/// Opens a TCP or Unix socket to `node` before `deadline`.
-fn socket(node: &NodeConfig, deadline: Deadline) -> Result<Box<dyn Stream>, NodeError> {
+/// Opens a TCP or Unix socket to `node` before `deadline`. Also returns whether it stays on this
+/// machine.
+fn socket(node: &NodeConfig, deadline: Deadline) -> Result<(Box<dyn Stream>, bool), NodeError> {
     let until = deadline.get();
     let socket = match node.address() {
         Address::Unix(path) => {
             // A blocking connect would wait for as long as the server's backlog is full.
             let socket = BlockingUnixStream::from(connect_unix(path)?);
             socket.set_nonblocking(false)?;
-            return Ok(Box::new(Timed { socket, deadline }));
+            return Ok((Box::new(Timed { socket, deadline }), true));
         }
         Address::Tcp { host: Host::Ip(ip), port } => {
             connect(node.address(), &[(*ip, *port).into()], until)?
@@ -353,7 +361,8 @@ fn socket(node: &NodeConfig, deadline: Deadline) -> Result<Box<dyn Stream>, Node
         // The caller must resolve a cluster or sentinel service to one server first.
         Address::Cluster(_) | Address::Service(_) => return Err(NodeError::Connecting),
     };
-    Ok(Box::new(Timed { socket, deadline }))
+    let is_local = socket.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
+    Ok((Box::new(Timed { socket, deadline }), is_local))
 }
 
 /// Blocks until one of the `addresses` of `node` has accepted a connection.

@@ -10,6 +10,7 @@ pub(crate) mod holds;
 mod masters;
 pub(crate) mod queues;
 pub(crate) mod search;
+pub(crate) mod starts;
 mod trial;
 pub(crate) mod visit;
 
@@ -25,10 +26,11 @@ use self::{
     holds::Holds,
     masters::{Master, follow_redirect, is_redirect, masters, on_each_master, unowned},
     queues::Queue,
+    starts::Start,
 };
 use super::{connect::probe_key, link::files::read_timeout_error, sentinels::resolve_master};
 use crate::{
-    config::{Config, NodeConfig},
+    config::{Config, NodeConfig, RestartGuard},
     error::NodeError,
     redlock::wire::{
         handshake::HandshakeConfig,
@@ -47,8 +49,9 @@ pub(crate) struct KeyStatus {
     pub(crate) queue: Queue,
     pub(crate) holds: Holds,
     /// The error if the node replied but cannot vote because commands or ACL permissions are
-    /// missing. Other causes, such as a restart quarantine, are not reported here.
+    /// missing, or because it has just started.
     pub(crate) unfit: Option<NodeError>,
+    pub(crate) start: Option<Start>,
     /// The address of the master that was queried, for a sentinel or cluster node.
     pub(crate) master: Option<Box<str>>,
 }
@@ -97,13 +100,21 @@ impl KeyStatus {
         let holds = Holds::from_ages(mem::take(&mut key.ages));
         let state = key.into_state(queue.as_ref().ok().and_then(|queue| queue.entries.first()));
         let unfit = connection.handshake().unusable_reason();
-        Self { state, is_reserved, queue, holds, unfit, master: node.master() }
+        Self { state, is_reserved, queue, holds, unfit, start: None, master: node.master() }
+    }
+
+    fn record_start(&mut self, start: Start) {
+        self.start = Some(start);
+        if let Some(stays_away) = start.quarantine {
+            self.unfit.get_or_insert(NodeError::Restarted { stays_away });
+        }
     }
 
     fn unknown(error: NodeError, master: Option<Box<str>>) -> Self {
         let state = KeyState::Unknown(error.clone());
         let queue = Err(error);
-        Self { state, is_reserved: false, queue, holds: Holds::default(), unfit: None, master }
+        let holds = Holds::default();
+        Self { state, is_reserved: false, queue, holds, unfit: None, start: None, master }
     }
 }
 
@@ -117,7 +128,8 @@ fn read_keys(
     deadline: Instant,
 ) -> Result<Vec<KeyStatus>, NodeError> {
     let node = &*master.node;
-    let handshake = HandshakeConfig { probe_key, ..basic_handshake(node, config)? };
+    let persistence = config.restart_guard == RestartGuard::TrustPersisted;
+    let handshake = HandshakeConfig { probe_key, persistence, ..basic_handshake(node, config)? };
     let mut connection =
         BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
     let read_at = Instant::now();
@@ -134,9 +146,11 @@ fn read_keys(
         Err(error) => KeyStatus::unknown(error, node.master()),
     };
     let mut statuses: Vec<_> = states.into_iter().zip(queues).map(status).collect();
-    if is_usable {
-        // After a failure, the holders are shown without their ages.
-        let _ = holds::read(&mut connection, keys, &mut statuses, read_at);
+    // After a failure, the holders are shown without their ages.
+    if is_usable && holds::read(&mut connection, keys, &mut statuses, read_at).is_ok() {
+        if let Some(start) = starts::read(&mut connection, config) {
+            statuses.iter_mut().for_each(|status| status.record_start(start));
+        }
     }
     Ok(statuses)
 }

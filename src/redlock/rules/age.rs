@@ -110,7 +110,7 @@ impl Age {
 
 /// The longest start-up quarantine on another machine, so that a long TTL does not block a new
 /// server for long.
-const REMOTE_LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const REMOTE_LIMIT: Duration = Duration::from_secs(30);
 
 /// The longest start-up quarantine on this machine. At least half of it remains for a holder, which
 /// tries to reconnect four times a second.

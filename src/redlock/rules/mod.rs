@@ -17,7 +17,7 @@ pub mod tie;
 pub mod watch;
 
 pub(crate) use self::{
-    age::Age,
+    age::{Age, REMOTE_LIMIT},
     cache_credit::CacheCredit,
     cache_pauses::CachePauses,
     fence::{Fence, TokenBlock},

@@ -215,6 +215,12 @@ impl Config {
         let mut own = settings.clone();
         self.scope.clear_unused(&mut own);
         let mut builder = Builder::from(own);
+        if self.scope == Scope::Observe {
+            // These settings decide whether a node is shown as quarantined. They must not be rejected.
+            let longest = settings.ttl_max.or(settings.ttl).unwrap_or(DEFAULT_TTL);
+            builder = builder.ttl(longest.clamp(TTL_MIN, TTL_MAX));
+            builder = builder.restart_guard(settings.restart_guard.unwrap_or_default());
+        }
         if settings.label.is_none() {
             builder = builder.label(identity::label());
         }
@@ -272,3 +278,6 @@ const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
 /// The library's lower limit for a TTL. An invalid `ttl_max` must not make the default invalid too.
 const TTL_MIN: Duration = Duration::from_millis(10);
+
+/// The library's upper limit for a TTL.
+const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);

@@ -1,6 +1,9 @@
 //! The overall state of a lock, derived from the states that the nodes report.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use quorlock::{Holder, KeyState, LockState, NodeError, NodeStatus, WaitMode, Waiter};
 
@@ -132,6 +135,19 @@ pub(crate) fn other_data(nodes: &[NodeStatus]) -> Option<usize> {
     };
     let count = nodes.iter().filter(is_other_data).count();
     (count > nodes.len() - quorum(nodes)).then_some(count)
+}
+
+/// Returns the time for which quarantines keep a quorum of nodes from voting, if they do.
+pub(crate) fn quarantine(nodes: &[NodeStatus]) -> Option<Duration> {
+    let time_to_vote = |node: &NodeStatus| match (node.state(), node.unfit()) {
+        (KeyState::Unknown(_), _) => None,
+        (_, Some(NodeError::Restarted { stays_away })) => Some(*stays_away),
+        (_, Some(_)) => None,
+        (_, None) => Some(Duration::ZERO),
+    };
+    let mut times: Vec<_> = nodes.iter().filter_map(time_to_vote).collect();
+    times.sort_unstable();
+    times.get(quorum(nodes) - 1).copied().filter(|time| !time.is_zero())
 }
 
 /// Returns the waiting clients that have a reservation on any node, without duplicates. Each acquire

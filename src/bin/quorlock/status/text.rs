@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, slice, time::Duration};
 use quorlock::{Holder, KeyState, NodeError, NodeStatus, Waiter};
 
 use super::outcome::{
-    HolderVotes, Outcome, WaiterVotes, has_holder_list, holders, mode_name, queue, queue_error,
-    quorum, reserved, waiting,
+    HolderVotes, Outcome, WaiterVotes, has_holder_list, holders, mode_name, quarantine, queue,
+    queue_error, quorum, reserved, waiting,
 };
 use crate::{
     escape::{printable, unescape},
@@ -137,7 +137,13 @@ impl Renderer {
                     _ => permits(listed),
                 }
             }
-            Outcome::Free(free) => format!("free on {free} of {total} nodes"),
+            Outcome::Free(free) => match quarantine(nodes) {
+                Some(left) => format!(
+                    "free on {free} of {total} nodes, but quarantined for another {} after a restart",
+                    duration(left)
+                ),
+                None => format!("free on {free} of {total} nodes"),
+            },
             Outcome::Split => blocked(nodes).unwrap_or_else(|| {
                 format!("split: no client holds it on a quorum ({quorum} of {total} nodes)")
             }),
@@ -223,7 +229,7 @@ fn duration(time: Duration) -> String {
 }
 
 /// Formats a number of seconds in its two largest units, such as `3d4h` or `30d`.
-fn in_units(secs: u64) -> String {
+pub(crate) fn in_units(secs: u64) -> String {
     const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)];
     let Some(index) = UNITS[..3].iter().position(|(_, unit)| secs >= *unit) else {
         return format!("{secs}s");

@@ -53,7 +53,7 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
     let locker = connect(&config, &target)?;
     let guard = match target.request(&locker).ttl(ttl).adopt(&token) {
         Ok(guard) => guard,
-        Err(AcquireError::NotHeld(_)) => return Err(lost_error(&config, &target)?),
+        Err(AcquireError::NotHeld(_)) => return Err(lost_error(&config, &target, &token)?),
         Err(AcquireError::InvalidRequest(error)) => return Err(Failure::usage(error)),
         Err(error) => {
             let holders_differ = error.attempt().is_some_and(|attempt| {

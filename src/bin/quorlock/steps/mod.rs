@@ -9,18 +9,21 @@ pub(crate) mod release;
 use std::{os::unix::ffi::OsStrExt, time::Duration};
 
 use clap::Args;
-use quorlock::{Builder, FencingToken, LockGuard, Locker, RestartGuard};
+use quorlock::{Builder, FencingToken, LockGuard, Locker, NodeStatus, RestartGuard, Token};
 use serde::Serialize;
 
 use self::handle::Handle;
 use crate::{
     config::{Config, Scope},
-    escape::quoted,
+    escape::{printable, quoted},
     exit::{self, Failure},
     output::print,
     resource::Target,
     run::LockArgs,
-    status::text::Renderer,
+    status::{
+        outcome::quorum,
+        text::{Renderer, in_units},
+    },
 };
 
 /// The options of `acquire` and `hold`.
@@ -84,24 +87,39 @@ fn connect_with(config: &Config, mut builder: Builder) -> Result<Locker, Failure
     Ok(connected.inspect_err(|error| config.explain_rejected_password([error]))?)
 }
 
-/// Returns `Ok` with a failure that reports the lock as lost and shows the current state of each
-/// resource. Returns `Err` if that state cannot be read because the nodes' configuration is
+/// Returns `Ok` with a failure that reports the lock of `token` as lost and shows the current state
+/// of each resource. Returns `Err` if that state cannot be read because the nodes' configuration is
 /// invalid.
-fn lost_error(config: &Config, target: &Target) -> Result<Failure, Failure> {
+fn lost_error(config: &Config, target: &Target, token: &Token) -> Result<Failure, Failure> {
     let mut states = Vec::new();
+    let mut cause = None;
     for resource in target.resources.iter().map(|resource| resource.as_bytes()) {
-        let state = Renderer::new(false).line(&config.status(resource)?);
+        let nodes = config.status(resource)?;
+        cause = cause.or_else(|| describe_restarts(&nodes, token));
+        let state = Renderer::new(false).line(&nodes);
         states.push(match target.resources.len() {
             1 => state,
             _ => format!("{}: {state}", quoted(resource)),
         });
     }
     let message = format!(
-        "the lock on {} has expired or was released; current state: {}",
+        "the lock on {} {}; current state: {}",
         target.quoted(),
+        cause.as_deref().unwrap_or("has expired or was released"),
         states.join("; ")
     );
     Ok(Failure::new(exit::LOST, message))
+}
+
+/// Names the nodes that have restarted since the lock of `token` was taken, if they explain its loss.
+fn describe_restarts(nodes: &[NodeStatus], token: &Token) -> Option<String> {
+    let describe = |node: &NodeStatus| {
+        let uptime = node.__restart_since(token)?;
+        Some(format!("{} ({} ago)", printable(node.name()), in_units(uptime.as_secs())))
+    };
+    let restarts: Vec<_> = nodes.iter().filter_map(describe).collect();
+    let is_enough = restarts.len() > nodes.len() - quorum(nodes);
+    is_enough.then(|| format!("is gone after a restart of {}", restarts.join(", ")))
 }
 
 /// Returns the help text that follows the options of `acquire`, `extend`, `release` and `hold`.

@@ -99,7 +99,7 @@ fn release(config: &Config, token: &Token, candidates: &[Target]) -> Result<Exit
     let _ = locker.close(CLOSE_TIMEOUT);
     match released {
         Ok(()) => Ok(Exit::Code(0)),
-        Err(ReleaseError::NotHeld(_)) => Err(lost_error(config, &candidates[0])?),
+        Err(ReleaseError::NotHeld(_)) => Err(lost_error(config, &candidates[0], token)?),
         Err(error) => Err(failure(error)),
     }
 }
