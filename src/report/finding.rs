@@ -90,7 +90,7 @@ pub enum FindingKind {
     Young,
     /// A node's round-trip time reaches or exceeds the node timeout, or the check ran out of time.
     Slow,
-    /// A node evicts keys when its memory is full.
+    /// A node evicts keys when its memory is full, has evicted some, or does not report its policy.
     Eviction,
     /// A node that does not evict keys is close to its `maxmemory` limit.
     Memory,

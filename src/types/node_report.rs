@@ -104,6 +104,9 @@ pub struct NodeReport {
     /// Whether the time ran out before every feature was tried.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) is_trial_late: bool,
+    /// The number of keys that the server reports to have evicted.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) evicted_keys: u64,
     /// Whether the server is known to have `no-appendfsync-on-rewrite yes`.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) skips_sync_in_rewrite: bool,

@@ -110,7 +110,7 @@ pub struct NodeStats {
     /// locker cannot detect a restart, or that two nodes are the same server.
     pub identified: bool,
     /// Whether the server evicts keys when its memory is full, which can delete a held lock. This
-    /// is the case if `maxmemory` is set and `maxmemory-policy` is not `noeviction`. The value is
+    /// is the case unless `maxmemory` is 0 or `maxmemory-policy` is `noeviction`. The value is
     /// also `false` if the policy cannot be read.
     pub evicts: bool,
     /// Whether the node notifies waiters when a lock's key changes. This is `false` if the node is

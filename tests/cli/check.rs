@@ -354,3 +354,41 @@ fn watch_repeats_until_interrupted() {
     running.signal(Signal::INT);
     assert_ended_by(&running.output(), Signal::INT);
 }
+
+/// Starts a relay to `server` whose `INFO` has the value that `change` returns for each field, or
+/// lacks that field.
+fn with_info(server: &Server, change: fn(&str, &str) -> Option<String>) -> Fake {
+    let sections = ["server", "memory", "default"].map(|it| (it, test_support::info(server, it)));
+    let decide = move |command: &Vec<Vec<u8>>| {
+        let section = command.get(1).map_or(&b"default"[..], |section| section);
+        let found = sections.iter().find(|(name, _)| name.as_bytes() == section);
+        let (b"INFO", Some((_, info))) = (&*command[0], found) else { return Act::Forward };
+        let fields = info.lines().filter_map(|line| line.split_once(':'));
+        let fields =
+            fields.filter_map(|(name, value)| Some(format!("{name}:{}\r\n", change(name, value)?)));
+        Act::Reply(test_support::model::bulk(&fields.collect::<String>()))
+    };
+    Fake::start(server.tcp_url(), decide).expect("a relay")
+}
+
+#[test]
+fn eviction_is_reported_without_a_limit_or_a_policy() {
+    let server = start(Server::builder().persistent(true));
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]).expect("an answer");
+    let no_limit = with_info(&server, |name, value| (name != "maxmemory").then(|| value.into()));
+    assert_found(&no_limit.url(), "warning eviction");
+    for (url, warns) in [(no_limit.url(), true), (server.tcp_url(), false)] {
+        let ran = output(&mut quorlock(&["run", "-N", &url, "--node-timeout=10", "r", "true"]));
+        assert_eq!((ran.status.code(), stderr(&ran).contains("evicts keys")), (Some(0), warns));
+    }
+
+    let hide = |name: &str, value: &str| (!name.starts_with("maxmemory")).then(|| value.into());
+    assert_found(&with_info(&server, hide).url(), "remark eviction");
+    server.command(&["SET", "cached", "x", "EX", "600"]).expect("an answer");
+    for limit in ["1", "0"] {
+        server.command(&["CONFIG", "SET", "maxmemory", limit]).expect("an answer");
+        eventually("an eviction", || server.get("cached").expect("an answer").is_none());
+    }
+    assert_found(&with_info(&server, hide).url(), "warning eviction");
+    assert_found(&server.tcp_url(), "remark eviction");
+}

@@ -340,7 +340,7 @@ fn node_that_evicts_keys_causes_one_warning() {
         stderr(&said),
         format!(
             "quorlock: warning: {name} evicts keys when its memory is full, which can delete a held \
-             lock; set maxmemory-policy to noeviction\n"
+             lock; see `quorlock check`\n"
         )
     );
 }

@@ -125,8 +125,6 @@ fn describe_node(node: &NodeReport) -> String {
         };
     }
     let size = |bytes: &u64| format!("{} MiB", bytes.div_ceil(1 << 20));
-    let limit =
-        node.memory_bytes_max.filter(|max| *max > 0).map(|max| format!(" of {}", size(&max)));
     let policy = node.eviction_policy.as_deref().unwrap_or("unknown policy");
     let facts = [
         node.master.as_ref().map(|master| format!("at {master}")),
@@ -134,8 +132,10 @@ fn describe_node(node: &NodeReport) -> String {
         node.server.as_deref().map(String::from),
         node.role.as_deref().map(String::from),
         node.uptime.map(|time| format!("up {}", coarse_duration(time))),
-        node.memory_bytes.as_ref().map(|used| {
-            limit.map_or_else(|| size(used), |limit| format!("{}{limit} ({policy})", size(used)))
+        node.memory_bytes.as_ref().map(|used| match &node.memory_bytes_max {
+            Some(0) => size(used),
+            Some(max) => format!("{} of {} ({policy})", size(used), size(max)),
+            None => format!("{} ({policy})", size(used)),
         }),
         node.append_only.map(|is_kept| match &node.appendfsync {
             Some(when) if is_kept => format!("appendfsync {when}"),

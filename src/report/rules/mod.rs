@@ -3,6 +3,7 @@
 //! Operators ignore a check that raises false alarms. A rule therefore reports only what is both
 //! certain and useful. An unknown value is at most a remark, and only if safety depends on it.
 
+mod eviction;
 mod features;
 #[cfg(test)]
 mod tests;
@@ -89,7 +90,7 @@ fn node_findings(node: &NodeReport, config: &Config) -> impl Iterator<Item = Fin
         several_servers(node),
         script_atomicity(node),
         slow(node, config),
-        eviction(node),
+        eviction::finding_for(node),
         memory(node),
         certificate(node),
         persistence(node, config),
@@ -263,27 +264,10 @@ fn short_ttl(config: &Config) -> Option<Finding> {
     ))
 }
 
-/// Returns the node's eviction policy if the node can evict keys.
-fn evicts(node: &NodeReport) -> Option<&str> {
-    let policy = node.eviction_policy.as_deref().filter(|policy| *policy != "noeviction");
-    if node.memory_bytes_max.is_some_and(|max| max > 0) { policy } else { None }
-}
-
-fn eviction(node: &NodeReport) -> Option<Finding> {
-    let policy = evicts(node)?;
-    Some(finding(
-        Severity::Warning,
-        Kind::Eviction,
-        format!("keys are evicted when memory is full ({policy})"),
-        "A held lock can be evicted and granted to another client.",
-        "Use servers that store only locks, with CONFIG SET maxmemory-policy noeviction.",
-    ))
-}
-
 /// Warns about a nearly full node. Names its fencing counters if they use a quarter of the memory.
 fn memory(node: &NodeReport) -> Option<Finding> {
     let used = node.memory_bytes?;
-    if !node.is_nearly_full() || evicts(node).is_some() {
+    if !node.is_nearly_full() || eviction::active_policy(node).is_some() {
         return None;
     }
     let full = "memory is nearly full (maxmemory)";

@@ -77,7 +77,8 @@ impl Identity {
     /// that accept writes are refused.
     pub(super) fn read(&mut self, info: &str, replica_error: Option<&str>) -> Option<Refusal> {
         let mut refusal = None;
-        let mut limited = false;
+        // Redis Cloud has a memory limit, but does not report it.
+        let mut limited = true;
         let mut has_role = false;
         let mut takes_writes = true;
         self.replication.read(info);

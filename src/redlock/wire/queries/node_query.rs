@@ -57,6 +57,7 @@ pub(crate) fn record_info(reply: Reply<'_>, node: &mut NodeReport) {
             // `connected_slaves`.
             "min_slaves_good_slaves" => node.needs_replicas = Some(true),
             "aof_enabled" => node.append_only = Some(value == "1"),
+            "evicted_keys" => node.evicted_keys = value.parse().unwrap_or(0),
             "maxmemory" => node.memory_bytes_max = value.parse().ok(),
             "maxmemory_policy" => node.eviction_policy = sanitized(),
             // Valkey calls this field `server_mode`.
