@@ -155,7 +155,7 @@ fn warn_about_nodes(locker: &Locker, guard: RestartGuard) {
     let nodes = locker.stats().unwrap_or_default().nodes;
     for node in nodes.iter().filter(|node| node.ready && node.evicts) {
         log(format_args!(
-            "warning: {} evicts keys when its memory is full, which can delete a held lock; set maxmemory-policy to noeviction",
+            "warning: {} evicts keys when its memory is full, which can delete a held lock; see `quorlock check`",
             node.name
         ));
     }
