@@ -126,4 +126,6 @@ pub enum FindingKind {
     /// The only node is a Sentinel service or a cluster, and the TTL is too short for a kept-alive
     /// lock to survive a planned failover.
     ShortTtl,
+    /// A node's uptime cannot be that of its process, so a new client cannot detect its restart.
+    FalseUptime,
 }

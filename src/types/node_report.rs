@@ -104,6 +104,12 @@ pub struct NodeReport {
     /// Whether the time ran out before every feature was tried.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) is_trial_late: bool,
+    /// Whether a locker has recorded that the server's uptime stands still.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) has_stuck_uptime: bool,
+    /// The Unix time at which the uptime was read, by this machine's clock.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) read_at: Option<Duration>,
     /// The number of keys that the server reports to have evicted.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) evicted_keys: u64,

@@ -392,3 +392,42 @@ fn eviction_is_reported_without_a_limit_or_a_policy() {
     assert_found(&with_info(&server, hide).url(), "warning eviction");
     assert_found(&server.tcp_url(), "remark eviction");
 }
+
+#[test]
+fn uptime_from_before_the_release_is_reported() {
+    let server = start(Server::builder().persistent(true));
+    let unix_time = with_info(&server, |name, value| match name {
+        "uptime_in_seconds" => Some(std::time::UNIX_EPOCH.elapsed().ok()?.as_secs().to_string()),
+        _ => Some(value.into()),
+    });
+    let since_2015 = with_info(&server, |name, value| match name {
+        "uptime_in_seconds" => {
+            Some((std::time::UNIX_EPOCH.elapsed().ok()?.as_secs() - 1_420_070_400).to_string())
+        }
+        _ => Some(value.into()),
+    });
+    for url in [unix_time.url(), since_2015.url()] {
+        assert_found(&url, "remark false-uptime");
+        let expected = vec![format!("warning false-uptime {}", name(&url))];
+        assert_eq!(
+            found(check(&[url], &[]).env("QUORLOCK_RESTART_GUARD", "always")),
+            (1, expected)
+        );
+    }
+}
+
+#[test]
+fn uptime_that_stands_still_is_reported_and_is_no_restart() {
+    let server = start(Server::builder());
+    let stuck = with_info(&server, |name, value| match name {
+        "uptime_in_seconds" => Some("0".into()),
+        // Without its path, the server is not exempt from the quarantine.
+        "executable" | "server_time_usec" => None,
+        _ => Some(value.into()),
+    });
+    let url = stuck.url();
+    assert_code(&output(&mut quorlock(&["run", "-N", &url, "--node-timeout=10", "r", "true"])), 0);
+    assert_found(&url, "remark false-uptime");
+    let status = output(&mut quorlock(&["status", "-N", &url, "--connect-timeout=10", "r"]));
+    assert!(stdout(&status).ends_with("free on 1 of 1 nodes\n"), "{status:?}");
+}

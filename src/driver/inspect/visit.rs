@@ -14,7 +14,7 @@ use super::{
     blocking::{BlockingConnection, basic_handshake, time_left_or_timeout},
     counters,
     masters::{Master, masters, on_each_master, seeds_as_masters},
-    on_each_node,
+    on_each_node, starts,
     trial::{self, Scratch},
 };
 use crate::{
@@ -126,6 +126,7 @@ fn examine(
     identify(report, &connection.handshake().capabilities().identity, config);
     connected?;
     report.reached = Reached::Server;
+    report.has_stuck_uptime = starts::has_stuck_uptime(&mut connection, config);
     report.tells =
         config.tracking.then_some(connection.handshake().capabilities().supports_tracking);
     // Without a probe key in the master's slots there is nothing to lock.
@@ -249,6 +250,7 @@ fn query_server(
     }
     connection.reply(|reply| node_query::record_info(reply, report))?;
     report.reached = Reached::Server;
+    report.read_at = SystemTime::UNIX_EPOCH.elapsed().ok();
     for name in node_query::SYNC_SETTINGS {
         connection.reply(|reply| node_query::record_setting(name, reply, report))?;
     }

@@ -7,6 +7,7 @@ mod eviction;
 mod features;
 #[cfg(test)]
 mod tests;
+mod uptime;
 
 use std::{io, time::Duration};
 
@@ -98,6 +99,7 @@ fn node_findings(node: &NodeReport, config: &Config) -> impl Iterator<Item = Fin
         undated_promotion(node, config),
         hidden_failover(node, config),
         lone_replica(node),
+        uptime::finding_for(node, config),
     ];
     let found = found.into_iter().flatten().chain(missing_permissions(node));
     found.map(|finding| for_node(node, finding))
@@ -389,7 +391,7 @@ fn recent_restarts(nodes: &[NodeReport], config: &Config) -> Vec<Finding> {
 /// or it started recently and has no append-only file.
 fn restarted_recently(node: &NodeReport, config: &Config) -> bool {
     let is_new = node.uptime.is_some_and(|uptime| uptime < config.max_lock_lifetime());
-    node.stays_away.is_some() || is_new && node.append_only == Some(false)
+    node.stays_away.is_some() || is_new && !node.has_stuck_uptime && node.append_only == Some(false)
 }
 
 /// Reports each node that is the same server as an earlier node, or a copy of it.
