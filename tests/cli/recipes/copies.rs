@@ -14,7 +14,7 @@ pub(super) mod once {
     fn nightly(locker: &Locker, job: fn() -> std::io::Result<()>) -> Result<bool, Box<dyn Error>> {
         let deadline = Instant::now() + Duration::from_secs(120);
         let mut guard = loop {
-            match locker.lock("nightly").try_acquire() {
+            match locker.lock("nightly").timeout(Duration::from_secs(1)).acquire() {
                 Err(error) if error.is_contended() => return Ok(false),
                 Err(error) if error.is_unavailable() && Instant::now() < deadline => sleep(Duration::from_secs(1)),
                 result => break result?, // After a longer outage, no host may have run the job.
