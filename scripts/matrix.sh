@@ -5,8 +5,8 @@
 #
 # The `matrix` profiles in .config/nextest.toml list the tests. The oldest and the newest version also
 # run the long tests and the doctests, and Kvrocks runs only its own. Fails if a test fails, or if no
-# version could be fetched. Without micromamba, Redis 8.2 replaces 8.8 and Kvrocks is left out, as the
-# table shows.
+# version could be fetched. Most versions come from conda-forge, and need micromamba. The table shows which
+# were unavailable.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 only=${1:-}
