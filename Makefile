@@ -34,7 +34,8 @@ test-all: test
 	scripts/setup.sh cargo-nextest shellcheck luacheck
 	scripts/test-all.sh $(BESIDE)
 
-# Checks the API, the command and the stored formats against earlier releases, which it builds from git history.
+# Checks the API, the command and shared servers against the last release, which it builds from git history, and opens
+# fixtures of every stored format.
 compat:
 	scripts/compat.sh
 

@@ -1,23 +1,24 @@
 #!/usr/bin/env bash
-# Checks the working tree against the releases in tests/compat/releases.txt.
+# Checks the working tree against the last release, whose commit is in tests/compat/release.txt.
 #
 #   scripts/compat.sh [TEST FILTER]...
 #   scripts/compat.sh build
 #
-# Builds each release from git history, then runs the tests in tests/compat. They find these files in
-# target/compat/builds/COMMIT and target/compat/builds/current:
+# Builds the release from git history, then runs the tests in tests/compat. They find these files in
+# target/compat/builds/release and target/compat/builds/current:
 #
 #   source     a link to the source tree
 #   quorlock   the command
 #   probe      tests/compat/probe, linked with that version of the library
-#   api-*.json rustdoc's output (only for the newest release and the working tree)
-#
-# The files of a release are kept until the probe, the compiler or the way of building them changes.
+#   api-*.json rustdoc's output
 set -euo pipefail
 cd "$(dirname "$0")/.."
 root=$PWD
 work=$root/target/compat
 manifest=tests/compat/Cargo.toml
+release=$(cat tests/compat/release.txt)
+tree=$work/sources/$release
+package=$work/package
 
 # One target directory and one profile, so that the builds share their dependencies.
 export CARGO_TARGET_DIR=$work/cargo CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0
@@ -25,16 +26,7 @@ unset CARGO_BUILD_TARGET
 # rustdoc's JSON output is unstable. This is set throughout because changing it reruns build scripts.
 export RUSTC_BOOTSTRAP=quorlock
 
-log() { printf 'compat: %s\n' "$*" >&2; }
-die() { log "$@" && exit 1; }
-
-require_commit() {
-    git cat-file -e "$1^{commit}" 2>/dev/null && return
-    if [ "$(git rev-parse --is-shallow-repository 2>/dev/null)" = true ]; then
-        die "release $1 is missing from this shallow clone; run: git fetch --unshallow"
-    fi
-    die "release $1 was not found; this check needs a git clone with full history"
-}
+die() { printf 'compat: %s\n' "$*" >&2 && exit 1; }
 
 require_openssl() {
     command -v openssl >/dev/null && return
@@ -45,22 +37,21 @@ require_openssl() {
     DEBIAN_FRONTEND=noninteractive apt-get install -qq -y --no-install-recommends openssl
 }
 
-extract() { # commit
-    local tree=$work/sources/$1
+extract_release() {
     [ -d "$tree" ] && return
     rm -rf "$tree.partial" && mkdir -p "$tree.partial" &&
-        git archive "$1" | tar -x -C "$tree.partial" &&
+        git archive "$release" | tar -x -C "$tree.partial" &&
         mv "$tree.partial" "$tree"
 }
 
-# Prints the manifest of a package that links the probe with a release. Built directly, all releases would
-# have the same fingerprint in the shared target directory, and cargo could take one for another.
-release_manifest() { # commit, format
-    local tree=$work/sources/$1 features
+# Prints the manifest of a package that links the probe with the release. Built directly, the release would
+# have the working tree's fingerprint in the shared target directory, and cargo could take one for the other.
+release_manifest() {
+    local features
     features=$(sed -n '/^\[features\]/,/^\[/s/^\([a-z0-9_-]*\) *=.*/"\1",/p' "$tree/Cargo.toml") || return
     cat <<MANIFEST
 [package]
-name = "probe-$1"
+name = "release"
 edition = "2024"
 
 [workspace]
@@ -68,10 +59,6 @@ edition = "2024"
 [[bin]]
 name = "probe"
 path = "$root/tests/compat/probe/main.rs"
-
-[features]
-default = ["format-$2"]
-$(grep '^format-' "$manifest")
 
 [dependencies]
 quorlock = { path = "$tree", features = [$features] }
@@ -85,21 +72,12 @@ collect() { # name, source tree
     mkdir -p "$out" && ln -sfn "$2" "$out/source" && cp -f "$CARGO_TARGET_DIR"/debug/{quorlock,probe} "$out"
 }
 
-build_release() { # commit, format
-    local out=$work/builds/$1 inputs
-    extract "$1" || return
-    inputs=$({ rustc -vV && release_manifest "$@" &&
-        cat scripts/{compat,rustdoc-json}.sh tests/compat/probe/{,*/}*.rs; } | cksum) || return
-    if [ -x "$out/quorlock" ] && [ -x "$out/probe" ] && [ "$(cat "$out/inputs" 2>/dev/null)" = "$inputs" ]; then
-        log "$1 is up to date"
-        return
-    fi
-    rm -rf "$out" && mkdir -p "$out/package" &&
-        release_manifest "$@" >"$out/package/Cargo.toml" &&
-        cp tests/compat/Cargo.lock "$out/package" &&
-        cargo build --manifest-path "$out/package/Cargo.toml" -p "probe-$1" -p quorlock --bins &&
-        collect "$1" "$work/sources/$1" &&
-        echo "$inputs" >"$out/inputs"
+build_release() {
+    extract_release && mkdir -p "$package" &&
+        release_manifest >"$package/Cargo.toml" &&
+        cp tests/compat/Cargo.lock "$package" &&
+        cargo build --manifest-path "$package/Cargo.toml" -p release -p quorlock --bins &&
+        collect release "$tree"
 }
 
 # Runs cargo with clippy as the compiler of tests/compat, whose manifest denies warnings. `cargo clippy`
@@ -122,16 +100,10 @@ rustdoc_json() { # output file, cargo subcommand, arguments...
         mv "$json" "$1"
 }
 
-document() { # name
-    local out=$work/builds/$1 package=$work/builds/$1/package/Cargo.toml
-    if [ "$1" = current ]; then
-        package=$manifest
-    elif [ -s "$out/api-all.json" ] && [ -s "$out/api-default.json" ]; then
-        log "the API of $1 is up to date"
-        return
-    fi
+document() { # name, manifest
+    local out=$work/builds/$1
     RUSTC_WRAPPER=$root/scripts/rustdoc-json.sh \
-        rustdoc_json "$out/api-all.json" rustc --manifest-path "$package" &&
+        rustdoc_json "$out/api-all.json" rustc --manifest-path "$2" &&
         (cd -P "$out/source" && rustdoc_json "$out/api-default.json" rustdoc --locked)
 }
 
@@ -149,12 +121,8 @@ required_step() { # command...
     [ ${#failed_steps[@]} = 0 ] || die "failed: $*"
 }
 
-commits=() formats=()
-while read -r commit format; do
-    require_commit "$commit"
-    commits+=("$commit") formats+=("$format")
-done < <(grep '^[^#]' tests/compat/releases.txt)
-
+git cat-file -e "$release^{commit}" 2>/dev/null ||
+    die "release $release was not found; this check needs a git clone with full history (git fetch --unshallow)"
 require_openssl
 scripts/setup.sh
 # shellcheck source=scripts/results.sh
@@ -162,10 +130,8 @@ source scripts/results.sh
 
 required_step check_format
 required_step build_current
-for i in "${!commits[@]}"; do
-    required_step build_release "${commits[i]}" "${formats[i]}"
-done
-required_step document "${commits[${#commits[@]} - 1]}"
-required_step document current
+required_step build_release
+required_step document release "$package/Cargo.toml"
+required_step document current "$manifest"
 required_step build_tests
 [ "$*" = build ] || required_step run_tests "$@"

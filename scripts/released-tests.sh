@@ -13,7 +13,7 @@ tree=$work/tree
 # Cargo would take the copy for the working tree if they shared a target directory.
 CARGO_TARGET_DIR=$work/cargo
 list=$PWD/tests/compat/test-exceptions.txt
-release=$(awk '/^[^#]/ { commit = $1 } END { print commit }' tests/compat/releases.txt)
+release=$(cat tests/compat/release.txt)
 
 die() { printf 'released-tests: %s\n' "$*" >&2 && exit 1; }
 

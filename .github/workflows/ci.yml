@@ -20,7 +20,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # `make compat` builds earlier releases.
+          fetch-depth: 0 # `make compat` builds the last release.
       - name: Install the system packages
         run: |
           sudo scripts/setup.sh tools luacheck

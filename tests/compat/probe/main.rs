@@ -9,9 +9,7 @@
 //! | `try KIND RESOURCE...` | `held`, followed by the fencing token if there is one, or `taken` |
 //! | `wait KIND RESOURCE...` | as for `try`, but waits for up to a minute |
 //! | `brief KIND RESOURCE...` | as for `try`, but waits for a second |
-//! | `loop RESOURCE` | `ok`; a thread then keeps retaking the exclusive lock without a break |
 //! | `extend`, `release` | `ok`; applies to all locks that the probe holds |
-//! | `group RESOURCE` | the name of the resource's group |
 //! | `metrics`, `stats` | JSON |
 //! | `waiters RESOURCE` | the resource's wait queue, as JSON |
 //!
@@ -19,14 +17,11 @@
 //!
 //! With `--results` and the paths of Unix sockets, it prints the lines of `results` and exits.
 
-#[cfg(feature = "format-2")]
 mod recorder;
-#[cfg(feature = "format-4")]
 mod results;
-#[cfg(feature = "format-2")]
 mod signatures;
 
-use std::{env, error::Error, io, thread, time::Duration};
+use std::{env, error::Error, io, time::Duration};
 
 use quorlock::{AcquireError, Builder, Fencing, LockGuard, Locker, ShardedLocker};
 
@@ -36,7 +31,6 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 const TTL: Duration = Duration::from_secs(600);
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of permits of a semaphore, and of slots.
-#[cfg(feature = "format-2")]
 const CAPACITY: u32 = 2;
 
 enum Client {
@@ -46,29 +40,23 @@ enum Client {
 
 struct Probe {
     client: Client,
-    #[cfg(feature = "format-3")]
     builder: Builder,
     guards: Vec<LockGuard>,
-    #[cfg(feature = "format-2")]
     leaders: Vec<quorlock::Leader>,
 }
 
 fn main() -> Result<()> {
     let args: Vec<_> = env::args().skip(1).collect();
-    #[cfg(feature = "format-4")]
     if args[0] == "--results" {
         results::print(&args[1..]);
         return Ok(());
     }
-    #[cfg(feature = "format-2")]
     recorder::install();
     let (builder, args) = configure(&args);
     let mut probe = Probe {
-        #[cfg(feature = "format-3")]
         builder: builder.clone().nodes(args),
         client: connect(builder, args)?,
         guards: Vec::new(),
-        #[cfg(feature = "format-2")]
         leaders: Vec::new(),
     };
     println!("ready");
@@ -91,11 +79,9 @@ fn configure(args: &[String]) -> (Builder, &[String]) {
         .key_prefix("locks/")
         .ttl(TTL)
         .node_timeout(NODE_TIMEOUT)
-        .connect_timeout(NODE_TIMEOUT);
-    #[cfg(feature = "format-2")]
-    let builder = builder.resource_in_metrics(|_| Some("any".into()));
+        .connect_timeout(NODE_TIMEOUT)
+        .resource_in_metrics(|_| Some("any".into()));
     match args {
-        #[cfg(feature = "format-2")]
         [flag, label, nodes @ ..] if flag == "--label" => (builder.label(&**label), nodes),
         nodes => (builder, nodes),
     }
@@ -122,34 +108,15 @@ impl Probe {
             (["wait", kind, resources @ ..], _) => {
                 return self.acquire(kind, resources, Some(Duration::from_secs(60)));
             }
-            (["loop", resource], Client::Plain(locker)) => {
-                let (locker, resource) = (locker.clone(), resource.to_string());
-                let acquire = move || locker.lock(&resource).timeout(TTL).acquire();
-                let mut guard = acquire()?;
-                thread::spawn(move || {
-                    loop {
-                        thread::sleep(Duration::from_millis(20));
-                        drop(guard);
-                        guard = acquire().expect("the lock should become free");
-                    }
-                });
-            }
             (["extend"], _) => self.guards.iter().try_for_each(|it| it.extend(TTL).map(drop))?,
             (["release"], _) => {
-                #[cfg(feature = "format-2")]
                 self.leaders.clear();
                 self.guards.drain(..).try_for_each(LockGuard::release)?;
             }
-            (["group", resource], Client::Sharded(locker)) => {
-                return Ok(locker.group_of(resource).into());
-            }
-            #[cfg(feature = "format-2")]
             (["metrics"], _) => return Ok(recorder::to_json()),
-            #[cfg(feature = "format-2")]
             (["stats"], Client::Plain(locker)) => {
                 return Ok(serde_json::to_string(&locker.stats())?);
             }
-            #[cfg(feature = "format-3")]
             (["waiters", resource], Client::Plain(_)) => {
                 let nodes = self.builder.clone().status(resource)?;
                 return Ok(serde_json::to_string(&quorlock::NodeStatus::waiters(&nodes))?);
@@ -169,7 +136,6 @@ impl Probe {
         let request = match (kind, &self.client) {
             ("exclusive", Client::Sharded(locker)) => locker.lock(name),
             ("exclusive" | "downgraded", Client::Plain(locker)) => locker.lock(name),
-            #[cfg(feature = "format-2")]
             (_, Client::Plain(locker)) => match kind {
                 "shared" => locker.lock(name).shared(),
                 "permit" => locker.semaphore(name, CAPACITY),
@@ -198,7 +164,6 @@ impl Probe {
         };
         let reply = guard.fencing_token().map_or("held".into(), |token| format!("held {token}"));
         self.guards.push(guard);
-        #[cfg(feature = "format-2")]
         if let ("downgraded", Some(guard)) = (kind, self.guards.last_mut()) {
             guard.downgrade(TTL)?;
         }

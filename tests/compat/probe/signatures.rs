@@ -1,6 +1,6 @@
 //! Compile tests for properties that the API listing cannot show.
 //!
-//! They are compiled against the releases and the working tree, but never run.
+//! They are compiled against the release and the working tree, but never run.
 #![allow(dead_code)]
 
 use quorlock::{

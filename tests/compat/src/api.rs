@@ -1,39 +1,25 @@
-//! The public API and the cargo features, compared with the newest release.
+//! The public API and the cargo features, compared with the last release.
 
 use std::{fs, path::Path, process::Command};
 
 use serde_json::Value;
 
-use crate::support::{Build, Facts, Process, TempDir, assert_preserved, assert_subset};
+use crate::support::{Build, Facts, Process, TempDir, assert_preserved};
 
 #[test]
 fn api_with_all_features_is_preserved() {
-    assert_api_preserved("api-all.json");
+    assert_preserved("API", |build| list(&build.path("api-all.json")));
 }
 
 /// Catches items that have moved behind a feature.
 #[test]
 fn api_with_default_features_is_preserved() {
-    assert_api_preserved("api-default.json");
-}
-
-#[test]
-fn exceptions_are_justified_and_still_needed() {
-    let [old, current] =
-        [Build::newest_release(), Build::current()].map(|it| list(&it.path("api-all.json")));
-    for exception in exceptions() {
-        let field = |name| exception[name].as_str().unwrap();
-        let is_needed = old.contains(field("old")) && !current.contains(field("old"));
-        assert!(is_needed, "remove the unused exception for {}", field("old"));
-        assert!(!field("reason").is_empty(), "no reason is given for {}", field("old"));
-        let test = format!("fn {}", field("test"));
-        assert!(include_str!("../probe/signatures.rs").contains(&test), "{test} is missing");
-    }
+    assert_preserved("default API", |build| list(&build.path("api-default.json")));
 }
 
 #[test]
 fn features_are_preserved() {
-    assert_preserved(1, |build| {
+    assert_preserved("features", |build| {
         let features = features(build);
         let mut facts: Facts = features.keys().map(|name| format!("feature {name}")).collect();
         for name in features.keys() {
@@ -57,7 +43,7 @@ fn features_are_preserved() {
 fn current_build_has_every_feature() {
     let manifest: toml::Table = include_str!("../Cargo.toml").parse().unwrap();
     let enabled = manifest["dependencies"]["quorlock"]["features"].as_array().unwrap();
-    for name in features(Build::current()).keys().filter(|name| *name != "default") {
+    for name in features(Build::Current).keys().filter(|name| *name != "default") {
         assert!(enabled.contains(&name.as_str().into()), "add {name} to tests/compat/Cargo.toml");
     }
 }
@@ -65,7 +51,7 @@ fn current_build_has_every_feature() {
 /// An optional dependency can only be named by code that its feature enables.
 #[test]
 fn only_optional_dependencies_appear_in_the_api() {
-    let build = Build::current();
+    let build = Build::Current;
     let features = features(build);
     let enabled = features.values().flat_map(|list| list.as_array().unwrap());
     let optional = enabled.filter_map(|entry| entry.as_str()?.strip_prefix("dep:"));
@@ -78,23 +64,7 @@ fn only_optional_dependencies_appear_in_the_api() {
     }
 }
 
-fn assert_api_preserved(file: &str) {
-    let release = Build::newest_release();
-    let mut current = list(&Build::current().path(file));
-    for exception in exceptions() {
-        if current.contains(exception["new"].as_str().unwrap()) {
-            current.insert(exception["old"].as_str().unwrap().into());
-        }
-    }
-    assert_subset(release, &list(&release.path(file)), &current);
-}
-
-fn exceptions() -> Vec<toml::Value> {
-    let file: toml::Table = include_str!("../api-exceptions.toml").parse().unwrap();
-    file.get("exception").map_or_else(Vec::new, |list| list.as_array().unwrap().clone())
-}
-
-fn features(build: &Build) -> toml::Table {
+fn features(build: Build) -> toml::Table {
     let manifest: toml::Table = build.source("Cargo.toml").parse().unwrap();
     manifest["features"].as_table().unwrap().clone()
 }
@@ -215,7 +185,7 @@ fn listing_tells_breaking_changes_from_compatible_ones() {
     let list_modules = |sources: Vec<&str>| {
         let dir = TempDir::new();
         let module = |(index, source)| format!("pub mod case_{index}_ {{ {source} }}\n");
-        dir.write("sample.rs", &sources.into_iter().enumerate().map(module).collect::<String>());
+        dir.write("sample.rs", sources.into_iter().enumerate().map(module).collect::<String>());
         let mut rustdoc = Command::new("rustdoc");
         rustdoc.args(["--edition=2024", "-Zunstable-options", "--output-format=json", "-o"]);
         rustdoc.arg(dir.path()).arg(dir.path().join("sample.rs")).env("RUSTC_BOOTSTRAP", "1");

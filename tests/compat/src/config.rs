@@ -4,143 +4,55 @@
 
 use crate::{
     api,
-    support::{Build, Cli, Facts, assert_preserved, assert_subset},
+    fixtures::config::settings,
+    support::{Build, Cli, Facts, assert_preserved},
 };
-
-const URLS: &str = r#"[
-    "redis://a.example",
-    "redis://user:secret@b.example:6380/2",
-    "rediss://c.example?server_name=redis.example",
-    "unix:/nonexistent/socket",
-    "redis+sentinel://d.example,e.example:26380/service?sentinel_user=user&sentinel_pass=secret",
-    "redis+cluster://f.example,g.example:7000",
-    "redis://[2001:db8::1]:6381",
-]"#;
-
-/// Defaults of a release that were changed on purpose. `CHANGELOG.md` gives the upgrade step.
-const CHANGED_DEFAULTS: &[(&str, &str)] = &[
-    ("82c5225", "default: repair = false"),
-    ("82c5225", r#"default: counter_ttl = "604800s""#),
-    ("50c4c6b6", r#"default: counter_ttl = "604800s""#),
-    ("72e01de1", r#"default: counter_ttl = "604800s""#),
-];
-
-/// Defaults that were changed on purpose after every release that reports them, with their new values.
-const REPLACED_DEFAULTS: &[(&str, &str)] = &[
-    ("default: keep_alive = false", "default: keep_alive = true"),
-    (r#"default: restart_guard = "after-change""#, r#"default: restart_guard = "after-start""#),
-];
-
-/// URL parameters, and the spellings of other clients, that format 3 documents.
-const URLS_FORMAT_3: &[&str] = &[
-    "'redis://a.example'",
-    "valkey://a.example",
-    "redis+unix:///nonexistent/socket",
-    "redis://a.example?username=user&password=secret&protocol=3",
-    "redis://a.example?ssl=true&ssl_ca_certs=/nonexistent/ca.pem&ssl_cert_reqs=required",
-    "rediss://a.example?pin=5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c5f1c",
-    "redis://a.example;redis://b.example",
-];
-
-/// Returns a value for every setting of the given format.
-pub fn settings(format: u32) -> toml::Table {
-    let tables: toml::Table = include_str!("../settings.toml").parse().unwrap();
-    let tables = tables.into_iter().filter(|(added, _)| added.parse::<u32>().unwrap() <= format);
-    tables.flat_map(|(_, table)| table.as_table().unwrap().clone()).collect()
-}
-
-/// Asserts that the current build treats the settings of each release as that release does.
-fn assert_settings_preserved(observe: impl Fn(&Build, toml::Table) -> Facts) {
-    for release in Build::releases(2) {
-        let [old, current] =
-            [release, Build::current()].map(|build| observe(build, settings(release.format)));
-        assert_subset(release, &old, &current);
-    }
-}
 
 pub fn variable(setting: &str) -> String {
     format!("QUORLOCK_{}", setting.to_uppercase())
 }
 
 /// Returns the effective settings, each prefixed with the name of the case.
-fn resolve(case: &str, cli: &Cli<'_>, args: &[&str]) -> Facts {
+fn resolve(case: &str, cli: &Cli, args: &[&str]) -> Facts {
     let table: toml::Table = cli.stdout(&[&["config"], args].concat()).parse().unwrap();
     table.iter().map(|(key, value)| format!("{case}: {key} = {value}")).collect()
 }
 
 #[test]
-fn the_sample_has_every_released_setting() {
-    let release = Build::newest_release();
-    let api = api::list(&release.path("api-all.json"));
+fn fixtures_have_every_released_setting() {
+    let api = api::list(&Build::Release.path("api-all.json"));
     let fields = api.iter().filter_map(|line| line.strip_prefix("pub quorlock::Settings::"));
     let fields: Facts = fields.map(|field| field.split(':').next().unwrap().into()).collect();
-    let sample = settings(release.format).into_iter().map(|(key, _)| key);
+    let sample = settings().into_iter().map(|(key, _)| key);
     assert_eq!(sample.chain(["nodes".into(), "groups".into()]).collect::<Facts>(), fields);
 }
 
 #[test]
-fn files_are_read_alike() {
-    assert_settings_preserved(|build, settings| {
-        let cli = Cli::new(build);
-        let full = format!("[group.main]\nnodes = {URLS}\n{settings}");
-        let sharded = "[group.main.groups]\na = ['redis://a.example']\nb = ['redis://b.example']";
-        let mut facts = Facts::new();
-        for (name, text) in [("full.toml", &*full), ("sharded.toml", sharded)] {
-            cli.home.write(name, text);
-            let resolved = resolve(name, &cli, &["--config", name]);
-            facts.extend(
-                resolved.into_iter().filter(|it| name == "full.toml" || it.contains("groups")),
-            );
-        }
-        facts
-    });
-}
-
-#[test]
-fn spellings_of_urls_are_read_alike() {
-    assert_preserved(3, |build| {
-        let cli = |url| Cli::new(build).env("QUORLOCK_NODES", url);
-        let facts = URLS_FORMAT_3.iter().flat_map(|url| resolve(url, &cli(url), &[]));
-        facts.filter(|fact| fact.contains(": nodes =")).collect()
-    });
-}
-
-#[test]
 fn defaults_are_preserved() {
-    for release in Build::releases(2) {
-        let [mut old, current] = [release, Build::current()]
-            .map(|build| resolve("default", &Cli::new(build), &["-N", "redis://a.example"]));
-        old.retain(|fact| !CHANGED_DEFAULTS.contains(&(release.name, fact)));
-        for (former, new) in REPLACED_DEFAULTS {
-            if old.remove(*former) {
-                old.insert((*new).into());
-            }
-        }
-        assert_subset(release, &old, &current);
-    }
+    assert_preserved("default settings", |build| {
+        resolve("default", &Cli::new(build), &["-N", "redis://a.example"])
+    });
 }
 
 #[test]
-fn saved_output_of_a_release_is_a_valid_file() {
-    for release in Build::releases(2) {
-        let old = Cli::new(release);
-        old.home.write(
-            "old.toml",
-            &format!("[group.main]\nnodes = ['redis://a.example']\n{}", settings(release.format)),
-        );
-        let saved = old.stdout(&["config", "--config", "old.toml"]);
-        let current = Cli::new(Build::current());
-        current.home.write("saved.toml", &format!("[group.main]\n{saved}"));
-        let expected = resolve("saved", &old, &["--config", "old.toml"]);
-        assert_subset(release, &expected, &resolve("saved", &current, &["--config", "saved.toml"]));
-    }
+fn saved_output_of_the_release_is_a_valid_file() {
+    let old = Cli::new(Build::Release);
+    old.home
+        .write("old.toml", format!("[group.main]\nnodes = ['redis://a.example']\n{}", settings()));
+    let saved = old.stdout(&["config", "--config", "old.toml"]);
+    assert_preserved("saved settings", |build| {
+        let cli = Cli::new(build);
+        cli.home.write("saved.toml", format!("[group.main]\n{saved}"));
+        resolve("saved", &cli, &["--config", "saved.toml"])
+    });
 }
 
 #[test]
 fn every_setting_has_its_variable() {
-    assert_settings_preserved(|build, settings| {
-        let mut cli = Cli::new(build).env("QUORLOCK_NODES", "redis://a.example, redis://b.example");
-        for (key, value) in settings {
+    assert_preserved("variables of settings", |build| {
+        let nodes = "redis://a.example, redis://b.example;redis://c.example";
+        let mut cli = Cli::new(build).env("QUORLOCK_NODES", nodes);
+        for (key, value) in settings() {
             let text = value.as_str().map_or_else(|| value.to_string(), String::from);
             cli = cli.env(&variable(&key), &text);
         }
@@ -169,7 +81,7 @@ fn lookup_and_precedence_are_preserved() {
         ("nodes file", &[("QUORLOCK_NODES_FILE", "nodes.txt")], &[]),
         ("nodes with group", &[], &["-N", "redis://option.example", "-g", "second"]),
     ];
-    assert_preserved(2, |build| {
+    assert_preserved("lookup of settings", |build| {
         let mut facts = Facts::new();
         for (case, variables, args) in CASES {
             let mut cli = Cli::new(build);
@@ -182,7 +94,7 @@ fn lookup_and_precedence_are_preserved() {
                 };
                 cli.home.write(
                     file,
-                    &format!("default = 'first'\n{}{}", group("first"), group("second")),
+                    format!("default = 'first'\n{}{}", group("first"), group("second")),
                 );
             }
             for (name, value) in *variables {

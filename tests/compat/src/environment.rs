@@ -4,28 +4,28 @@ use std::{fs, path::Path};
 
 use quorlock::testing::Server;
 
-use crate::support::{Build, Cli, Deployment, Facts, assert_preserved};
+use crate::support::{Build, Cli, Deployment, Facts, assert_preserved, execute};
 
 #[test]
 fn exported_variables_are_preserved() {
-    assert_preserved(1, exported);
+    assert_preserved("exported variables", exported);
 }
 
 /// Describes the variables that `run` passes to its command.
-fn exported(build: &Build) -> Facts {
+fn exported(build: Build) -> Facts {
     let server = Server::start().unwrap();
     let cli = Cli::with_nodes(build, &[server.tcp_url()]);
     let itself = build.path("quorlock");
     let nested = ["outer", "--", itself.to_str().unwrap(), "run", "inner"];
-    let cases: [(u32, &str, &[&str]); 5] = [
-        (1, "plain", &["job"]),
-        (1, "fenced", &["--fencing", "job"]),
-        (2, "limited", &["--max-hold", "1h", "job"]),
-        (2, "multi", &["-r", "a", "-r", "b"]),
-        (2, "nested", &nested),
+    let cases: [(&str, &[&str]); 5] = [
+        ("plain", &["job"]),
+        ("fenced", &["--fencing", "job"]),
+        ("limited", &["--max-hold", "1h", "job"]),
+        ("multi", &["-r", "a", "-r", "b"]),
+        ("nested", &nested),
     ];
     let mut facts = Facts::new();
-    for (_, case, args) in cases.into_iter().filter(|case| case.0 <= build.format) {
+    for (case, args) in cases {
         let output = cli.stdout(&[&["run"], args, &["--", "env", "-0"]].concat());
         for variable in output.split('\0').filter(|it| it.starts_with("QUORLOCK_")) {
             let (name, value) = variable.split_once('=').unwrap();
@@ -44,7 +44,7 @@ fn exported(build: &Build) -> Facts {
 }
 
 /// A variable, its value, and a check that it takes effect. The lock `held` is taken.
-type Case = (&'static str, &'static str, fn(&Cli<'_>) -> bool);
+type Case = (&'static str, &'static str, fn(&Cli) -> bool);
 
 const OPTIONS: &[Case] = &[
     ("QUORLOCK_AT_LEAST", "10m", |cli| {
@@ -67,35 +67,28 @@ const OPTIONS: &[Case] = &[
         cli.home.path().join("report.json").exists()
     }),
     ("QUORLOCK_VERBOSE", "1", |cli| !cli.run(SUCCESS).expect_code(0).stderr.is_empty()),
+    ("QUORLOCK_FORWARD_SIGNALS", "invalid", |cli| cli.run(SUCCESS).code == 64),
+    ("QUORLOCK_RELEASE_ON_FAILURE", "1", |cli| {
+        let name = format!("failed-{}", cli.home.path().display());
+        cli.run(&["run", "--at-least", "10m", &name, "--", "false"]).expect_code(1);
+        cli.run(&["run", "-n", &name, "--", "true"]).code == 0
+    }),
 ];
-
-const OPTIONS_FORMAT_4: &[Case] =
-    &[("QUORLOCK_FORWARD_SIGNALS", "invalid", |cli| cli.run(SUCCESS).code == 64)];
-
-const OPTIONS_0_1_18: &[Case] = &[("QUORLOCK_RELEASE_ON_FAILURE", "1", |cli| {
-    let name = format!("failed-{}", cli.home.path().display());
-    cli.run(&["run", "--at-least", "10m", &name, "--", "false"]).expect_code(1);
-    cli.run(&["run", "-n", &name, "--", "true"]).code == 0
-})];
 
 const SUCCESS: &[&str] = &["run", "free", "--", "true"];
 const CONFLICT: &[&str] = &["run", "-n", "held", "--", "true"];
 
-fn child_environment(cli: &Cli<'_>) -> String {
+fn child_environment(cli: &Cli) -> String {
     cli.stdout(&["run", "free", "--", "env"])
 }
 
 #[test]
 fn variables_of_options_take_effect() {
-    for build in Build::releases(2).chain([Build::current()]) {
+    for build in Build::BOTH {
         let server = Server::start().unwrap();
         let cli = || Cli::with_nodes(build, &[server.tcp_url()]);
         cli().stdout(&["acquire", "-t", "10m", "held"]);
-        let added = if build.format >= 4 { OPTIONS_FORMAT_4 } else { &[] };
-        // 0.1.18 has the format of the release before it.
-        let is_recent = build.format >= 7 && build.name != "6a8aa611";
-        let recent = if is_recent { OPTIONS_0_1_18 } else { &[] };
-        for (name, value, takes_effect) in OPTIONS.iter().chain(added).chain(recent) {
+        for (name, value, takes_effect) in OPTIONS {
             assert!(!takes_effect(&cli()), "{build} behaves as if {name} were set");
             assert!(takes_effect(&cli().env(name, value)), "{build} ignores {name}={value}");
         }
@@ -104,31 +97,28 @@ fn variables_of_options_take_effect() {
 
 #[test]
 fn credentials_are_read() {
-    for release in Build::releases(2) {
-        let deployment = Deployment::independent(release, 1);
-        for build in [release, Build::current()] {
-            Cli::with_nodes(build, &[deployment.servers[0].tcp_url()])
-                .env("QUORLOCK_USER", "quorlock")
-                .env("QUORLOCK_PASSWORD", "PASSWORD")
-                .stdout(&["run", "-n", "--key-prefix", "locks/", "job", "--", "true"]);
-        }
+    let deployment = Deployment::independent(1);
+    execute(&deployment.servers[0], &["ACL", "SETUSER", "default", "resetkeys"]);
+    for build in Build::BOTH {
+        Cli::with_nodes(build, &[deployment.servers[0].tcp_url()])
+            .env("QUORLOCK_USER", "quorlock")
+            .env("QUORLOCK_PASSWORD", "PASSWORD")
+            .stdout(&["run", "-n", "--key-prefix", "locks/", "job", "--", "true"]);
     }
 }
 
-/// Fails if a newly listed release has a variable that no test covers.
+/// Fails if the release has a variable that no test covers.
 #[test]
 fn every_released_variable_is_covered() {
     let mut covered = names(include_str!("environment.rs"));
     covered.extend(names(include_str!("config.rs")));
-    let settings = crate::config::settings(Build::newest_release().format);
+    let settings = crate::fixtures::config::settings();
     covered.extend(settings.keys().map(|key| crate::config::variable(key)));
-    for release in Build::releases(1) {
-        covered.extend(exported(release).iter().flat_map(|fact| names(fact)));
-        let used = names_below(&release.path("source/src/bin"));
-        assert!(used.contains("QUORLOCK_NODES"), "cannot find the variables of {release}");
-        let missing: Vec<_> = used.difference(&covered).collect();
-        assert!(missing.is_empty(), "no test covers {missing:?} of {release}");
-    }
+    covered.extend(exported(Build::Release).iter().flat_map(|fact| names(fact)));
+    let used = names_below(&Build::Release.path("source/src/bin"));
+    assert!(used.contains("QUORLOCK_NODES"), "cannot find the variables of the release");
+    let missing: Vec<_> = used.difference(&covered).collect();
+    assert!(missing.is_empty(), "no test covers {missing:?} of the release");
 }
 
 fn names(text: &str) -> Facts {

@@ -3,27 +3,11 @@
 use crate::support::{Build, Cli, Facts, assert_preserved};
 
 #[test]
-fn subcommands_and_options_are_preserved() {
-    assert_preserved(1, |build| {
-        let mut facts = describe(build);
-        facts.retain(|fact| !fact.contains(DEFAULT));
-        facts
-    });
+fn subcommands_options_and_defaults_are_preserved() {
+    assert_preserved("flags", describe);
 }
 
-/// Format 1 spells the same defaults differently, or applies them without listing them.
-#[test]
-fn defaults_are_preserved() {
-    assert_preserved(2, |build| {
-        let mut facts = describe(build);
-        facts.retain(|fact| fact.contains(DEFAULT));
-        facts
-    });
-}
-
-const DEFAULT: &str = " defaults to ";
-
-fn describe(build: &Build) -> Facts {
+fn describe(build: Build) -> Facts {
     let cli = Cli::new(build).env("COLUMNS", "100");
     let help = cli.stdout(&["--help"]);
     let mut facts = options("quorlock", &help);
@@ -38,7 +22,7 @@ fn describe(build: &Build) -> Facts {
     let known = "run --ttl has the short form -t";
     assert!(facts.contains(known), "cannot parse the help of {build}: {facts:#?}");
     let known = "run --no-wait has the alias --nb";
-    assert!(build.format < 3 || facts.contains(known), "no aliases of {build}: {facts:#?}");
+    assert!(facts.contains(known), "no aliases of {build}: {facts:#?}");
     facts
 }
 
@@ -75,7 +59,7 @@ fn options(command: &str, help: &str) -> Facts {
             facts.insert(format!("{name} can be used without a value"));
         }
         let bracketed = |label| description.split_once(label)?.1.split(']').next();
-        facts.extend(bracketed("[default: ").map(|value| format!("{name}{DEFAULT}{value}")));
+        facts.extend(bracketed("[default: ").map(|value| format!("{name} defaults to {value}")));
         let aliases = bracketed("[aliases: ").or_else(|| bracketed("[alias: "));
         let aliases = aliases.into_iter().flat_map(|list| list.split(", "));
         facts.extend(aliases.map(|alias| format!("{name} has the alias {alias}")));

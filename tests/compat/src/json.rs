@@ -8,8 +8,7 @@ use quorlock::testing::Server;
 use serde_json::Value;
 
 use crate::support::{
-    Build, Cli, Deployment, Facts, Probe, Process, TempDir, assert_preserved, assert_subset,
-    eventually, execute,
+    Build, Cli, Deployment, Facts, Probe, Process, TempDir, assert_preserved, eventually, execute,
 };
 
 /// Fields whose values scripts compare, so the values are pinned as well.
@@ -63,7 +62,7 @@ fn walk(path: &str, value: &Value, facts: &mut Facts) {
 
 #[test]
 fn acquire_extend_and_hold() {
-    assert_preserved(2, |build| {
+    assert_preserved("JSON of acquire", |build| {
         let server = Server::start().unwrap();
         let cli = Cli::with_nodes(build, &[server.tcp_url()]);
         let handle = cli.stdout(&["acquire", "-t", "10m", "extended"]);
@@ -79,7 +78,7 @@ fn acquire_extend_and_hold() {
 
 #[test]
 fn status_and_watch() {
-    assert_preserved(2, |build| {
+    assert_preserved("JSON of status", |build| {
         let server = Server::start().unwrap();
         let cli = Cli::with_nodes(build, &[server.tcp_url()]).env("QUORLOCK_TTL", "10m");
         cli.stdout(&["acquire", "held"]);
@@ -103,7 +102,7 @@ fn status_and_watch() {
             cli.stdout(&["extend", reader.trim_end()]);
             let facts = describe("status waiting", &status(&["shared"]));
             let has = |list| facts.contains(&format!("status waiting.{list}[]: object"));
-            let is_listed = has("waiting") && (build.format < 3 || has("queue"));
+            let is_listed = has("waiting") && has("queue");
             is_listed.then_some(facts).ok_or_else(|| format!("{build} lists no waiting writer"))
         }));
         facts
@@ -112,7 +111,7 @@ fn status_and_watch() {
 
 #[test]
 fn wait_queue() {
-    assert_preserved(3, |build| {
+    assert_preserved("JSON of the queue", |build| {
         let server = Server::start().unwrap();
         let urls = [server.tcp_url()];
         let cli = Cli::with_nodes(build, &urls).env("QUORLOCK_KEY_PREFIX", "locks/");
@@ -134,7 +133,7 @@ fn wait_queue() {
 
 #[test]
 fn names_and_tokens_that_are_not_utf8() {
-    assert_preserved(3, |build| {
+    assert_preserved("JSON of binary names", |build| {
         let server = Server::start().unwrap();
         let cli = Cli::with_nodes(build, &[server.tcp_url()]);
         execute(&server, &["EVAL", r"return redis.call('SET', '\255', '\254', 'EX', 600)", "0"]);
@@ -155,7 +154,7 @@ fn names_and_tokens_that_are_not_utf8() {
 
 #[test]
 fn run_report() {
-    assert_preserved(2, |build| {
+    assert_preserved("JSON of reports", |build| {
         let server = Server::start().unwrap();
         let cli = Cli::with_nodes(build, &[server.tcp_url()]);
         cli.stdout(&["acquire", "-t", "10m", "held"]);
@@ -188,7 +187,7 @@ fn check() {
     let plain = Server::start().unwrap();
     execute(&plain, &["CONFIG", "SET", "maxmemory", "1gb"]);
     execute(&plain, &["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
-    assert_preserved(2, |build| {
+    assert_preserved("JSON of check", |build| {
         let mut facts = check_node(build, "evicting", &plain.tcp_url());
         let cli = Cli::unreachable(build);
         facts.extend(describe("unreachable", &cli.run(&["check", "--json"]).stdout));
@@ -200,21 +199,16 @@ fn check() {
 }
 
 #[test]
-fn check_under_the_acl_of_a_release() {
-    for release in Build::releases(2) {
-        let restricted = Deployment::independent(release, 1);
-        execute(&restricted.servers[0], &["ACL", "SETUSER", "quorlock", "-time"]);
-        let mut cases =
-            vec![("restricted", restricted), ("sentinel", Deployment::sentinel(release))];
-        // A cluster produces the finding `slow-handoff`.
-        if release.format >= 3 {
-            cases.push(("cluster", Deployment::cluster(release)));
-        }
-        for (case, deployment) in &cases {
-            let [old, current] =
-                [release, Build::current()].map(|it| check_node(it, case, &deployment.urls[0]));
-            assert_subset(release, &old, &current);
-        }
+fn check_under_the_acl_of_the_release() {
+    let restricted = Deployment::independent(1);
+    execute(&restricted.servers[0], &["ACL", "SETUSER", "quorlock", "-time"]);
+    let cases = [
+        ("restricted", restricted),
+        ("sentinel", Deployment::sentinel()),
+        ("cluster", Deployment::cluster()),
+    ];
+    for (case, deployment) in &cases {
+        assert_preserved(case, |build| check_node(build, case, &deployment.urls[0]));
     }
 }
 
@@ -233,14 +227,14 @@ fn check_over_tls() {
     let server = Server::builder().tls(&cert, &key, &cert).start();
     let server = server.expect("QUORLOCK_SERVER must name a server that was built with TLS");
     let url = format!("{}?ca={}", server.tcp_url(), cert.display());
-    assert_preserved(2, |build| {
+    assert_preserved("JSON of TLS", |build| {
         let facts = check_node(build, "tls", &url);
         assert!(facts.contains("tls.nodes[].tls: object"), "{build}: {facts:#?}");
         facts
     });
 }
 
-fn check_node(build: &Build, case: &str, url: &str) -> Facts {
+fn check_node(build: Build, case: &str, url: &str) -> Facts {
     // The default restart guard does not produce the finding `no-persistence`.
     let cli = Cli::with_nodes(build, &[url.into()]).env("QUORLOCK_RESTART_GUARD", "after-change");
     let output = cli.run(&["check", "--json", "--key-prefix", "locks/"]).stdout;
@@ -255,26 +249,11 @@ fn check_node(build: &Build, case: &str, url: &str) -> Facts {
 
 #[test]
 fn serialized_stats() {
-    assert_preserved(2, |build| {
+    assert_preserved("JSON of stats", |build| {
         let server = Server::start().unwrap();
         let mut probe = Probe::start(build, &[server.tcp_url()]);
         probe.acquire("exclusive job");
         probe.release();
         describe("stats", &probe.request("stats"))
     });
-}
-
-#[test]
-fn releases_see_neither_the_date_nor_the_hold_record() {
-    let server = Server::start().unwrap();
-    let current = Cli::with_nodes(Build::current(), &[server.tcp_url()]);
-    current.stdout(&["acquire", "-t", "10m", "--label", "ann", "held"]);
-    current.stdout(&["run", "--at-least", "1h", "--label", "ann", "finished", "true"]);
-    for release in Build::releases(2) {
-        let all =
-            Cli::with_nodes(release, &[server.tcp_url()]).stdout(&["status", "--json", "--all"]);
-        let locks = all.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-        let labels: Vec<_> = locks.map(|lock| lock["holder"]["label"].clone()).collect();
-        assert_eq!(labels, ["ann", "ann"], "{release}");
-    }
 }

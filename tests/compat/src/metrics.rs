@@ -5,27 +5,22 @@ use std::time::{Duration, Instant};
 use quorlock::testing::{Data, Server};
 use serde_json::Value;
 
-use crate::support::{Build, Facts, Probe, assert_granted, assert_subset, eventually};
+use crate::support::{Build, Facts, Probe, assert_granted, eventually};
 
 #[test]
 fn metrics_are_preserved() {
-    for release in Build::releases(2) {
-        // Waiting for the documented series ensures that the scenario produces all of them.
-        let documented = documented(release);
-        let mut old = record(release, &documented);
-        // Node names and the reasons for node failures vary between runs.
-        old.retain(|fact| !fact.contains(" value node="));
-        old.retain(|fact| !(fact.contains("_node_") && fact.contains(" value reason=")));
-        assert_subset(release, &old, &record(Build::current(), &old));
-    }
+    // Waiting for the expected series ensures that the scenario produces all of them.
+    let mut old = record(Build::Release, &documented());
+    // Node names and the reasons for node failures vary between runs.
+    old.retain(|fact| !fact.contains(" value node="));
+    old.retain(|fact| !(fact.contains("_node_") && fact.contains(" value reason=")));
+    record(Build::Current, &old);
 }
 
-/// Reads the metrics and their labels from the table in a release's monitoring page.
-fn documented(release: &Build) -> Facts {
+/// Reads the metrics and their labels from the table in the release's monitoring page.
+fn documented() -> Facts {
     let mut facts = Facts::new();
-    let is_present = |page: &&str| release.path("source").join(page).exists();
-    let page = ["docs/monitoring.md", "docs/telemetry.md"].into_iter().find(is_present);
-    let page = release.source(page.expect("a monitoring page")).replace('`', "");
+    let page = Build::Release.source("docs/monitoring.md").replace('`', "");
     for row in page.lines().filter(|line| line.starts_with("| quorlock_")) {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
         let (name, kind, labels) = (cells[1], cells[2], cells[4]);
@@ -33,15 +28,13 @@ fn documented(release: &Build) -> Facts {
         let labels = labels.split(", ").filter(|label| !label.is_empty());
         facts.extend(labels.map(|label| format!("{kind} {name} label {label}")));
     }
-    assert!(!facts.is_empty(), "{release} documents no metrics");
-    if release.format >= 3 {
-        facts.extend(facts.clone().iter().map(|fact| format!("0.24 {fact}")));
-    }
+    assert!(!facts.is_empty(), "the release documents no metrics");
+    facts.extend(facts.clone().iter().map(|fact| format!("0.24 {fact}")));
     facts
 }
 
 /// Runs a scenario that produces every metric, and waits until the expected facts are recorded.
-fn record(build: &Build, expected: &Facts) -> Facts {
+fn record(build: Build, expected: &Facts) -> Facts {
     let builder =
         Server::builder().config("maxmemory", "1gb").config("maxmemory-policy", "allkeys-lru");
     let mut server = builder.start().unwrap();
@@ -49,26 +42,16 @@ fn record(build: &Build, expected: &Facts) -> Facts {
 
     rival.acquire("exclusive contended");
     probe.expect_taken("exclusive contended");
-    // A release reports an outage if its deadline cuts the last attempt short.
-    eventually(|| {
-        probe.request("brief exclusive contended");
-        let is_counted = probe.request("metrics").contains("outcome=timed_out");
-        let error = format!("{build} does not record outcome=timed_out");
-        assert!(is_counted || build.name != Build::current().name, "{error}");
-        is_counted.then_some(()).ok_or(error)
-    });
+    probe.request("brief exclusive contended");
+    assert!(probe.request("metrics").contains("outcome=timed_out"), "{build} counts no timeout");
 
-    if build.format >= 3 {
-        // An older holder serves the queue only if it has waited.
-        pass_lock(&mut rival, &mut probe);
-        assert_granted(|| {
-            pass_lock(&mut probe, &mut rival);
-            let before = queue_grants(&mut probe);
-            let age = pass_lock(&mut rival, &mut probe);
-            let is_granted = queue_grants(&mut probe) > before;
-            is_granted.then_some(()).ok_or((format!("{build} gets no lock from the queue"), age))
-        });
-    }
+    assert_granted(|| {
+        let before = queue_grants(&mut probe);
+        let age = pass_lock(&mut rival, &mut probe);
+        let is_granted = queue_grants(&mut probe) > before;
+        pass_lock(&mut probe, &mut rival);
+        is_granted.then_some(()).ok_or((format!("{build} gets no lock from the queue"), age))
+    });
 
     probe.acquire("exclusive lost");
     server.take_away("locks/lost").unwrap();

@@ -1,6 +1,10 @@
-//! One wait queue, shared by a release and the current build.
+//! One wait queue, shared by the release and the current build.
 
-use std::time::Instant;
+use std::{
+    sync::{Barrier, Mutex},
+    thread,
+    time::{Duration, Instant},
+};
 
 use quorlock::testing::{Answer, Server};
 use serde_json::Value;
@@ -18,28 +22,33 @@ macro_rules! on_every_deployment {
             use super::{Deployment, for_each_pair, with_shard_channels, without_pubsub, $check};
 
             #[test]
-            fn independent_nodes() {
-                for_each_pair(|release| Deployment::independent(release, 3), $check);
+            fn one_node() {
+                for_each_pair(Deployment::independent(1), $check);
             }
 
             #[test]
-            fn independent_nodes_without_pubsub() {
-                for_each_pair(without_pubsub, $check);
+            fn three_nodes() {
+                for_each_pair(Deployment::independent(3), $check);
+            }
+
+            #[test]
+            fn three_nodes_without_pubsub() {
+                for_each_pair(without_pubsub(), $check);
             }
 
             #[test]
             fn sentinel() {
-                for_each_pair(Deployment::sentinel, $check);
+                for_each_pair(Deployment::sentinel(), $check);
             }
 
             #[test]
             fn cluster() {
-                for_each_pair(Deployment::cluster, $check);
+                for_each_pair(Deployment::cluster(), $check);
             }
 
             #[test]
             fn cluster_with_shard_channels() {
-                for_each_pair(with_shard_channels, $check);
+                for_each_pair(with_shard_channels(), $check);
             }
         }
     };
@@ -47,67 +56,22 @@ macro_rules! on_every_deployment {
 
 on_every_deployment!(waiters_are_served_in_arrival_order);
 on_every_deployment!(waiters_for_two_slots_are_served_in_arrival_order);
+on_every_deployment!(long_queue_is_served_in_arrival_order);
+on_every_deployment!(busy_clients_get_equal_shares);
 on_every_deployment!(status_lists_the_waiters_of_both_versions);
 
 #[test]
 fn release_of_a_lock_grants_it_to_the_other_version() {
-    for_each_pair(|release| Deployment::independent(release, 1), grant_reaches_a_paused_waiter);
-    for_each_pair(Deployment::sentinel, grant_reaches_a_paused_waiter);
+    for_each_pair(Deployment::independent(1), grant_reaches_a_paused_waiter);
+    for_each_pair(Deployment::sentinel(), grant_reaches_a_paused_waiter);
 }
 
-/// Format 3 clients see only the front of a long queue, and format 4 divides it elsewhere. Forty of
-/// them in a row must neither pass the waiters in its tail nor strand them.
-#[test]
-fn mixed_queue_with_a_tail_is_served_in_arrival_order() {
-    for release in Build::releases(3) {
-        let deployment = Deployment::independent(Build::current(), 1);
-        let is_old = |index: usize| (1..=40).contains(&index) || index > 75 && index % 2 == 1;
-        let start = |index| {
-            Probe::start(if is_old(index) { release } else { Build::current() }, &deployment.urls)
-        };
-        let mut probes: Vec<_> = (0..90).map(start).collect();
-        let mut old_observer = Probe::start(release, &deployment.urls);
-        repeat_if_stalled(|| {
-            let resource = resource(false);
-            let listed = |probe: &mut Probe| {
-                probe.request(&format!("waiters {resource}")).matches("label").count()
-            };
-            probes[0].acquire(&lock("exclusive", &resource));
-            for index in 1..probes.len() {
-                probes[index].send(&format!("wait {}", lock("exclusive", &resource)));
-                eventually(|| {
-                    (listed(&mut probes[0]) == index)
-                        .then_some(())
-                        .ok_or(format!("{index} is not listed"))
-                });
-            }
-            // Format 3 lists all of its own waiters, and the front of the others.
-            let expected = if release.format == 3 { 47 + 32..89 } else { 89..90 };
-            let count = listed(&mut old_observer);
-            assert!(expected.contains(&count), "{release} lists {count}");
-            probes[0].release();
-            let serve_next = |_| {
-                let next = eventually(|| {
-                    probes.iter_mut().position(Probe::poll_held).ok_or("nobody is served".into())
-                });
-                probes[next].release();
-                next
-            };
-            let order: Vec<_> = (1..90).map(serve_next).collect();
-            assert_order(order.is_sorted(), order);
-        });
-    }
+fn for_each_pair(deployment: Deployment, check: impl Fn(&Deployment, [Build; 2])) {
+    Build::PAIRS.into_iter().for_each(|builds| check(&deployment, builds));
 }
 
-fn for_each_pair(deploy: impl Fn(&Build) -> Deployment, check: impl Fn(&Deployment, [&Build; 2])) {
-    for release in Build::releases(3) {
-        let deployment = deploy(release);
-        release.pairs().into_iter().for_each(|pair| check(&deployment, pair.into()));
-    }
-}
-
-fn without_pubsub(release: &Build) -> Deployment {
-    let deployment = Deployment::independent(release, 3);
+fn without_pubsub() -> Deployment {
+    let deployment = Deployment::independent(3);
     for server in &deployment.servers {
         execute(server, &["ACL", "SETUSER", "quorlock", "-publish", "-subscribe"]);
     }
@@ -115,8 +79,8 @@ fn without_pubsub(release: &Build) -> Deployment {
 }
 
 /// A server before Redis 7 rejects the rules, and then has an ordinary cluster.
-fn with_shard_channels(release: &Build) -> Deployment {
-    let deployment = Deployment::cluster(release);
+fn with_shard_channels() -> Deployment {
+    let deployment = Deployment::cluster();
     for server in &deployment.servers {
         let rules = ["ACL", "SETUSER", "quorlock", "+spublish", "+ssubscribe", "&quorlock:wake:*"];
         server.command(&rules).unwrap();
@@ -124,29 +88,21 @@ fn with_shard_channels(release: &Build) -> Deployment {
     deployment
 }
 
-/// The releases whose tickets lie in the future if the machine has delayed each of a locker's
-/// readings of the nodes' clocks. Their request has arrived only once its ticket's time has passed.
-const SLOW_CLOCK_RELEASES: [&str; 7] =
-    ["50c4c6b6", "72e01de1", "d312f0f5", "fbc79b1d", "6a8aa611", "ee6e2986", "e0d4d592"];
-
 /// A probe with a label, by which it is found in a queue.
 struct Client {
     label: String,
-    /// Whether the client is one of the [`SLOW_CLOCK_RELEASES`].
-    trusts_slow_clock_readings: bool,
     probe: Probe,
     /// A second probe of the same version, which reads the queue while the first one is blocked.
     observer: Probe,
 }
 
 impl Client {
-    fn start(build: &Build, deployment: &Deployment) -> Self {
+    fn start(build: Build, deployment: &Deployment) -> Self {
         let label = format!("{build}-{}", unique());
         let args = [&["--label".into(), label.clone()], &deployment.urls[..]].concat();
-        let trusts_slow_clock_readings = SLOW_CLOCK_RELEASES.contains(&build.name);
         let probe = Probe::start(build, &args);
         let observer = Probe::start(build, &args);
-        Self { label, trusts_slow_clock_readings, probe, observer }
+        Self { label, probe, observer }
     }
 
     /// Requests a lock on `resource`, and waits until the client's own version lists the request.
@@ -155,10 +111,7 @@ impl Client {
         eventually(|| {
             let reply = self.observer.request(&format!("waiters {resource}"));
             let waiters: Vec<Value> = serde_json::from_str(&reply).unwrap();
-            let has_arrived = |waiter: &Value| {
-                !self.trusts_slow_clock_readings || waiter["waited_secs"].as_f64().unwrap() > 0.0
-            };
-            let is_listed = waiters.iter().any(|it| it["label"] == *self.label && has_arrived(it));
+            let is_listed = waiters.iter().any(|waiter| waiter["label"] == *self.label);
             is_listed.then_some(()).ok_or(format!("{kind} of {} is not in {reply}", self.label))
         });
     }
@@ -191,25 +144,25 @@ const LINES: &[[&str; 5]] = &[
     ["only-slot"; 5],
     ["exclusive", "shared", "exclusive", "fenced-shared", "exclusive"],
     ["shared", "only-permit", "fenced-leader", "only-slot", "shared"],
-    // An older multi-resource request stands aside after a second, so it must come last.
+    // A multi-resource request can stand aside for others, so it comes last.
     ["multi", "exclusive", "shared", "exclusive", "multi"],
 ];
 
 /// The versions alternate, so every handoff passes from one to the other.
-fn waiters_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build; 2]) {
+fn waiters_are_served_in_arrival_order(deployment: &Deployment, builds: [Build; 2]) {
     let mut clients = [0, 1, 0, 1, 0].map(|version| Client::start(builds[version], deployment));
     let lines = LINES.iter().map(|kinds| (kinds, true)).chain([(&LINES[0], false)]);
     for (kinds, has_hash_tag) in lines {
         repeat_if_stalled(|| {
             let resource = resource(has_hash_tag);
             let order = serve(&mut clients, kinds, &resource);
-            assert_order(order.is_sorted(), (kinds, resource, builds[0].name, order));
+            assert_order(order.is_sorted(), (kinds, resource, builds[0].to_string(), order));
         });
     }
 }
 
-/// The current build joins only the queue of slot 1, and the node copies its entry to that of slot 0.
-fn waiters_for_two_slots_are_served_in_arrival_order(deployment: &Deployment, builds: [&Build; 2]) {
+/// A client joins only the queue of slot 1, and the node copies its entry to that of slot 0.
+fn waiters_for_two_slots_are_served_in_arrival_order(deployment: &Deployment, builds: [Build; 2]) {
     let mut clients = [0, 1, 0, 1, 0].map(|version| Client::start(builds[version], deployment));
     for kinds in [
         ["exclusive", "slot", "slot", "slot", "slot"],
@@ -219,24 +172,17 @@ fn waiters_for_two_slots_are_served_in_arrival_order(deployment: &Deployment, bu
             let resource = resource(true);
             occupy(deployment, &resource.replace(":0", ":1"));
             let order = serve(&mut clients, &kinds, &resource);
-            assert_order(order.is_sorted(), (kinds, resource, builds[0].name, order));
+            assert_order(order.is_sorted(), (kinds, resource, builds[0].to_string(), order));
         });
     }
 }
 
-/// Locks `resource` on every node, without an expiry.
-///
-/// A waiter that reads a TTL late concludes that the key has changed, and tries that slot. Up to
-/// 0.1.10, it leaves the other slots' queues meanwhile, so a later waiter can pass it.
+/// Locks `resource` on every node, for longer than any test.
 fn occupy(deployment: &Deployment, resource: &str) {
-    let (key, token) = (format!("locks/{resource}"), "a".repeat(40));
+    let command = ["SET", &format!("locks/{resource}"), &"a".repeat(40), "EX", "3600"];
     // A sentinel and the other masters of a cluster reject the key.
-    let is_stored = |server: &&Server| {
-        execute(server, &["ACL", "SETUSER", "default", "allkeys"]);
-        let answer = server.command(&["SET", &key, &token]).unwrap();
-        execute(server, &["ACL", "SETUSER", "default", "resetkeys"]);
-        !matches!(answer, Answer::Error(_))
-    };
+    let is_stored =
+        |server: &&Server| !matches!(server.command(&command).unwrap(), Answer::Error(_));
     assert_eq!(deployment.servers.iter().filter(is_stored).count(), deployment.urls.len());
 }
 
@@ -259,7 +205,92 @@ fn serve(clients: &mut [Client; 5], kinds: &[&str; 5], resource: &str) -> Vec<us
     order
 }
 
-fn status_lists_the_waiters_of_both_versions(deployment: &Deployment, builds: [&Build; 2]) {
+/// Queues 14 waiters of the first version, 14 of the second, and 12 that alternate. With their long
+/// labels, they exceed the string of either version, and the last ones are in the sorted set.
+fn long_queue_is_served_in_arrival_order(deployment: &Deployment, builds: [Build; 2]) {
+    // Several such queues at once would saturate a small machine, and waiters would miss turns.
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _running = ONE_AT_A_TIME.lock();
+
+    let blocks = builds.into_iter().flat_map(|build| [build; 14]);
+    let versions = blocks.chain(builds.into_iter().cycle());
+    let labels: Vec<_> = (0..40).map(|index| format!("{index:064}")).collect();
+    let start = |(build, label): (Build, &String)| {
+        Probe::start(build, &[&["--label".into(), label.clone()], &deployment.urls[..]].concat())
+    };
+    let mut waiters: Vec<_> = versions.zip(&labels).map(start).collect();
+    // The first observer also holds the lock.
+    let mut observers = builds.map(|build| Probe::start(build, &deployment.urls));
+    repeat_if_stalled(|| {
+        let resource = resource(false);
+        let lock = lock("exclusive", &resource);
+        observers[0].acquire(&lock);
+        for (index, waiter) in waiters.iter_mut().enumerate() {
+            waiter.send(&format!("wait {lock}"));
+            eventually(|| {
+                let reply = observers[index % 2].request(&format!("waiters {resource}"));
+                let listed: Vec<Value> = serde_json::from_str(&reply).unwrap();
+                (listed.len() == index + 1)
+                    .then_some(())
+                    .ok_or(format!("{index} is not in {reply}"))
+            });
+        }
+        let pattern = format!("locks/{resource}:wait-queue*:tail");
+        let has_tail = |server: &&Server| {
+            let keys = server.command(&["KEYS", &pattern]).unwrap();
+            matches!(keys, Answer::Array(keys) if !keys.is_empty())
+        };
+        assert_eq!(deployment.servers.iter().filter(has_tail).count(), deployment.urls.len());
+
+        let released_at = Instant::now();
+        observers[0].release();
+        let mut order = Vec::new();
+        while order.len() < waiters.len() {
+            let next = eventually(|| {
+                let next = waiters.iter_mut().position(Probe::poll_held);
+                next.ok_or_else(|| format!("no waiter is served after {order:?}"))
+            });
+            assert!(!waiters.iter_mut().any(Probe::poll_held), "two waiters hold the lock");
+            waiters[next].release();
+            order.push(next);
+        }
+        println!("{} came first, and all were served in {:?}", builds[0], released_at.elapsed());
+        assert_order(order.is_sorted(), order);
+    });
+}
+
+/// One client of the first version and three of the second keep a lock saturated, as at the start
+/// and the end of an upgrade. Each must get at least two thirds of an equal share of the turns.
+fn busy_clients_get_equal_shares(deployment: &Deployment, builds: [Build; 2]) {
+    const SHARE: usize = 30;
+    let mut probes = [0, 1, 1, 1].map(|version| Probe::start(builds[version], &deployment.urls));
+    let total = SHARE * probes.len();
+    repeat_if_stalled(|| {
+        let lock = lock("exclusive", &resource(false));
+        let ready = Barrier::new(probes.len());
+        let turns = Mutex::new(Vec::new());
+        let work = |index: usize, probe: &mut Probe| {
+            ready.wait();
+            while turns.lock().unwrap().len() < total {
+                probe.acquire(&lock);
+                turns.lock().unwrap().push(index);
+                thread::sleep(Duration::from_millis(5));
+                probe.release();
+            }
+        };
+        thread::scope(|scope| {
+            for (index, probe) in probes.iter_mut().enumerate() {
+                scope.spawn(move || work(index, probe));
+            }
+        });
+        let mut shares = [0; 4];
+        turns.into_inner().unwrap().into_iter().for_each(|index| shares[index] += 1);
+        println!("one client of {} and three of {}: {shares:?}", builds[0], builds[1]);
+        assert_order(shares.iter().all(|share| *share >= SHARE * 2 / 3), shares);
+    });
+}
+
+fn status_lists_the_waiters_of_both_versions(deployment: &Deployment, builds: [Build; 2]) {
     // The probe's kinds, and the modes that `status` reports for them.
     let kinds = [("exclusive", "exclusive"), ("shared", "shared"), ("only-permit", "permit")];
     let cli = Cli::with_nodes(builds[0], &deployment.urls);
@@ -288,15 +319,11 @@ fn status_lists_the_waiters_of_both_versions(deployment: &Deployment, builds: [&
 
 /// A paused waiter cannot take the lock itself. It becomes the holder only if the other version
 /// reads its offer and finds its channel.
-fn grant_reaches_a_paused_waiter(deployment: &Deployment, builds: [&Build; 2]) {
+fn grant_reaches_a_paused_waiter(deployment: &Deployment, builds: [Build; 2]) {
     let [mut holder, mut waiter] = builds.map(|build| Client::start(build, deployment));
     assert_granted(|| {
         let resource = resource(true);
-        // An older holder serves the queue only if it has waited.
-        waiter.probe.acquire(&lock("exclusive", &resource));
-        holder.join("fenced-exclusive", &resource);
-        waiter.probe.release();
-        let before = holder.probe.expect_held().unwrap();
+        let before = holder.probe.acquire(&lock("fenced-exclusive", &resource)).unwrap();
 
         let offered_at = Instant::now();
         waiter.join("fenced-exclusive", &resource);
@@ -321,19 +348,17 @@ fn grant_reaches_a_paused_waiter(deployment: &Deployment, builds: [&Build; 2]) {
 
 /// The idle time outlasts the waiter's timeout, so only a recall frees the lock.
 #[test]
-fn older_waiter_recalls_a_cached_lock() {
-    for release in Build::releases(3) {
-        for deployment in [Deployment::independent(release, 3), Deployment::cluster(release)] {
-            let long = std::time::Duration::from_secs(3600);
-            let builder = quorlock::Builder::new().nodes(&deployment.urls).key_prefix("locks/");
-            let builder = builder.ttl(long).lease_cache(long).connect_timeout(long / 60);
-            let locker = builder.node_timeout(long / 60).connect().unwrap();
-            let (mut old, resource) = (Probe::start(release, &deployment.urls), resource(false));
-            (0..2).for_each(|_| locker.lock(&resource).acquire().unwrap().release().unwrap());
-            old.send(&format!("wait {}", lock("exclusive", &resource)));
-            old.expect_held();
-            let stats = locker.stats().unwrap();
-            assert_eq!((stats.cache_hits, stats.cache_recalls), (1, 1));
-        }
+fn waiter_of_the_release_recalls_a_cached_lock() {
+    for deployment in [Deployment::independent(3), Deployment::cluster()] {
+        let long = Duration::from_secs(3600);
+        let builder = quorlock::Builder::new().nodes(&deployment.urls).key_prefix("locks/");
+        let builder = builder.ttl(long).lease_cache(long).connect_timeout(long / 60);
+        let locker = builder.node_timeout(long / 60).connect().unwrap();
+        let (mut old, resource) = (Probe::start(Build::Release, &deployment.urls), resource(false));
+        (0..2).for_each(|_| locker.lock(&resource).acquire().unwrap().release().unwrap());
+        old.send(&format!("wait {}", lock("exclusive", &resource)));
+        old.expect_held();
+        let stats = locker.stats().unwrap();
+        assert_eq!((stats.cache_hits, stats.cache_recalls), (1, 1));
     }
 }

@@ -1,62 +1,32 @@
-//! The version number, which must tell a changed product from every release.
+//! The version number, which must tell a changed product from the release.
 
-use std::{collections::BTreeMap, ffi::OsString, fs, path::Path};
+use std::process::Command;
 
 use crate::support::{Build, Cli};
 
 #[test]
-fn version_rises_with_the_product() {
-    let current = Build::current();
-    let new = version(current);
-    for release in Build::releases(1) {
-        let old = version(release);
-        let files = |build: &Build, directory| read(&build.path("source").join(directory));
-        if ["src", "lua"].into_iter().all(|it| files(release, it) == files(current, it)) {
-            assert!(new >= old, "version {new:?} is lower than {old:?} of {release}");
-        } else {
-            assert!(
-                new > old,
-                "src/ or lua/ has changed since {release}; raise the version above {old:?} in \
-                 Cargo.toml and every Cargo.lock, and add its heading to CHANGELOG.md"
-            );
-        }
-    }
-}
+fn changed_product_has_a_higher_version_and_a_changelog_heading() {
+    let is_changed = ["source/src", "source/lua"].into_iter().any(|directory| {
+        let mut diff = Command::new("diff");
+        diff.arg("-rq").args(Build::BOTH.map(|build| build.path(directory)));
+        !diff.output().unwrap().status.success()
+    });
+    let [old, new] = Build::BOTH.map(version);
+    assert!(
+        new > old || new == old && !is_changed,
+        "raise the version above {old:?} in Cargo.toml and every Cargo.lock"
+    );
 
-/// A date may follow the version in the heading.
-#[test]
-fn changelog_has_a_heading_for_the_current_version() {
-    let version = version(Build::current()).map(|part| part.to_string()).join(".");
-    let changelog = Build::current().source("CHANGELOG.md");
-    let mut headings = changelog.lines().filter_map(|it| it.strip_prefix("## ")?.split(' ').next());
-    assert!(headings.any(|it| it == version), "CHANGELOG.md has no heading `## {version}`");
+    // A date may follow the version.
+    let heading = format!("## {}.{}.{} ", new[0], new[1], new[2]);
+    let changelog = Build::Current.source("CHANGELOG.md");
+    let has_heading = changelog.lines().any(|line| format!("{line} ").starts_with(&heading));
+    assert!(has_heading, "CHANGELOG.md has no heading `{heading}`");
 }
 
 /// Returns the major, minor and patch numbers that `quorlock --version` prints.
-fn version(build: &Build) -> [u64; 3] {
+fn version(build: Build) -> Vec<u64> {
     let output = Cli::new(build).stdout(&["--version"]);
-    let parse = || {
-        let parts = output.trim_end().strip_prefix("quorlock ")?.split('.');
-        parts.map(|part| part.parse().ok()).collect::<Option<Vec<_>>>()?.try_into().ok()
-    };
-    parse().unwrap_or_else(|| panic!("{build} prints {output:?}, not `quorlock X.Y.Z`"))
-}
-
-#[derive(PartialEq)]
-enum Entry {
-    Absent,
-    File(Vec<u8>),
-    Directory(BTreeMap<OsString, Entry>),
-}
-
-/// Reads a file, or a directory with everything below it.
-fn read(path: &Path) -> Entry {
-    if path.is_dir() {
-        let entries = fs::read_dir(path).unwrap().map(Result::unwrap);
-        Entry::Directory(entries.map(|it| (it.file_name(), read(&it.path()))).collect())
-    } else if path.exists() {
-        Entry::File(fs::read(path).unwrap())
-    } else {
-        Entry::Absent
-    }
+    let version = output.trim_end().strip_prefix("quorlock ").expect("quorlock X.Y.Z");
+    version.split('.').map(|part| part.parse().unwrap()).collect()
 }

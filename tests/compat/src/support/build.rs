@@ -1,53 +1,28 @@
 //! The versions that `scripts/compat.sh` has built.
 
-use std::{env, fmt, fs, path::PathBuf, process::Command, sync::LazyLock};
+use std::{env, fmt, fs, path::PathBuf, process::Command};
 
 use super::{Output, Process, TempDir};
 
-/// A release or the working tree.
-pub struct Build {
-    pub name: &'static str,
-    /// Version of the stored format. Format 1 has only exclusive locks, `run` and `status`.
-    pub format: u32,
+/// The last release or the working tree.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Build {
+    Release,
+    Current,
 }
 
-static RELEASES: LazyLock<Vec<Build>> = LazyLock::new(|| {
-    let lines = include_str!("../../releases.txt").lines();
-    let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let release = |line: &'static str| {
-        let (name, format) = line.split_once(' ').expect("a commit and a format");
-        Build { name, format: format.trim().parse().unwrap() }
-    };
-    lines.map(release).collect()
-});
-
 impl Build {
-    pub fn current() -> &'static Self {
-        &Self { name: "current", format: u32::MAX }
-    }
+    pub const BOTH: [Self; 2] = [Self::Release, Self::Current];
+    /// Both builds, in both orders.
+    pub const PAIRS: [[Self; 2]; 2] = [Self::BOTH, [Self::Current, Self::Release]];
 
-    pub fn newest_release() -> &'static Self {
-        RELEASES.last().unwrap()
-    }
-
-    /// Returns the releases with at least the given format.
-    pub fn releases(format: u32) -> impl Iterator<Item = &'static Self> {
-        assert!(Self::newest_release().format >= format, "no release has format {format}");
-        RELEASES.iter().filter(move |release| release.format >= format)
-    }
-
-    /// Returns this build paired with the current one, in both orders.
-    pub fn pairs(&self) -> [(&Self, &Self); 2] {
-        [(self, Self::current()), (Self::current(), self)]
-    }
-
-    pub fn path(&self, file: &str) -> PathBuf {
+    pub fn path(self, file: &str) -> PathBuf {
         let builds = env::var_os("COMPAT_BUILDS").expect("run these tests with scripts/compat.sh");
-        PathBuf::from(builds).join(self.name).join(file)
+        PathBuf::from(builds).join(self.to_string()).join(file)
     }
 
     /// Reads a file of this version's source tree.
-    pub fn source(&self, file: &str) -> String {
+    pub fn source(self, file: &str) -> String {
         let path = self.path("source").join(file);
         fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
@@ -55,25 +30,28 @@ impl Build {
 
 impl fmt::Display for Build {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name)
+        f.write_str(match self {
+            Self::Release => "release",
+            Self::Current => "current",
+        })
     }
 }
 
 /// The `quorlock` command of one build, with an empty environment and a temporary home directory.
-pub struct Cli<'a> {
-    pub build: &'a Build,
+pub struct Cli {
+    pub build: Build,
     /// The home and working directory.
     pub home: TempDir,
     variables: Vec<(String, String)>,
 }
 
-impl<'a> Cli<'a> {
-    pub fn new(build: &'a Build) -> Self {
+impl Cli {
+    pub fn new(build: Build) -> Self {
         Self { build, home: TempDir::new(), variables: Vec::new() }
     }
 
     /// Returns a command for the given nodes, with timeouts that suit a loaded machine.
-    pub fn with_nodes(build: &'a Build, urls: &[String]) -> Self {
+    pub fn with_nodes(build: Build, urls: &[String]) -> Self {
         Self::new(build)
             .env("QUORLOCK_NODES", &urls.join(" "))
             .env("QUORLOCK_CONNECT_TIMEOUT", "30s")
@@ -81,7 +59,7 @@ impl<'a> Cli<'a> {
     }
 
     /// Returns a command whose only node refuses connections.
-    pub fn unreachable(build: &'a Build) -> Self {
+    pub fn unreachable(build: Build) -> Self {
         Self::new(build)
             .env("QUORLOCK_NODES", "unix:/nonexistent/socket")
             .env("QUORLOCK_CONNECT_TIMEOUT", "500ms")
@@ -97,13 +75,7 @@ impl<'a> Cli<'a> {
         command.env_clear().env("PATH", env::var_os("PATH").unwrap());
         command.env("HOME", self.home.path()).current_dir(self.home.path());
         command.envs(self.variables.iter().cloned());
-        match args {
-            // Format 1 has no variable for the node timeout.
-            ["run", rest @ ..] if self.build.format == 1 => {
-                command.args(["run", "--node-timeout", "9s"]).args(rest)
-            }
-            _ => command.args(args),
-        };
+        command.args(args);
         Process::spawn(command, format!("quorlock {} ({})", args.join(" "), self.build))
     }
 
@@ -129,12 +101,7 @@ impl<'a> Cli<'a> {
 #[test]
 fn builds_are_distinct() {
     for file in ["quorlock", "probe"] {
-        let builds = Build::releases(1).chain([Build::current()]);
-        let mut seen = Vec::new();
-        for build in builds {
-            let contents = fs::read(build.path(file)).unwrap();
-            assert!(!seen.contains(&contents), "{file} of {build} is a copy of another build");
-            seen.push(contents);
-        }
+        let [old, new] = Build::BOTH.map(|build| fs::read(build.path(file)).unwrap());
+        assert!(old != new, "both builds have the same {file}");
     }
 }

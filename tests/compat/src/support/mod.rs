@@ -2,10 +2,10 @@
 
 mod build;
 mod deployment;
+mod facts;
 mod process;
 
 use std::{
-    collections::BTreeSet,
     env, fs,
     path::{Path, PathBuf},
     sync::atomic::{AtomicUsize, Ordering},
@@ -16,31 +16,12 @@ use std::{
 pub use self::{
     build::{Build, Cli},
     deployment::{Deployment, execute},
+    facts::{Facts, assert_preserved},
     process::{Output, Probe, Process},
 };
 
 /// Limit for any single wait. Only a failing test reaches it.
 const TIMEOUT: Duration = Duration::from_secs(90);
-
-/// Observations of one build, one per line of text.
-pub type Facts = BTreeSet<String>;
-
-/// Asserts that the current build keeps the facts of every release with at least the given format.
-pub fn assert_preserved(format: u32, observe: impl Fn(&Build) -> Facts) {
-    let releases: Vec<_> = Build::releases(format).map(|it| (it, observe(it))).collect();
-    let current = observe(Build::current());
-    for (release, facts) in releases {
-        assert_subset(release, &facts, &current);
-    }
-}
-
-#[track_caller]
-pub fn assert_subset(release: &Build, old: &Facts, current: &Facts) {
-    assert!(!old.is_empty(), "nothing was observed of {release}");
-    let list = |a: &Facts, b| a.difference(b).map(|it| format!("  {it}\n")).collect::<String>();
-    let (missing, added) = (list(old, current), list(current, old));
-    assert!(missing.is_empty(), "lost since {release}:\n{missing}added since {release}:\n{added}");
-}
 
 /// Polls until `check` succeeds, and panics with its last error after a timeout.
 #[track_caller]
@@ -94,10 +75,10 @@ impl TempDir {
         fs::read_to_string(self.0.join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
     }
 
-    pub fn write(&self, name: &str, text: &str) -> PathBuf {
+    pub fn write(&self, name: &str, contents: impl AsRef<[u8]>) -> PathBuf {
         let path = self.0.join(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(&path, text).unwrap();
+        fs::write(&path, contents).unwrap();
         path
     }
 }

@@ -105,7 +105,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    pub fn start(build: &Build, args: &[String]) -> Self {
+    pub fn start(build: Build, args: &[String]) -> Self {
         let mut command = Command::new(build.path("probe"));
         command.env_clear().args(args);
         let mut process = Process::spawn(command, format!("probe ({build})"));
