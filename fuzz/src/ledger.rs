@@ -324,8 +324,16 @@ impl Ledger {
             meaning,
             Meaning::Queued(Answer::Notice { notice: Notice::Place(place), .. }) if !place.has_offer
         );
+        // Such a call has changed nothing, so the node still has any earlier round.
+        let has_vanished = matches!(
+            meaning,
+            Meaning::Queued(Answer::Notice { notice: Notice::Vanished { .. }, .. })
+        );
+        let is_new = |call: &QueueCall| call.waiter().is_some_and(|waiter| waiter.is_new);
         match &sent.asked {
-            Command::Queue(call) if is_declined => self.offer_declined(node, call),
+            Command::Queue(call) if is_declined || has_vanished && is_new(call) => {
+                self.offer_declined(node, call);
+            }
             Command::Queue(call) if meaning == Meaning::NoScript => self.offer_not_run(node, call),
             _ => {}
         }
