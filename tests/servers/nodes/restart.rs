@@ -143,9 +143,11 @@ fn wiped_nodes_allow_a_second_holder_unless_down_for_the_longest_ttl() {
             if waits {
                 thread::sleep(ttl);
             }
+            // The holder notices the loss as soon as it has reconnected.
+            let was_valid = held.is_valid();
             servers[node].restart(Data::Wipe).unwrap();
             if patient_shared(servers.tcp_urls()).lock("r").try_acquire().is_ok() {
-                assert_eq!(held.is_valid(), !waits, "both rely on it");
+                assert_eq!(was_valid, !waits, "both rely on it");
                 others += 1;
             }
         }
