@@ -222,6 +222,28 @@ fn background_process_of_a_brief_su_keeps_the_lock() {
     assert!(is_running(scratch.pid("forked")));
 }
 
+/// The service then resembles the background process of a brief `su`.
+#[test]
+fn service_from_a_start_script_under_setsid_does_not_keep_the_lock() {
+    for line in [
+        format!("{SU} 'exec setsid -f ./start'"),
+        format!("{SU} 'setsid ./start &'"),
+        "runuser -u nobody -- setsid -f ./start".into(),
+    ] {
+        let scratch = Scratch::new("start-script");
+        if !prepare(&scratch) {
+            return;
+        }
+        let servers = servers(1);
+        install(&scratch, "start", "./idle service & until [ -e switched ]; do sleep 0.01; done");
+        let rest = "touch switched; until [ -s service ]; do sleep 0.01; done; sleep 0.3";
+        install(&scratch, "deploy", &format!("{line}; {rest}"));
+        let ran = output(&mut shell(&servers, &scratch, "quorlock run --max-hold 20s r deploy"));
+        assert_code(&ran, 0);
+        assert!(is_running(scratch.pid("service")), "{line}");
+    }
+}
+
 /// `su` passes on `INT` as `TERM`, so the kernel cannot merge it with a copy from quorlock.
 #[test]
 fn lone_program_gets_an_exit_request_only_from_su() {

@@ -22,6 +22,8 @@ pub(super) struct MarkedJob {
     pub(super) children: Vec<i32>,
     /// The sessions of user-switching programs.
     pub(super) sessions: Vec<i32>,
+    /// The sessions that are known to belong to daemons.
+    pub(super) daemon_sessions: Vec<i32>,
 }
 
 /// A job on a system without `/proc`.

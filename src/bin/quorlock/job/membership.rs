@@ -35,6 +35,8 @@ pub(super) struct Membership {
     /// The sessions of user-switching programs. They must be remembered, because the program can
     /// exit before the session's processes, and PAM resets their [`Mark`].
     sessions: BTreeSet<i32>,
+    /// The sessions whose leader was an orphan. A user-switching program waits for its own.
+    pub(super) daemon_sessions: BTreeSet<i32>,
 }
 
 /// The descendants that a scan has found.
@@ -95,7 +97,8 @@ impl Member {
 
 impl Membership {
     pub(super) fn new(command: Option<i32>, sessions: &[i32]) -> Self {
-        Self { command, sessions: sessions.iter().copied().collect() }
+        let sessions = sessions.iter().copied().collect();
+        Self { command, sessions, daemon_sessions: BTreeSet::new() }
     }
 
     /// Returns the sessions of user-switching programs that had a process in the last scan.
@@ -111,7 +114,9 @@ impl Membership {
         is_known: impl Fn(&Process) -> bool,
     ) -> Selection {
         // The ID of an empty session can be reused.
-        self.sessions.retain(|&id| all.iter().any(|process| process.session_or_group() == id));
+        let is_in_use = |id: &i32| all.iter().any(|process| process.session_or_group() == *id);
+        self.sessions.retain(is_in_use);
+        self.daemon_sessions.retain(is_in_use);
         loop {
             let count = self.sessions.len();
             let selection = self.search(all, &is_known);
@@ -136,7 +141,7 @@ impl Membership {
         // No root is its own ancestor, so this visits each process at most once.
         while let Some((process, ancestry)) = queue.pop_front() {
             let is_awaited = ancestry.parent.is_some_and(|parent| awaits_session(parent, process));
-            if is_awaited || self.is_daemon(process, this) && is_left_by_switcher(process) {
+            if is_awaited || self.is_daemon(process, this) && self.is_left_by_switcher(process) {
                 self.sessions.insert(process.session_or_group());
             }
             if is_watchdog(process) {
@@ -179,6 +184,18 @@ impl Membership {
         }
     }
 
+    /// Returns `true` if `process` appears to remain from a `su -c 'worker &'` that ran between two
+    /// scans.
+    ///
+    /// The kernel does not record who started a session. A daemon normally leads its own, has
+    /// forked without a shell, or was started by an orphan, as with `setsid -f`.
+    fn is_left_by_switcher(&self, process: &Process) -> bool {
+        let Some(leader) = process.session.and_then(Pid::from_raw) else { return false };
+        !self.daemon_sessions.contains(&raw(leader))
+            && test_kill_process(leader) == Err(Errno::SRCH)
+            && processes::is_background_of_other_user(process.pid)
+    }
+
     fn is_in_switched_session(&self, process: &Process) -> bool {
         self.sessions.contains(&process.session_or_group())
     }
@@ -198,17 +215,6 @@ pub(super) fn awaits_session(parent: &Process, child: &Process) -> bool {
         b"sudo" => child.leads_session() && child.terminal.is_some(),
         _ => false,
     }
-}
-
-/// Returns `true` if `process` appears to remain from a `su -c 'worker &'` that ran between two
-/// scans.
-///
-/// The kernel does not record who started a session. A daemon normally leads its own, or has forked
-/// without a shell. `setsid su -c 'daemon &'` cannot be told apart, and keeps the lock too.
-fn is_left_by_switcher(process: &Process) -> bool {
-    let Some(leader) = process.session.and_then(Pid::from_raw) else { return false };
-    test_kill_process(leader) == Err(Errno::SRCH)
-        && processes::is_background_of_other_user(process.pid)
 }
 
 /// Returns the known processes that have no known ancestor.

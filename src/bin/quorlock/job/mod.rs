@@ -103,6 +103,8 @@ impl Job {
         reap(|pid, status| {
             if pid == self.pid {
                 self.end = Some(exit_of(status));
+            } else {
+                self.tracker.record_orphan(pid);
             }
             self.unrelated.retain(|&other| other != pid);
             if status.signaled() && self.watchdog.as_ref().and_then(Watchdog::pid) == Some(pid) {

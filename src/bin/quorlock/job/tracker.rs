@@ -29,6 +29,9 @@ pub(super) trait Tracker: Debug + 'static {
     /// belong to the job.
     fn update(&mut self, is_running: bool, unrelated: &[Pid]);
 
+    /// Records that quorlock has reaped the adopted orphan `pid`.
+    fn record_orphan(&mut self, _pid: Pid) {}
+
     /// Returns the longest time until the next [`update`](Self::update).
     fn poll_interval(&self) -> Duration;
 

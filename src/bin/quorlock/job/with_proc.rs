@@ -54,6 +54,7 @@ pub(super) struct ProcTracker {
 /// Kills `job`, whose quorlock has died, including the processes that it starts meanwhile.
 pub(super) fn kill(job: &MarkedJob) {
     let mut membership = Membership::new(job.command, &job.sessions);
+    membership.daemon_sessions.extend(&job.daemon_sessions);
     let is_known = |process: &Process| {
         job.children.contains(&raw(process.pid))
             || job.mark.is_some() && Mark::of(process.pid) == job.mark
@@ -122,6 +123,13 @@ impl Tracker for ProcTracker {
         }
     }
 
+    fn record_orphan(&mut self, pid: Pid) {
+        // The group of a session's leader has the session's ID.
+        if test_kill_process_group(pid) != Err(Errno::SRCH) {
+            self.membership.daemon_sessions.insert(raw(pid));
+        }
+    }
+
     fn poll_interval(&self) -> Duration {
         self.next_scan.saturating_duration_since(Instant::now())
     }
@@ -135,6 +143,7 @@ impl Tracker for ProcTracker {
             command: Some(raw(self.command)),
             children: children.into_iter().map(raw).collect(),
             sessions: self.membership.sessions().collect(),
+            daemon_sessions: self.membership.daemon_sessions.iter().copied().collect(),
         })
     }
 

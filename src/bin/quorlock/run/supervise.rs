@@ -213,7 +213,7 @@ impl<'a> Supervisor<'a> {
         };
         log(format_args!(
             "the command has exited; {action} until its descendants have exited too{names}; \
-             to leave a service running, start it with setsid or pass -o"
+             to leave a service running, start it with setsid -f or pass -o"
         ));
     }
 
