@@ -58,6 +58,21 @@ fn other_data_on_a_minority_is_no_obstacle() {
 
 /// A host that kept waiting would outlast the test.
 #[test]
+fn other_data_on_a_minority_is_an_error_while_another_node_is_down() {
+    let mut servers = servers(3);
+    servers[0].command(&["HSET", "r", "a", "b"]).unwrap();
+    servers[1].kill().unwrap();
+    for wait in ["-n", "-w1h"] {
+        let refused = output(&mut run(&servers, &["-E0", wait, "r", "true"]));
+        assert_code(&refused, 64);
+        assert!(stderr(&refused).contains("is not a lock on 1 of 3"), "{refused:?}");
+    }
+    // The holder may have the node that does not answer.
+    servers[2].command(&["SET", "r", "holder", "EX", "600"]).unwrap();
+    assert_code(&output(&mut run(&servers, &["-n", "r", "true"])), 1);
+}
+
+#[test]
 fn waiting_and_late_hosts_give_up_behind_a_minimum_hold() {
     let settings = [("WAIT_QUEUE", "true"), ("WAIT_QUEUE", "false"), ("TRACKING", "false")];
     for (name, value) in settings {

@@ -128,13 +128,17 @@ pub(crate) fn reserved(nodes: &[NodeStatus]) -> usize {
 }
 
 /// Returns the number of nodes whose key has another type or no expiry, if they prevent a quorum.
+/// They may do so together with nodes that do not answer, unless a node shows a holder.
 pub(crate) fn other_data(nodes: &[NodeStatus]) -> Option<usize> {
     let is_other_data = |node: &&NodeStatus| match node.state() {
         KeyState::NotALock => true,
         state => state.holders().iter().any(|holder| holder.remaining.is_none()),
     };
-    let count = nodes.iter().filter(is_other_data).count();
-    (count > nodes.len() - quorum(nodes)).then_some(count)
+    let (blocked, others): (Vec<_>, Vec<_>) = nodes.iter().partition(is_other_data);
+    let has_holder = others.iter().any(|node| !node.state().holders().is_empty());
+    let answers = |node: &&&NodeStatus| !matches!(node.state(), KeyState::Unknown(_));
+    let usable = if has_holder { others.len() } else { others.iter().filter(answers).count() };
+    (!blocked.is_empty() && usable < quorum(nodes)).then_some(blocked.len())
 }
 
 /// Returns the time for which quarantines keep a quorum of nodes from voting, if they do.
