@@ -150,13 +150,6 @@ impl Locker {
         Connecting::begin(&self.handle, timeout, timeout, limit, Duration::MAX)
     }
 
-    /// Retries the unconnected nodes at once, for a caller that waits for the `remaining` time.
-    #[doc(hidden)]
-    #[cfg(feature = "cli")]
-    pub fn __restart_backoff(&self, remaining: Duration) {
-        self.handle.send(Message::RestartBackoff { until: clock::now().after(remaining) });
-    }
-
     /// Creates a locker and starts its background thread, without waiting for any node.
     pub(crate) fn open(config: Config) -> Result<Self, ConnectError> {
         let driver = driver(&config, clock::now())?;

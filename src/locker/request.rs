@@ -160,8 +160,6 @@ impl LockRequest<'_, Locker> {
     ///
     /// Adopting a semaphore permit takes at least two round trips if the semaphore has other
     /// holders. The permit's entry records the number of permits, so pass 1 if you do not know it.
-    /// If an older client acquired the permit without recording the number, pass the actual one.
-    /// Adoption can otherwise fail because the semaphore seems to have too many holders.
     ///
     /// # Errors
     ///

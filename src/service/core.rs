@@ -335,8 +335,6 @@ impl Core {
             }
             #[cfg(feature = "internals")]
             Message::Panic => panic!("asked to"),
-            #[cfg(feature = "cli")]
-            Message::RestartBackoff { until } => self.driver.engine().restart_backoff(now, until),
             Message::AwaitQuorum { quorum, answer } => self.flushes.await_nodes(quorum, answer),
             Message::Release { lease, kind, names, token, is_token_known, min_hold, answer } => {
                 let resource = names.resource();

@@ -94,11 +94,6 @@ pub(crate) enum Message {
         quorum: QuorumWait,
         answer: Promise<ConnectResult>,
     },
-    /// Retries the unconnected nodes promptly, for a caller that waits `until` a deadline.
-    #[cfg(feature = "cli")]
-    RestartBackoff {
-        until: Time,
-    },
     /// Requests a snapshot of the statistics.
     Stats {
         answer: Promise<Stats>,

@@ -175,7 +175,7 @@ fn status_tolerates_malformed_holder_lists() {
 }
 
 #[test]
-fn extend_needs_the_number_of_permits_only_for_an_old_entry_if_no_node_lists_all_holders() {
+fn permit_is_extended_even_if_no_node_lists_all_holders() {
     let servers = servers(3);
     let step = |args: &[&str]| output(&mut quorlock_on(&servers, args));
     let acquire =
@@ -188,18 +188,6 @@ fn extend_needs_the_number_of_permits_only_for_an_old_entry_if_no_node_lists_all
         server.command(&["SET", "r", &others.join("\n"), "EX", "600"]).unwrap();
     }
     assert_code(&step(&["extend", &handles[0]]), 0);
-    for server in servers.iter() {
-        let old_format = server.get("r").unwrap().unwrap().replace(" limit 3", "");
-        server.command(&["SET", "r", &old_format, "EX", "600"]).unwrap();
-    }
-    let refused = step(&["extend", &handles[0]]);
-    assert!(
-        !refused.status.success() && stderr(&refused).contains("pass --permits N"),
-        "{refused:?}"
-    );
-    assert_code(&step(&["extend", "--permits", "3", &handles[0]]), 0);
-    let plain = step(&["acquire", "-t30", "plain"]);
-    assert_code(&step(&["extend", "--permits", "3", stdout(&plain).trim_end()]), 64);
 }
 
 #[test]

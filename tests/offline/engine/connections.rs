@@ -276,17 +276,3 @@ fn command_that_untracks_a_deleted_key_has_the_locks_node_timeout() {
     world.answer(0);
     assert_eq!(world.nodes[0].log.iter().filter_map(queue_call).count(), 1);
 }
-
-#[cfg(feature = "cli")]
-#[test]
-fn restarted_backoff_reconnects_at_once() {
-    let mut world = World::unconnected(3);
-    world.nodes.iter_mut().for_each(|node| node.up = false);
-    world.live(secs(10));
-    world.nodes.iter_mut().for_each(|node| node.up = true);
-    world.live(Duration::ZERO);
-    assert_eq!(world.ready(), 0);
-    world.engine.restart_backoff(world.now, world.now.after(secs(30)));
-    world.live(Duration::ZERO);
-    assert_eq!(world.ready(), 3);
-}

@@ -3,14 +3,13 @@
 use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
-use quorlock::{AcquireError, NodeError, Settings, Vote};
+use quorlock::{AcquireError, Settings};
 
 use super::{connect, handle::Handle, lost_error, print_handle};
 use crate::{
     config::{Config, NodeArgs, Scope},
     exit::{self, Exit, Failure},
     parse,
-    resource::Mode,
     run::CLOSE_TIMEOUT,
 };
 
@@ -22,11 +21,6 @@ pub(crate) struct Options {
     /// The lock's new time to live, counted from now. Default: the TTL in the handle.
     #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl: Option<Duration>,
-
-    /// The semaphore's number of permits, if the handle refers to a permit. Needed only if an older
-    /// version acquired the permit without storing that number, and no node lists all holders.
-    #[arg(long, value_name = "N", value_parser = parse::number::<1, 100>)]
-    permits: Option<u8>,
 
     /// Print the handle and the new validity as JSON.
     #[arg(long)]
@@ -42,12 +36,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
-    let Handle { token, ttl, mut target } = Handle::from_args(&options.handle, &options.rest)?;
-    match (&mut target.mode, options.permits) {
-        (Mode::Permits(count), Some(permits)) => *count = permits.into(),
-        (_, Some(_)) => return Err(Failure::usage(NOT_A_PERMIT)),
-        (_, None) => {}
-    }
+    let Handle { token, ttl, target } = Handle::from_args(&options.handle, &options.rest)?;
     let ttl = options.ttl.unwrap_or(ttl);
     let config = Config::load(&options.nodes, Settings::default(), Scope::Held)?;
     let locker = connect(&config, &target)?;
@@ -56,11 +45,7 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
         Err(AcquireError::NotHeld(_)) => return Err(lost_error(&config, &target, &token)?),
         Err(AcquireError::InvalidRequest(error)) => return Err(Failure::usage(error)),
         Err(error) => {
-            let holders_differ = error.attempt().is_some_and(|attempt| {
-                attempt.votes().any(|(_, vote)| matches!(vote, Vote::Failed(NodeError::Joining)))
-            });
-            let hint = if holders_differ && options.permits.is_none() { PERMITS_HINT } else { "" };
-            let message = format!("cannot extend the lock on {}: {error}{hint}", target.quoted());
+            let message = format!("cannot extend the lock on {}: {error}", target.quoted());
             return Err(Failure::new(exit::NO_QUORUM, message));
         }
     };
@@ -74,7 +59,3 @@ pub(crate) fn main(options: &Options) -> Result<Exit, Failure> {
     let _ = locker.close(CLOSE_TIMEOUT);
     Ok(Exit::Code(0))
 }
-
-const NOT_A_PERMIT: &str = "the handle does not refer to a semaphore permit; omit --permits";
-
-const PERMITS_HINT: &str = "; the nodes list different holders, so pass --permits N";

@@ -87,15 +87,6 @@ impl Engine {
         self.demand.wait_ends_at = None;
     }
 
-    /// Retries the disconnected nodes at once. This counts as a call that ends at `deadline`.
-    #[cfg(feature = "cli")]
-    pub fn restart_backoff(&mut self, now: Time, deadline: Time) {
-        self.demand.record_call(deadline);
-        for session in &mut self.sessions.all {
-            session.skip_backoff(now);
-        }
-    }
-
     /// See [`Need::is_urgent`].
     pub(crate) fn is_urgent(&self) -> bool {
         self.has_locks() || self.demand.wait_ends_at.is_some()
