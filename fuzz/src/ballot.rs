@@ -80,7 +80,6 @@ fn check_stream(stream: &[u8]) {
         for by in INVOCATIONS {
             let parsed = ballot(kind, verb, by, reply).map(|ballot| summarize(&ballot));
             let expected = match (verb, by, reply.kind()) {
-                (Verb::Release, Invocation::Serving, ReplyKind::Integer(5)) => Ok(Parsed::Wanted),
                 (Verb::Release, _, ReplyKind::Integer(8))
                     if matches!(kind, LockKind::Shared | LockKind::Permit) =>
                 {
@@ -132,7 +131,6 @@ fn check_batch(reply: Reply<'_>) {
 enum Parsed {
     Error,
     Granted,
-    Wanted,
     SharedEntry,
     Refused,
     Stamped(u64),
@@ -151,7 +149,6 @@ fn summarize(ballot: &Ballot) -> Parsed {
         }
         Ballot::NoScript => Parsed::Error,
         Ballot::Granted => Parsed::Granted,
-        Ballot::Wanted => Parsed::Wanted,
         Ballot::SharedEntry => Parsed::SharedEntry,
         Ballot::Refused => Parsed::Refused,
         Ballot::Stamped(stamp) => Parsed::Stamped(stamp),

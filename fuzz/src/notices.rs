@@ -51,8 +51,7 @@ pub fn ticket(digits: &[u8]) -> Option<Ticket> {
 
 fn notice(words: &[&[u8]]) -> Option<Notice> {
     Some(match *words {
-        [b"wanted"] => Notice::Left { is_wanted: true },
-        [b"left"] => Notice::Left { is_wanted: false },
+        [b"left"] => Notice::Left,
         [b"vanished"] => Notice::Vanished { is_released: false },
         [b"released"] => Notice::Vanished { is_released: true },
         [b"yield", digits] => Notice::Yield { token: token(digits)? },
@@ -114,7 +113,7 @@ pub fn draw(bytes: &mut Bytes<'_>, token: &str, round: &str) -> String {
         0 | 1 => format!("grant {token} {round} {}", draw_number(bytes)),
         2 => format!("grant {token} {round} {} among", draw_number(bytes)),
         3 => format!("yield {token}"),
-        4 => bytes.pick(&["wanted", "left", "turn", "left "]).into(),
+        4 => bytes.pick(&["vanished", "left", "turn", "left "]).into(),
         _ => {
             let state = bytes.pick(&["turn", "reserved", "listed", "held"]);
             let (position, ttl) = (draw_number(bytes), draw_number(bytes));

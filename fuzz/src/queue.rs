@@ -7,7 +7,7 @@
 use quorlock::{
     ProtocolError,
     internal::{
-        queue::{Answer, Ticket, is_marker_reply, is_subscribed, parse_answer, parse_message},
+        queue::{Answer, Ticket, is_creation_reply, is_subscribed, parse_answer, parse_message},
         resp::decode::{Decoder, Limits, Reply, ReplyKind},
     },
 };
@@ -62,7 +62,7 @@ fn check_reply(reply: Reply<'_>) {
     assert_eq!(parse_message(reply), notices::message(reply));
     assert_eq!(is_subscribed(reply), notices::confirms_subscription(reply));
     let answer = parse_answer(reply);
-    assert!(!is_marker_reply(reply) || !matches!(answer, Ok(Answer::Notice { .. })));
+    assert!(!is_creation_reply(reply) || !matches!(answer, Ok(Answer::Notice { .. })));
     match reply.kind() {
         ReplyKind::Bulk(text) => {
             assert_eq!(answer, notices::answer(text).ok_or(ProtocolError::UnexpectedReply));

@@ -363,7 +363,7 @@ fn ballot_matches(ballot: &Ballot, by_source: bool, meaning: Meaning) -> bool {
             (entry.round, entry.others.len()) == (round, others)
         }
         (Ballot::Failed(_) | Ballot::Unsent(_), Meaning::Failed | Meaning::Deferred)
-        | (Ballot::Granted | Ballot::Wanted, Meaning::Granted)
+        | (Ballot::Granted, Meaning::Granted)
         | (Ballot::SharedEntry, Meaning::Refused)
         | (Ballot::Refused | Ballot::RefusedByScript { .. }, Meaning::Refused) => true,
         // `NOSCRIPT` in reply to `EVAL` is an ordinary error.

@@ -52,12 +52,12 @@ local function count_lines(text, at)
 end
 
 -- Returns the kind and number of the holders in the list `value`, and the offset of their lines. Returns nothing unless
--- the queue's reservation needs no renewal and is the only one, and the first holder has not expired.
+-- the queue's reservation needs no renewal, and the first holder has not expired.
 local function read_reserved_list(value, now)
   local heading, reserved_until, token, at = match(value, '^(%l+):1\nw (%d+) %d+ (%d+)()')
   local kind = heading == 'permits' and 'p' or heading == 'shared' and 'r'
   if kind and token == RESERVATION and tonumber(reserved_until) >= now + RENEW_WITHIN
-    and (at > #value or tonumber(match(value, '^\n[rp] (%d+)', at) or 0) >= now and not find(value, '\nw', at, true))
+    and (at > #value or tonumber(match(value, '^\n[rp] (%d+)', at) or 0) >= now)
   then
     return kind, count_lines(value, at), at
   end

@@ -1,10 +1,10 @@
 -- Reads and edits the entries of a wait queue. docs/formats.md describes them.
 --
--- A queue is one string, sorted by ticket, so that it needs no ACL permission beyond GET and SET. Lua copies and
--- hashes every new string, so a cursor moves over the stored one: `queue.text` is unvisited from `queue.at` on.
+-- The front of a queue is one string, sorted by ticket. Lua copies and hashes every new string,
+-- so a cursor moves over the stored one: `queue.text` is unvisited from `queue.at` on.
 -- luacheck: read globals find match sub
 
--- SEEN also stores the number of a shard channel, in these units. Older scripts keep that field intact.
+-- SEEN also stores the number of a shard channel, in these units.
 local CHANNEL_UNIT = 1e13
 
 -- Returns the offset of the line after the one that contains offset `at`.

@@ -58,10 +58,12 @@ local function update_entry(call)
     entry.channel, entry.offer = nil, '-'
   end
   -- A waiter ahead that cannot subscribe probably cannot publish either when it releases the lock.
-  local is_notified = entry.channel and (find(queue.text, ' pull ', 1, true) or from) >= from
+  local has_pull_ahead = (find(queue.text, ' pull ', 1, true) or from) < from
+  local is_notified = entry.channel and not has_pull_ahead
 
   local belongs_in_tail = queue.is_long and (ahead ~= 0 or from == to and tail.starts_at(from))
-  if belongs_in_tail and ahead and tail.add(entry) then
+  -- The first such waiter therefore stays in the string, where later ones see it.
+  if belongs_in_tail and ahead and (entry.channel or has_pull_ahead) and tail.add(entry) then
     splice(queue, from, to, '')
   else
     entry.state = belongs_in_tail and 'waits' or 'movable'

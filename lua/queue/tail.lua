@@ -1,8 +1,8 @@
 -- Keeps the back of a long wait queue in a sorted set, the tail, so that a call costs the same at any length.
 -- Needs queue/entries.
 --
--- Every movable entry in the queue's string ranks before the whole tail. The string also has the entries of all
--- clients that cannot use the tail. The serving rules see only the string.
+-- Every movable entry in the queue's string ranks before the whole tail. The string also has the entries that
+-- cannot be moved, as on a server that lets scripts write only declared keys. The serving rules see only the string.
 -- luacheck: read globals find format_entry locate parse_entry splice sub
 
 -- Returns the tail of `queue`, or nothing if the caller cannot read it or its key has other data.

@@ -201,7 +201,13 @@ impl Attempt {
     pub(crate) fn is_contended(&self) -> bool {
         let is_refused = self.refused() > 0 && self.granted() < self.quorum();
         self.has_met_limit()
+            || matches!(self.ending, Ending::OwnLock(_))
             || is_refused && !self.lacks_quorum() && self.ending != Ending::OtherData
+    }
+
+    /// Returns `true` if the record only names the cause of contention, and no node has voted.
+    pub(super) fn is_unvoted_contention(&self) -> bool {
+        self.is_contended() && self.votes.iter().all(|vote| matches!(vote, Vote::Pending))
     }
 
     /// Returns `true` if the lock has as many holders as it admits.

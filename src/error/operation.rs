@@ -34,9 +34,9 @@ pub enum AcquireError {
     /// The request's timeout or deadline passed. Exactly one of [`is_contended`](Self::is_contended)
     /// and [`is_unavailable`](Self::is_unavailable) returns `true`.
     ///
-    /// Contains the latest votes that show the cause. The value is `None` if the lock was busy but
-    /// no node has refused this request, for example because it was queued behind others on the
-    /// same locker.
+    /// Contains the latest votes that show the cause. A request that waits in a queue may time out
+    /// without any attempt. The value is then `None`, or a record whose votes are
+    /// [pending](Vote::Pending) if the message has more to say than that the lock was busy.
     #[doc(alias("Timeout", "TimedOut"))]
     DeadlineExceeded(Option<Box<Attempt>>),
     /// A quorum granted the lock too late, or the caller [took it](crate::Acquire#late-polling) too
@@ -111,6 +111,9 @@ impl fmt::Display for AcquireError {
             Self::Closed => f.write_str("the locker is closed"),
             Self::Contended(attempt) => write!(f, "contended: {}: {attempt}", attempt.contention()),
             Self::DeadlineExceeded(None) => write!(f, "timed out: {ALREADY_LOCKED}"),
+            Self::DeadlineExceeded(Some(attempt)) if attempt.is_unvoted_contention() => {
+                write!(f, "timed out: {}", attempt.contention())
+            }
             Self::DeadlineExceeded(Some(attempt)) => {
                 let cause = match attempt {
                     _ if attempt.is_contended() => &attempt.contention(),

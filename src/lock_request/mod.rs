@@ -18,7 +18,7 @@ use crate::{
         request::Spec,
         rules::{KeepAliveParams, Supervision},
         util::names,
-        wire::{failover::marker::MARKER_KEY, queue::CONTENTION_SUFFIX},
+        wire::{failover::marker::MARKER_KEY, queue::RESERVED_SUFFIX},
     },
     types::{Fencing, Resource, Time, Token, Ttl},
 };
@@ -398,7 +398,7 @@ impl<'a, L> LockRequest<'a, L> {
             let is_marker =
                 resource.ends_with(MARKER_KEY) && config.nodes.iter().any(NodeConfig::fails_over);
             if is_marker
-                || [COUNTER_SUFFIX, CONTENTION_SUFFIX].iter().any(|end| resource.ends_with(end))
+                || [COUNTER_SUFFIX, RESERVED_SUFFIX].iter().any(|end| resource.ends_with(end))
             {
                 return Err(InvalidRequest::ResourceReserved);
             }

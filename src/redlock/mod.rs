@@ -18,9 +18,7 @@
 //! - **Quarantine**: the period after a restart or failover in which this client takes no new locks
 //!   from a server, because the server may have lost earlier ones. A *start-up quarantine* is the
 //!   limited one of a young server that the client meets for the first time.
-//! - **Marker**: one of two helper keys that clients maintain. The *failover marker* records since
-//!   when a server has been the master. The *contention marker* lets a wait queue and clients that
-//!   do not use it request a turn from each other.
+//! - **Marker**: the *failover marker*, a key that records since when a server has been the master.
 //! - **Slot record**: a key on each cluster master that lists the hash slots that clients have seen
 //!   there, with the failovers that may have affected them.
 //! - **Probe**: in a cluster, a pipeline that detects failovers by reading a master's role,

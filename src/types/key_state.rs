@@ -40,8 +40,8 @@ pub enum KeyState {
     Shared {
         /// The readers, oldest first.
         holders: Vec<Holder>,
-        /// The waiters whose reservations block new readers: the first one in the queue, with its
-        /// ticket as the token, and any writers of older versions.
+        /// The waiter whose reservation blocks new readers: the first one in the queue, with its
+        /// ticket as the token.
         waiting: Vec<Holder>,
     },
     /// The resource is a [semaphore](crate::Locker::semaphore) on this node.
@@ -49,8 +49,8 @@ pub enum KeyState {
         /// The permit holders, oldest first. A client that is still trying to acquire a permit
         /// appears here briefly.
         holders: Vec<Holder>,
-        /// The waiters for which a permit is reserved: the first one in the queue, with its ticket
-        /// as the token, and any clients of older versions.
+        /// The waiter for which a permit is reserved: the first one in the queue, with its ticket
+        /// as the token.
         waiting: Vec<Holder>,
     },
     /// The key contains other data, such as a hash or a string of more than 1 MiB, which prevents

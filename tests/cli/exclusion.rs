@@ -46,9 +46,5 @@ fn count_together(rounds_each: u32) {
     }
     eprintln!("2 x {rounds_each} rounds took {:.1?}", started.elapsed());
     assert_eq!(scratch.line("n"), (2 * rounds_each).to_string());
-    // A contention marker outlives its waiter by design.
-    for server in servers.iter() {
-        server.command(&["DEL", "counter:somebody-waits"]).expect("an answer");
-    }
     assert_eq!(keys(&servers), 0);
 }

@@ -832,6 +832,26 @@ fn commands_and_bytes_of_a_pair() {
     }
 }
 
+/// A server that is also a cache reports its hit rate, which locks must not spoil.
+#[test]
+fn free_lock_causes_one_keyspace_miss() {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let servers = Servers::start(1).unwrap();
+    let locker = connected_by(unhurried(), &servers);
+    let misses = || {
+        let stats = info(&servers[0], "stats");
+        let count = stats.lines().find_map(|line| line.strip_prefix("keyspace_misses:"));
+        count.unwrap().trim().parse::<usize>().unwrap()
+    };
+    for request in [locker.lock("a"), locker.lock("b").shared(), locker.semaphore("c", 2)] {
+        let pair = || request.clone().try_acquire().unwrap().release().unwrap();
+        pair();
+        let before = misses();
+        (0..PAIRS).for_each(|_| pair());
+        assert_eq!(misses() - before, PAIRS, "{request:?}");
+    }
+}
+
 /// Neither keep-alive nor the watch acts on a lock that is released within [`WATCH_DELAY`].
 #[test]
 fn short_hold_costs_no_more_with_the_default_keep_alive() {

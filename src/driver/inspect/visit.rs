@@ -28,7 +28,7 @@ use crate::{
     redlock::{
         rules::{ROLE_VALIDITY, Restarts, STALE_MASTER_WINDOW, restart::UPTIME_PRECISION},
         wire::{
-            acl::{LONG_QUEUES, Permission, WAIT_QUEUE},
+            acl::{Permission, WAIT_QUEUE},
             atomicity_query,
             handshake::{Handshake, HandshakeConfig, Identity},
             node_query, pubsub_query,
@@ -146,9 +146,8 @@ fn examine(
             report,
         );
     } else {
-        report
-            .missing_rights
-            .retain(|rule| LONG_QUEUES.needs.iter().all(|it| it.rule() != &**rule));
+        // Only the wait queue uses the sorted-set commands.
+        report.missing_rights.retain(|rule| !rule.starts_with("+z"));
     }
     // Redis and Valkey, which run one script at a time, count as direct from version 6 on.
     if let Some(key) = key.as_ref() {

@@ -7,7 +7,7 @@ use crate::{
         kind::{LockKind, Sharing, Verb},
         quorum::Verdict,
         request::{Obstacle, Spec},
-        util::{LeaseId, NodeId, NodeSet, RequestId},
+        util::{LeaseId, NodeSet, RequestId},
         wait::{Step, overdue},
     },
     types::Time,
@@ -89,10 +89,10 @@ impl Engine {
         });
     }
 
-    /// Handles the reply of `node` to a read of the throttled request `id`, which may have ended.
-    pub(super) fn handle_rivals(&mut self, now: Time, node: NodeId, id: RequestId, is_busy: bool) {
+    /// Handles a node's reply to a read of the throttled request `id`, which may have ended.
+    pub(super) fn handle_rivals(&mut self, now: Time, id: RequestId, is_busy: bool) {
         if self.requests.get(id).is_some() {
-            let step = self.waiting().rivals_read(now, node, id, is_busy);
+            let step = self.waiting().rivals_read(id, is_busy);
             self.take_admitted_step(now, id, step);
         }
     }
@@ -450,7 +450,7 @@ impl Engine {
     /// Ends request `id` with `error`.
     pub(super) fn fail(&mut self, now: Time, id: RequestId, mut error: AcquireError) {
         if let AcquireError::DeadlineExceeded(cause @ None) = &mut error {
-            *cause = self.substitute_attempt(now, id).map(Box::new);
+            *cause = self.unvoted_cause(now, id).map(Box::new);
         }
         self.explain_quarantine(now, id, &mut error);
         self.explain_other_data(now, id, &mut error);

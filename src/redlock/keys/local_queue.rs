@@ -19,7 +19,7 @@ use std::{
 use smallvec::SmallVec;
 
 use crate::{
-    error::Attempt,
+    error::Ending,
     redlock::{
         kind::LockKind,
         request::{Obstacle, Request},
@@ -38,8 +38,8 @@ pub(crate) struct LocalQueue {
     active: SmallVec<[(Position, RequestId, SharingClass); 2]>,
     /// The number of requests that may be active, if one was refused since the queue was empty.
     window: Option<usize>,
-    /// The latest failed attempt, if it has met the lock's limit on holders.
-    pub(crate) limit_met: Option<Box<Attempt>>,
+    /// The limit on the lock's holders, if the latest failed attempt has met it.
+    pub(crate) limit_met: Option<Ending>,
     /// Whether the latest conclusive check has found a key without an expiry in every quorum.
     pub(crate) has_other_data: bool,
     /// The requests that are not active yet. There are none unless one is active.

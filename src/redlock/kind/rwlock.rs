@@ -6,7 +6,7 @@
 //! both. Clients that do not know the list format see the key as taken.
 //!
 //! A reservation (a `w` entry) blocks new readers, so that a waiting writer cannot starve. The wait
-//! queue writes it, and so do older clients that do not know the queue.
+//! queue writes it.
 
 use super::{LockKind, Profile, Script, Sharing};
 

@@ -70,7 +70,6 @@ impl Waiting<'_> {
     /// Records the failed `attempt` of a request that goes on waiting, and returns its next step.
     pub(crate) fn attempt_failed(&mut self, now: Time, id: RequestId, attempt: &Attempt) -> Step {
         self.record_failing_nodes(now, id, attempt);
-        self.share_limit(id, attempt);
         let is_held_here = self.is_held_here(id);
         let request = &self.requests[id];
         let waiter = self.waiters.by_request.at(id.slot());
@@ -92,6 +91,7 @@ impl Waiting<'_> {
         history.round_trip = attempt.elapsed;
         let queue = self.waiters.keys.open(request.kind(), request.key());
         queue.close_window();
+        queue.limit_met = attempt.has_met_limit().then_some(attempt.ending);
         if !is_held_here {
             queue.retaken_since = None;
         }

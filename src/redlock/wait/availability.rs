@@ -110,9 +110,7 @@ impl NodeReport {
             (State::Held, RemainingTtl::ExpiresIn(ttl)) => {
                 is_near(expiry, Some(now.after(ttl)), round_trip)
             }
-            (State::Held | State::Listed, RemainingTtl::Gone) => false,
-            // Without a called waiter, the key was absent already, to leave a turn to older clients.
-            (State::Reserved, RemainingTtl::Gone) => !place.is_managed,
+            (State::Held | State::Listed | State::Reserved, RemainingTtl::Gone) => false,
             _ => true,
         };
         self.status = match ttl {

@@ -13,13 +13,10 @@ use super::{
     sightings::Sightings,
     timer::{Timer, TimerTable},
 };
-use crate::{
-    redlock::{
-        connection::session::WaitQuery,
-        keys::Position,
-        util::{NodeId, NodeSet},
-    },
-    types::Time,
+use crate::redlock::{
+    connection::session::WaitQuery,
+    keys::Position,
+    util::{NodeId, NodeSet},
 };
 
 /// One request that has a deadline.
@@ -35,24 +32,14 @@ pub(super) struct Waiter {
     pub(super) sightings: Sightings,
     /// The nodes that failed the latest attempt for a reason other than contention.
     pub(super) failing: NodeSet,
-    /// Set once the locker's budget has kept the request back.
-    pub(super) throttled: Option<ThrottledReads>,
+    /// `true` once the locker's budget has kept the request back.
+    pub(super) was_throttled: bool,
     /// `true` if a node did not answer the latest attempt in time.
     pub(super) had_timeout: bool,
     /// `true` if the request gets the news about its keys.
     pub(super) is_listening: bool,
     /// `true` if a lock has been granted with too little validity.
     pub(super) has_forfeited: bool,
-}
-
-/// What a request has read about its lock while it was throttled.
-#[derive(Debug, Default)]
-pub(super) struct ThrottledReads {
-    /// When the latest read was sent.
-    pub(super) sent_at: Time,
-    /// The nodes that have shown a busy lock, and how long the latest of those replies took.
-    pub(super) busy: NodeSet,
-    pub(super) elapsed: Duration,
 }
 
 /// What a waiter is doing.

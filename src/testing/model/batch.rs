@@ -28,7 +28,7 @@ pub fn members(keys: &[&[u8]], args: &[&[u8]]) -> Vec<Command> {
 /// Merges the encoded replies that the members would get by themselves into the batch's reply.
 pub fn reply<R: AsRef<[u8]>>(replies: impl IntoIterator<Item = R>) -> Vec<u8> {
     let mark = |reply: R| match reply.as_ref() {
-        b":1\r\n" | b":2\r\n" | b":5\r\n" => '1',
+        b":1\r\n" | b":2\r\n" => '1',
         [b':', ..] => '0',
         _ => '?',
     };

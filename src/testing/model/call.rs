@@ -194,12 +194,9 @@ impl Call {
         let id =
             mismatch.map_or_else(|| self.id().into(), |limit| format!("{} {limit}", self.id()));
         let since = millis(now).saturating_sub(waited);
-        let is_first = list.earliest_reservation().is_none_or(|first| since < first + 10);
-        if list.is_reserved_by_queue() || list.holders() + usize::from(!is_first) >= index(permits)
-        {
+        if list.reserved_until() > 0 || list.holders() >= index(permits) {
             return bulk(&format!("taken {id}"));
         }
-        list.retain(|line| line.kind != 'w' || line.since + 10 <= since);
         let reply = Self::permit_reply(now, round, &id, &list);
         list.add(now, 'p', ttl, &self.entry_tail(since));
         server.write(&self.keys[0], list.written(PERMITS));

@@ -151,7 +151,10 @@ impl Command {
             [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::PermissionProbe,
             // Permission probes, whose values the client ignores.
             [b"EXISTS" | b"GETRANGE" | b"HINCRBY" | b"HSET", ..] => Self::PermissionProbe,
-            [b"HGET" | b"HMGET", key, _] => Self::Read { key: key.into() },
+            [b"ZADD" | b"ZLEXCOUNT" | b"ZREMRANGEBYLEX", ..] => Self::PermissionProbe,
+            [b"HGET" | b"HMGET", key, _] | [b"ZRANGEBYLEX", key, b"-", b"+"] => {
+                Self::Read { key: key.into() }
+            }
             [b"TIME"] => Self::Time,
             [b"PTTL", key] => Self::Remaining { key: key.into() },
             [b"MGET", key, queue] => Self::Watch { key: key.into(), queue: queue.into() },

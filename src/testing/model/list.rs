@@ -81,12 +81,6 @@ impl List {
         self.lines.retain(is_kept);
     }
 
-    /// Returns the earliest `since` among other clients' reservations, or `None` if there are none.
-    /// A reservation is a `w` entry, which keeps a waiter's turn.
-    pub fn earliest_reservation(&self) -> Option<u64> {
-        self.lines.iter().filter(|line| line.kind == 'w').map(|line| line.since).min()
-    }
-
     /// Returns the number of other clients that hold the lock.
     pub fn holders(&self) -> usize {
         self.lines.iter().filter(|line| line.kind != 'w').count()
@@ -101,11 +95,6 @@ impl List {
     /// reservation is a `w` entry, which keeps a waiter's turn.
     pub fn reserved_until(&self) -> u64 {
         self.latest_expiry(|kind| kind == 'w')
-    }
-
-    /// Returns `true` if the list contains the wait queue's reservation, whose token is all zeros.
-    pub fn is_reserved_by_queue(&self) -> bool {
-        self.lines.iter().any(|line| line.kind == 'w' && line.token.starts_with(&"0".repeat(40)))
     }
 
     /// Appends `count` stand-ins for holders that have yet to write their entries back.

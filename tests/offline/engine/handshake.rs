@@ -72,12 +72,16 @@ const INTRODUCTION: [&str; 2] = [
     concat!("CLIENT SETINFO LIB-VER ", env!("CARGO_PKG_VERSION")),
 ];
 const REDIRECTION: [&str; 1] = ["CLIENT GETREDIR"];
-const ACL: [&str; 6] = [
+const ACL: [&str; 10] = [
     "EXISTS nobody",
     "HGET nobody count",
     "HMGET nobody count",
     "HSET nobody count 0 run",
     "PTTL nobody",
+    "ZADD nobody x ",
+    "ZLEXCOUNT nobody - +",
+    "ZRANGEBYLEX nobody - +",
+    "ZREMRANGEBYLEX nobody - +",
     "TIME",
 ];
 const INCREMENT: [&str; 1] = ["HINCRBY nobody count x"];

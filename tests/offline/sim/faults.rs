@@ -99,15 +99,6 @@ impl World {
             Fault::ClockJump => self.jump_clocks(n, time * 4),
             Fault::Delete => self.delete(n),
             Fault::Lose => self.lose_key(),
-            Fault::Marker => {
-                self.tally.markers += 1;
-                let key = name(self.rng.below(u64::from(self.plan.resources)) as u8);
-                for server in self.nodes.iter_mut().map(|node| &mut node.server) {
-                    if !server.queue_markers.contains_key(key) {
-                        server.contention_markers.insert(key.into());
-                    }
-                }
-            }
             _ => {}
         }
     }

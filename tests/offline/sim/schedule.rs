@@ -91,14 +91,12 @@ pub enum Fault {
     Delete,
     /// A node loses a key that the holder does not need for its quorum.
     Lose,
-    /// A client that does not know the wait queue sets a contention marker.
-    Marker,
     /// A node's clock jumps forwards or backwards. Only `Mode::Store` has this fault.
     ClockJump,
 }
 
 impl Fault {
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 18] = [
         Self::Cut,
         Self::Partition,
         Self::PartitionUp,
@@ -117,7 +115,6 @@ impl Fault {
         Self::ClientCrash,
         Self::Delete,
         Self::Lose,
-        Self::Marker,
     ];
 }
 

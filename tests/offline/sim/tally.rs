@@ -111,8 +111,6 @@ tally! {
     /// Messages published to a subscriber. `messages_lost` counts those to a closed connection.
     messages,
     messages_lost,
-    /// Contention markers set by clients that do not know the wait queue.
-    markers,
     /// Grants in fault-free contests while a waiter had joined all queues.
     kept_waiting,
     /// Shared locks acquired. This and the following counters need schedules with all lock kinds.

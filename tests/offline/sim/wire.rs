@@ -173,7 +173,10 @@ impl Command {
             }
             [b"GET" | b"HGET", PROBE_KEY, ..] => Self::Permission("$-1\r\n"),
             [b"HMGET", PROBE_KEY, ..] => Self::Permission("*1\r\n$-1\r\n"),
-            [b"HINCRBY" | b"HSET", PROBE_KEY, ..] => Self::Permission("-ERR invalid arguments\r\n"),
+            [b"ZRANGEBYLEX", PROBE_KEY, ..] => Self::Permission("*0\r\n"),
+            [b"HINCRBY" | b"HSET" | b"ZADD", PROBE_KEY, ..] => {
+                Self::Permission("-ERR invalid arguments\r\n")
+            }
             [_, PROBE_KEY, ..] => Self::Permission(":0\r\n"),
             _ => return None,
         })

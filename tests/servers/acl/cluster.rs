@@ -39,7 +39,8 @@ fn rules_of_the_previous_release_keep_working_with_a_warning() {
         // These rules cover a fencing counter only if the resource has a hash tag.
         let covered = locks().filter(|(kind, is_fenced)| !is_fenced || *kind == Kind::Multi);
         covered.for_each(|lock| node.exercise(&lockers, lock).unwrap());
-        assert_eq!(lockers[0].stats().unwrap().nodes[0].missing_rights, ["+asking".into()]);
+        let missing = ["+zadd", "+zlexcount", "+zrangebylex", "+zremrangebylex", "+asking"];
+        assert_eq!(lockers[0].stats().unwrap().nodes[0].missing_rights, missing.map(Box::from));
 
         let findings = node.builder().inspect().unwrap().findings;
         let findings = findings.iter().filter(|finding| finding.kind == FindingKind::Rights);

@@ -30,8 +30,7 @@ fn assert_nothing_is_left(servers: &Servers, lockers: [&Locker; 2]) {
     }
     let is_left = |server: &Server| {
         let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else { panic!() };
-        // Contention markers expire on their own.
-        keys.iter().any(|key| !format!("{key:?}").contains(":somebody-waits"))
+        !keys.is_empty()
     };
     // Reservations of former waiters also expire, after a short delay.
     let begun = Instant::now();
@@ -556,14 +555,9 @@ fn repair_stores_the_number_of_permits_if_it_is_known() {
 }
 
 #[test]
-fn only_the_queues_reservation_refuses_every_new_permit() {
+fn reservation_refuses_every_new_permit() {
     let (servers, one, _) = lockers(1);
-    for (digit, is_refused) in [("0", true), ("a", false)] {
-        let list = format!("permits:1\nw 9999999999999 1 {}", digit.repeat(40));
-        servers[0].command(&["SET", digit, &list]).unwrap();
-        let first = one.semaphore(digit, 2).try_acquire();
-        assert_eq!(first.as_ref().is_err_and(AcquireError::is_contended), is_refused, "{first:?}");
-        // An older client's reservation keeps the last permit.
-        assert!(one.semaphore(digit, 2).try_acquire().unwrap_err().is_contended());
-    }
+    let list = format!("permits:1\nw 9999999999999 1 {}", "0".repeat(40));
+    servers[0].command(&["SET", "s", &list]).unwrap();
+    assert!(one.semaphore("s", 2).try_acquire().unwrap_err().is_contended());
 }

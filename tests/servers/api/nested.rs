@@ -24,9 +24,10 @@ macro_rules! assert_cause {
             let error = $request.timeout(ms(300)).acquire().unwrap_err();
             assert!(matches!(error, AcquireError::DeadlineExceeded(_)), "{error}");
             // In a stall, the timeout can precede the refusal.
-            assert_order(error.attempt().is_some_and(|it| it.refused() > 0), &error);
-            assert!(error.to_string().starts_with(&format!("timed out: {}", $cause)), "{error}");
-            assert!(error.is_contended() && !error.is_unavailable(), "{error}");
+            assert_order(error.is_contended(), &error);
+            // The votes follow only if the request has made an attempt.
+            assert!(format!("{error}: ").starts_with(&format!("timed out: {}", $cause)), "{error}");
+            assert!(!error.is_unavailable(), "{error}");
         });
     };
 }

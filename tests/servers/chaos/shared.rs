@@ -118,7 +118,7 @@ fn hold_with(seed: u64, injected: u64, servers: Servers, builder: &Builder) {
     assert!(counted.late_replies > injected / 2, "{counted}");
 }
 
-/// Returns all keys except contention markers, which expire on their own.
+/// Returns all keys.
 fn locks(server: &Server) -> Vec<String> {
     let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else {
         panic!("keys are an array");
@@ -127,7 +127,7 @@ fn locks(server: &Server) -> Vec<String> {
         Answer::Text(key) => key,
         other => panic!("{other:?}"),
     });
-    keys.filter(|key| !key.ends_with(":somebody-waits")).collect()
+    keys.collect()
 }
 
 /// Connects a locker and waits for every node.

@@ -162,7 +162,7 @@ fn documented_plain_user_is_sufficient() {
     eventually("it waits", || locker.stats().unwrap().contended > 0);
     guard.release().unwrap();
     drop(waiter);
-    // Setting and reading the contention marker must also be allowed.
+    // Handoffs between lockers must also be allowed.
     let lockers = [builder().connect().unwrap(), locker.clone()];
     thread::scope(|scope| {
         for locker in &lockers {

@@ -103,13 +103,6 @@ fn only_kvrocks_gets_the_checked_acquire_and_no_repair_replaces_its_key() {
 
 #[test]
 #[ignore = "needs Kvrocks: `make matrix`"]
-fn contention_marker_replaces_no_key() {
-    let server = kvrocks().start().unwrap();
-    super::other_data::assert_marker_spares_other_data(&server, true);
-}
-
-#[test]
-#[ignore = "needs Kvrocks: `make matrix`"]
 fn status_and_errors_recognize_a_key_of_another_type() {
     let server = kvrocks().start().unwrap();
     let builder = unhurried().node(server.tcp_url());

@@ -35,6 +35,17 @@ fn crowd_is_served_in_order_and_leaves_nothing(nodes: &mut Nodes) {
     nodes.assert_keys(&[]);
 }
 
+on_nodes!(release_without_the_sorted_set_commands_leaves_no_waiter_in_the_tail: no_sorted_sets);
+/// That release could admit every reader in the string, but not bring the others from the tail.
+fn release_without_the_sorted_set_commands_leaves_no_waiter_in_the_tail(nodes: &mut Nodes) {
+    nodes.stop_monitors();
+    let holder = Holder::uncontended(nodes);
+    nodes.urls = nodes.observed.clone();
+    let waiters = Waiters::queued(nodes, &[Kind::Shared; 30]);
+    holder.release();
+    waiters.expect(&Vec::from_iter(0..30));
+}
+
 const TAIL: &str = "r:wait-queue:tail";
 
 /// Starts a server on which "r" is held.
@@ -91,13 +102,14 @@ fn string_stays_short_in_any_order_of_arrival() {
     }
 }
 
-/// Format 3, and users without the sorted-set commands, list only the waiters in the string.
+/// Each grant replicates the string.
 #[test]
-fn first_32_waiters_stay_in_the_string() {
+fn string_has_only_the_first_of_30_waiters() {
     let server = held();
     let _subscriber = subscribe(&server);
-    (0..32).for_each(|rank| assert_eq!(join_with(&server, rank, "push")[2], rank.to_string()));
-    assert_eq!(number(&server, &["EXISTS", TAIL]), 0);
+    (0..30).for_each(|rank| assert_eq!(join_with(&server, rank, "push")[2], rank.to_string()));
+    assert!(number(&server, &["STRLEN", "r:wait-queue"]) < 1400);
+    assert_eq!(listed(&server), 30);
 }
 
 /// The release of a waiter without a subscription may be unable to notify the next one.
@@ -110,34 +122,19 @@ fn waiter_behind_one_without_a_subscription_expects_no_notice() {
     assert_eq!(join_with(&server, 21, "push")[4], "0");
 }
 
-/// The releases of those users would never bring the waiter back from a tail.
-#[test]
-fn waiter_behind_users_without_the_sorted_set_commands_stays_in_the_string() {
-    let server = held();
-    if lacks(&server, ACL) {
-        return;
-    }
-    let _subscriber = subscribe(&server);
-    server.command(&["ACL", "SETUSER", "default", "-@sortedset"]).unwrap();
-    (0..20).for_each(|rank| _ = join_with(&server, rank, "push"));
-    assert_eq!(server.command(&["ACL", "LOG"]).unwrap(), Answer::Array(Vec::new()));
-    server.command(&["ACL", "SETUSER", "default", "+@sortedset"]).unwrap();
-    join_with(&server, 20, "push");
-    assert_eq!((number(&server, &["EXISTS", TAIL]), listed(&server)), (0, 21));
-}
-
 #[test]
 fn waiter_beyond_the_limit_is_told_that_it_is_last() {
     let server = held();
-    (0..33).for_each(|rank| _ = join(&server, rank));
-    let fill = "for rank = ARGV[1], math.min(ARGV[1] + 999, 50030) do \
+    (0..17).for_each(|rank| _ = join(&server, rank));
+    assert_eq!(number(&server, &["ZCARD", TAIL]), 1);
+    let fill = "for rank = ARGV[1], math.min(ARGV[1] + 999, 50013) do \
         redis.call('ZADD', KEYS[1], 0, string.format('\\n%016d%024d x1 pull movable 1 0 - ', rank, 0)) end";
-    for first in (33..50_030).step_by(1000) {
+    for first in (17..50_013).step_by(1000) {
         server.command(&["EVAL", fill, "1", TAIL, &first.to_string()]).unwrap();
     }
     let positions = [60_000, 60_001, 60_002, 5].map(|rank| join(&server, rank));
-    assert_eq!(positions, [50_031, 50_032, 50_033, 5]);
-    assert_eq!(listed(&server), 50_033);
+    assert_eq!(positions, [50_014, 50_015, 50_016, 5]);
+    assert_eq!(listed(&server), 50_016);
 }
 
 #[test]

@@ -38,7 +38,8 @@ fn take_reads(nodes: &Nodes) -> usize {
     commands.iter().filter(|it| reads.iter().any(|read| it.contains(read))).count()
 }
 
-on_nodes!(every_kind_of_holder_notices: plain; long: single, old_acl, sentinel, cluster, old_acl_cluster);
+on_nodes!(every_kind_of_holder_notices: plain, no_sorted_sets;
+    long: single, old_acl, sentinel, cluster, old_acl_cluster);
 fn every_kind_of_holder_notices(nodes: &Nodes) {
     if !nodes.can_track() {
         return;

@@ -24,6 +24,25 @@ fn inspection_names_the_missing_permissions(nodes: &Nodes) {
     );
 }
 
+on_nodes!(user_without_the_sorted_set_commands_waits_outside_the_queue: no_sorted_sets);
+
+fn user_without_the_sorted_set_commands_waits_outside_the_queue(nodes: &Nodes) {
+    let text = format!("{:?}", nodes.builder().inspect().unwrap().findings);
+    assert!(text.contains("+zadd +zlexcount +zrangebylex +zremrangebylex"), "{text}");
+    let holder = Holder::uncontended(nodes);
+    nodes.take_commands(0);
+    let mut waiters = Waiters::new();
+    waiters.start(nodes.builder(), Kind::Exclusive);
+    let mut commands = Vec::new();
+    wait_until("the waiter watches the lock", || {
+        commands.extend(nodes.take_commands(0));
+        commands.iter().any(|command| command.contains(&format!("\"PTTL\" \"{KEY}\"")))
+    });
+    assert!(!commands.iter().any(|command| command.contains("\"join\"")), "{commands:?}");
+    holder.release();
+    waiters.expect(&[0]);
+}
+
 on_nodes!(subscribed_waiters_are_served_after_holders_without_channel_rights: old_acl);
 
 /// A script publishes with the rights of its caller, so nobody is told of these releases. The

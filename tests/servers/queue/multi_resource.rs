@@ -65,7 +65,7 @@ fn waiter_leaves_its_free_resource_to_others(nodes: &Nodes) {
     let holder = Holder::uncontended(nodes);
     wait_until_stored(nodes, KEY);
     let waiters = Waiters::queued(nodes, &[Kind::Multi]);
-    nodes.assert_keys(&[KEY, QUEUE_KEY, &format!("{KEY}:somebody-waits")]);
+    nodes.assert_keys(&[KEY, QUEUE_KEY]);
     holder.locker.lock(OTHER).try_acquire().unwrap().release().unwrap();
     waiters.assert_waiting();
     holder.release();

@@ -35,7 +35,8 @@ pub(crate) const QUEUE_KEY: &str = "locks/{q}job:0:wait-queue";
 /// The ACL rules that the last release without a wait queue documented.
 const OLD_RULES: &str = "~locks/* resetchannels -@all +set +get +del +pexpire +eval +evalsha \
     +script|load +info +hello +auth +client|setname +client|tracking +client|caching +scan \
-    +getrange +pttl +select +mget +client|getredir +exists +hget +hmget +hset +time";
+    +getrange +pttl +select +mget +client|getredir +exists +hget +hmget +hset +time \
+    +zadd +zlexcount +zrangebylex +zremrangebylex";
 
 pub(crate) struct Nodes {
     /// One monitor per server. They are dropped first, while the servers still run.
@@ -119,6 +120,11 @@ impl Nodes {
 
     pub(crate) fn old_acl_cluster() -> Option<Self> {
         Self::cluster().restricted("+cluster|slots")
+    }
+
+    /// Starts a node whose ACL denies only the commands for a queue's tail.
+    pub(crate) fn no_sorted_sets() -> Option<Self> {
+        Self::single().restricted("+hincrby +publish +subscribe &quorlock:wake:* -@sortedset")
     }
 
     pub(crate) fn without_tracking() -> Self {
@@ -262,7 +268,6 @@ impl Nodes {
             if left.is_empty() {
                 return;
             }
-            // The contention marker would expire after 10 s.
             assert!(start.elapsed() < secs(8), "keys remain: {left:?}");
             thread::sleep(ms(5));
         }

@@ -112,7 +112,7 @@ impl Pair {
         }
     }
 
-    /// Adds a reservation to a holder list, as the wait queue or an older client does.
+    /// Adds a reservation to a holder list, as the wait queue does.
     fn reserve(&mut self, rng: &mut Random) -> String {
         let (key, now) = (rng.pick(&KEYS[..2]), self.now());
         let (mut heading, mut list) = (rng.pick(&["shared:1", "permits:1"]), List::default());
@@ -123,8 +123,8 @@ impl Pair {
             };
             (heading, list) = (its, List::read(now, (value, *until), ""));
         }
-        let (since, digit) = (self.now_ms - rng.pick(&[0, 10, 20]), rng.pick(&["0", "d"]));
-        list.add(now, 'w', rng.pick(&[1, 50_000]), &format!("{since} {}", digit.repeat(40)));
+        let since = self.now_ms - rng.pick(&[0, 10, 20]);
+        list.add(now, 'w', rng.pick(&[1, 50_000]), &format!("{since} {}", "0".repeat(40)));
         let (value, until) = list.written(heading).unwrap();
         let (text, left) = (String::from_utf8_lossy(&value), until.since(now).as_millis());
         self.server.command(&["SET", key, &text, "PX", &(left + SPARE_MS).to_string()]).unwrap();

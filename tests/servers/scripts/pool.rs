@@ -82,14 +82,14 @@ impl Pair {
 
     /// Calls the queue script for `slot` with an operation and its number of slots, or with `leave`.
     fn call(&mut self, slot: u64, ticket: Ticket, entry: Option<(&str, u64)>) {
-        let keys = ["", ":wait-queue", ":somebody-waits", ":fencing-counter"];
+        let keys = ["", ":wait-queue", ":fencing-counter"];
         let keys = keys.map(|suffix| key(slot) + suffix).join(" ");
         let arguments = match entry {
             Some(("join", count)) => format!("join {ticket} run x{count} push 5000 label -"),
             Some((_, limit)) => format!("claim {ticket} run x{limit} push 5000 label {HOLDER}"),
             None => format!("leave {ticket} run"),
         };
-        let words = [Script::Queue.source(), "4"].into_iter().chain(keys.split(' '));
+        let words = [Script::Queue.source(), "3"].into_iter().chain(keys.split(' '));
         let reply = self.run(&words.chain(arguments.split(' ')).collect::<Vec<_>>());
         if entry.is_some_and(|(_, count)| count > 1) {
             let flags = reply.trim_end().rsplit(' ').next().unwrap().parse::<u8>();
@@ -121,8 +121,7 @@ impl Pair {
 
     fn pass(&mut self, time_ms: u64) {
         self.now = self.now.after(Duration::from_millis(time_ms));
-        let markers = (0..SLOTS).map(|slot| key(slot) + ":somebody-waits");
-        for key in (0..SLOTS).flat_map(|slot| [key(slot), queue_key(slot)]).chain(markers) {
+        for key in (0..SLOTS).flat_map(|slot| [key(slot), queue_key(slot)]) {
             if stored(&self.server, &key).is_some_and(|(_, until)| until < millis(self.now)) {
                 set_at(&self.server, self.now, &key, None);
             }

@@ -126,8 +126,7 @@ impl Pair {
                 let ttl = if value.contains('\n') { 2_000 } else { rng.pick(&[400, 2_000]) };
                 self.write(LOCK, Some((&value, ttl)))
             }
-            27..33 => self.toggle_subscriber(draw_locker(rng) as usize, rng),
-            33 | 34 => self.mark(rng),
+            27..35 => self.toggle_subscriber(draw_locker(rng) as usize, rng),
             35 => {
                 let counter = counters::meddle(&self.server, COUNTER, &self.run_id, rng);
                 self.model.counters.insert(COUNTER.into(), counter);
@@ -154,7 +153,7 @@ impl Pair {
     /// Advances the test's clock, and deletes the server's keys that have expired by it.
     fn pass(&mut self, time_ms: u64) -> String {
         self.now = self.now.after(Duration::from_millis(time_ms));
-        for key in [LOCK, SECOND, QUEUE, MARKER, RELEASED] {
+        for key in [LOCK, SECOND, QUEUE, RELEASED] {
             if self.stored(key).is_some_and(|(_, until)| until < millis(self.now)) {
                 self.set(key, None);
             }
@@ -174,7 +173,7 @@ impl Pair {
             2 => rng.pick(&["another library's value", "shared:1", "shared:2\nr 1 1 a"]).into(),
             3 => format!("{heading}\n{kind} 0 2000 {token}"),
             _ => (0..rng.between(1, 3)).fold(heading.into(), |list, index| {
-                let (kind, ends) = (rng.pick(&[kind, kind, 'w']), now + rng.pick(&[1, 400, 1_999]));
+                let ends = now + rng.pick(&[1, 400, 1_999]);
                 format!("{list}\n{kind} {ends} {now} {index}{}", &token[1..])
             }),
         }
@@ -335,7 +334,7 @@ impl Pair {
             number => number.to_string(),
         };
         let (source, ticket) = (Script::Queue.source(), ticket.to_string());
-        let mut words = vec!["EVAL", source, "4", LOCK, QUEUE, MARKER, COUNTER];
+        let mut words = vec!["EVAL", source, "3", LOCK, QUEUE, COUNTER];
         words.extend(["join", &ticket, "", mode, &wake, "5000", ""]);
         match terms {
             Some(terms) => words.extend([token, terms, "1"]),
@@ -366,21 +365,6 @@ impl Pair {
         let script = if is_listed { Script::ReleaseListed } else { Script::Release };
         self.run("plain", &["EVAL", script.source(), "1", LOCK, token], Limit::None);
         self.serve()
-    }
-
-    /// Sets the contention marker as an older client does. The lock may then be freed without a
-    /// queue.
-    fn mark(&mut self, rng: &mut Random) -> String {
-        self.model.queue_markers.clear();
-        self.model.contention_markers.insert(LOCK.into());
-        self.set(MARKER, Some(("1", FOREVER_MS)));
-        if rng.permille(600) {
-            return "an older client sets the marker".into();
-        }
-        self.model.queues.clear();
-        self.write(QUEUE, None);
-        let call = if rng.coin() { self.serve() } else { self.release(rng) };
-        format!("only an older client waits; {call}")
     }
 
     /// Returns the entry of a waiter that never responds.
@@ -418,7 +402,7 @@ impl Pair {
     /// Runs the call of the queue script that follows the end of a hold.
     fn serve(&mut self) -> String {
         let (source, ticket) = (Script::Queue.source(), Ticket::NONE.to_string());
-        let words = ["EVAL", source, "4", LOCK, QUEUE, MARKER, COUNTER, "leave", &ticket, ""];
+        let words = ["EVAL", source, "3", LOCK, QUEUE, COUNTER, "leave", &ticket, ""];
         self.run("reply", &words, Limit::None)
     }
 
@@ -556,7 +540,6 @@ impl Pair {
         assert_eq!(self.stored(RELEASED), live(RELEASED), "the release record");
 
         let queue = self.model.queues.get(QUEUE.as_bytes()).filter(|(_, until)| self.now <= *until);
-        let has_gap = queue.is_some_and(|(queue, _)| queue.gap > 1);
         let is_asked = |entry: &waiters::QueuedWaiter| !entry.is_called && entry.due > 0;
         let has_asked =
             queue.is_some_and(|(it, _)| it.entries.iter().filter(|it| is_asked(it)).count() > 1);
@@ -567,20 +550,11 @@ impl Pair {
         let queue = queue.map(|(queue, until)| (queue.to_string(), millis(*until)));
         assert_eq!(self.stored(QUEUE), live(QUEUE).or(queue), "the queue");
 
-        let marker = self.stored(MARKER);
-        let until = self.model.queue_markers.get(LOCK.as_bytes()).filter(|it| self.now <= **it);
-        let is_set = self.model.contention_markers.contains(LOCK.as_bytes());
-        assert_eq!(marker.as_ref().is_some_and(|(value, _)| value == "1"), is_set, "the marker");
-        let marker = marker.filter(|_| !is_set);
-        assert_eq!(marker, until.map(|until| ("queue".into(), millis(*until))), "the marker");
-
         let counter = self.model.counters.get(COUNTER.as_bytes()).copied().unwrap_or(Counter::NONE);
         assert_eq!(counters::read(&self.server, COUNTER, &self.run_id), counter);
 
         self.seen.extend(has_tail.then(|| "tail".into()));
-        self.seen.extend(has_gap.then(|| "gap".into()));
         self.seen.extend(has_asked.then(|| "asked to respond".into()));
-        self.seen.extend(marker.map(|_| "marker".into()));
     }
 
     /// Writes or deletes an ordinary key on the server and in the model.
@@ -789,15 +763,11 @@ const COVERED: &[&str] = &[
     "release :-1",
     "release :0",
     "release :1",
-    "release :5",
     "reply OOM",
-    "reply wanted",
     "push among",
     "reply among",
-    "gap",
     "full",
     "tail",
-    "marker",
     "push grant",
     "push held",
     "push listed",
@@ -855,10 +825,7 @@ const SECOND: &str = "second";
 const QUEUE: &str = "lock:wait-queue";
 const TAIL: &str = "lock:wait-queue:tail";
 const RELEASED: &str = "lock:wait-queue:released";
-const MARKER: &str = "lock:somebody-waits";
 const COUNTER: &str = "lock:fencing-counter";
 const LABEL: &str = " me@here:1";
 const WRITER: Mode = Mode { kind: 'x', limit: 1 };
 const LOCKERS: usize = 4;
-/// A TTL that outlasts the test's clock.
-const FOREVER_MS: u64 = 1_000_000_000;

@@ -203,7 +203,7 @@ impl Session {
     pub(crate) fn write_record(&mut self, now: Time, record: &[u8], ttl: Duration, deadline: Time) {
         if self.begin_optional_command(now) {
             let checks_key = self.identity().replaces_other_types;
-            self.expect(Purpose::Marker, Invocation::Digest, deadline, |out| {
+            self.expect(Purpose::Record, Invocation::Digest, deadline, |out| {
                 hold_record::encode(out, record, ttl, checks_key);
             });
         }
@@ -336,7 +336,7 @@ impl Session {
         }
     }
 
-    /// Sends a test command for each ACL permission that only some kinds of lock need.
+    /// Sends a test command for each ACL permission that the handshake has tested.
     ///
     /// Skips a test if there is no key to run it on, or if the server does not support its command.
     /// Does nothing if the connection is not ready, is about to close or has a large backlog.
@@ -345,7 +345,7 @@ impl Session {
             return;
         }
         let deadline = now.after(self.connect_timeout);
-        for permission in Permission::kind_specific() {
+        for permission in Permission::probed() {
             let Some(key) = self.connection.handshake().probe_key(permission).map(<[u8]>::to_vec)
             else {
                 continue;

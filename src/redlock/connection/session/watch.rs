@@ -66,6 +66,11 @@ pub(super) struct PendingRead {
 }
 
 impl Session {
+    /// Returns `true` if the node can notify the client of changes to a key, and forget it again.
+    pub fn can_report_changes(&self) -> bool {
+        self.sends_notifications() && self.can_observe()
+    }
+
     /// Returns `true` if the node can notify a holder of a new waiter.
     pub fn can_report_waiters(&self) -> bool {
         self.sends_notifications() && self.can_queue()

@@ -192,9 +192,6 @@ impl Engine {
     fn timeout_error(&mut self, now: Time, id: RequestId) -> AcquireError {
         let mut states = self.node_states(now, &self.requests[id]);
         if !states.lacks_quorum() {
-            if let Some(attempt) = self.saved_attempt(id, &states) {
-                return AcquireError::DeadlineExceeded(Some(Box::new(attempt)));
-            }
             self.waiting().share_obstacle(id);
             let request = &self.requests[id];
             if let Some(error) = request.timeout_error() {
@@ -216,58 +213,26 @@ impl Engine {
         AcquireError::DeadlineExceeded(Some(Box::new(states)))
     }
 
-    /// Returns the votes for a timeout of request `id`, which had no attempt refused.
-    ///
-    /// A request that has only waited in the local queue reports the limit that the first has met.
-    pub(in crate::redlock::engine) fn substitute_attempt(
+    /// Returns a record that names the cause of a timeout of request `id`, which had no attempt
+    /// refused. It has no votes. Returns `None` if the lock was simply busy.
+    pub(in crate::redlock::engine) fn unvoted_cause(
         &mut self,
         now: Time,
         id: RequestId,
     ) -> Option<Attempt> {
-        let states = self.node_states(now, &self.requests[id]);
-        if !states.lacks_quorum() {
-            if let Some(attempt) = self.saved_attempt(id, &states) {
-                return Some(attempt);
-            }
-        }
         let request = &self.requests[id];
-        Some(Attempt { number: request.attempts(), ..self.waiters.limit_met(request)?.clone() })
-    }
-
-    /// Returns the record of the attempt that request `id` has saved itself, if any. It consists of
-    /// the nodes' `states`, and the refusals of its joins or reads.
-    fn saved_attempt(&mut self, id: RequestId, states: &Attempt) -> Option<Attempt> {
-        let refusals = self.waiting().refusals(id)?;
-        let request = &self.requests[id];
-        // Only the reply to an acquire shows that readers are too many, or another client's limit.
-        let earlier = match request.obstacle() {
-            Obstacle::Holder(Some(attempt)) => Some(&**attempt),
+        let limit = match request.kind() {
+            LockKind::Permit => u8::try_from(request.spec().max_holders).ok().map(Ending::NoPermit),
+            LockKind::AnySlot => u8::try_from(request.slots().count()).ok().map(Ending::NoSlot),
             _ => self.waiters.limit_met(request),
         };
-        let ending = match (request.kind(), earlier) {
-            (LockKind::Permit, _) => {
-                u8::try_from(request.spec().max_holders).map_or(Ending::Voted, Ending::NoPermit)
-            }
-            (LockKind::AnySlot, _) => {
-                u8::try_from(request.slots().count()).map_or(Ending::Voted, Ending::NoSlot)
-            }
-            (LockKind::Shared, Some(earlier)) if refusals.may_be_listed => earlier.ending,
-            _ => Ending::Voted,
+        let ending = match limit {
+            Some(ending) => ending,
+            // A request behind others of its locker probably waits for another task's guard.
+            None if self.waiters.has_joined(id) => Ending::OwnLock(self.own_guard(now, id)?),
+            None => return None,
         };
-        let vote = |(node, state): (NodeId, &Vote)| match state {
-            Vote::Pending if refusals.nodes.contains(node) => Vote::Refused,
-            state => state.clone(),
-        };
-        let attempt = Attempt {
-            elapsed: refusals.elapsed,
-            ending,
-            number: states.number.max(1),
-            permit_mismatch: earlier.and_then(|attempt| attempt.permit_mismatch),
-            votes: self.nodes().zip(states.votes.iter()).map(vote).collect(),
-            ..states.clone()
-        };
-        self.waiting().share_limit(id, &attempt);
-        Some(attempt)
+        Some(Attempt { ending, ..self.node_states(now, &self.requests[id]) })
     }
 
     /// Returns a record with an error for each node that could not vote on `request` now. The other

@@ -142,7 +142,7 @@ impl Inquiries {
         let (id, inquiry) = self.open.allocate();
         *inquiry = Inquiry { key: key.into(), holder: Some(holder), ..Inquiry::default() };
         let scope =
-            if session.can_report_waiters() { ReadScope::Tracking } else { ReadScope::Value };
+            if session.can_report_changes() { ReadScope::Tracking } else { ReadScope::Value };
         let read = InquiryRead { inquiry: id, round: 0, scope };
         let is_sent = session.query_state(now, key, read, now.after(holder.timeout));
         if !is_sent {
@@ -359,7 +359,7 @@ impl Inquiring<'_> {
         let tracking_read = InquiryRead { scope: ReadScope::Tracking, ..read };
         if is_present
             && inquiry.deadline.is_some()
-            && session.can_report_waiters()
+            && session.can_report_changes()
             && !(inquiry.tracking | inquiry.subscribing).contains(node)
             && session.query_state(now, &inquiry.key, tracking_read, overdue)
         {

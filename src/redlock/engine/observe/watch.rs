@@ -274,7 +274,7 @@ impl Watching<'_> {
         *absent = absent.within(lease.watchable());
         // Only the queue script can end the tracking of an absent key.
         let is_useful = |node: &NodeId| match &self.sessions[node.index()] {
-            session if session.can_report_waiters() => true,
+            session if session.can_report_changes() => true,
             session => session.is_ready() && lease.interrupted().without(*checked).contains(*node),
         };
         let nodes = lease.watchable().without(*absent).filter(is_useful).collect();

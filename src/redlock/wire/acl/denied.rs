@@ -69,7 +69,7 @@ impl Denied {
     pub fn read_hidden(&mut self, text: &[u8]) {
         let names = text.split(|byte| *byte == b' ').skip_while(|word| *word != b"HIDDEN");
         let is_named = |it: &Permission| names.clone().any(|name| name == it.command().as_bytes());
-        self.hidden = Permission::kind_specific().filter(is_named).collect();
+        self.hidden = Permission::probed().filter(is_named).collect();
     }
 
     fn hidden_of(&self, feature: &Feature) -> impl Iterator<Item = Permission> {

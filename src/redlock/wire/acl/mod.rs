@@ -91,12 +91,26 @@ pub const FAST_EXTENSION: Feature = Feature {
     without: "Extensions are not batched, and take two round trips before Redis 7.",
 };
 
-/// The permissions without which a locker does not call the wait queue script.
+/// The permissions without which a locker neither joins nor serves a wait queue.
+///
+/// A client that cannot refill the queue's string from its tail would leave the lock idle while
+/// the waiters in the tail expect a notice.
 pub const WAIT_QUEUE: Feature = Feature {
     name: "wait queue and writer priority",
     scope: Scope::All,
-    needs: &[P::Pttl, P::Time],
-    without: "Waiters race for the lock in no order, and readers can starve a writer.",
+    needs: &[P::Pttl, P::Time, P::Zadd, P::Zlexcount, P::Zrangebylex, P::Zremrangebylex],
+    without: "Waiters race for the lock in no order, readers can starve a writer, and no lock \
+              stays cached.",
+};
+
+/// The permissions with which the wait queue script ends the tracking of an absent key.
+pub const UNTRACKING: Feature = Feature { needs: &[P::Pttl, P::Time], ..DELETION_WATCH };
+
+const DELETION_WATCH: Feature = Feature {
+    name: "deletion watch",
+    scope: Scope::All,
+    needs: &[P::Getrange, P::Pttl, P::Time, P::ClientCaching, P::ClientTracking],
+    without: "A holder notices a deleted lock only at its next extension.",
 };
 
 /// The permissions with which the wait queue wakes a waiter or grants it the lock by pub/sub.
@@ -121,14 +135,6 @@ pub const WATCHING: Feature = Feature {
     scope: Scope::All,
     needs: &[P::Mget],
     without: "A holder does not learn of waiters in other processes, and no lock stays cached.",
-};
-
-/// The permissions for the sorted set that holds the back of a long wait queue.
-pub const LONG_QUEUES: Feature = Feature {
-    name: "long wait queues",
-    scope: Scope::All,
-    needs: &[P::Zadd, P::Zlexcount, P::Zrangebylex, P::Zremrangebylex],
-    without: "A wait queue slows down as it grows, and holds only about 3,000 waiters.",
 };
 
 /// The queue script advances the fencing counter as the user that calls it, which is usually the
@@ -191,16 +197,10 @@ pub const FEATURES: &[Feature] = &[
         without: "Waiters poll.",
     },
     WAIT_QUEUE,
-    LONG_QUEUES,
     FAST_HANDOFF,
     FENCED_HANDOFF,
     WATCHING,
-    Feature {
-        name: "deletion watch",
-        scope: Scope::All,
-        needs: &[P::Getrange, P::Pttl, P::Time, P::ClientCaching, P::ClientTracking],
-        without: "A holder notices a deleted lock only at its next extension.",
-    },
+    DELETION_WATCH,
     FAST_EXTENSION,
     Feature {
         name: "faster fencing",

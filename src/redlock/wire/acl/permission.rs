@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use self::Permission as P;
-use super::{FENCING, HOLDER_LISTS, MULTI_RESOURCE};
+use super::{FENCING, HOLDER_LISTS, MULTI_RESOURCE, WAIT_QUEUE};
 use crate::{
     error::ProtocolError,
     redlock::{
@@ -148,10 +148,10 @@ const KEY: &str = "KEY";
 const DIGEST: &str = "DIGEST";
 
 impl Permission {
-    /// Returns the permissions that only some locks need, because of their kind or because they
-    /// have fencing tokens.
-    pub fn kind_specific() -> impl Iterator<Item = Self> {
-        let needs = [FENCING.needs, HOLDER_LISTS.needs, MULTI_RESOURCE.needs];
+    /// Returns the permissions that a handshake tests: those of the wait queue, of fencing tokens
+    /// and of some kinds of lock.
+    pub fn probed() -> impl Iterator<Item = Self> {
+        let needs = [FENCING.needs, HOLDER_LISTS.needs, MULTI_RESOURCE.needs, WAIT_QUEUE.needs];
         Self::ALL.iter().copied().filter(move |one| needs.iter().any(|all| all.contains(one)))
     }
 
@@ -205,9 +205,11 @@ pub fn denies(permission: Permission, reply: Reply<'_>) -> Result<Option<bool>, 
         }
         (P::Time, ReplyKind::Array(_)) => reply.children().count() == 2,
         (P::Hmget, ReplyKind::Array(_)) => reply.children().all(|it| it.kind() == ReplyKind::Null),
+        (P::Zrangebylex, ReplyKind::Array(_)) => reply.children().count() == 0,
         (P::Asking, ReplyKind::Simple(_))
+        | (P::Zadd | P::Zlexcount | P::Zremrangebylex, ReplyKind::Integer(_))
         | (P::Info, ReplyKind::Bulk(_) | ReplyKind::Verbatim(_))
-        | (P::Hget | P::Hmget, ReplyKind::Null)
+        | (P::Hget | P::Hmget | P::Zrangebylex, ReplyKind::Null)
         | (P::Exists | P::Hincrby | P::Hset | P::Pttl, ReplyKind::Integer(_)) => true,
         _ => false,
     };

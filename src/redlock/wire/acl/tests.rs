@@ -47,6 +47,8 @@ fn probe_accepts_only_the_reply_of_its_command() {
         (P::Info, &["$1\r\nx"]),
         (P::Pttl, &[":0"]),
         (P::Time, &replies[6..]),
+        (P::Zlexcount, &[":0"]),
+        (P::Zrangebylex, &["_"]),
     ] {
         let is_accepted = |reply: &&str| {
             let mut decoder = Decoder::new(Limits::default());
@@ -117,15 +119,8 @@ fn queue_script_calls_only_commands_of_its_features() {
     );
     let (start, rest) = source.split_once("local function advance_counter(").unwrap();
     let required = [start, rest.split_once("local function run_general(").unwrap().1].concat();
-    assert_eq!(&calls(&required, "redis.call") - &rules_of([&LOCKS]), rules_of([&WAIT_QUEUE]));
-    let all = rules_of([
-        &LOCKS,
-        &WAIT_QUEUE,
-        &LONG_QUEUES,
-        &FAST_HANDOFF,
-        &SHARD_HANDOFF,
-        &FENCED_HANDOFF,
-    ]);
+    assert_eq!(&calls(&required, "redis.call") - &rules_of([&LOCKS]), rules_of([&UNTRACKING]));
+    let all = rules_of([&LOCKS, &WAIT_QUEUE, &FAST_HANDOFF, &SHARD_HANDOFF, &FENCED_HANDOFF]);
     let unlisted = &(&calls(source, "redis.call") | &calls(source, "redis.pcall")) - &all;
     // The script falls back to `GET`.
     assert_eq!(Vec::from_iter(unlisted), [P::Mget.rule()]);

@@ -200,7 +200,7 @@ impl HandshakeConfig {
         emit(Step::Load, &[b"SCRIPT", b"LOAD", PROBE.as_bytes()]);
         if let Some(key) = &self.probe_key {
             // `INFO` is sent below in any case.
-            for permission in Permission::kind_specific().filter(|it| *it != Permission::Info) {
+            for permission in Permission::probed().filter(|it| *it != Permission::Info) {
                 emit(Step::Probe(permission), &permission.probe(key));
             }
             if !use_resp2 {

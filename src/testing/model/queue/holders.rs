@@ -35,9 +35,7 @@ impl Holders {
         let reservation = lines.next_if(|line| line.token == RESERVATION);
         let lines: Vec<_> = lines.collect();
         let is_live = |it: &Line| it.ends >= millis(now);
-        let is_trusted = lines.first().is_some_and(is_live)
-            && millis(now) < millis(*until)
-            && lines.iter().all(|line| line.kind != 'w');
+        let is_trusted = lines.first().is_some_and(is_live) && millis(now) < millis(*until);
         if is_trusted {
             let reservation = reservation.filter(is_live);
             let ends = millis(*until) - 1;
@@ -61,7 +59,7 @@ impl Holders {
     }
 
     pub(super) fn holders(&self) -> impl Iterator<Item = &Line> {
-        self.lines.iter().chain(&self.added).filter(|line| line.kind != 'w')
+        self.lines.iter().chain(&self.added)
     }
 
     /// Returns the end of the queue's reservation, or 0.

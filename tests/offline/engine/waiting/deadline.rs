@@ -245,15 +245,13 @@ fn lock_that_expires_after_the_earlier_waiter_has_died_is_acquired() {
 }
 
 #[test]
-fn timeout_without_an_attempt_has_the_votes_of_all_nodes() {
+fn timeout_without_an_attempt_is_contended_although_a_node_is_down() {
     let mut world = behind_a_queued_holder();
     world.nodes[1].up = false;
     world.cut(1);
     let error = time_out_twice(&mut world, watched("r"));
     assert!(matches!(error, AcquireError::DeadlineExceeded(_)) && error.is_contended());
-    let attempt = error.attempt().unwrap();
-    assert_eq!(votes(attempt), ["refused", "not sent: connection refused", "refused"]);
-    assert_eq!(attempt.number(), 1);
+    assert!(error.attempt().is_none(), "{error:?}");
 }
 
 #[test]

@@ -184,7 +184,7 @@ fn further_attempt_that_is_cut_short_keeps_the_earlier_votes() {
 
 /// The further attempt is cut short by the deadline, so only the joins have been refused.
 #[test]
-fn timeout_on_a_lasting_slow_link_keeps_its_votes_and_its_limit() {
+fn timeout_on_a_lasting_slow_link_names_its_limit() {
     let mut world = connected_in(ms(300));
     (0..3).for_each(|node| world.delete(node, "r"));
     (0..3).for_each(|node| world.join_for(Rival::older(), node, (Sharing::Permits, 1)));
@@ -195,7 +195,7 @@ fn timeout_on_a_lasting_slow_link_keeps_its_votes_and_its_limit() {
         assert!(deadline.since(world.now) <= EARLY_MAX);
         let error = world.not_acquired();
         assert!(error.to_string().contains("(the limit is 1)"), "{error}");
-        assert!(error.attempt().is_some_and(|it| it.refused() >= it.quorum()), "{error:?}");
+        assert!(error.is_contended(), "{error:?}");
         world.settle();
     }
 }

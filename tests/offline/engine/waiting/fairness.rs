@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorlock::internal::{engine::Reporting, request::Spec};
-use test_support::world::{KEY, Rival, World, ms, spec, watched};
+use test_support::world::{Rival, World, ms, spec, watched};
 
-use super::{herd::Herd, offers::offered, patient, world_with};
+use super::{herd::Herd, patient, world_with};
 
 /// Returns how many of 600 acquisitions go to each of two processes with `callers` callers each.
 fn shares(callers: usize, wanted: Spec<'_>, hold: Duration) -> [usize; 2] {
@@ -111,30 +111,4 @@ fn fairness_pause_does_not_fail_a_request_with_a_short_deadline() {
     world.carry();
     world.live(ms(6));
     world.granted();
-}
-
-/// A client that does not know the queue sets the contention marker if it loses a race.
-#[test]
-fn contention_marker_leaves_the_lock_free_for_fifty_milliseconds() {
-    let (mut world, _) = offered();
-    for node in 0..3 {
-        world.nodes[node].contention_markers.insert(KEY.into());
-        world.release_as_other(node);
-    }
-    world.live(ms(49));
-    assert_eq!(world.holders("r"), [None, None, None]);
-    world.live(ms(3));
-    world.granted();
-}
-
-/// Such a client has no entry, so the holder's next request must create the queue that lets it in.
-#[test]
-fn holder_that_keeps_retaking_honours_the_contention_marker() {
-    let mut world = World::new(3);
-    world.acquire(spec("r"));
-    world.settle();
-    world.nodes.iter_mut().for_each(|node| _ = node.contention_markers.insert(KEY.into()));
-    // One release finds the marker, and the next request reads the clocks for a ticket.
-    assert_eq!((1..100).find(|_| !retake(&mut world, ms(1))), Some(3));
-    assert_eq!(world.holders("r"), [None, None, None]);
 }

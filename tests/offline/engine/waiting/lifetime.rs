@@ -84,21 +84,3 @@ fn waiter_with_a_short_recheck_does_not_shorten_the_queue_of_another() {
     assert_eq!(world.entries(0).len(), 2);
     assert!(world.nodes[0].queues.values().all(|(_, until)| *until >= end));
 }
-
-#[test]
-fn waiter_that_is_paused_until_its_queue_expires_leaves_no_marker() {
-    let mut world = world_with_recheck(ms(10));
-    world.taken_until(world.now.after(secs(3)));
-    world.acquire(Spec { deadline: Some(world.now.after(secs(4))), ..patient(&world) });
-    world.live(secs(1));
-    world.extended_until(world.now.after(secs(3)));
-    world.live(ms(1));
-    let marker_end = world.nodes[0].queue_markers[KEY];
-
-    world.now = world.now.after(secs(6));
-    assert!(world.nodes[0].queues.values().all(|(_, until)| *until < world.now));
-    world.live(ms(100));
-    assert_eq!(world.events.len(), 1, "the request should have ended");
-    assert!(world.now < marker_end);
-    assert!(world.nodes[0].queue_markers.is_empty());
-}

@@ -67,9 +67,9 @@ fn most_extensions_cost_a_queued_waiter_no_script() {
         assert_eq!(take_joins(&mut world), 2, "two reads must find the same holder");
         let commands = keep(&mut world, secs(3), 98);
         let joins = take_joins(&mut world);
-        assert_eq!(joins, 9, "one whenever the contention marker has expired");
+        assert_eq!(joins, 2, "only those that keep the entry alive");
         assert_eq!(commands, 3 * 98 + joins, "the holder, and two to track the key");
-        assert_eq!((attempts(&world), world.engine.counts().looks), (1, 101));
+        assert_eq!((attempts(&world), world.engine.counts().looks), (1, 101 + 2));
     }
 }
 
@@ -105,22 +105,6 @@ fn holder_is_read_again_after_a_passing_error() {
     world.take_logs();
     keep(&mut world, secs(3), 5);
     assert_eq!(take_joins(&mut world), 0);
-}
-
-/// A client from before the wait queue leaves a turn only if it finds the contention marker.
-#[test]
-fn first_waiter_keeps_the_marker_set_while_a_holder_extends() {
-    let mut world = World::new(1);
-    wait_for(&mut world, secs(3));
-    let mut unmarked = 0;
-    for _ in 0..200 {
-        world.live(ms(400));
-        world.extended_until(world.now.after(secs(3)));
-        world.live(ms(1));
-        let until = world.nodes[0].queue_markers.get(KEY);
-        unmarked += usize::from(until.is_none_or(|until| *until < world.now));
-    }
-    assert_eq!(unmarked, 0);
 }
 
 /// Only a join can hold a newcomer back, however long the previous holder has stayed.
@@ -247,13 +231,6 @@ fn joins_within(period: Duration, notice: &str) -> usize {
 fn subscribed_waiter_checks_as_soon_as_it_finds_a_reservation_gone() {
     assert_eq!(joins_within(ms(1640), "reserved 10 300 3"), 1);
     assert_eq!(joins_within(ms(1660), "reserved 10 300 3"), 2);
-}
-
-/// The second join only starts the tracking.
-#[test]
-fn waiter_is_silent_during_the_turn_of_older_clients() {
-    assert_eq!(joins_within(ms(49), "reserved 0 50 0"), 2);
-    assert_eq!(joins_within(ms(53), "reserved 0 50 0"), 3);
 }
 
 /// These nodes pass the handshake's test for tracking, but reject a command that a waiter needs.

@@ -168,7 +168,6 @@ fn throttled_requests_run_no_script_and_time_out_as_contended() {
     for event in world.events {
         let Event::NotAcquired { error, .. } = event else { panic!("{event:?}") };
         assert!(error.is_contended(), "{error}");
-        assert!(error.attempt().is_some_and(|it| it.refused() >= it.quorum()), "{error:?}");
     }
 }
 
@@ -209,7 +208,7 @@ fn throttled_request_for_several_resources_makes_one_attempt() {
 }
 
 #[test]
-fn timeout_of_a_throttled_request_has_the_votes_and_the_limit() {
+fn timeout_of_a_throttled_request_names_the_limit_without_votes() {
     let both = pair();
     let cases: [(LockKind, u32, &[u8], &str); 4] = [
         (LockKind::Exclusive, 1, b"r1", "is already locked"),
@@ -222,18 +221,14 @@ fn timeout_of_a_throttled_request_has_the_votes_and_the_limit() {
             time_out_throttled(Spec { kind, max_holders, resource, ..watched("") });
         assert_eq!(scripts, 0, "{kind:?}");
         assert!(error.is_contended(), "{kind:?}: {error}");
-        assert!(error.to_string().contains(text), "{kind:?}: {error}");
-        let attempt = error.attempt().unwrap();
-        assert!(attempt.refused() >= attempt.quorum(), "{kind:?}: {error}");
-        assert_eq!((attempt.granted(), attempt.number()), (0, 1), "{kind:?}");
-        // The last read is sent in the middle of a round trip, and served with the next one.
-        assert!((LATE..LATE * 2).contains(&attempt.elapsed()), "{kind:?}: {error}");
+        assert!(error.to_string().ends_with(text), "{kind:?}: {error}");
+        assert_eq!(error.attempt().map_or(0, |attempt| attempt.refused()), 0, "{kind:?}: {error}");
     }
 }
 
 /// The budget can resume a request at any time, also too late for the reply to a join or an attempt.
 #[test]
-fn request_that_is_resumed_just_before_its_deadline_keeps_the_votes_of_its_reads() {
+fn request_that_is_resumed_just_before_its_deadline_times_out_as_contended() {
     for left in 1..=24 {
         let mut world = overloaded();
         request(&mut world, 0, secs(10));
@@ -249,7 +244,6 @@ fn request_that_is_resumed_just_before_its_deadline_keeps_the_votes_of_its_reads
         world.pass(ms(left));
         let error = world.not_acquired();
         assert!(error.is_contended(), "{left} ms: {error}");
-        assert!(error.attempt().is_some_and(|it| it.refused() >= it.quorum()), "{left} ms");
     }
 }
 

@@ -150,7 +150,7 @@ impl Model {
             Command::Leave(c) => (ticket(c), Operation::Leave),
             Command::Serve => (Ticket::NONE, Operation::Leave),
         };
-        let call = QueueCall { ticket, operation, has_marker: false, ..QueueCall::serving(KEY) };
+        let call = QueueCall { ticket, operation, ..QueueCall::serving(KEY) };
         let reply = self.call_queue(server, call);
         let Ok(Answer::Notice { notice, .. }) = decode(&reply, queue::parse_answer) else {
             panic!("the script has failed: {}", reply.escape_ascii())

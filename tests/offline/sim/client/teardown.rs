@@ -209,11 +209,10 @@ impl World {
     /// may keep a new waiter from the first resource.
     fn delay_by_abandoned_entries(&self) -> Duration {
         let entries = self.nodes.iter().map(|node| node.queue(0).map_or(0, |it| it.entries.len()));
-        // One more call covers the gap for an older client, and clock drift.
+        // One more call covers clock drift.
         let calls = entries.max().filter(|most| *most > 0).map_or(0, |most| most as u32 + 1);
         let is_reserved = self.nodes.iter().any(|node| node.is_reserved(0));
-        let is_marked = self.nodes.iter().any(|node| !node.server.contention_markers.is_empty());
-        CALL * (calls + u32::from(is_marked)) + if is_reserved { BLOCK } else { Duration::ZERO }
+        CALL * calls + if is_reserved { BLOCK } else { Duration::ZERO }
     }
 
     /// Deletes what faults have left in the wait queues, as its expiry would. The checks that
@@ -222,7 +221,6 @@ impl World {
         for n in 0..self.plan.nodes {
             let server = &mut self.nodes[n].server;
             server.queues.clear();
-            server.contention_markers.clear();
             server.keys.clear();
             (0..KEYS_MAX as u8).for_each(|key| self.changed(n, key, None));
         }

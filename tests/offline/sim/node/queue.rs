@@ -73,9 +73,9 @@ impl World {
     /// Serves the queue after a release that has found its token, and replies to that release.
     pub(super) fn serve_queue(&mut self, l: usize, sent: Sent, key: &[u8]) {
         let grants = self.tally.queue_grants;
-        let is_wanted = self.call_queue(l, &QueueCall::serving(key)).ends_with(b" wanted\r\n");
+        self.call_queue(l, &QueueCall::serving(key));
         self.tally.release_grants += self.tally.queue_grants - grants;
-        self.links[l].say(if is_wanted { b":5\r\n" } else { b":1\r\n" }, Said::Deleted(sent.token));
+        self.links[l].say(b":1\r\n", Said::Deleted(sent.token));
     }
 
     /// Runs the queue script for link `l`, sends its messages, and passes the changes to the

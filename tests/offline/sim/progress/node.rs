@@ -1,6 +1,6 @@
 //! A simulated node: the model server, with key tracking, ACL users and a memory limit.
 
-use quorlock::internal::{queue::CONTENTION_SUFFIX, script::Script, time::Time};
+use quorlock::internal::{script::Script, time::Time};
 
 use super::{
     plan::{SECOND, Service, index_of},
@@ -41,7 +41,6 @@ pub struct Tracked {
 enum Role {
     Lock,
     Queue,
-    Marker,
 }
 
 #[derive(PartialEq)]
@@ -62,14 +61,10 @@ impl Node {
     }
 
     fn state(&self, now: Time, name: &[u8], role: Role) -> Option<(Value, Time)> {
-        let Server { keys, queues, queue_markers, .. } = &self.server;
+        let Server { keys, queues, .. } = &self.server;
         let state = match role {
             Role::Lock => keys.get(name).map(|(value, end)| (Value::Text(value.clone()), *end)),
             Role::Queue => queues.get(name).map(|(queue, end)| (Value::Queue(queue.clone()), *end)),
-            Role::Marker => {
-                let end = name.strip_suffix(CONTENTION_SUFFIX).and_then(|it| queue_markers.get(it));
-                end.map(|end| (Value::Text(vec![]), *end))
-            }
         };
         state.filter(|(_, end)| now <= *end)
     }
@@ -153,7 +148,6 @@ impl World {
         for (index, key) in keys.iter().enumerate().filter(|_| is_tracked) {
             match (is_queue_call, index) {
                 (true, 1) => node.track(now, l, key, Role::Queue),
-                (true, 2) => node.track(now, l, key, Role::Marker),
                 (true, _) => {}
                 (false, _) if index_of(key).is_some() => node.track(now, l, key, Role::Lock),
                 (false, _) => node.track(now, l, key, Role::Queue),
