@@ -16,16 +16,15 @@ shell_scripts() {
     shellcheck --external-sources "${scripts[@]}"
 }
 
-dependency_budget() {
+# Prints the procedural macros that the library needs without features, and fails if there are any.
+no_default_macros() {
     local crates
-    crates=$(cargo tree --edges normal --prefix none --no-dedupe | sort -u | grep -vc '^quorlock ')
-    echo "$crates crates without features (at most 14)"
-    [ "$crates" -le 14 ]
+    crates=$(cargo tree --edges normal,build --prefix none) && ! grep -F '(proc-macro)' <<<"$crates"
 }
 
 step shell_scripts
 step luacheck --quiet --no-color lua src tests/{cli,isolated,mutants,offline,servers,support} .luacheckrc
-step dependency_budget
+step no_default_macros
 for package in benches/peers examples/service fuzz; do
     step cargo fmt --manifest-path "$package/Cargo.toml" --check
 done

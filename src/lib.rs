@@ -154,7 +154,7 @@ pub mod internal {
                 fence, handoff_streak, keep_alive, key_ttls, master, offer, quarantine, restart,
                 tie, watch,
             },
-            util::{hash_slot, ids, names, nodes, random, sha1, slab, timers},
+            util::{hash_slot, ids, names, nodes, random, slab, timers},
             wire::{
                 KeyStart, acl, ballot, batch, command, compare_commands, failover, handshake,
                 notification, occupants, queue, resp, server_error, snapshot, uptime,

@@ -5,27 +5,28 @@
 
 mod compact;
 mod constants;
-#[allow(unreachable_pub)] // The library exports the same function.
-#[path = "../../src/redlock/util/sha1.rs"]
-mod sha1;
 
 use std::{env, fs, io, path::PathBuf};
+
+use sha1_smol::Sha1;
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=lua");
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("cargo sets OUT_DIR"));
+    let write_with_digest = |name: &str, source: &str| {
+        fs::write(out.join(format!("{name}.sha1")), Sha1::from(source).digest().to_string())?;
+        fs::write(out.join(format!("{name}.lua")), source)
+    };
     let guard = assemble("parts/guard");
     for (name, source) in scripts() {
         assert!(!source.starts_with("#!"), "the guard would displace the shebang of {name}");
-        let source = format!("{} {source}", guard.trim());
-        fs::write(out.join(format!("{name}.sha1")), sha1::hex_digest(source.as_bytes()))?;
-        fs::write(out.join(format!("{name}.lua")), source)?;
+        write_with_digest(name, &format!("{} {source}", guard.trim()))?;
     }
     // Handshakes send these in full.
     for name in ["hidden", "mark"] {
         fs::write(out.join(format!("{name}.lua")), compact::compact(&read(name)))?;
     }
-    fs::write(out.join("probe.lua"), assemble("probe").trim())
+    write_with_digest("probe", assemble("probe").trim())
 }
 
 /// Returns the name of each variant of `Script`, and its source.

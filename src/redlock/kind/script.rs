@@ -1,7 +1,5 @@
 //! The catalogue of Lua scripts, with their sources and digests. Several kinds share some scripts.
 
-use crate::redlock::util::sha1;
-
 /// A Lua script that servers cache and run with `EVALSHA`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Script {
@@ -157,6 +155,5 @@ pub const SET_ABSENT: &str = include_str!("../../../lua/set_absent.lua");
 pub const PROBE: &str = include_str!(concat!(env!("OUT_DIR"), "/probe.lua"));
 
 pub fn probe_digest() -> &'static [u8; 40] {
-    static DIGEST: [u8; 40] = sha1::hex_digest(PROBE.as_bytes());
-    &DIGEST
+    include_bytes!(concat!(env!("OUT_DIR"), "/probe.sha1"))
 }

@@ -8,7 +8,6 @@ pub(crate) mod lazy;
 pub mod names;
 pub mod nodes;
 pub mod random;
-pub mod sha1;
 pub mod slab;
 pub mod timers;
 
