@@ -62,10 +62,10 @@ fn replacement(name: &str) -> Option<&'static str> {
 
 /// Returns the parameter that `name` misspells or abbreviates, if one is close enough.
 fn closest(name: &str) -> Option<&'static str> {
-    let name = normalized(name);
+    let name: String = letters(name).take(COMPARED_CHARS_MAX).collect();
     let distances = spellings().filter_map(|(spelling, canonical)| {
         let spelling = normalized(spelling);
-        let distance = edit_distance(&name, &spelling);
+        let distance = strsim::levenshtein(&name, &spelling);
         let is_abbreviation = name.len() >= 4 && spelling.starts_with(&name);
         (is_abbreviation || distance <= spelling.len() / 4).then_some((distance, canonical))
     });
@@ -81,21 +81,7 @@ fn letters(name: &str) -> impl Iterator<Item = char> {
     name.chars().filter(|c| !matches!(c, '_' | '-')).map(|c| c.to_ascii_lowercase())
 }
 
-/// Returns the Levenshtein distance, using only the first `COMPARED_CHARS_MAX` characters of `one`.
-fn edit_distance(one: &str, other: &str) -> usize {
-    let other: Vec<_> = other.chars().collect();
-    let mut row: Vec<_> = (0..=other.len()).collect();
-    for (i, letter) in one.chars().take(COMPARED_CHARS_MAX).enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, known) in other.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *known);
-            diagonal = row[j + 1];
-            row[j + 1] = changed.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[other.len()]
-}
-
+/// Bounds the work for a very long name, which is not close to any parameter.
 const COMPARED_CHARS_MAX: usize = 64;
 
 /// Canonical parameter names, each with the names that have the same meaning in other clients.
@@ -115,25 +101,3 @@ const ALIASES: &[(&str, &[&str])] = &[
 ];
 
 pub(super) const UNKNOWN: &str = "unknown parameter; remove it, or use db, user, pass, password_file, client_name, connect_timeout, node_timeout, ca, pin, cert, key, server_name, sentinel_user, sentinel_pass or sentinel_password_file";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn edit_distances() {
-        for (one, other, expected) in [
-            ("", "", 0),
-            ("", "ab", 2),
-            ("abc", "ac", 1),
-            ("kitten", "sitting", 3),
-            ("db", "bd", 2),
-        ] {
-            assert_eq!(
-                (edit_distance(one, other), edit_distance(other, one)),
-                (expected, expected),
-                "{one}"
-            );
-        }
-    }
-}

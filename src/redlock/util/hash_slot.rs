@@ -5,6 +5,7 @@
 
 use std::ops::RangeInclusive;
 
+use crc::{CRC_16_XMODEM, Crc};
 use smallvec::SmallVec;
 
 /// Number of hash slots in a cluster.
@@ -12,7 +13,7 @@ pub const SLOTS: u16 = 1 << 14;
 
 /// Returns the hash slot of `key`.
 pub fn slot_of(key: &[u8]) -> u16 {
-    crc16(tag(key).unwrap_or(key)) % SLOTS
+    CRC16.checksum(tag(key).unwrap_or(key)) % SLOTS
 }
 
 /// Returns a key name that is derived from `key`, ends in `suffix` and has the same hash slot.
@@ -122,30 +123,8 @@ fn tag(key: &[u8]) -> Option<&[u8]> {
     Some(&inner[..len]).filter(|tag| !tag.is_empty())
 }
 
-/// Computes the CRC-16/XMODEM checksum.
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| crc << 8 ^ TABLE[usize::from((crc >> 8) ^ u16::from(*byte))])
-}
-
-static TABLE: [u16; 256] = table();
-
-const fn table() -> [u16; 256] {
-    let mut table = [0; 256];
-    let mut index = 0;
-    let mut start = 0_u16;
-    while index < table.len() {
-        let mut crc = start << 8;
-        let mut bit = 0;
-        while bit < 8 {
-            crc = if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 };
-            bit += 1;
-        }
-        table[index] = crc;
-        index += 1;
-        start += 1;
-    }
-    table
-}
+/// A `static`, so that its lookup table exists only once.
+static CRC16: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
 
 #[cfg(test)]
 mod tests {
@@ -162,11 +141,9 @@ mod tests {
         assert_eq!(tagged_key(b"a{b", b":q"), None);
     }
 
-    /// The checksum is the example in the cluster specification. The slots come from
-    /// `CLUSTER KEYSLOT` on Redis 7.0.
+    /// The slots come from `CLUSTER KEYSLOT` on Redis 7.0.
     #[test]
     fn slots_match_cluster_keyslot() {
-        assert_eq!(crc16(b"123456789"), 0x31C3);
         for (key, slot) in [
             ("foo", 12182),
             ("{foo}", 12182),
