@@ -8,9 +8,10 @@ mod release;
 
 use std::{
     collections::{HashMap, VecDeque},
-    hash::{BuildHasher, Hasher},
+    hash::BuildHasher,
 };
 
+use foldhash::{SharedSeed, fast::SeedableRandomState};
 use smallvec::SmallVec;
 
 pub(super) use self::{
@@ -21,7 +22,7 @@ use crate::{
     redlock::{
         kind::LockKind,
         lease::Lease,
-        util::{LeaseId, LeaseTag, Slab, names},
+        util::{LeaseId, LeaseTag, Slab},
     },
     types::Time,
 };
@@ -31,10 +32,10 @@ use crate::{
 pub(super) struct Keys {
     /// The same bytes can be one key, a list of keys that are all needed, or a list of which any one
     /// is enough. Each meaning has its own table.
-    tables: [HashMap<Vec<u8>, Box<LocalQueue>, KeyHasher>; 3],
+    tables: [SeededMap<Vec<u8>, Box<LocalQueue>>; 3],
     /// The supervised exclusive locks, whose end the engine always notices, by the hash of each
     /// lease's key. If two hashes collide, the waiters for the older lock ask the nodes instead.
-    holders: HashMap<u64, LeaseId, KeyHasher>,
+    holders: SeededMap<u64, LeaseId>,
     spare_buffers: Spares<Vec<u8>>,
     spare_queues: Spares<Box<LocalQueue>>,
     /// The queues that were kept only for what they remember, each with the time to remove it.
@@ -44,9 +45,9 @@ pub(super) struct Keys {
 impl Keys {
     /// Creates an empty table. `seed` keeps others from choosing names that collide.
     pub(super) fn new(seed: u64) -> Self {
-        let tables = [(); 3].map(|()| HashMap::with_hasher(KeyHasher(seed)));
+        let tables = [(); 3].map(|()| seeded_map(seed));
         let (spare_buffers, spare_queues) = Default::default();
-        let holders = HashMap::with_hasher(KeyHasher(seed));
+        let holders = seeded_map(seed);
         Self { tables, holders, spare_buffers, spare_queues, lingering: VecDeque::new() }
     }
 
@@ -174,35 +175,16 @@ fn table_of(kind: LockKind) -> usize {
     }
 }
 
-/// A fast, seeded hasher for keys. Every lock pays for several lookups.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct KeyHasher(pub(super) u64);
-
-impl BuildHasher for KeyHasher {
-    type Hasher = Self;
-
-    fn build_hasher(&self) -> Self {
-        *self
-    }
+/// Returns an empty table in which others cannot choose keys that collide.
+///
+/// Some keys collide for every `seed` if the shared seed is known, so that is random too. The order
+/// of the entries therefore differs between runs, and the engine must not iterate over them.
+pub(super) fn seeded_map<K, V>(seed: u64) -> SeededMap<K, V> {
+    HashMap::with_hasher(SeedableRandomState::with_seed(seed, SharedSeed::global_random()))
 }
 
-impl Hasher for KeyHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = names::seeded_hash(self.0, bytes);
-    }
-
-    /// Takes the hash of a key as it is.
-    fn write_u64(&mut self, hash: u64) {
-        self.0 = hash;
-    }
-
-    /// Ignores the length of a key, which the hash of its bytes includes.
-    fn write_usize(&mut self, _: usize) {}
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
-}
+/// A table with a fast, seeded hasher. Every lock pays for several lookups.
+pub(super) type SeededMap<K, V> = HashMap<K, V, SeedableRandomState>;
 
 /// The number of queues for which memory is kept after a burst.
 const SPARE_MAX: usize = 1024;

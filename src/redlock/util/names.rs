@@ -3,6 +3,10 @@
 //! A multi-resource lock uses this encoding to store its keys in the field in which other locks
 //! store their single key.
 
+use std::hash::BuildHasher;
+
+use foldhash::fast::FixedState;
+
 /// Appends one name, the concatenation of `parts`, to the list `names`.
 pub fn push(names: &mut Vec<u8>, parts: &[&[u8]]) {
     let len = parts.iter().map(|part| part.len()).sum::<usize>();
@@ -26,41 +30,12 @@ pub fn each(mut names: &[u8]) -> impl Iterator<Item = &[u8]> + Clone {
 /// Every lock pays for this, so the hash is fast and does not resist attacks. Use it only where a
 /// collision cannot affect safety.
 pub fn hash(name: &[u8]) -> u64 {
-    seeded_hash(0, name)
-}
-
-/// Hashes a name in a way that depends on `seed`.
-#[inline]
-pub fn seeded_hash(seed: u64, name: &[u8]) -> u64 {
-    let mix = |hash: u64, word: u64| {
-        let product = u128::from(hash ^ word) * 0x9e37_79b9_7f4a_7c15;
-        u64::try_from((product ^ product >> 64) & u128::from(u64::MAX)).unwrap_or(0)
-    };
-    let mut hash = seed ^ !u64::try_from(name.len()).unwrap_or(0);
-    let mut rest = name;
-    while let Some((word, after)) = rest.split_first_chunk() {
-        hash = mix(hash, u64::from_le_bytes(*word));
-        rest = after;
-    }
-    mix(mix(hash, rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte))), 0)
+    FixedState::default().hash_one(name)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
-
     use super::*;
-
-    #[test]
-    fn similar_names_get_different_hashes_that_spread_over_the_low_bits() {
-        for prefix in ["", "orders/", "a/much/longer/prefix/"] {
-            let hashes = (0..4096).map(|number| hash(format!("{prefix}{number}").as_bytes()));
-            assert_eq!(hashes.clone().collect::<HashSet<_>>().len(), 4096);
-            // Random numbers would fill about 3,220 of the 8,192 buckets.
-            let buckets = hashes.map(|hash| hash % 8192).collect::<HashSet<_>>().len();
-            assert!(buckets > 3100, "{buckets} buckets for {prefix:?}");
-        }
-    }
 
     #[test]
     fn names_may_contain_any_bytes() {

@@ -19,17 +19,17 @@ mod group;
 mod joining;
 mod members;
 
-use std::collections::{BTreeMap, HashMap};
+use std::{collections::BTreeMap, hash::BuildHasher};
 
 use self::group::{Group, Member};
 use crate::{
     redlock::{
         engine::leases::Leases,
-        keys::KeyHasher,
+        keys::{SeededMap, seeded_map},
         lease::{Lease, Phase, Share},
         request::Request,
         rules::{Terms, TokenReads},
-        util::{BySlot, LeaseId, names},
+        util::{BySlot, LeaseId},
     },
     types::{Time, Token},
 };
@@ -42,7 +42,7 @@ pub(in crate::redlock::engine) struct Groups {
     /// The part that each reader's ID plays, by slab slot.
     seats: BySlot<Seat>,
     /// The latest entries for each [name](Self::name).
-    latest: HashMap<u64, Latest, KeyHasher>,
+    latest: SeededMap<u64, Latest>,
     /// The key of the group of each lost member whose guard has yet to be released.
     lost: BTreeMap<LeaseId, LeaseId>,
     pub(in crate::redlock::engine) token_reads: TokenReads,
@@ -69,7 +69,7 @@ struct Seat {
 impl Groups {
     pub(in crate::redlock::engine) fn new(seed: u64) -> Self {
         let (groups, seats, lost, token_reads) = Default::default();
-        Self { groups, seats, latest: HashMap::with_hasher(KeyHasher(seed)), lost, token_reads }
+        Self { groups, seats, latest: seeded_map(seed), lost, token_reads }
     }
 
     /// Returns the share of `id`, if that is a member without a lease.
@@ -202,7 +202,7 @@ impl Groups {
     /// terms have different names.
     fn name(&self, key: &[u8], terms: Terms) -> u64 {
         let terms = terms.ttl.millis() * 2 + u64::from(terms.is_kept_alive);
-        names::seeded_hash(self.latest.hasher().0, key) ^ terms
+        self.latest.hasher().hash_one(key) ^ terms
     }
 
     fn latest(&self, name: u64) -> Latest {
