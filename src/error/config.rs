@@ -2,6 +2,8 @@
 
 use std::{borrow::Cow, fmt};
 
+use crate::text::truncated;
+
 /// An error in a locker's configuration.
 ///
 /// These errors are detected without contacting the nodes. They never contain a password.
@@ -96,18 +98,6 @@ impl fmt::Display for ConfigError {
 }
 
 impl std::error::Error for ConfigError {}
-
-/// Shortens user input for an error message to [`DISPLAY_CHARS_MAX`] characters and an ellipsis.
-pub(crate) fn truncated(text: &str) -> Cow<'_, str> {
-    match text.char_indices().nth(DISPLAY_CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]).into(),
-        None => text.into(),
-    }
-}
-
-/// Maximum number of characters of user input that [`truncated`] keeps for an error message. Enough
-/// for any realistic host name.
-const DISPLAY_CHARS_MAX: usize = 100;
 
 /// Maximum number of nodes. Each extra node adds load and is one more server that may be slow. The
 /// benefit is small, because seven nodes already tolerate three failures.

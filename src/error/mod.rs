@@ -25,6 +25,6 @@ pub use self::{
 };
 pub(crate) use self::{
     attempt::{Ending, OwnGuard, QuarantineCause},
-    config::{NODES_MAX, truncated},
+    config::NODES_MAX,
     request::RESOURCE_LEN_MAX,
 };

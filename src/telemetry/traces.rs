@@ -16,7 +16,7 @@ use crate::{
     callbacks::call_deferred,
     config::Naming,
     error::{AcquireError, Attempt, LostReason},
-    text::readable,
+    text::printable,
     types::NodeStats,
 };
 
@@ -288,7 +288,7 @@ fn resource_name(naming: &Naming, resource: &[u8]) -> Option<String> {
     }
     match &naming.in_traces {
         Some(namer) => namer.name(resource),
-        None => Some(readable(resource)),
+        None => Some(printable(resource)),
     }
 }
 

@@ -14,10 +14,10 @@ use crate::{
     config::{
         NodeArgs, normalize_variable, warn_about_bare_ttl_options, warn_about_option_variables,
     },
-    escape::printable,
+    escape::{printable, truncated},
     exit::Failure,
     help, manual,
-    output::{redact_urls, truncated},
+    output::redact_urls,
     parse, run, status, steps,
 };
 

@@ -9,56 +9,25 @@
 //! | a lock handle | percent-encoded |
 //! | the command's environment | unchanged |
 
+#[path = "../../text/shared.rs"]
+mod shared;
+
 use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
+
+use bstr::ByteVec;
+
+pub(crate) use self::shared::{percent_decoded, printable, truncated};
 
 /// Quotes a name for display. Escapes unprintable bytes, double quotes and backslashes.
 pub(crate) fn quoted(name: &[u8]) -> String {
     format!("{:?}", OsStr::from_bytes(name))
 }
 
-/// Escapes control characters and invalid UTF-8, so that `text` stays on one line and cannot
-/// control the terminal.
-///
-/// Quotes and backslashes are unchanged, so text that is already escaped is not escaped again.
-pub(crate) fn printable(text: impl AsRef<[u8]>) -> String {
-    let mut shown = String::new();
-    for chunk in text.as_ref().utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match u8::try_from(c) {
-                Ok(b' '..=b'~') => shown.push(c),
-                Ok(byte) if byte.is_ascii() => shown.extend(byte.escape_ascii().map(char::from)),
-                // `str::escape_debug` keeps a combining mark unless it is the first character.
-                _ => shown.extend(format!(" {c}").escape_debug().skip(1)),
-            }
-        }
-        shown.extend(chunk.invalid().escape_ascii().map(char::from));
-    }
-    shown
-}
-
 /// Returns the stored bytes of a token, which the library reports in the form of
 /// `escape_ascii`.
 pub(crate) fn unescape(escaped: &str) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let mut rest = escaped.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.extend(if byte == b'\\' { read_escape(&mut rest) } else { Some(byte) });
-    }
-    bytes
-}
-
-/// Reads the part of an escape sequence that follows the backslash.
-fn read_escape(rest: &mut impl Iterator<Item = u8>) -> Option<u8> {
-    match rest.next()? {
-        b'n' => Some(b'\n'),
-        b'r' => Some(b'\r'),
-        b't' => Some(b'\t'),
-        b'x' => {
-            let digits = [rest.next()?, rest.next()?];
-            u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()
-        }
-        byte => Some(byte),
-    }
+    // Every quote has its own backslash, which `unescape_bytes` would keep.
+    Vec::unescape_bytes(escaped.replace("\\'", "'").replace("\\\"", "\""))
 }
 
 /// The values of the JSON fields `NAME` and `NAME_hex` for text that may not be UTF-8.

@@ -4,7 +4,6 @@
 //! `run`, stdout is left to the command.
 
 use std::{
-    borrow::Cow,
     ffi::OsString,
     fmt,
     io::{self, Write, stderr, stdout},
@@ -88,17 +87,6 @@ fn is_full(output: impl AsFd) -> bool {
 
 /// How long a diagnostic waits for a slow reader of stderr.
 const PATIENCE: Duration = Duration::from_millis(100);
-
-/// Truncates user input to [`DISPLAY_MAX`] characters for use in a message.
-pub(crate) fn truncated(text: &str) -> Cow<'_, str> {
-    match text.char_indices().nth(DISPLAY_MAX) {
-        Some((end, _)) => format!("{}…", &text[..end]).into(),
-        None => text.into(),
-    }
-}
-
-/// The number of characters of user input that [`truncated`] keeps.
-const DISPLAY_MAX: usize = 100;
 
 /// Hides node URLs in `message`, because they may contain passwords. Wherever the message quotes a
 /// URL from `args`, everything after the scheme is replaced with `***`. In an address without a

@@ -19,7 +19,8 @@ use super::{
     tls::Tls,
 };
 use crate::{
-    error::{ConfigError, InvalidRequest, NODES_MAX, truncated},
+    error::{ConfigError, InvalidRequest, NODES_MAX},
+    text::truncated,
     types::{Drift, Ttl, max_lifetime, node_timeout::default_node_timeout, ttl::exceeds_drift},
 };
 

@@ -13,7 +13,7 @@ use rustls::{
     pki_types::{SignatureVerificationAlgorithm, alg_id},
 };
 
-use crate::{error::truncated, types::Encryption};
+use crate::{text::truncated, types::Encryption};
 
 /// Describes the TLS version and server certificate of a connection whose handshake has finished.
 /// Returns `None` if they cannot be determined, for example because the certificate cannot be

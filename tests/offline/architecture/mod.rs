@@ -52,7 +52,7 @@ const LAYERS: &[&str] = &[
     "config/",
     "types/",
     "error/",
-    "text.rs",
+    "text/",
 ];
 
 #[test]

@@ -1,7 +1,7 @@
 //! Error messages for invalid settings in the environment or the configuration file.
 
 use super::environment::KEYS;
-use crate::{escape::quoted, output::truncated};
+use crate::escape::{quoted, truncated};
 
 /// Rewrites an error from parsing the configuration file `text`.
 pub(super) fn file_error(text: &str, error: &toml::de::Error) -> String {

@@ -19,9 +19,8 @@ use std::{
 };
 
 use crate::{
-    escape::printable,
+    escape::{printable, truncated},
     exit::Failure,
-    output::truncated,
     system::{signals, terminal},
 };
 

@@ -8,7 +8,7 @@ use std::{ffi::OsString, os::unix::ffi::OsStrExt};
 
 use clap::{ArgMatches, Args, parser::ValueSource};
 
-use crate::{exit::Failure, output::truncated};
+use crate::{escape::truncated, exit::Failure};
 
 #[derive(Args, Debug)]
 pub(crate) struct DescriptorArgs {

@@ -14,12 +14,13 @@ use std::{
     time::Duration,
 };
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use quorlock::Token;
 
 use crate::{
-    escape::quoted,
+    escape::{percent_decoded, quoted, truncated},
     exit::Failure,
-    output::{token_prefix, truncated},
+    output::token_prefix,
     parse,
     resource::{self, Mode, Target},
 };
@@ -65,7 +66,7 @@ impl Handle {
         let params = parts.next()?;
         let names = parts.next()?;
         let (ttl, kind) = params.split_once(',').unwrap_or((params, ""));
-        let name = |text| resource::parse(OsString::from_vec(percent_decode(text)?)).ok();
+        let name = |text| resource::parse(OsString::from_vec(percent_decoded(text)?)).ok();
         let (mode, resources) = match kind {
             "" => (Mode::Exclusive, vec![name(names)?]),
             ALL => (Mode::Exclusive, names.split(',').map(name).collect::<Option<_>>()?),
@@ -90,8 +91,9 @@ impl fmt::Display for Handle {
         };
         let comma = if kind.is_empty() { "" } else { "," };
         write!(f, "{}:{}ms{comma}{kind}:", self.token, self.ttl.as_millis())?;
+        let encoded = if kind == ALL { ENCODED_IN_LIST } else { ENCODED };
         let names =
-            resources.iter().map(|resource| percent_encode(resource.as_bytes(), kind != ALL));
+            resources.iter().map(|name| percent_encode(name.as_bytes(), encoded).to_string());
         f.write_str(&names.collect::<Vec<_>>().join(","))
     }
 }
@@ -113,29 +115,18 @@ fn quoted_without_token(text: &[u8]) -> String {
     }
 }
 
-fn percent_encode(resource: &[u8], keep_commas: bool) -> String {
-    let is_plain = |byte: u8| {
-        byte.is_ascii_alphanumeric() || PLAIN.contains(&byte) || keep_commas && byte == b','
-    };
-    let char = |byte: &u8| match is_plain(*byte) {
-        true => char::from(*byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    resource.iter().map(char).collect()
-}
-
-fn percent_decode(text: &str) -> Option<Vec<u8>> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    Some(bytes)
-}
-
-const PLAIN: &[u8] = b"-._/:@+=";
+/// The bytes that are encoded in one of several resource names.
+const ENCODED_IN_LIST: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'/')
+    .remove(b':')
+    .remove(b'@')
+    .remove(b'+')
+    .remove(b'=');
+/// The bytes that are encoded in a single resource name.
+const ENCODED: &AsciiSet = &ENCODED_IN_LIST.remove(b',');
 
 const ALL: &str = "all";
 const PERMIT: &str = "permit";
