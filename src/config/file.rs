@@ -43,8 +43,8 @@ impl FileKind {
     ///
     /// # Errors
     ///
-    /// Fails if the file cannot be read, exceeds the size limit, or is an empty password. The error
-    /// contains neither the path nor any of the contents.
+    /// Fails if the file cannot be read, exceeds the size limit, is invalid UTF-16, or is an empty
+    /// password. The error contains neither the path nor any of the contents.
     ///
     /// # Blocking
     ///
@@ -74,7 +74,7 @@ impl FileKind {
                 format!("the file is larger than {limit}, the limit for a {name}; check the path");
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
         }
-        let mut bytes = decode(bytes);
+        let mut bytes = decode(bytes)?;
         if self == Self::Password {
             // Editors and `echo` append a line ending.
             while bytes.last().is_some_and(|byte| b"\r\n".contains(byte)) {
@@ -116,24 +116,20 @@ impl fmt::Display for Size {
 }
 
 /// Removes a byte order mark and converts UTF-16 to UTF-8.
-fn decode(bytes: Vec<u8>) -> Vec<u8> {
-    let decoded = match &*bytes {
-        [0xEF, 0xBB, 0xBF, rest @ ..] => Some(rest.to_vec()),
+fn decode(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
+    match &*bytes {
+        [0xEF, 0xBB, 0xBF, rest @ ..] => Ok(rest.to_vec()),
         [0xFF, 0xFE, rest @ ..] => from_utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => from_utf16(rest, u16::from_be_bytes),
-        _ => None,
-    };
-    decoded.unwrap_or(bytes)
+        _ => Ok(bytes),
+    }
 }
 
-/// Converts UTF-16 to UTF-8. Returns `None` if `bytes` is not UTF-16 text.
-///
-/// A random binary password can start with a byte order mark by chance, and is then often valid
-/// UTF-16. Real text differs in that it has an ASCII character, if only the line ending.
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Vec<u8>> {
-    let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit));
-    let text = String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()?;
-    (text.is_empty() || text.contains(|c: char| c.is_ascii())).then(|| text.into_bytes())
+fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
+    let units: Option<Vec<_>> =
+        bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
+    let text = units.and_then(|units| String::from_utf16(&units).ok());
+    text.map(String::into_bytes).ok_or_else(|| invalid_data(INVALID_UTF16))
 }
 
 fn into_text(bytes: Vec<u8>) -> io::Result<String> {
@@ -152,6 +148,9 @@ fn into_text(bytes: Vec<u8>) -> io::Result<String> {
 fn invalid_data(message: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
+
+const INVALID_UTF16: &str =
+    "the file starts with a UTF-16 byte order mark, but is not valid UTF-16; save it as UTF-8";
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -204,8 +203,6 @@ mod tests {
             b"\"quoted\"",
             b"two\r\nlines",
             b"\xff\x00binary",
-            b"\xff\xfeodd",
-            b"\xff\xfeeven",
         ] {
             for end in ["", "\n", "\r\n", "\n\n"] {
                 let file = [password, end.as_bytes()].concat();
@@ -220,8 +217,9 @@ mod tests {
 
     #[test]
     fn other_encodings_are_named() {
-        let error = |bytes: Vec<u8>| into_text(decode(bytes)).unwrap_err().to_string();
+        let error = |bytes: Vec<u8>| decode(bytes).and_then(into_text).unwrap_err().to_string();
         assert!(error(utf16("redis://a", u16::to_le_bytes)).contains("UTF-16"));
-        assert!(error(b"a\nb\xe4\n".into()).starts_with("line 2 is not valid UTF-8"));
+        assert_eq!(error(b"\xff\xfeodd".into()), INVALID_UTF16);
+        assert!(error(b"\xef\xbb\xbfa\nb\xe4\n".into()).starts_with("line 2 is not valid UTF-8"));
     }
 }
