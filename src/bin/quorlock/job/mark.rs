@@ -4,8 +4,10 @@
 //! caller. The mark is the soft `RLIMIT_LOCKS`, which Linux has ignored since 2.4.25. Every
 //! descendant inherits it, whereas many programs drop environment variables and file descriptors.
 
-use std::fs;
-
+use procfs_core::{
+    FromRead,
+    process::{LimitValue, Limits},
+};
 use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 
@@ -28,9 +30,11 @@ impl Mark {
 
     /// Returns the mark of the process `pid`, if it has one.
     pub(super) fn of(pid: Pid) -> Option<Self> {
-        let limits = fs::read_to_string(format!("/proc/{}/limits", raw(pid))).ok()?;
-        let values = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;
-        values.split_whitespace().next()?.parse().ok().map(Self)
+        let limits = Limits::from_file(format!("/proc/{}/limits", raw(pid))).ok()?;
+        match limits.max_file_locks.soft_limit {
+            LimitValue::Value(value) => Some(Self(value)),
+            LimitValue::Unlimited => None,
+        }
     }
 
     /// Marks `pid`, which is this process or its child. Does nothing if the hard limit is too low.

@@ -2,11 +2,16 @@
 
 use std::{
     collections::BTreeSet,
+    fmt::Display,
     fs,
     path::{Path, PathBuf},
     time::Duration,
 };
 
+use procfs_core::{
+    FromRead,
+    process::{Stat, Status},
+};
 use rustix::process::{Pid, Signal, getpgrp, getpid, getuid};
 
 use super::signals;
@@ -37,8 +42,7 @@ pub(crate) fn all() -> Vec<Process> {
     }
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let stats = entries.filter_map(|entry| {
-        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        Process::parse(pid, &fs::read(entry.path().join("stat")).ok()?)
+        Process::read(Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?)
     });
     reread_orphans(stats.collect(), find)
 }
@@ -60,7 +64,7 @@ pub(crate) fn find(pid: Pid) -> Option<Process> {
     if !is_proc_usable() {
         return None;
     }
-    Process::parse(pid, &fs::read(format!("/proc/{}/stat", raw(pid))).ok()?)
+    Process::read(pid)
 }
 
 /// Returns the children of the main thread, which include adopted orphans, without a scan of all
@@ -98,11 +102,16 @@ pub(crate) fn is_background_of_other_user(pid: Pid) -> bool {
     if !is_proc_usable() {
         return false;
     }
-    // The first line has the program's name, which may contain any bytes.
-    let status = fs::read(format!("/proc/{}/status", raw(pid))).unwrap_or_default();
-    let status = String::from_utf8_lossy(&status);
-    let own_user = format!("\nUid:\t{}\t", getuid().as_raw());
-    !status.contains(&own_user) && signals::is_ignored(Signal::INT, &status)
+    status(raw(pid)).is_some_and(|status| {
+        status.ruid != getuid().as_raw() && status.sigign & signals::bit(Signal::INT.as_raw()) != 0
+    })
+}
+
+/// Reads `/proc/ENTRY/status`, where `entry` is a PID or `self`.
+pub(super) fn status(entry: impl Display) -> Option<Status> {
+    let status = fs::read(format!("/proc/{entry}/status")).ok()?;
+    // The parser needs UTF-8, but the program's name may contain any bytes.
+    Status::from_read(String::from_utf8_lossy(&status).as_bytes()).ok()
 }
 
 /// Returns the PID that was last given to a process or thread in this PID namespace, or `None` if
@@ -206,24 +215,20 @@ impl Process {
         self.state == b'D'
     }
 
-    /// Parses `/proc/PID/stat`: `PID (NAME) STATE PARENT GROUP SESSION TERMINAL …`. The name may
-    /// contain any bytes, including parentheses.
-    fn parse(pid: Pid, stat: &[u8]) -> Option<Self> {
-        let name_end = stat.iter().rposition(|&byte| byte == b')')?;
-        let name_start = stat.iter().position(|&byte| byte == b'(')? + 1;
-        let name = stat.get(name_start..name_end)?.to_vec();
-        let mut fields = std::str::from_utf8(&stat[name_end + 1..]).ok()?.split_ascii_whitespace();
-        let state = *fields.next()?.as_bytes().first()?;
-        let mut number = || fields.next()?.parse::<i32>().ok();
-        let parent = number()?;
-        let group = number()?;
-        let session = Some(number()?);
-        let device = number()?;
-        let terminal = (device != 0).then(|| device.to_string());
-        // The start time is field 22, in hundredths of a second.
-        let ticks = fields.nth(14).and_then(|ticks| ticks.parse().ok());
-        let started = ticks.map(|ticks| Duration::from_millis(ticks) * 10);
-        Some(Self { pid, name, parent, group, session, terminal, state, started })
+    /// Reads `/proc/PID/stat`.
+    fn read(pid: Pid) -> Option<Self> {
+        let stat = Stat::from_file(format!("/proc/{}/stat", raw(pid))).ok()?;
+        Some(Self {
+            pid,
+            name: stat.comm.into_bytes(),
+            parent: stat.ppid,
+            group: stat.pgrp,
+            session: Some(stat.session),
+            terminal: (stat.tty_nr != 0).then(|| stat.tty_nr.to_string()),
+            state: stat.state.try_into().ok()?,
+            // The start time is in hundredths of a second.
+            started: Some(Duration::from_millis(stat.starttime) * 10),
+        })
     }
 }
 
@@ -246,25 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn stat_is_parsed_for_any_process_name() {
-        let read = |stat: &[u8]| Process::parse(Pid::from_raw(12).unwrap(), stat);
-        let expected = Process { state: b'Z', ..process(12, 1, 42, 7) };
-        let named = |name: &[u8]| Some(Process { name: name.into(), ..expected.clone() });
-        assert_eq!(read(b"12 (a) S 9 (b) Z 1 42 7 34816 -1"), named(b"a) S 9 (b"));
-        assert_eq!(read(b"12 (\xff\xfe) Z 1 42 7 34816 -1"), named(b"\xff\xfe"));
-        assert_eq!(read(b"12 (sh) Z 1 42 7 0 -1"), Some(Process { terminal: None, ..expected }));
-        assert_eq!(read(b"12 (sh) Z 1 42"), None);
-        assert_eq!(read(b"12 (sh"), None);
-        assert_eq!(read(b""), None);
-    }
-
-    #[test]
     fn group_is_as_old_as_its_oldest_member() {
-        let read = |(pid, group, ticks)| {
-            let stat = format!("{pid} (sh) S 1 {group} 7 0 {}{ticks} 0", "0 ".repeat(14));
-            Process::parse(Pid::from_raw(pid).unwrap(), stat.as_bytes()).unwrap()
-        };
-        let all = [(10, 10, 99), (11, 10, 101), (12, 12, 100)].map(read);
+        let all = [(10, 10, 990), (11, 10, 1010), (12, 12, 1000)].map(|(pid, group, ms)| Process {
+            started: Some(Duration::from_millis(ms)),
+            ..process(pid, 1, group, 7)
+        });
         assert_eq!(groups_from_before(all.iter(), Duration::from_secs(1)), [10].into());
     }
 

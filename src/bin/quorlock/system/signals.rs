@@ -16,7 +16,7 @@ use std::{
 use rustix::process::Signal;
 use signal_hook::iterator::{SignalsInfo, exfiltrator::origin::WithOrigin};
 
-use super::terminal;
+use super::{processes, terminal};
 
 /// The signals with which users and service managers ask a process to exit.
 pub(crate) const EXIT_REQUESTS: [Signal; 4] =
@@ -104,17 +104,7 @@ impl Wake for ChannelWaker {
 
 /// Returns the mask of ignored signals from `/proc`.
 fn read_ignored_mask() -> Option<u64> {
-    ignored_mask(&std::fs::read_to_string("/proc/self/status").ok()?)
-}
-
-/// Returns `true` if the process whose `/proc/PID/status` is `status` ignores `signal`.
-pub(super) fn is_ignored(signal: Signal, status: &str) -> bool {
-    ignored_mask(status).is_some_and(|mask| mask & bit(signal.as_raw()) != 0)
-}
-
-fn ignored_mask(status: &str) -> Option<u64> {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
-    u64::from_str_radix(mask.trim(), 16).ok()
+    Some(processes::status("self")?.sigign)
 }
 
 /// Returns the mask of ignored signals as a shell finds them, because `sigaction` is unsafe.
@@ -137,7 +127,7 @@ fn probe_ignored_mask() -> Option<u64> {
 }
 
 /// Returns the bit of a signal in a mask, where signal 1 is the lowest.
-fn bit(signal: i32) -> u64 {
+pub(super) fn bit(signal: i32) -> u64 {
     let shift = u32::try_from(signal.saturating_sub(1)).ok();
     shift.and_then(|shift| 1_u64.checked_shl(shift)).unwrap_or(0)
 }
