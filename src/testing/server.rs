@@ -5,7 +5,7 @@ use std::{
     fs,
     io::{self, Write},
     net::{Ipv4Addr, TcpListener, UdpSocket},
-    os::unix::fs::{DirBuilderExt, FileTypeExt},
+    os::unix::fs::{FileTypeExt, PermissionsExt},
     path::{Path, PathBuf},
     process::{Child, Command},
     thread,
@@ -13,6 +13,7 @@ use std::{
 };
 
 use rustix::process::{Signal, kill_process};
+use tempfile::TempDir;
 
 use super::{
     answer::Answer,
@@ -33,7 +34,7 @@ pub struct Server {
     args: Vec<OsString>,
     /// Whether the TCP port uses TLS.
     tls: bool,
-    dir: PathBuf,
+    dir: TempDir,
     port: u16,
     /// Keeps other test servers from answering on the port while this one is stopped.
     reservation: Option<UdpSocket>,
@@ -157,7 +158,7 @@ impl Server {
 
     /// Returns the path of the server's Unix socket, which stays the same across restarts.
     pub fn socket_path(&self) -> PathBuf {
-        self.dir.join("s")
+        self.dir.path().join("s")
     }
 
     /// Returns the server's process ID, or `None` after [`kill`](Self::kill),
@@ -330,7 +331,7 @@ impl Server {
     }
 
     fn supervisor_command(&self) -> Command {
-        let mut shell = supervised(&self.binary, &self.dir);
+        let mut shell = supervised(&self.binary, self.dir.path());
         let port = self.port.to_string();
         if self.tls {
             shell.args(["--port", "0", "--tls-port", &port]);
@@ -341,14 +342,14 @@ impl Server {
         if has_ipv6() {
             shell.arg("::1");
         }
-        shell.arg("--unixsocket").arg(self.socket_path()).arg("--dir").arg(&self.dir);
+        shell.arg("--unixsocket").arg(self.socket_path()).arg("--dir").arg(self.dir.path());
         shell.args(["--logfile", "log", "--daemonize", "no"]).args(&self.args);
         shell
     }
 
     /// Returns the error for a failed start, with the last lines of the server's log.
     fn start_error(&self) -> io::Error {
-        let log = fs::read_to_string(self.dir.join("log")).unwrap_or_default();
+        let log = fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
         let lines: Vec<_> = log.lines().rev().take(5).collect();
         let tail = lines.into_iter().rev().collect::<Vec<_>>().join("\n");
         let kind = if log.contains("Address already in use") {
@@ -400,7 +401,6 @@ impl Drop for Server {
     fn drop(&mut self) {
         let _ = self.stop(Signal::KILL);
         let _ = self.stop_supervisor();
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -431,13 +431,12 @@ fn find_binary() -> io::Result<PathBuf> {
 }
 
 /// Creates a private temporary directory whose path is short enough to hold a Unix socket.
-fn new_dir() -> io::Result<PathBuf> {
-    let name = format!("quorlock-{:016x}", getrandom::u64()?);
-    let dir = std::env::temp_dir().join(&name);
-    let fits = dir.as_os_str().len() < SOCKET_DIR_LEN_MAX;
-    let dir = if fits { dir } else { Path::new("/tmp").join(name) };
-    fs::DirBuilder::new().mode(0o700).create(&dir)?;
-    Ok(dir)
+fn new_dir() -> io::Result<TempDir> {
+    let parent = std::env::temp_dir();
+    let fits = parent.join("quorlock-XXXXXX").as_os_str().len() < SOCKET_DIR_LEN_MAX;
+    let parent = if fits { &parent } else { Path::new("/tmp") };
+    let private = fs::Permissions::from_mode(0o700);
+    tempfile::Builder::new().prefix("quorlock-").permissions(private).tempdir_in(parent)
 }
 
 /// Returns a free loopback port below the ephemeral range, with its reservation. An ephemeral port

@@ -18,6 +18,8 @@ use std::{
     time::Duration,
 };
 
+use tempfile::{Builder, NamedTempFile};
+
 use crate::{
     escape::{printable, truncated},
     exit::Failure,
@@ -71,7 +73,7 @@ impl Destination {
                 .ok_or_else(|| io::Error::other("the directory does not exist"))?,
             Err(error) => return Err(error),
         };
-        match create_draft(&path).and_then(|(draft, _)| fs::remove_file(draft)) {
+        match create_draft(&path).and_then(NamedTempFile::close) {
             Err(error) if is_pinned(&error) && File::options().write(true).open(&path).is_ok() => {
                 Ok(Self::File(path))
             }
@@ -118,10 +120,11 @@ fn resolve_missing(path: &Path) -> Option<PathBuf> {
 }
 
 /// Creates a new file in the directory of `path`, from which a rename is atomic.
-fn create_draft(path: &Path) -> io::Result<(PathBuf, File)> {
-    let random = getrandom::u32().map_err(|error| io::Error::other(error.to_string()))?;
-    let draft = path.with_extension(format!("{random:x}.draft"));
-    File::create_new(&draft).map(|file| (draft, file))
+fn create_draft(path: &Path) -> io::Result<NamedTempFile> {
+    let directory = path.parent().unwrap_or(path);
+    let name = path.file_stem().unwrap_or_default();
+    // `tempfile_in` would make the report private to its owner.
+    Builder::new().prefix(name).suffix(".draft").make_in(directory, |draft| File::create_new(draft))
 }
 
 /// Creates or replaces the regular file `path`, or overwrites it if it cannot be replaced.
@@ -160,16 +163,14 @@ fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
 
 /// Atomically creates `path`, or replaces the file `old` there.
 fn replace(path: &Path, old: Option<&Metadata>, text: &str) -> io::Result<()> {
-    let (draft, mut file) = create_draft(path)?;
+    let draft = create_draft(path)?;
     if let Some(old) = old {
         // The new file has another owner, so it takes no set-ID bit. Some file systems have no modes.
-        let _ = file.set_permissions(Permissions::from_mode(old.mode() & 0o777));
+        let _ = draft.as_file().set_permissions(Permissions::from_mode(old.mode() & 0o777));
     }
-    let written = file.write_all(text.as_bytes()).and_then(|()| fs::rename(&draft, path));
-    if written.is_err() {
-        let _ = fs::remove_file(&draft);
-    }
-    written
+    draft.as_file().write_all(text.as_bytes())?;
+    draft.persist(path)?;
+    Ok(())
 }
 
 const UNSUITABLE: &str = "the report must be a regular file other than stdout or stderr, or a pipe";
