@@ -27,12 +27,6 @@ impl<'a, T: AsRef<[u8]> + ?Sized> From<&'a T> for Resource<'a> {
     }
 }
 
-impl<'a, T: AsRef<[u8]> + ?Sized> From<&'a mut T> for Resource<'a> {
-    fn from(name: &'a mut T) -> Self {
-        Self::from(&*name)
-    }
-}
-
 impl From<String> for Resource<'_> {
     fn from(name: String) -> Self {
         name.into_bytes().into()

@@ -170,7 +170,7 @@ fn carriage_returns_are_stripped_from_settings() {
     });
     assert_code(&windows, 0);
     assert_eq!((stdout(&windows), stderr(&unix)), (stdout(&unix), ""));
-    assert!(stderr(&windows).contains("QUORLOCK_KEY_PREFIX ends in a carriage return"));
+    assert_eq!(stderr(&windows), "");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Code that worked with an earlier release and must keep working.
 
 use std::{
-    borrow::Cow,
     net::TcpListener,
     panic::{RefUnwindSafe, UnwindSafe},
 };
@@ -10,38 +9,7 @@ use quorlock::{
     testing::{Answer, Data, Server, ServerBuilder, Servers},
     *,
 };
-use test_support::{connected, labelled, unhurried};
-
-#[test]
-fn lock_accepts_mutable_references() {
-    struct Name;
-
-    impl AsRef<[u8]> for Name {
-        fn as_ref(&self) -> &[u8] {
-            b"job"
-        }
-    }
-
-    let servers = Servers::start(1).unwrap();
-    let local = connected(&servers);
-    let shared = unhurried().nodes(servers.tcp_urls()).connect().unwrap();
-    let sharded = ShardedLocker::builder().settings(unhurried());
-    let sharded = sharded.group("a", servers.tcp_urls()).connect().unwrap();
-    macro_rules! check {
-        ($($name:expr),*) => {$(
-            let guard = local.lock($name).try_acquire().unwrap();
-            assert!(guard.resources().eq([b"job"]));
-            assert!(shared.lock($name).try_acquire().unwrap_err().is_contended());
-            assert!(sharded.lock($name).try_acquire().unwrap_err().is_contended());
-            guard.release().unwrap();
-        )*};
-    }
-    let (mut text, mut bytes, mut array) = (String::from("job"), b"job".to_vec(), *b"job");
-    check!(&mut text, text.as_mut_str(), &mut bytes, &mut bytes[..], &mut array);
-    check!(&mut "job", &mut Cow::Borrowed(&b"job"[..]), &mut Name);
-    let erased: &mut dyn AsRef<[u8]> = &mut Name;
-    check!(&mut *erased);
-}
+use test_support::{labelled, unhurried};
 
 #[test]
 fn unwind_safe_types_stay_unwind_safe() {

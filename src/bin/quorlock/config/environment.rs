@@ -159,8 +159,7 @@ pub(crate) fn normalize_variable(option: Arg) -> Arg {
 /// Warns if other clients may take a different `QUORLOCK_KEY_PREFIX` from the same env file, and so
 /// lock different keys.
 ///
-/// Older versions of quorlock keep a trailing carriage return. A shell removes quotes and spaces
-/// around a value, but `docker run --env-file` does not.
+/// A shell removes quotes and spaces around a value, but `docker run --env-file` does not.
 pub(super) fn warn_about_prefix() {
     let prefix = text("QUORLOCK_KEY_PREFIX").unwrap_or_default();
     let is_quoted = |quote| prefix.strip_prefix(quote).is_some_and(|rest| rest.ends_with(quote));
@@ -168,13 +167,6 @@ pub(super) fn warn_about_prefix() {
         log(
             "warning: the quotes or spaces around QUORLOCK_KEY_PREFIX are part of the keys, so clients \
              without them are not excluded; remove them, or pass the prefix with --key-prefix",
-        );
-    }
-    if has_carriage_return("QUORLOCK_KEY_PREFIX") {
-        log(
-            "warning: QUORLOCK_KEY_PREFIX ends in a carriage return, which is ignored. Older versions keep it \
-             and lock different keys: pass --key-prefix \"$QUORLOCK_KEY_PREFIX\" while any are in use, \
-             otherwise save the env file with LF line endings",
         );
     }
 }
