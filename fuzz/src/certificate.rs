@@ -70,7 +70,8 @@ fn check_generated(bytes: &mut Bytes<'_>) {
 
     let reading = CertificateReading::of(&der).expect("a well-formed certificate");
     assert_eq!((reading.version, reading.key_info), (version, &*key_info));
-    assert_eq!(reading.validity, Some((from_time, to_time)), "{}", fields[4].escape_ascii());
+    let validity = to_time.map(|to| (from_time.unwrap_or_default(), to));
+    assert_eq!(reading.validity, validity, "{}", fields[4].escape_ascii());
     assert_eq!(reading.rsa_bits, rsa_bits);
     let issuer_name = issuer.shown(COMMON_NAME).or_else(|| issuer.shown(ORGANIZATION));
     assert_eq!(reading.issuer_name, issuer_name);
@@ -110,8 +111,8 @@ impl Name {
     }
 }
 
-/// Generates an encoded date and its time since the Unix epoch, which is zero for an earlier date.
-fn draw_date(bytes: &mut Bytes<'_>) -> (Vec<u8>, Duration) {
+/// Generates an encoded date and its time since the Unix epoch, which an earlier date lacks.
+fn draw_date(bytes: &mut Bytes<'_>) -> (Vec<u8>, Option<Duration>) {
     let year = 1 + u64::from(u16::from_be_bytes([bytes.byte(), bytes.byte()])) % 9999;
     let leap_days_before = |year: u64| (year - 1) / 4 - (year - 1) / 100 + (year - 1) / 400;
     let february = 28 + leap_days_before(year + 1) - leap_days_before(year);
@@ -125,12 +126,12 @@ fn draw_date(bytes: &mut Bytes<'_>) -> (Vec<u8>, Duration) {
         1950..2050 => encode(UTC_TIME, &[format!("{:02}{rest}", year % 100).as_bytes()]),
         _ => encode(GENERALIZED_TIME, &[format!("{year:04}{rest}").as_bytes()]),
     };
-    let secs = year.checked_sub(1970).map_or(0, |years| {
+    let secs = year.checked_sub(1970).map(|years| {
         let leap_days = leap_days_before(year) - leap_days_before(1970);
         let days = years * 365 + leap_days + months[..month].iter().sum::<u64>() + day;
         days * 86_400 + hour * 3600 + minute * 60 + second
     });
-    (encoded, Duration::from_secs(secs))
+    (encoded, secs.map(Duration::from_secs))
 }
 
 /// Generates an encoded `SubjectPublicKeyInfo`, and the size of its key if that is an RSA key.

@@ -1,13 +1,19 @@
 //! Reads the fields of an X.509 certificate of any version, for reports and error messages, and to
 //! get the public key of a pinned certificate or of the client certificate.
 //!
-//! This parser never decides whether a certificate is trusted.
+//! This parser never decides whether a certificate is trusted. It decodes a field only when that is
+//! needed, because a pin accepts a certificate whatever it contains. A complete parser would reject
+//! some, such as those that are valid from before 1970.
 
 use std::{
-    io,
+    io, iter,
     time::{Duration, SystemTime},
 };
 
+use der::{
+    Decode, Reader, SliceReader, Tag, Tagged,
+    asn1::{AnyRef, BitStringRef, GeneralizedTime, UtcTime},
+};
 use rustls::{
     ClientConnection, StreamOwned,
     pki_types::{SignatureVerificationAlgorithm, alg_id},
@@ -54,32 +60,28 @@ pub(super) struct Certificate<'a> {
 
 impl<'a> Certificate<'a> {
     pub(super) fn parse(der: &'a [u8]) -> Option<Self> {
-        let (_, outer, _) = value(der)?;
-        let (_, fields, after_signed) = value(outer)?;
-        let (_, signature_algorithm, signature) = value(after_signed)?;
+        let [signed, signature_algorithm, signature] = *elements(der)? else { return None };
+        let fields = elements(signed)?;
         // Version 1 is the default, so its certificates omit the field.
-        let (version, fields) = match value(fields)? {
-            (VERSION, version, rest) => (value(version)?.1.first()?.checked_add(1)?, rest),
-            _ => (1, fields),
+        let (version, fields) = match fields.split_first()? {
+            (field @ [VERSION, ..], rest) => (u8::from_der(contents(field)?).ok()?, rest),
+            _ => (0, &*fields),
         };
-        let (_, _serial_number, fields) = value(fields)?;
-        let (_, _signature_algorithm, fields) = value(fields)?;
-        let (_, issuer, fields) = value(fields)?;
-        let (_, validity, fields) = value(fields)?;
-        let (_, subject, fields) = value(fields)?;
-        let (_, key_info, extensions) = value(fields)?;
-        let (_, key_algorithm, key) = value(key_info)?;
+        let [_serial_number, _algorithm, issuer, validity, subject, key_info, ..] = *fields else {
+            return None;
+        };
+        let [key_algorithm, key] = *elements(key_info)? else { return None };
         Some(Self {
-            version,
-            key_info: &fields[..fields.len() - extensions.len()],
-            key_algorithm,
-            key: bit_string(key)?,
+            version: version.checked_add(1)?,
+            key_info,
+            key_algorithm: contents(key_algorithm)?,
+            key: BitStringRef::from_der(key).ok()?.as_bytes()?,
             issuer,
             subject,
             validity,
-            signed: &outer[..outer.len() - after_signed.len()],
-            signature_algorithm,
-            signature: bit_string(signature)?,
+            signed,
+            signature_algorithm: contents(signature_algorithm)?,
+            signature: BitStringRef::from_der(signature).ok()?.as_bytes()?,
         })
     }
 
@@ -92,10 +94,11 @@ impl<'a> Certificate<'a> {
         name(self.subject, COMMON_NAME)
     }
 
-    /// Returns the start and end of the validity period, as times since the Unix epoch.
+    /// Returns the start and end of the validity period, as times since the Unix epoch. An earlier
+    /// start yields zero.
     pub(super) fn validity(&self) -> Option<(Duration, Duration)> {
-        let (_, from, rest) = value(self.validity)?;
-        Some((date(from)?, date(value(rest)?.1)?))
+        let [from, to] = *elements(self.validity)? else { return None };
+        Some((date(from).unwrap_or_default(), date(to)?))
     }
 
     /// Returns the size of the key, if it is an RSA key.
@@ -103,7 +106,7 @@ impl<'a> Certificate<'a> {
         if self.key_algorithm != &*alg_id::RSA_ENCRYPTION {
             return None;
         }
-        let (_, modulus, _) = value(value(self.key)?.1)?;
+        let modulus = contents(elements(self.key)?.first()?)?;
         let unused = usize::try_from(modulus.first()?.leading_zeros()).ok()?;
         Some(modulus.len() * 8 - unused)
     }
@@ -139,68 +142,40 @@ pub(super) fn printable(text: &str) -> String {
     truncated(text).replace(char::is_control, "?")
 }
 
-/// Returns the contents of a DER bit string that consists of whole bytes.
-fn bit_string(der: &[u8]) -> Option<&[u8]> {
-    value(der)?.1.strip_prefix(&[0])
+/// Returns the contents of the first DER value, without its tag and length.
+fn contents(der: &[u8]) -> Option<&[u8]> {
+    Some(AnyRef::from_der_partial(der).ok()?.0.value())
 }
 
-/// Splits off the first DER value. Returns its tag, its contents and the remaining bytes.
-fn value(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (&tag, rest) = der.split_first()?;
-    let (&len, rest) = rest.split_first()?;
-    let (len, rest) = match len {
-        ..=0x7f => (len.into(), rest),
-        0x81..=0x83 => {
-            let (len, rest) = rest.split_at_checked(usize::from(len - 0x80))?;
-            (len.iter().fold(0, |len, byte| len << 8 | usize::from(*byte)), rest)
-        }
-        _ => return None,
-    };
-    let (inside, tail) = rest.split_at_checked(len)?;
-    Some((tag, inside, tail))
+/// Returns the encoded elements of a DER sequence or set.
+fn elements(der: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut reader = SliceReader::new(contents(der)?).ok()?;
+    iter::from_fn(|| (!reader.is_finished()).then(|| reader.tlv_bytes().ok())).collect()
 }
 
 /// Returns the attribute with the given OID from an X.509 name.
-fn name(mut parts: &[u8], oid: &[u8]) -> Option<String> {
-    while let Some((_, part, tail)) = value(parts) {
-        let (_, pair, _) = value(part)?;
-        let (_, id, text) = value(pair)?;
-        if id == oid {
-            return Some(printable(&String::from_utf8_lossy(value(text)?.1)));
+fn name(der: &[u8], oid: &[u8]) -> Option<String> {
+    let attributes = elements(der)?.into_iter().filter_map(elements).flatten();
+    attributes.filter_map(elements).find_map(|attribute| match *attribute {
+        [id, text] if contents(id)? == oid => {
+            Some(printable(&String::from_utf8_lossy(contents(text)?)))
         }
-        parts = tail;
-    }
-    None
+        _ => None,
+    })
 }
 
-/// Parses `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ` as a time since the Unix epoch. An earlier date
-/// yields zero.
-fn date(text: &[u8]) -> Option<Duration> {
-    let text = std::str::from_utf8(text).ok()?.strip_suffix('Z')?;
-    let (year, rest) = text.split_at_checked(text.len().checked_sub(10)?)?;
-    let number = |text: &str| text.parse::<u64>().ok();
-    let year = match (year.len(), number(year)?) {
-        (2, year @ ..50) => 2000 + year,
-        (2, year) => 1900 + year,
-        (4, year) => year,
-        _ => return None,
-    };
-    let part = |at| rest.get(at..at + 2).and_then(number);
-    let month = part(0)?;
-    let day = part(2)?;
-    // Count years from March, so that the leap day is the last day of the year.
-    let (year, month) =
-        if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
-    let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day;
-    let secs = (part(4)? * 60 + part(6)?) * 60 + part(8)?;
-    Some(Duration::from_secs((days * 86_400 + secs).saturating_sub(DAYS_TO_1970 * 86_400)))
+/// Returns a date as the time since the Unix epoch, or `None` if it is invalid or earlier.
+fn date(der: &[u8]) -> Option<Duration> {
+    let time = AnyRef::from_der(der).ok()?;
+    Some(match time.tag() {
+        Tag::UtcTime => time.decode_as::<UtcTime>().ok()?.to_unix_duration(),
+        _ => time.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),
+    })
 }
 
 const VERSION: u8 = 0xa0;
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
 const ORGANIZATION: &[u8] = &[0x55, 4, 10];
-/// Days from 1 March of year 0 to the Unix epoch, plus one because days of the month start at 1.
-const DAYS_TO_1970: u64 = 719_469;
 
 #[cfg(test)]
 mod tests {
@@ -230,30 +205,25 @@ mod tests {
 
     #[test]
     fn issuer_and_validity_are_read() {
-        for (from, to, [from_secs, to_secs]) in
-            [(1970, 2000, [5_011_200, 951_868_800]), (2049, 2100, [2_498_083_200, 4_107_542_400])]
-        {
+        for (from, to, [from_secs, to_secs]) in [
+            (1969, 2000, [0, 951_868_800]),
+            (1970, 2000, [5_011_200, 951_868_800]),
+            (2049, 2100, [2_498_083_200, 4_107_542_400]),
+        ] {
             let (issuer, from, to) = read(&certificate(from, to)).unwrap();
             assert_eq!((&*issuer, from.as_secs(), to.as_secs()), ("It\u{e9}?", from_secs, to_secs));
         }
-        assert_eq!(date(b"19700101000001Z"), Some(Duration::from_secs(1)));
-        assert_eq!(date(b"691231120000Z"), Some(Duration::ZERO));
-        assert_eq!(date(b"991231235959Z"), Some(Duration::from_secs(946_684_799)));
     }
 
     static SAMPLE: LazyLock<Vec<u8>> = LazyLock::new(|| certificate(2000, 2100));
 
     proptest! {
         #[test]
-        fn arbitrary_input_does_not_panic(
-            at in 0_usize..500,
-            bytes: Vec<u8>,
-            text in "[0-9Z]{0,20}",
-        ) {
+        fn arbitrary_input_does_not_panic(at in 0_usize..500, bytes: Vec<u8>) {
             let mut certificate = SAMPLE.clone();
             let end = certificate.len().min(at + bytes.len());
             certificate.splice(at.min(end)..end, bytes);
-            let _ = (read(&certificate), date(text.as_bytes()));
+            let _ = read(&certificate);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use der::DateTime;
 use rustls::{CertificateError, Error, OtherError, pki_types::UnixTime};
 
 use super::certificate::{Certificate, printable};
@@ -199,26 +200,17 @@ fn names(presented: &[String]) -> String {
 
 /// Formats a time as `2026-01-31 23:59 UTC`.
 fn date(time: UnixTime) -> String {
-    let minutes = time.as_secs() / 60;
-    let mut days = minutes / (24 * 60);
-    let minutes = minutes % (24 * 60);
-    let is_leap = |year: u64| year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let mut year = 1970;
-    let mut month = 1;
-    loop {
-        let february = 28 + u64::from(is_leap(year));
-        let len = [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31][month - 1];
-        if days < len {
-            return format!(
-                "{year}-{month:02}-{:02} {:02}:{:02} UTC",
-                days + 1,
-                minutes / 60,
-                minutes % 60
-            );
-        }
-        days -= len;
-        (year, month) = if month == 12 { (year + 1, 1) } else { (year, month + 1) };
-    }
+    // The largest date is the end of the year 9999.
+    let time = DateTime::from_unix_duration(Duration::from_secs(time.as_secs()));
+    let time = time.unwrap_or(DateTime::INFINITY);
+    format!(
+        "{}-{:02}-{:02} {:02}:{:02} UTC",
+        time.year(),
+        time.month(),
+        time.day(),
+        time.hour(),
+        time.minutes()
+    )
 }
 
 /// Maximum number of names in a message. A shared certificate can have hundreds.
