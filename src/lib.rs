@@ -117,6 +117,9 @@ mod locker;
 mod local;
 
 mod callbacks;
+#[cfg(all(unix, feature = "cli"))]
+#[doc(hidden)]
+pub mod cli;
 mod config;
 mod driver;
 mod error;

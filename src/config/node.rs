@@ -231,9 +231,8 @@ impl NodeConfig {
 
     /// Returns `true` if the node has a password for itself or its sentinels. It is for the
     /// environment of `quorlock run`.
-    #[doc(hidden)]
     #[cfg(feature = "cli")]
-    pub fn __has_password(&self) -> bool {
+    pub(crate) fn has_password(&self) -> bool {
         self.credentials.password.is_some() || self.sentinel_credentials.password.is_some()
     }
 

@@ -140,9 +140,8 @@ impl Locker {
 
     /// Waits for the nodes as [`Builder::connect_async`] does, but for at most `limit`. It is for
     /// `quorlock run`, which keeps its locker if that fails.
-    #[doc(hidden)]
     #[cfg(feature = "cli")]
-    pub fn __connect_async(
+    pub(crate) fn connect_within(
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<(), ConnectError>> + use<> {

@@ -446,9 +446,8 @@ impl Locker {
 
     /// Returns the longest outage or failover after which a lock with this `ttl` and the default
     /// keep-alive has a validity of `reserve` left. It is for the advice of `quorlock run`.
-    #[doc(hidden)]
     #[cfg(feature = "cli")]
-    pub fn __tolerated_outage(&self, ttl: Duration, reserve: Duration) -> Duration {
+    pub(crate) fn tolerated_outage(&self, ttl: Duration, reserve: Duration) -> Duration {
         crate::lock_request::tolerated_outage(ttl, reserve, self.handle.config())
     }
 

@@ -83,8 +83,8 @@ impl NodeStatus {
     }
 
     /// Returns the server's uptime if it has started after the date in `token`.
-    #[doc(hidden)]
-    pub fn __restart_since(&self, token: &Token) -> Option<Duration> {
+    #[cfg(feature = "cli")]
+    pub(crate) fn restart_since(&self, token: &Token) -> Option<Duration> {
         let start = self.start?;
         (start.second > token.date()?.into()).then_some(start.uptime)
     }

@@ -164,17 +164,10 @@ pub struct NodeStats {
     pub missing_rights: Vec<Box<str>>,
     /// The error that ended the node's most recent failed connection, if any.
     pub last_error: Option<NodeError>,
+    /// `true` if the time of the node's failover is unknown, so that its quarantine began when a
+    /// client arrived a moment ago.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) is_dated_on_arrival: bool,
-}
-
-impl NodeStats {
-    /// Returns `true` if the time of the node's failover is unknown, so that its quarantine began
-    /// when a client arrived a moment ago. Only for the `quorlock` command; not a stable API.
-    #[doc(hidden)]
-    pub fn __is_dated_on_arrival(&self) -> bool {
-        self.is_dated_on_arrival
-    }
 }
 
 /// A histogram of durations, with bucket bounds that double from one microsecond upwards.

@@ -111,9 +111,8 @@ impl Token {
 
     /// Returns a pattern with which a reader's release removes every entry of this token's group.
     /// It is for `quorlock release --force`, and no text parses as one.
-    #[doc(hidden)]
     #[cfg(feature = "cli")]
-    pub fn __reader_group_pattern(&self) -> Self {
+    pub(crate) fn reader_group_pattern(&self) -> Self {
         Self { digits: [b'.'; Self::LEN] }.in_group_of(self)
     }
 }

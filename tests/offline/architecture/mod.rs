@@ -20,6 +20,7 @@ use test_support::files::{self, ROOT};
 /// belongs to the first. `ARCHITECTURE.md` describes what each layer does.
 const LAYERS: &[&str] = &[
     "bin/quorlock/",
+    "cli/",
     "manual/",
     "lib.rs",
     "testing/",
@@ -52,7 +53,7 @@ const LAYERS: &[&str] = &[
     "config/",
     "types/",
     "error/",
-    "text/",
+    "text.rs",
 ];
 
 #[test]
@@ -65,20 +66,18 @@ fn sources_follow_the_layer_rules() {
 #[test]
 fn process_control_knows_no_locks_and_has_no_import_cycle() {
     let mut uses = dependencies::dependencies(&files::sources(&Path::new(ROOT).join("src")));
-    uses.retain(|it| it.file.starts_with("bin/quorlock/job/"));
+    uses.retain(|it| it.file.starts_with("cli/job/"));
     let mut imports = Vec::new();
     for dependency in &uses {
         let target = dependency.defined_in.as_ref().unwrap_or(&dependency.item);
-        let is_library = dependency.defined_in.is_some() && !target.starts_with("bin/");
-        let knows_locks = is_library
-            || target.starts_with("quorlock::")
-            || target.starts_with("bin/quorlock/run/");
+        let is_library = dependency.defined_in.is_some() && !target.starts_with("cli/");
+        let knows_locks = is_library && target != "text.rs" || target.starts_with("cli/run/");
         assert!(!knows_locks, "{} uses {target}", dependency.file);
         if *target != dependency.file {
             imports.push((&dependency.file, target));
         }
     }
-    assert!(imports.iter().any(|(_, target)| target.starts_with("bin/quorlock/job/")));
+    assert!(imports.iter().any(|(_, target)| target.starts_with("cli/job/")));
     assert_no_cycle(imports);
 }
 

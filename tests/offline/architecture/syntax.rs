@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use syn::{
-    Attribute, Expr, ExprLit, ImplItem, Item, ItemMod, Lit, Macro, MetaList, Stmt, UseTree,
+    Attribute, ImplItem, Item, ItemMod, Macro, MetaList, Stmt, UseTree,
     visit::{self, Visit},
 };
 
@@ -41,13 +41,13 @@ pub(crate) fn read(files: &[(&str, syn::File)]) -> Modules {
     for (file, syntax) in files {
         let module = module(file);
         modules.entry(module.clone()).or_default().file = String::from(*file);
-        Reader { files, modules: &mut modules, module, is_test: false }.visit_file(syntax);
+        Reader { modules: &mut modules, module, is_test: false }.visit_file(syntax);
     }
     modules
 }
 
 /// Returns the module path of a file: `types/time.rs` is `lib::types::time`, and
-/// `bin/quorlock/check.rs` is `bin::check`.
+/// `bin/quorlock/main.rs` is `bin`.
 pub(crate) fn module(file: &str) -> Path {
     let (root, inner) = match file.strip_prefix("bin/").and_then(|file| file.split_once('/')) {
         Some((_, inner)) => ("bin", inner),
@@ -58,20 +58,8 @@ pub(crate) fn module(file: &str) -> Path {
     [root].into_iter().chain(segments).map(String::from).collect()
 }
 
-/// Returns the file that `attribute` names, if it is `#[path = "FILE"]`.
-fn path_attribute(attribute: &Attribute) -> Option<String> {
-    let pair = attribute.meta.require_name_value().ok()?;
-    match &pair.value {
-        Expr::Lit(ExprLit { lit: Lit::Str(file), .. }) if pair.path.is_ident("path") => {
-            Some(file.value())
-        }
-        _ => None,
-    }
-}
-
 /// A visitor that records the modules of one file.
 struct Reader<'a> {
-    files: &'a [(&'a str, syn::File)],
     modules: &'a mut Modules,
     module: Path,
     is_test: bool,
@@ -173,13 +161,6 @@ impl<'ast> Visit<'ast> for Reader<'_> {
         self.module.push(item.ident.to_string());
         if item.content.is_some() {
             self.current().file = file;
-        }
-        if let Some(path) = item.attrs.iter().find_map(path_attribute) {
-            let files = self.files;
-            let found = files.iter().find(|(file, _)| *file == path.trim_start_matches("../"));
-            let (file, syntax) = found.expect("`#[path]` should go up to `src/`");
-            self.current().file = String::from(*file);
-            self.visit_file(syntax);
         }
         visit::visit_item_mod(self, item);
         self.current().is_test = self.is_test;

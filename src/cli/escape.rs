@@ -1,0 +1,87 @@
+//! Escaping of user-supplied text, such as resource names and labels.
+//!
+//! Text stays raw bytes until it is written, and is then escaped once for its destination:
+//!
+//! | Destination | Form |
+//! | --- | --- |
+//! | messages and text output | [`quoted`] or [`printable`] |
+//! | JSON | [`JsonText`], which the serializer escapes |
+//! | a lock handle | percent-encoded |
+//! | the command's environment | unchanged |
+
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
+
+use bstr::ByteVec;
+
+pub(crate) use crate::text::{percent_decoded, printable, truncated};
+
+/// Quotes a name for display. Escapes unprintable bytes, double quotes and backslashes.
+pub(crate) fn quoted(name: &[u8]) -> String {
+    format!("{:?}", OsStr::from_bytes(name))
+}
+
+/// Returns the stored bytes of a token, which the library reports in the form of
+/// `escape_ascii`.
+pub(crate) fn unescape(escaped: &str) -> Vec<u8> {
+    // Every quote has its own backslash, which `unescape_bytes` would keep.
+    Vec::unescape_bytes(escaped.replace("\\'", "'").replace("\\\"", "\""))
+}
+
+/// The values of the JSON fields `NAME` and `NAME_hex` for text that may not be UTF-8.
+pub(crate) struct JsonText {
+    /// The text, with U+FFFD in place of invalid UTF-8.
+    pub(crate) text: String,
+    /// The exact bytes in hexadecimal, or `None` if `text` is exact.
+    pub(crate) hex: Option<String>,
+}
+
+impl JsonText {
+    pub(crate) fn new(bytes: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(bytes).into_owned();
+        Self { hex: (text.as_bytes() != bytes).then(|| hex(bytes)), text }
+    }
+}
+
+/// Formats `bytes` as lowercase hexadecimal.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quoting_escapes_only_unprintable_bytes_and_quotes() {
+        for (resource, expected) in [
+            (&b"it's"[..], r#""it's""#),
+            ("b\u{fc}cher/4 2".as_bytes(), "\"b\u{fc}cher/4 2\""),
+            (b"a\n\x1b\xff", r#""a\n\u{1b}\xFF""#),
+            // An unescaped quote would end the string.
+            (b"a\"b", r#""a\"b""#),
+        ] {
+            assert_eq!(quoted(resource), expected);
+        }
+    }
+
+    #[test]
+    fn printable_text_is_unchanged_and_escaping_is_idempotent() {
+        for (text, expected) in [
+            (&br#"o'brien CORP\ann "x""#[..], r#"o'brien CORP\ann "x""#),
+            ("b\u{fc}cher e\u{301}".as_bytes(), "b\u{fc}cher e\u{301}"),
+            (b"a\n\x1b[2J\x7f\xfe", r"a\n\x1b[2J\x7f\xfe"),
+            ("\u{9b}\u{202e}".as_bytes(), r"\u{9b}\u{202e}"),
+        ] {
+            assert_eq!(printable(text), expected);
+            assert_eq!(printable(expected), expected);
+        }
+    }
+
+    #[test]
+    fn unescape_restores_every_byte() {
+        for byte in 0..=u8::MAX {
+            let bytes = [b'\\', byte, byte, b'x', b'4', b'1', b'\\'];
+            assert_eq!(unescape(&bytes.escape_ascii().to_string()), bytes);
+        }
+    }
+}

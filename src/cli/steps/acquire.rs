@@ -1,0 +1,99 @@
+//! `quorlock acquire` and `quorlock hold`: acquire a lock and print its handle.
+
+use std::{
+    future::{Future, poll_fn},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::Poll,
+};
+
+use super::{AcquireOptions, print_handle};
+use crate::{
+    KeepAlive, LockGuard, Locker, ReleaseError, Settings,
+    cli::{
+        config::Config,
+        exit::{self, Exit, Failure},
+        output::log,
+        run::{RunRecord, Wait, release, with_lock},
+        system::{identity, terminal},
+    },
+};
+
+/// Runs `quorlock acquire`: takes the lock, prints the handle by which later commands refer to it,
+/// and exits without releasing it.
+pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
+    let config = options.config()?;
+    if !config.has_explicit_ttl() {
+        return Err(Failure::usage(NO_TTL));
+    }
+    let mut defaults = Settings::default();
+    defaults.label = Some(identity::parent_label());
+    acquire_and_print(options, &config.or(defaults), None, |_, guard, _| {
+        guard.into_token();
+        Ok(Exit::Code(0))
+    })
+}
+
+/// Runs `quorlock hold`: takes the lock, prints the handle by which other commands refer to it, and
+/// keeps extending the lock until standard input ends, a signal ends the wait or the lock is lost.
+pub(crate) fn hold(options: &AcquireOptions) -> Result<Exit, Failure> {
+    acquire_and_print(options, &options.config()?, Some(KeepAlive::default()), hold_until_eof)
+}
+
+/// Acquires the lock, prints its handle, and calls `work` with the guard. The handle is a string
+/// that identifies the lock to `quorlock extend` and `quorlock release`.
+fn acquire_and_print(
+    AcquireOptions { lock_args, json }: &AcquireOptions,
+    config: &Config,
+    keep_alive: Option<KeepAlive>,
+    work: fn(&Locker, LockGuard, &Wait) -> Result<Exit, Failure>,
+) -> Result<Exit, Failure> {
+    let ttl = config.settings().ttl.unwrap_or_default();
+    let target = lock_args.target()?;
+    with_lock(lock_args, config, keep_alive, &mut RunRecord::start(), |locker, guard, wait, _| {
+        // If the handle cannot be printed, the guard is dropped and releases the lock.
+        print_handle(&guard, target, ttl, *json)?;
+        work(locker, guard, wait)
+    })
+}
+
+/// Waits for the end of standard input, a signal or the loss of the lock. Releases the lock unless
+/// it was lost.
+fn hold_until_eof(locker: &Locker, guard: LockGuard, wait: &Wait) -> Result<Exit, Failure> {
+    let has_ended = Arc::new(AtomicBool::new(false));
+    let waker = wait.waker.clone();
+    let is_over = has_ended.clone();
+    let notify = move || {
+        has_ended.store(true, Ordering::SeqCst);
+        waker.wake();
+    };
+    terminal::on_stdin_eof(notify)
+        .map_err(|error| Failure::system(format_args!("cannot watch standard input: {error}")))?;
+    let mut lost = pin!(guard.lost_signal().lost());
+    let done = poll_fn(|context| match lost.as_mut().poll(context) {
+        Poll::Ready(reason) => Poll::Ready(Some(reason)),
+        Poll::Pending if is_over.load(Ordering::SeqCst) => Poll::Ready(None),
+        Poll::Pending => Poll::Pending,
+    });
+    let end = match wait.block_on(done) {
+        Ok(Some(reason)) => {
+            return Err(Failure::new(exit::LOST, format_args!("the lock was lost: {reason}")));
+        }
+        Ok(None) => Exit::Code(0),
+        Err(signal) => Exit::Signal(signal.as_raw()),
+    };
+    match release(locker, guard) {
+        Err(error @ ReleaseError::NotHeld(_)) => return Err(Failure::new(exit::LOST, error)),
+        Err(error) => log(error),
+        Ok(()) => {}
+    }
+    Ok(end)
+}
+
+const NO_TTL: &str = "acquire needs a TTL, because nothing extends its lock; use one of:
+  quorlock acquire --ttl 5m NAME  # the lock expires after five minutes
+  quorlock run NAME COMMAND       # hold the lock while a command runs
+  quorlock hold NAME              # hold the lock until standard input closes";
