@@ -47,7 +47,7 @@ pub(crate) fn read(files: &[(&str, syn::File)]) -> Modules {
 }
 
 /// Returns the module path of a file: `types/time.rs` is `lib::types::time`, and
-/// `bin/quorlock/check.rs` is `bin::check`.
+/// `bin/quorlock/main.rs` is `bin`.
 pub(crate) fn module(file: &str) -> Path {
     let (root, inner) = match file.strip_prefix("bin/").and_then(|file| file.split_once('/')) {
         Some((_, inner)) => ("bin", inner),
