@@ -55,27 +55,6 @@ fn status_lists_each_reader_with_its_expiry() {
     assert_code(&alone, 1);
 }
 
-/// A waiting writer has an entry in the holder list for as long as it retries.
-#[test]
-fn status_lists_a_waiting_writer() {
-    let servers = servers(3);
-    let [ann, carl] = ["0a", "0c"].map(|digits| digits.repeat(20));
-    let list = format!("shared:1\nr 600000 1 {ann} ann\nw 600400 2 {carl} carl\n");
-    for server in &servers[1..] {
-        server.command(&["SET", "r", &list, "PX", "600001"]).expect("an answer");
-    }
-    let first = servers[0].tcp_url().replace("redis://", "");
-    let shown = status(&servers, &["--all"], 0);
-    let (start, rest) = shown.split_once("expires in ").expect(&shown);
-    assert_eq!(start, "\"r\": shared by 1: 0a0a0a0a… (ann) on 2 of 3 nodes, ");
-    assert!(rest.ends_with(&format!("s ago; 0c0c0c0c… (carl) waits; {first}: free\n")), "{shown}");
-    let shown = status(&servers, &["--json", "r"], 0);
-    let shown: Value = serde_json::from_str(&shown).expect("JSON");
-    assert!(is_like(&shown, &example("status")), "{shown:#}");
-    assert_eq!((&shown["outcome"], &shown["votes"]), (&"shared".into(), &2.into()));
-    assert_eq!(shown["waiting"][0]["label"], "carl");
-}
-
 #[test]
 fn permits_limit_the_number_of_holders() {
     let (servers, scratch) = (servers(3), Scratch::new("permits"));
@@ -153,7 +132,6 @@ fn status_tolerates_malformed_holder_lists() {
         (format!("permits:1\nr -5 0 {token}\n"), "blocked by an empty holder list"),
         (format!("shared:1\nr {far} 0 {token} ann\nr 5 \u{1b}\n"), "shared by 1"),
         (format!("permits:1\np 9 0 {token}\n").repeat(9), "1 permit is taken"),
-        (format!("shared:1\nw 9 0 {token}\n"), "reserved for a waiter"),
         ("shared:1".into(), "held by shared:1, expires in "),
     ] {
         for server in &*servers {

@@ -151,12 +151,11 @@ pub(crate) fn quarantine(nodes: &[NodeStatus]) -> Option<Duration> {
     times.get(quorum(nodes) - 1).copied().filter(|time| !time.is_zero())
 }
 
-/// Returns the waiting clients that have a reservation on any node, without duplicates. Each acquire
-/// attempt uses a new lock token, so such a waiter is identified by its label if it has one.
+/// Returns the waiters that have a reservation on any node, without duplicates.
 pub(crate) fn waiting(nodes: &[NodeStatus]) -> Vec<&Holder> {
     let mut seen = BTreeSet::new();
     let all = nodes.iter().flat_map(|node| node.state().waiting());
-    all.filter(|holder| seen.insert(holder.label.as_ref().unwrap_or(&holder.token))).collect()
+    all.filter(|waiter| seen.insert(&waiter.token)).collect()
 }
 
 /// Returns `true` if the node stores a list of holders, as it does for shared locks and semaphores.

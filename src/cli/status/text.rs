@@ -175,13 +175,10 @@ impl Renderer {
                 let name = self.name(token, label.as_deref());
                 format!("held by {name}{votes}, {}", self.times(nodes, token, *remaining))
             }
-            KeyState::Shared { holders, waiting } | KeyState::Permits { holders, waiting }
+            KeyState::Shared { holders, .. } | KeyState::Permits { holders, .. }
                 if holders.is_empty() =>
             {
-                match waiting.is_empty() {
-                    true => "blocked by an empty holder list".into(),
-                    false => "reserved for a waiter".into(),
-                }
+                "blocked by an empty holder list".into()
             }
             KeyState::Shared { holders, .. } => shared(holders.len()),
             KeyState::Permits { holders, .. } => permits(holders.len()),

@@ -164,16 +164,14 @@ pub(crate) fn reading(value: Value, pttl: i64) -> Reading {
         Some((holder.token, age))
     };
     let ages = state.holders().into_iter().filter_map(age).collect();
-    let is_reservation = |entry: &Holder| entry.token.as_bytes() == RESERVATION;
-    let reservation = state.waiting().iter().find(|entry| is_reservation(entry)).cloned();
-    if let KeyState::Shared { waiting, .. } | KeyState::Permits { waiting, .. } = &mut state {
-        waiting.retain(|entry| !is_reservation(entry));
-    }
+    let reservation = match &mut state {
+        KeyState::Shared { waiting, .. } | KeyState::Permits { waiting, .. } => {
+            std::mem::take(waiting).pop()
+        }
+        _ => None,
+    };
     Reading { state, reservation, ages }
 }
-
-/// The token of the wait queue's reservation in a holder list. `RESERVATION` in `lua/queue.lua`.
-const RESERVATION: &[u8] = &[b'0'; Token::LEN];
 
 /// Combines the replies to `GET` and `PTTL` into the state of the key.
 ///
