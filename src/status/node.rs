@@ -83,7 +83,7 @@ impl NodeStatus {
     }
 
     /// Returns the server's uptime if it has started after the date in `token`.
-    #[cfg(feature = "cli")]
+    #[cfg_attr(not(feature = "cli"), allow(dead_code))] // Only the command names a restart.
     pub(crate) fn restart_since(&self, token: &Token) -> Option<Duration> {
         let start = self.start?;
         (start.second > token.date()?.into()).then_some(start.uptime)
