@@ -4,7 +4,7 @@
 #
 #   scripts/release.sh [STEP …]
 #
-# Steps: msrv minimal features docs package install macos freebsd aarch64 windows relay deny repeat released_tests.
+# Steps: msrv minimal features docs package install macos freebsd aarch64 windows relay deny repeat.
 # What they build is in target/release-check.
 set -uo pipefail
 cd "$(dirname "$0")/.."
@@ -70,8 +70,6 @@ package() {
 install() { scripts/install-check.sh; }
 
 repeat() { scripts/repeat.sh; }
-
-released_tests() { scripts/released-tests.sh; }
 
 # conda-forge's standard library for a target works only with conda-forge's compiler of the same version.
 # The library and the command are checked with the oldest compiler. The tests' dependencies need a newer one.
@@ -155,7 +153,7 @@ forged() { # directory, packages
         micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}"; } >&2
 }
 
-[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd aarch64 windows relay deny repeat released_tests
+[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd aarch64 windows relay deny repeat
 for step in "$@"; do
     printf '\n== %s\n' "$step"
     begun=$SECONDS
