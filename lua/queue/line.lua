@@ -11,7 +11,7 @@ local COPIES = 2
 local function is_far_back(stem, line, mode, ticket)
   local next_ticket = string.gmatch(line, '\n(%d+) ' .. mode .. ' ')
   for _ = 1, COPIES do
-    if next_ticket() == ticket then
+    if (next_ticket() or ticket) == ticket then
       return false
     end
   end

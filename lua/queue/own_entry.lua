@@ -9,10 +9,12 @@ local function remove_entry(call)
     local from, to = locate(queue, call.ticket)
     local entry = from < to and parse_entry(queue.text, from)
     splice(queue, from, to, '')
-    record_choice(call, entry, true)
     if queue.tail then
-      queue.tail.take(call.ticket)
+      local may_have_copies = (queue.tail.count_before(call.ticket) or 0) < LINE_TAIL_LEN
+      local _, taken = queue.tail.take(call.ticket, may_have_copies)
+      entry = entry or taken
     end
+    record_choice(call, entry, true)
   end
 end
 

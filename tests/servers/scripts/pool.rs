@@ -207,6 +207,27 @@ fn waiter_behind_many_waiters_for_the_last_slot_is_called_for_another() {
     assert!(queue.contains(&format!("{} x4 push called", ticket(9))), "{queue}");
 }
 
+/// The waiters behind those for the last slot are in the tail, and must get copies in turn.
+#[test]
+fn waiters_in_the_tail_of_a_line_are_called_for_another_slot() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.set_subscribed(1, true);
+    (0..SLOTS).for_each(|slot| pair.write(&key(slot), Some((HOLDER, 2_000))));
+    let ticket = |index| Ticket::new(START_MICROS + index, 1, 0);
+    pair.call(SLOTS - 1, ticket(0), Some(("join", SLOTS)));
+    (1..25).for_each(|index| pair.call(SLOTS - 1, ticket(index), Some(("join", 1))));
+    (25..30).for_each(|index| pair.call(SLOTS - 1, ticket(index), Some(("join", SLOTS))));
+    for index in [0].into_iter().chain(25..30) {
+        pair.run(&[Script::Batch.source(), "1", &key(0), HOLDER]);
+        let (queue, _) = stored(&pair.server, &queue_key(0)).expect("the waiter has a copy");
+        assert!(queue.contains(&format!("{} x4 push called", ticket(index))), "{index}: {queue}");
+        pair.call(0, ticket(index), Some(("claim", SLOTS)));
+        pair.write(&key(0), Some((HOLDER, 2_000)));
+        pair.call(SLOTS - 1, ticket(index), None);
+        pair.compare_keys();
+    }
+}
+
 /// The third waiter takes the script's short path, unless the first slot has lost its copies.
 #[test]
 fn model_matches_the_script_for_joins_at_the_back_of_a_line() {
