@@ -140,11 +140,11 @@ fn examine(
     let is_writable = probed?;
     connection.handshake().unusable_reason().map_or(Ok(()), Err)?;
     if config.wait_queue {
-        report.fast_handoff = test_fast_handoff(
-            &mut connection,
-            if follows_redirects { key.as_deref() } else { None },
-            report,
-        );
+        let may_queue = connection.handshake().capabilities().denied.allows(&WAIT_QUEUE);
+        // The test runs in any case, so that the report names all missing permissions at once.
+        let shard_key = if follows_redirects { key.as_deref() } else { None };
+        let can_notify = test_fast_handoff(&mut connection, shard_key, report);
+        report.fast_handoff = if may_queue { can_notify } else { Some(false) };
     } else {
         // Only the wait queue uses the sorted-set commands.
         report.missing_rights.retain(|rule| !rule.starts_with("+z"));
@@ -190,8 +190,7 @@ fn test_fast_handoff(
     shard_key: Option<&[u8]>,
     report: &mut NodeReport,
 ) -> Option<bool> {
-    let handshake = connection.handshake();
-    if !handshake.can_subscribe() || !handshake.capabilities().denied.allows(&WAIT_QUEUE) {
+    if !connection.handshake().can_subscribe() {
         return Some(false);
     }
     if connection.is_cluster_mode() {

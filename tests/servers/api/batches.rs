@@ -156,8 +156,8 @@ fn fenced_locks_use_hincrby_only_if_the_user_may() {
     }
     let mut last = None;
     for (rule, increments) in [("", 0), ("+hincrby", 3), ("", 0)] {
-        let locker =
-            connect_as_user(&server, &format!("+exists +hget +hmget +hset +time +pttl {rule}"));
+        let rules = format!("+exists +hget +hmget +hset +time +pttl +@sortedset {rule}");
+        let locker = connect_as_user(&server, &rules);
         assert_eq!(locker.stats().unwrap().nodes[0].missing_rights, Vec::<Box<str>>::new());
         on_all(std::slice::from_ref(&server), &["ACL", "LOG", "RESET"]);
         reset_calls(std::slice::from_ref(&server));
