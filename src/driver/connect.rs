@@ -25,7 +25,7 @@ use crate::{
         },
     },
     telemetry::Nodes,
-    types::{Time, Token, Ttl},
+    types::{Time, Ttl},
 };
 
 /// The nodes' names, in the configured order.
@@ -250,14 +250,12 @@ fn router(node: &NodeConfig, config: &Config, seeds: &[Address], probe_key: Box<
     router
 }
 
-/// Generates a key on which the connection handshake can test ACL permissions. The key is as random
-/// as a lock token, so it does not exist on the server. It starts with the configured key prefix,
-/// so the same ACL rules apply as to lock keys.
+/// Generates a key on which the connection handshake can test ACL permissions. The key is random, so
+/// it does not exist on the server, and short, because a handshake repeats it many times. It starts
+/// with the configured key prefix, so the same ACL rules apply as to lock keys.
 pub(super) fn probe_key(config: &Config) -> io::Result<Box<[u8]>> {
-    let mut random = [0; Token::BYTES];
-    getrandom::fill(&mut random)?;
-    let name = Token::from_random(random);
-    Ok([&config.key_prefix, &b"nobody/"[..], name.as_bytes()].concat().into())
+    let name = format!("nobody/{:016x}", getrandom::u64()?);
+    Ok([&config.key_prefix, name.as_bytes()].concat().into())
 }
 
 /// Builds the error for a wait that began at `started` and has just ended without a quorum.
