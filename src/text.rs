@@ -26,7 +26,7 @@ pub(crate) fn quoted(name: &[u8]) -> String {
 /// control the terminal.
 ///
 /// Quotes and backslashes are unchanged, so text that is already escaped is not escaped again.
-#[cfg(any(feature = "tls", feature = "tracing"))]
+#[cfg(any(feature = "cli", feature = "tracing"))]
 pub(crate) fn printable(text: impl AsRef<[u8]>) -> String {
     let mut shown = String::new();
     for chunk in text.as_ref().utf8_chunks() {

@@ -19,10 +19,7 @@ use rustls::{
     pki_types::{SignatureVerificationAlgorithm, alg_id},
 };
 
-use crate::{
-    text::{self, truncated},
-    types::Encryption,
-};
+use crate::{text::truncated, types::Encryption};
 
 /// Describes the TLS version and server certificate of a connection whose handshake has finished.
 /// Returns `None` if they cannot be determined, for example because the certificate cannot be
@@ -140,9 +137,9 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// Prepares text from a certificate for a message: shortens it and escapes control characters.
+/// Prepares text from a certificate for a message: shortens it and replaces control characters.
 pub(super) fn printable(text: &str) -> String {
-    text::printable(&*truncated(text))
+    truncated(text).replace(char::is_control, "?")
 }
 
 /// Returns the contents of the first DER value, without its tag and length.
@@ -214,10 +211,7 @@ mod tests {
             (2049, 2100, [2_498_083_200, 4_107_542_400]),
         ] {
             let (issuer, from, to) = read(&certificate(from, to)).unwrap();
-            assert_eq!(
-                (&*issuer, from.as_secs(), to.as_secs()),
-                ("It\u{e9}\\n", from_secs, to_secs)
-            );
+            assert_eq!((&*issuer, from.as_secs(), to.as_secs()), ("It\u{e9}?", from_secs, to_secs));
         }
     }
 
