@@ -145,8 +145,7 @@ fn has_state_changed(before: &KeyState, now: &KeyState, was_notified: bool) -> b
     mem::discriminant(before) != mem::discriminant(now)
         || !old.iter().map(|holder| &holder.token).eq(new.iter().map(|holder| &holder.token))
         || old.iter().zip(&new).any(is_extended)
-        // Compare waiters by label, because a waiter uses a new token for every attempt.
-        || !before.waiting().iter().map(|it| &it.label).eq(now.waiting().iter().map(|it| &it.label))
+        || !before.waiting().iter().map(|it| &it.token).eq(now.waiting().iter().map(|it| &it.token))
         // Only the notification distinguishes a shortened TTL from the passage of time.
         || was_notified && matches!(now, KeyState::Held { .. })
 }

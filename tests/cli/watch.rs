@@ -76,15 +76,14 @@ fn watch_shows_readers_joining_and_leaving() {
         return;
     }
     let watch = Watch::start("readers", &servers, &[]);
-    let [ann, bob, carl, again] = ["0a", "0b", "0c", "0d"].map(|digits| digits.repeat(20));
+    let [ann, bob] = ["0a", "0b"].map(|digits| digits.repeat(20));
     let (ann, bob) = (format!("r 600000 1 {ann} ann\n"), format!("r 900000 2 {bob} bob\n"));
     watch.wait_for("free on 1 of 1 nodes");
-    let waits = |token: &str| format!("w 600400 3 {token} carl\n");
+    let reservation = format!("w 600400 3 {}\n", "0".repeat(40));
     for (list, left, told) in [
         (ann.clone(), "600001", "shared by 1: 0a0a0a0a… (ann) on 1 of 1 nodes, expires in "),
         (ann.clone() + &bob, "900001", "shared by 2: 0a0a0a0a… (ann) on 1 of 1 nodes, expires in "),
-        (ann.clone() + &bob + &waits(&carl), "900001", "; 0c0c0c0c… (carl) waits"),
-        (ann + &bob + &waits(&again), "900001", ""),
+        (reservation + &ann + &bob, "900001", "reserved for the wait queue"),
         (bob, "900001", "shared by 1: 0b0b0b0b… (bob) on 1 of 1 nodes, expires in "),
     ] {
         let list = format!("shared:1\n{list}");

@@ -70,9 +70,8 @@ fn read(key: &str, variable: &str) -> Result<Option<Settings>, Failure> {
     let value = text(variable)?;
     // This variable also belongs to the flag `--fencing`.
     if let ("fencing", Some(is_on)) = (key, boolean(&value)) {
-        let mut settings = Settings::default();
-        settings.fencing = Some(if is_on { Fencing::Confirmed } else { Fencing::Off });
-        return Ok(Some(settings));
+        let fencing = Some(if is_on { Fencing::Confirmed } else { Fencing::Off });
+        return Ok(Some(Settings { fencing, ..Settings::default() }));
     }
     setting(key, &value).map(Some).map_err(|error| {
         Failure::usage(invalid_value(&value, variable, &explain::reason(error.message())))
@@ -215,15 +214,14 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
             Failure::usage(format_args!("cannot read {file} ({NODES_FILE}): {error}"))
         })?;
     }
-    let mut settings = Settings::default();
-    settings.nodes = NodeConfig::parse_list(&list)
+    let nodes = NodeConfig::parse_list(&list)
         .map_err(|error| Failure::usage(format_args!("{source}: {error}")))?;
-    if settings.nodes.is_empty() && (has_list || !file.is_empty()) {
+    if nodes.is_empty() && (has_list || !file.is_empty()) {
         log(format_args!(
             "warning: {source} lists no nodes, so those of the configuration file apply, if any"
         ));
     }
-    Ok(Some((source, settings)).filter(|(_, settings)| !settings.nodes.is_empty()))
+    Ok((!nodes.is_empty()).then(|| (source, Settings { nodes, ..Settings::default() })))
 }
 
 /// The names of all settings except `nodes` and `groups`.

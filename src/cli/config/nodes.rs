@@ -42,10 +42,11 @@ pub(crate) struct NodeArgs {
 impl NodeArgs {
     pub(crate) fn settings(&self) -> Result<Settings, Failure> {
         let nodes: Result<Vec<NodeConfig>, _> = self.urls.iter().map(|url| url.parse()).collect();
-        let mut settings = Settings::default();
-        settings.nodes = nodes.map_err(Failure::usage)?;
-        settings.key_prefix = self.key_prefix.as_ref().map(|it| it.to_string_lossy().into());
-        settings.connect_timeout = self.connect_timeout;
-        Ok(settings)
+        Ok(Settings {
+            nodes: nodes.map_err(Failure::usage)?,
+            key_prefix: self.key_prefix.as_ref().map(|prefix| prefix.to_string_lossy().into()),
+            connect_timeout: self.connect_timeout,
+            ..Settings::default()
+        })
     }
 }

@@ -162,15 +162,16 @@ impl LockArgs {
 
     /// Returns the settings that these arguments override.
     pub(crate) fn settings(&self) -> Settings {
-        let mut settings = Settings::default();
-        settings.fencing = self.fencing.then_some(Fencing::Confirmed);
-        settings.label = if self.no_label { Some(String::new()) } else { self.label.clone() };
-        settings.node_timeout = self.node_timeout;
-        settings.restart_guard = self.restart_guard.map(RestartGuardArg::to_setting);
-        settings.timeout = if self.no_wait { Some(Duration::ZERO) } else { self.wait };
-        settings.ttl = self.ttl;
-        settings.ttl_max = self.ttl_max;
-        settings
+        Settings {
+            fencing: self.fencing.then_some(Fencing::Confirmed),
+            label: if self.no_label { Some(String::new()) } else { self.label.clone() },
+            node_timeout: self.node_timeout,
+            restart_guard: self.restart_guard.map(RestartGuardArg::to_setting),
+            timeout: if self.no_wait { Some(Duration::ZERO) } else { self.wait },
+            ttl: self.ttl,
+            ttl_max: self.ttl_max,
+            ..Settings::default()
+        }
     }
 }
 

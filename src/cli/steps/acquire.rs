@@ -29,8 +29,7 @@ pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
     if !config.has_explicit_ttl() {
         return Err(Failure::usage(NO_TTL));
     }
-    let mut defaults = Settings::default();
-    defaults.label = Some(identity::parent_label());
+    let defaults = Settings { label: Some(identity::parent_label()), ..Settings::default() };
     acquire_and_print(options, &config.or(defaults), None, |_, guard, _| {
         guard.into_token();
         Ok(Exit::Code(0))
