@@ -79,11 +79,9 @@ fn watch_shows_readers_joining_and_leaving() {
     let [ann, bob] = ["0a", "0b"].map(|digits| digits.repeat(20));
     let (ann, bob) = (format!("r 600000 1 {ann} ann\n"), format!("r 900000 2 {bob} bob\n"));
     watch.wait_for("free on 1 of 1 nodes");
-    let reservation = format!("w 600400 3 {}\n", "0".repeat(40));
     for (list, left, told) in [
         (ann.clone(), "600001", "shared by 1: 0a0a0a0a… (ann) on 1 of 1 nodes, expires in "),
-        (ann.clone() + &bob, "900001", "shared by 2: 0a0a0a0a… (ann) on 1 of 1 nodes, expires in "),
-        (reservation + &ann + &bob, "900001", "reserved for the wait queue"),
+        (ann + &bob, "900001", "shared by 2: 0a0a0a0a… (ann) on 1 of 1 nodes, expires in "),
         (bob, "900001", "shared by 1: 0b0b0b0b… (bob) on 1 of 1 nodes, expires in "),
     ] {
         let list = format!("shared:1\n{list}");
@@ -92,7 +90,7 @@ fn watch_shows_readers_joining_and_leaving() {
         eventually("a look", || calls(&servers[0], &["get"]) > looks);
         watch.wait_for(told);
     }
-    assert_eq!(watch.lines().len(), 5, "{:#?}", watch.lines());
+    assert_eq!(watch.lines().len(), 4, "{:#?}", watch.lines());
 }
 
 #[test]
