@@ -95,8 +95,8 @@ impl World {
             bound += 2 * POLL;
         }
         // A waiter that thaws reads old notices of a holder, and gives it time to write back.
-        if self.running_since(c).is_some_and(|thawed| thawed > free_since) {
-            bound += GRACE;
+        if let Some(thawed) = self.running_since(c).filter(|thawed| *thawed > 0) {
+            bound += (thawed + GRACE).saturating_sub(free_since).min(GRACE);
         }
         // If the release notifies nobody who responds, the next waiter acts after its stagger. A
         // call that was made before then must lapse. So must the longer one behind a holder list.
