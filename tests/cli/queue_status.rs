@@ -65,7 +65,7 @@ fn waiters_are_listed_in_order() {
 }
 
 #[test]
-fn reservation_is_not_shown_as_a_waiter() {
+fn reservation_is_shown_as_a_waiter_only_if_one_is_queued() {
     let servers = servers(3);
     let reservation = format!("\nw 600000 1 {}", "0".repeat(40));
     set(&servers, "r", &format!("shared:1{reservation}"));
@@ -83,6 +83,12 @@ fn reservation_is_not_shown_as_a_waiter() {
     let line = json(&servers);
     assert_eq!((&line["waiting"], &line["reserved"]), (&json!([]), &json!(true)));
     assert_eq!(line["nodes"][0]["reserved"], true);
+
+    // The reservation belongs to the first waiter in the queue.
+    set(&servers, "r:wait-queue", &format!("queue:1 0 - -{}", entry(1, "x1", "carl")));
+    let shown = status(&servers, &["r"]);
+    assert_eq!(stdout(&shown).matches("… (carl) waits").count(), 1, "{shown:?}");
+    assert_eq!(json(&servers)["waiting"][0]["label"], "carl");
 }
 
 #[test]

@@ -341,6 +341,8 @@ fn foreign(now_ms: u64, rng: &mut Random) -> String {
         let ends = if rng.coin() { ends.to_string() } else { other.into() };
         let kind = rng.pick(&["r", "r", "p", "w", "R", "x", "rr", "", "r "]);
         let token = rng.pick(&[TOKENS[0], TOKENS[1], TOKENS[2], "no token", ""]);
+        // Only the wait queue writes a reservation.
+        let token = if kind == "w" { "0".repeat(40) } else { token.into() };
         let end = rng.pick(&["\n", "\n", "\n", "\r\n", "!\n", " label\n", "", "\n\n"]);
         list += &format!("{kind} {ends} {} {token}{end}", now_ms - rng.below(20));
     }
