@@ -195,9 +195,7 @@ impl Waiting<'_> {
         self.waiter(id).holders.has_seen_vanishing = true;
         let request = &self.requests[id];
         let forgotten_until = self.waiters.forgotten.expiry(now, key_at(request, index), node);
-        // The waiter knows how many holders a semaphore has, but not how many readers.
-        let is_permit = request.kind().sharing() == Sharing::Permits;
-        let grace = write_back_time(if is_permit { request.spec().max_holders } else { 1 });
+        let grace = self.grace(id);
         let sighting = self.sighting(id, index, node);
         sighting.doubted_until = sighting.doubted_until.min(now.after(grace));
         let until = match forgotten_until {
@@ -207,6 +205,14 @@ impl Waiting<'_> {
         // No notification ends this wait, and the other nodes' reports may not prompt a check.
         self.refresh_by(id, until);
         Status::Quarantined { until }
+    }
+
+    /// Returns the time that request `id` gives the holders of a vanished key to write it back.
+    pub(super) fn grace(&self, id: RequestId) -> Duration {
+        let request = &self.requests[id];
+        // The waiter knows how many holders a semaphore has, but not how many readers.
+        let is_permit = request.kind().sharing() == Sharing::Permits;
+        write_back_time(if is_permit { request.spec().max_holders } else { 1 })
     }
 
     /// Records that a server of `node` was restarted or replaced.

@@ -13,7 +13,7 @@ use quorlock::{
 };
 use test_support::world::{World, ms, secs, watched};
 
-use super::{in_both_modes, pass_grace, world_with};
+use super::{GRACE, in_both_modes, pass_grace, world_with};
 
 /// Returns a request for "r" that waits for up to `timeout`.
 fn patient(world: &World, timeout: Duration) -> Spec<'static> {
@@ -79,7 +79,9 @@ fn waiter_tolerates_unrelated_pushes_and_reacts_to_a_flush() {
         }
         world.pass(Duration::ZERO);
         world.settle();
-        pass_grace(&mut world);
+        assert!(world.events.is_empty(), "{:?}", world.events);
+        // A racing waiter adds a random delay of up to 5 ms.
+        world.live(GRACE + ms(5));
         world.granted();
     });
 }

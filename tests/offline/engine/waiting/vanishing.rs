@@ -104,6 +104,21 @@ fn flushed_lock_is_taken_after_the_grace() {
 }
 
 #[test]
+fn waiter_outside_the_queue_gives_a_grace_after_a_flush_but_not_a_release() {
+    for (nodes, kind) in [1, 3].into_iter().flat_map(|nodes| KINDS.map(|kind| (nodes, kind))) {
+        let mut world = wait(world_with(nodes, false), kind);
+        on_all(&mut world, World::flush);
+        // Racing waiters add a random delay.
+        assert_granted_after(&mut world, GRACE, GRACE);
+
+        let mut world = wait(world_with(nodes, false), kind);
+        on_all(&mut world, |world, node| world.delete(node, "r"));
+        world.live(GRACE / 2);
+        world.granted();
+    }
+}
+
+#[test]
 fn waiter_leaves_the_absent_key_to_its_holder() {
     for_each_kind(|mut world, _| {
         for _ in 0..3 {
