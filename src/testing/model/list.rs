@@ -110,10 +110,12 @@ impl List {
         self.lines.iter().rposition(is_stand_in).map(|index| self.lines.remove(index)).is_some()
     }
 
-    /// Appends an entry that expires in `left` milliseconds.
+    /// Adds an entry that expires in `left` milliseconds. A reservation comes first, as the wait
+    /// queue writes it, and any other entry last.
     pub fn add(&mut self, now: Time, kind: char, left: u64, rest: &str) {
         let line = format!("{kind} {} {rest}", millis(now) + left);
-        self.lines.extend(Line::read(&line));
+        let index = if kind == 'w' { 0 } else { self.lines.len() };
+        self.lines.splice(index..index, Line::read(&line));
     }
 
     /// Serializes the list and returns the key's new value and expiry, or `None` if the list is
