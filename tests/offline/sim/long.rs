@@ -15,7 +15,13 @@ use crate::sim::{
 #[test]
 #[ignore = "long: `make test-all`"]
 fn fixed_seeds() {
-    let tally = hold_all((0..SCHEDULES).chain(CACHING..CACHING + SCHEDULES / 2));
+    let mut tally = hold_all((0..SCHEDULES).chain(CACHING..CACHING + SCHEDULES / 2));
+    // Only about one schedule in a thousand has a rejected batch.
+    for first in (SCHEDULES..10 * SCHEDULES).step_by(500) {
+        if tally.rejected_batches == 0 {
+            tally.add(&hold_all(first..first + 500));
+        }
+    }
     println!("{tally}");
     tally.assert_enough_was_done(&IN_COMPANY);
 }

@@ -126,7 +126,7 @@ fn long_one_round_trip_loses_no_update() {
 
 #[test]
 fn unchecked_reads_lose_an_update() {
-    assert!((0..100).any(|seed| run(seed, false, Check::Isolation).is_none()));
+    assert!((0..1000).any(|seed| run(seed, false, Check::Isolation).is_none()));
 }
 
 #[test]

@@ -42,7 +42,7 @@ impl World {
 #[test]
 fn labelled_clients_among_others() {
     use crate::sim::{hold_all, world::CACHING};
-    let tally = hold_all((CACHING + 1000..).take(32));
+    let tally = hold_all((CACHING + 1000..).take(96));
     assert!(tally.dated > 0 && tally.labelled < tally.acquired, "{tally}");
     assert!(tally.labels_read > 0 && tally.hold_records > 0, "{tally}");
 }
