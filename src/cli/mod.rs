@@ -3,6 +3,9 @@
 //! It is part of the library, so that what only the command needs stays private. No code exits the
 //! process before [`main`] is about to return, so a held lock is released on every path.
 
+// The comments of arguments are help text, with brackets that rustdoc would misread.
+#![allow(rustdoc::broken_intra_doc_links, rustdoc::invalid_html_tags)]
+
 mod args;
 mod check;
 mod config;
