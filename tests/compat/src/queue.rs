@@ -221,7 +221,8 @@ fn long_queue_is_served_in_arrival_order(deployment: &Deployment, builds: [Build
     let mut waiters: Vec<_> = versions.zip(&labels).map(start).collect();
     // The first observer also holds the lock.
     let mut observers = builds.map(|build| Probe::start(build, &deployment.urls));
-    repeat_if_stalled(|| {
+    // Returns each waiter in the order of service, with the time for which the lock was free before.
+    let mut serve_all = || {
         let resource = resource(false);
         let lock = lock("exclusive", &resource);
         observers[0].acquire(&lock);
@@ -242,22 +243,34 @@ fn long_queue_is_served_in_arrival_order(deployment: &Deployment, builds: [Build
         };
         assert_eq!(deployment.servers.iter().filter(has_tail).count(), deployment.urls.len());
 
-        let released_at = Instant::now();
+        let mut freed_at = Instant::now();
         observers[0].release();
-        let mut order = Vec::new();
-        while order.len() < waiters.len() {
+        let mut turns = Vec::new();
+        while turns.len() < waiters.len() {
             let next = eventually(|| {
                 let next = waiters.iter_mut().position(Probe::poll_held);
-                next.ok_or_else(|| format!("no waiter is served after {order:?}"))
+                next.ok_or_else(|| format!("no waiter is served after {turns:?}"))
             });
+            turns.push((next, freed_at.elapsed()));
             assert!(!waiters.iter_mut().any(Probe::poll_held), "two waiters hold the lock");
+            freed_at = Instant::now();
             waiters[next].release();
-            order.push(next);
         }
-        println!("{} came first, and all were served in {:?}", builds[0], released_at.elapsed());
-        assert_order(order.is_sorted(), order);
-    });
+        turns
+    };
+    // A waiter without pub/sub pauses after a late reply, and can then miss its turn without a stall.
+    for remaining in (0..4).rev() {
+        let turns = serve_all();
+        let mut indexed = turns.iter().enumerate();
+        let Some((_, (_, idle))) = indexed.find(|(index, (waiter, _))| index != waiter) else {
+            return;
+        };
+        assert!(*idle >= CALL && remaining > 0, "out of order, {} first: {turns:?}", builds[0]);
+    }
 }
+
+/// How long a node reserves the lock for a waiter that it has called.
+const CALL: Duration = Duration::from_millis(300);
 
 /// One client of the first version and three of the second keep a lock saturated, as at the start
 /// and the end of an upgrade. Each must get at least two thirds of an equal share of the turns.
