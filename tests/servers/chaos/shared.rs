@@ -135,7 +135,9 @@ fn connect(builder: &Builder, proxies: &[Proxy], node_timeout: Duration) -> Lock
     let builder = builder.clone().nodes(proxies.iter().map(Proxy::url)).node_timeout(node_timeout);
     // A slow node must not be treated as dead.
     let builder = builder.connect_timeout(secs(60)).retry(RetryPolicy::jittered(ms(1), ms(5)));
-    let locker = builder.connect().unwrap();
+    // A caller reads the votes of the latest extension, which must be its own. Keep-alive would
+    // start another one after each repair.
+    let locker = builder.without_keep_alive().connect().unwrap();
     eventually("all are connected", || is_ready(&locker));
     locker
 }
