@@ -106,7 +106,9 @@ impl Lease {
     ///
     /// - A node that got the lock late, for example from a repair.
     /// - A node that stores this client's semaphore permit but does not count towards its quorum
-    ///   yet. `can_vote` must return `true` for it.
+    ///   yet. `can_vote` must return `true` for it. Most permits beside other holders have such a
+    ///   node, so with the default keep-alive it waits for the regular extension, which can admit it
+    ///   even if another node has failed meanwhile.
     pub fn spread(
         &mut self,
         now: Time,
@@ -114,7 +116,8 @@ impl Lease {
         can_vote: impl Fn(&Self, NodeId) -> bool,
     ) -> bool {
         let busy = self.nodes.changing() | self.defence.read(|it| it.deleted);
-        let can_admit = self.unadmitted().without(busy).any(|node| can_vote(self, node));
+        let can_admit = self.schedule().is_some_and(|schedule| schedule.spreads_at_once())
+            && self.unadmitted().without(busy).any(|node| can_vote(self, node));
         let can_join = !self.awaiting_early_extension().is_empty();
         let is_valid = now < self.valid_until;
         let has_work = is_valid && (can_admit || !missing.is_empty());

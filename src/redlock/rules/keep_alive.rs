@@ -38,7 +38,8 @@ pub struct KeepAliveParams {
     /// still extend it manually.
     pub max_hold: Option<Duration>,
     /// Whether the lock is spread to all nodes from its start. Otherwise that begins with its watch,
-    /// so that a short hold sends no further command.
+    /// so that a short hold sends no further command, and only regular extensions admit a permit on
+    /// further nodes.
     pub spreads_at_once: bool,
 }
 

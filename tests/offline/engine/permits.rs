@@ -127,6 +127,21 @@ fn permits_of_different_numbers_survive_the_loss_of_each_node() {
     }
 }
 
+/// Only the first two nodes confirm the permit, because the third has not listed it by then.
+#[test]
+fn default_permit_admits_its_third_node_with_the_regular_extension() {
+    let (mut world, _) = with_permits(&[3]);
+    let supervision = world.kept_by_default("s").supervision;
+    world.acquire(Spec { supervision, ..permit(3) });
+    [0, 1, 0, 1].into_iter().for_each(|node| world.answer(node));
+    let lease = world.granted().lease;
+    world.settle();
+    world.take_logs();
+    world.live(TTL / 4);
+    assert_eq!(rounds(&mut world), [0; 3]);
+    world.extended_by(lease, &[1, 2]).expect("the first node is not needed");
+}
+
 #[test]
 fn new_permit_is_limited_by_its_own_number() {
     let (mut world, grants) = with_permits(&[5; 5]);
