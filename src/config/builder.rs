@@ -347,9 +347,9 @@ impl Builder {
 impl Builder {
     /// Sets the policy for nodes that have restarted and may have lost their locks.
     ///
-    /// The default is [`RestartGuard::AfterChange`], which quarantines a node if this locker
-    /// observes its restart. A quarantined node does not vote on new locks until the locks that it
-    /// may have lost have expired.
+    /// The default is [`RestartGuard::AfterStart`], which quarantines a node that has just started,
+    /// or whose restart this locker observes. A quarantined node does not vote on new locks until
+    /// the locks that it may have lost have expired.
     #[doc(alias = "quarantine")]
     pub fn restart_guard(mut self, guard: RestartGuard) -> Self {
         self.options.restart_guard = guard;
@@ -618,11 +618,16 @@ impl Builder {
     /// runtime stalls or shuts down, the locker's background thread takes over, normally within a
     /// few milliseconds.
     ///
-    /// By default, the background thread serves all async operations.
+    /// By default, a locker uses the runtime on which [`connect_async`](Self::connect_async) or
+    /// [`Locker::ready_async`](crate::Locker::ready_async) is first awaited. Without one, or if the
+    /// runtime has no I/O (`enable_io`), the background thread serves all async operations.
+    ///
+    /// A program that is built with `panic = "abort"` must call this method to use a runtime, because
+    /// tokio reports the lack of I/O only by a panic.
     ///
     /// # Panics
     ///
-    /// Connecting panics if the runtime was built without I/O (`enable_io`).
+    /// In such a program, connecting panics if the runtime has no I/O.
     ///
     /// # Examples
     ///
@@ -634,8 +639,7 @@ impl Builder {
     /// use quorlock::Locker;
     /// use tokio::runtime::Handle;
     ///
-    /// let builder = Locker::builder().nodes(urls).runtime(Handle::current());
-    /// let locker = builder.connect_async().await?;
+    /// let locker = Locker::builder().nodes(urls).runtime(Handle::current()).connect_lazily()?;
     /// let guard = locker.lock("orders/42").acquire_async().await?;
     /// assert!(guard.is_valid());
     /// guard.release_async().await?;

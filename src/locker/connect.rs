@@ -52,7 +52,8 @@ impl Builder {
     /// Starts connecting to the nodes, and returns a future that yields the [`Locker`].
     ///
     /// This is the async version of [`connect`](Self::connect) and works on any executor.
-    /// Connecting starts immediately, before the future is polled.
+    /// Connecting starts immediately, before the future is polled. With the `tokio` feature, the
+    /// runtime that polls the future does the locker's I/O, as `Builder::runtime` describes.
     ///
     /// # Blocking
     ///
@@ -126,11 +127,12 @@ impl Locker {
 
     /// Returns a future that waits until a quorum of nodes is connected.
     ///
-    /// This is the async version of [`ready`](Self::ready).
+    /// This is the async version of [`ready`](Self::ready). With the `tokio` feature, a locker that
+    /// has no runtime yet uses the one that polls the future, as `Builder::runtime` describes.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future has no effect on the locker.
+    /// Dropping the future does not stop the locker from connecting.
     pub fn ready_async(
         &self,
         timeout: Duration,
@@ -180,7 +182,8 @@ impl Locker {
 #[derive(Debug)]
 pub(crate) struct Connecting {
     /// Keeps the locker open during the wait.
-    _handle: Arc<Handle>,
+    #[cfg_attr(not(all(feature = "tokio", panic = "unwind")), allow(dead_code))]
+    handle: Arc<Handle>,
     started: Time,
     timeout: Duration,
     completion: Arc<Completion<ConnectResult>>,
@@ -206,7 +209,7 @@ impl Connecting {
         quorum.gives_up_at = started.after(limit);
         quorum.startup_deadline = started.after(startup_limit);
         handle.send(Message::AwaitQuorum { quorum, answer: promise });
-        Self { _handle: handle.clone(), started, timeout, completion, step }
+        Self { handle: handle.clone(), started, timeout, completion, step }
     }
 
     pub(crate) fn wait(mut self) -> Result<(), ConnectError> {
@@ -228,6 +231,11 @@ impl Future for Connecting {
     type Output = Result<(), ConnectError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        // A runtime without I/O would end a process whose panics cannot be caught.
+        #[cfg(all(feature = "tokio", panic = "unwind"))]
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            self.handle.choose_runtime(&runtime);
+        }
         self.completion.poll(context).map(|result| self.finish(result))
     }
 }

@@ -110,6 +110,15 @@ impl Core {
         }
     }
 
+    /// Creates a poller through which a task in `runtime` can wait for socket events.
+    #[cfg(feature = "tokio")]
+    pub(super) fn runtime_poller(
+        &self,
+        runtime: &tokio::runtime::Handle,
+    ) -> std::io::Result<crate::driver::RuntimePoller> {
+        self.driver.runtime_poller(runtime)
+    }
+
     /// Runs one iteration of the event loop: reads replies, handles queued messages and writes the
     /// resulting commands. Returns `None` if the locker was closing and is now closed.
     ///

@@ -1,5 +1,7 @@
 //! The entry point to a locker's event loop.
 
+#[cfg(feature = "tokio")]
+use std::sync::Once;
 use std::{
     fmt, io, mem,
     pin::Pin,
@@ -39,6 +41,9 @@ pub(crate) struct Handle {
     /// ID of the process that started the locker. A forked child has no background thread, and may
     /// have inherited mutexes in a locked state.
     process: u32,
+    /// Completed once the locker has chosen the runtime for its task.
+    #[cfg(feature = "tokio")]
+    runtime_choice: Once,
 }
 
 /// How a caller waits for the result of its message.
@@ -61,25 +66,16 @@ pub(crate) struct PendingFlush {
 }
 
 impl Handle {
-    /// Starts the locker's background thread. If a tokio runtime is configured, also spawns a task
-    /// on it that can run the event loop.
+    /// Starts the locker's background thread, and its runtime task if a runtime is configured.
     pub(crate) fn start(config: Config, driver: Driver) -> io::Result<Arc<Self>> {
         let caller_poller = driver.poller()?;
         let poller = driver.poller()?;
-        // This fails if the runtime has shut down. The background thread then does all the work.
-        #[cfg(feature = "tokio")]
-        let runtime_poller =
-            config.runtime.as_ref().and_then(|runtime| driver.runtime_poller(&runtime.0).ok());
         let core = Core::new(driver, config.release_timeout());
         let event_loop = Arc::new(EventLoop::new(core, caller_poller, &poller)?);
         let background = event_loop.clone();
         let thread = thread::Builder::new().name(BACKGROUND_THREAD.into());
         let join = thread.spawn(move || background.run_background(poller))?;
-        #[cfg(feature = "tokio")]
-        if let (Some(runtime), Some(runtime_poller)) = (&config.runtime, runtime_poller) {
-            runtime_task::spawn(event_loop.clone(), runtime_poller, &runtime.0);
-        }
-        Ok(Arc::new(Self {
+        let handle = Arc::new(Self {
             credentials: Mutex::new(vec![None; config.nodes.len()]),
             exit_hook: ExitHook::new(event_loop.clone(), config.linger),
             config,
@@ -87,7 +83,22 @@ impl Handle {
             thread: join.thread().id(),
             join: Mutex::new(Some(join)),
             process: std::process::id(),
-        }))
+            #[cfg(feature = "tokio")]
+            runtime_choice: Once::new(),
+        });
+        #[cfg(feature = "tokio")]
+        if let Some(runtime) = &handle.config.runtime {
+            handle.choose_runtime(&runtime.0);
+        }
+        Ok(handle)
+    }
+
+    /// Lets a task on `runtime` run the event loop, unless a runtime has been chosen before.
+    #[cfg(feature = "tokio")]
+    pub(crate) fn choose_runtime(&self, runtime: &tokio::runtime::Handle) {
+        if !self.is_inherited() {
+            self.runtime_choice.call_once(|| runtime_task::spawn(&self.event_loop, runtime));
+        }
     }
 
     pub(crate) fn config(&self) -> &Config {

@@ -42,7 +42,7 @@
 //!   owns it: pending futures, releases from dropped guards, timers. While others run the loop, it
 //!   ignores the sockets and sleeps until an [`Alarm`](crate::driver::Alarm), which they keep
 //!   postponing. It takes over if the loop misses a timer or has not run for a few milliseconds.
-//! - The **runtime task**, which exists only with `Builder::runtime`, runs the loop inside a tokio
+//! - The **runtime task**, which exists only with the `tokio` feature, runs the loop inside a
 //!   runtime in place of the background thread.
 //!
 //! Ownership decides who must run the loop and who must be woken. It is not what makes access

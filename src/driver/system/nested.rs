@@ -173,11 +173,8 @@ pub(crate) struct RuntimePoller {
 
 #[cfg(feature = "tokio")]
 impl RuntimePoller {
-    /// Registers `selector` with the reactor of `runtime`.
-    ///
-    /// # Panics
-    ///
-    /// Panics if the runtime has I/O disabled.
+    /// Registers `selector` with the reactor of `runtime`. Fails if the runtime has shut down, or was
+    /// built without I/O, which tokio reports only by a panic.
     pub(crate) fn new(selector: &Selector, runtime: &Handle) -> io::Result<Self> {
         let _inside = runtime.enter();
         let loop_fd = selector.registry().try_clone()?;
@@ -185,7 +182,9 @@ impl RuntimePoller {
         // holds here: the registry owns this duplicate and closes it on drop, after the reactor has
         // deregistered it.
         #[allow(deprecated)]
-        let loop_fd = AsyncFd::with_interest(loop_fd, tokio::io::Interest::READABLE)?;
+        let register = || AsyncFd::with_interest(loop_fd, tokio::io::Interest::READABLE);
+        let loop_fd =
+            super::expected_panic::catch(register).ok_or(io::ErrorKind::Unsupported)??;
         Ok(Self { loop_fd })
     }
 

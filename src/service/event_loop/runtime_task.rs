@@ -6,7 +6,7 @@
 
 use std::{
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, PoisonError},
     task::{Context, Poll},
 };
 
@@ -24,9 +24,15 @@ struct RuntimeTask {
 }
 
 /// Spawns the runtime task on `runtime`. The task ends when the locker closes or the runtime shuts
-/// down.
-pub(crate) fn spawn(event_loop: Arc<EventLoop>, poller: RuntimePoller, runtime: &Handle) {
-    drop(runtime.spawn(RuntimeTask { event_loop, poller, has_yielded: false }));
+/// down. If the runtime has already shut down or has no I/O, the background thread does all the work.
+pub(crate) fn spawn(event_loop: &Arc<EventLoop>, runtime: &Handle) {
+    let core = event_loop.core.lock().unwrap_or_else(PoisonError::into_inner);
+    let poller = core.as_ref().map(|core| core.runtime_poller(runtime));
+    drop(core);
+    if let Some(Ok(poller)) = poller {
+        let task = RuntimeTask { event_loop: event_loop.clone(), poller, has_yielded: false };
+        drop(runtime.spawn(task));
+    }
 }
 
 impl Future for RuntimeTask {

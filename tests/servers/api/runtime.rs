@@ -1,8 +1,12 @@
 //! A locker whose event loop runs on a tokio runtime, including a blocked or stopped runtime.
 
-use std::thread;
+use std::{
+    panic,
+    sync::atomic::{AtomicU32, Ordering},
+    thread,
+};
 
-use quorlock::{Builder, KeepAlive, Locker, LostReason, testing::Servers};
+use quorlock::{Builder, KeepAlive, Locker, LostReason, ShardedLocker, testing::Servers};
 use test_support::{
     block_on, child::apart, eventually, is_ready, ms, patient_shared, secs, values,
 };
@@ -58,16 +62,73 @@ fn tasks_acquire_extend_and_release() {
     }
 }
 
+/// The futures are created outside the runtime, which a locker meets only when they are polled.
+#[test]
+fn async_ways_to_connect_start_one_task_for_each_locker() {
+    for runtime in runtimes() {
+        let servers = Servers::start(2).unwrap();
+        let urls = servers.patient_urls();
+        let tasks = || runtime.metrics().num_alive_tasks();
+        let locker = runtime.block_on(Locker::connect_async(&urls)).unwrap();
+        assert_eq!(tasks(), 1);
+        runtime.block_on(locker.ready_async(secs(60))).unwrap();
+        assert_eq!(tasks(), 1);
+
+        let lazy = Builder::new().nodes(&urls).connect_lazily().unwrap();
+        runtime.block_on(lazy.ready_async(secs(60))).unwrap();
+        assert_eq!(tasks(), 2);
+
+        let groups = ShardedLocker::builder().group("a", &urls[..1]).group("b", &urls[1..]);
+        let _sharded = runtime.block_on(groups.connect_async()).unwrap();
+        assert_eq!(tasks(), 4);
+
+        let _blocking = runtime.block_on(async { Locker::connect(&urls) }).unwrap();
+        assert_eq!(tasks(), 4);
+    }
+}
+
+#[test]
+fn configured_runtime_takes_precedence_over_the_current_one() {
+    let [current, configured] = runtimes();
+    let servers = Servers::start(1).unwrap();
+    let builder = Builder::new().nodes(servers.patient_urls()).runtime(configured.handle().clone());
+    let _locker = current.block_on(builder.connect_async()).unwrap();
+    assert_eq!([current, configured].map(|it| it.metrics().num_alive_tasks()), [0, 1]);
+}
+
+/// Many services report each panic, or exit at the first.
+#[test]
+fn runtime_without_io_is_left_alone_and_the_panic_hook_sees_nothing() {
+    static PANICS: AtomicU32 = AtomicU32::new(0);
+    apart(|| {
+        let runtime = runtime::Builder::new_current_thread().build().unwrap();
+        let servers = Servers::start(1).unwrap();
+        let report = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            PANICS.fetch_add(1, Ordering::SeqCst);
+            report(info);
+        }));
+        let builder = || Builder::new().nodes(servers.patient_urls());
+        for builder in [builder(), builder().runtime(runtime.handle().clone())] {
+            let locker = runtime.block_on(builder.connect_async()).unwrap();
+            runtime.block_on(make_pairs(&locker));
+            assert_eq!(runtime.metrics().num_alive_tasks(), 0);
+        }
+        assert_eq!(PANICS.load(Ordering::SeqCst), 0);
+        panic::catch_unwind(|| panic!("the hook is back")).unwrap_err();
+        assert_eq!(PANICS.load(Ordering::SeqCst), 1);
+    });
+}
+
 #[test]
 fn locker_works_while_the_runtime_is_blocked() {
     for runtime in runtimes() {
         let servers = Servers::start(3).unwrap();
         let other = patient_shared(servers.tcp_urls());
         let taken = other.lock("taken").ttl(secs(60)).try_acquire().unwrap();
-        let locker = turned_in(runtime.handle(), &servers);
         runtime.block_on(async {
-            let request = locker.lock("r").ttl(secs(2)).keep_alive(KeepAlive::default());
-            let guard = request.acquire_async().await.unwrap();
+            let locker = Locker::connect_async(servers.patient_urls()).await.unwrap();
+            let guard = locker.lock("r").ttl(secs(2)).await.unwrap();
             // After this, the runtime's task runs the event loop.
             make_pairs(&locker).await;
             let held_up = [(); 2].map(|()| tokio::spawn(async { thread::sleep(secs(3)) }));
