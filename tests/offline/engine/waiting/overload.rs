@@ -326,6 +326,34 @@ fn request_is_throttled_until_it_has_outlived_the_waiter_that_gave_up() {
     }
 }
 
+/// Every request would soon outlive the shorter wait, and then join.
+#[test]
+fn longest_recent_timeout_counts_in_a_severe_overload() {
+    let mut world = busy();
+    request(&mut world, 0, ms(800));
+    idle(&mut world, ms(760));
+    request(&mut world, 1, ms(50));
+    idle(&mut world, ms(50));
+    assert_eq!(world.events.drain(..).count(), 2);
+    measure(&mut world, VERY_LATE);
+    let before = world.engine.counts().queued;
+    (2..LOCKS).for_each(|index| _ = request(&mut world, index, ms(800)));
+    round_trips(&mut world, 15, VERY_LATE);
+    assert_eq!(world.engine.counts().queued - before, 1);
+}
+
+/// The standbys' ranks are older than that of any new request, and they never run out.
+#[test]
+fn requests_that_ask_again_resume_after_a_new_one() {
+    let mut world = after_timeouts(LOCKS - 1, secs(1), VERY_LATE);
+    (0..LOCKS).for_each(|index| _ = request(&mut world, index, secs(10)));
+    round_trips(&mut world, 3, VERY_LATE);
+    assert_eq!(joined_keys(&mut world), ["lock:r0"]);
+    world.acquire(spec("other"));
+    world.live(Duration::ZERO);
+    assert_eq!(joined_keys(&mut world)[..2], [format!("lock:r{}", LOCKS - 1), "lock:r1".into()]);
+}
+
 #[test]
 fn one_very_late_reply_is_no_severe_overload() {
     let mut world = after_timeouts(1, secs(1), LATE);
