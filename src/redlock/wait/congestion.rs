@@ -43,6 +43,7 @@ impl Waiting<'_> {
         self.sessions.iter_mut().for_each(|it| it.record_reply_time(now, history.round_trip));
         let recheck = self.settings.recheck;
         let (limit, results) = match state {
+            State::Polling(results) if history.outgrows(POLLING_PAUSE_MAX) => (recheck, results),
             State::Polling(results) => (recheck.min(POLLING_PAUSE_MAX), results),
             State::Queued(_) if presence.ticket.is_none() => {
                 // A delayed join would let later requests go first.
@@ -75,6 +76,7 @@ fn longest_pause(place: Place, recheck: Duration) -> Duration {
     (PATIENCE_MIN * place.position.into()).clamp(shortest, recheck * RECHECK_GROWTH)
 }
 
-/// The longest pause of a polling waiter. No notice ends that pause, so a lock can stay free for
-/// this long after the delay has ended. That is no longer than a reconnect may take.
+/// The longest pause of a polling waiter, unless the nodes cannot even keep up with that. No notice
+/// ends the pause, so a lock can stay free for this long after the delay has ended. That is no
+/// longer than a reconnect may take.
 const POLLING_PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -49,6 +49,12 @@ impl RetryHistory {
         self.delay() > NEARBY_TIMEOUT_MAX
     }
 
+    /// Returns `true` if pauses up to `limit` are too short, because replies take most of that time.
+    /// That holds until the pause has shrunk again, since the longer pauses keep replies quick.
+    pub(super) fn outgrows(&self, limit: Duration) -> bool {
+        self.delay() > limit * 3 / 4 || self.congestion.pause > limit
+    }
+
     /// Returns the part of the latest round trip that the nodes' distance does not explain.
     fn delay(&self) -> Duration {
         self.round_trip.saturating_sub(self.congestion.distance.unwrap_or(self.round_trip) * 2)

@@ -9,7 +9,7 @@ use quorlock::internal::{
     request::Spec,
     time::Time,
 };
-use test_support::world::{Rival, World, ms, queue_call, secs, ttl, watched};
+use test_support::world::{RECHECK, Rival, World, ms, queue_call, secs, ttl, watched};
 
 use super::tickets::serve_handshake;
 
@@ -131,22 +131,48 @@ fn stall_of_the_first_handshakes_does_not_end_a_wait() {
 #[test]
 fn polling_waiter_notices_the_end_of_a_delay_within_a_second() {
     for seconds in 2..10 {
-        let mut world = World::with_settings(World::greetings(3), |it| it.wait_queue = false);
-        world.pass(Duration::ZERO);
-        world.pass(ms(1));
-        world.settle();
-        world.taken_until(world.now.after(secs(60)));
-        let deadline = Some(world.now.after(secs(60)));
-        world.acquire(Spec { deadline, node_timeout: secs(1), ..watched("r") });
-        for _ in 0..seconds {
-            world.extended_until(world.now.after(secs(60)));
-            (0..3).for_each(|node| world.deliver(node));
-            let end = world.now.after(secs(1));
-            live_slowly(&mut world, ms(400), end);
-        }
+        let mut world = polling();
+        poll_slowly(&mut world, ms(400), seconds);
         (0..3).for_each(|node| world.delete(node, "r"));
         world.live(ms(1010));
         assert_eq!(world.engine.counts().acquired, 1, "after {seconds} s");
+    }
+}
+
+/// A crowd that asked every second would keep the nodes swamped. Replies become quicker only because
+/// it pauses, so its pauses must last.
+#[test]
+fn polling_waiter_pauses_for_a_recheck_after_replies_took_most_of_a_second() {
+    let mut world = polling();
+    poll_slowly(&mut world, ms(800), 10);
+    let before = world.engine.counts().attempts;
+    poll_slowly(&mut world, ms(100), 20);
+    let attempts = world.engine.counts().attempts - before;
+    assert!((3..=4).contains(&attempts), "{attempts} attempts in four intervals");
+    (0..3).for_each(|node| world.delete(node, "r"));
+    world.live(RECHECK);
+    assert_eq!(world.engine.counts().acquired, 1);
+}
+
+/// Returns a world with a polling waiter on nearby nodes.
+fn polling() -> World {
+    let mut world = World::with_settings(World::greetings(3), |it| it.wait_queue = false);
+    world.pass(Duration::ZERO);
+    world.pass(ms(1));
+    world.settle();
+    world.taken_until(world.now.after(secs(60)));
+    let deadline = Some(world.now.after(secs(60)));
+    world.acquire(Spec { deadline, node_timeout: secs(1), ..watched("r") });
+    world
+}
+
+/// Lets `seconds` pass with round trips of `round_trip`, while the holder extends its lock.
+fn poll_slowly(world: &mut World, round_trip: Duration, seconds: u32) {
+    for _ in 0..seconds {
+        world.extended_until(world.now.after(secs(60)));
+        (0..3).for_each(|node| world.deliver(node));
+        let end = world.now.after(secs(1));
+        live_slowly(world, round_trip, end);
     }
 }
 
