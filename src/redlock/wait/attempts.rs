@@ -20,10 +20,15 @@ impl Waiting<'_> {
     /// request needs any one of several and knows which is best.
     #[inline]
     pub(crate) fn attempt_started(&mut self, now: Time, id: RequestId) -> Option<usize> {
+        let nodes = self.nodes();
         let request = &self.requests[id];
         // A request without a deadline has no waiter.
         request.spec().deadline?;
         let waiter = self.waiters.by_request.at(id.slot());
+        waiter.unchanged_since_attempt = match &mut waiter.state {
+            State::Polling(results) => nodes.filter(|node| results.is_tracked(*node)).collect(),
+            _ => NodeSet::default(),
+        };
         let is_chance = waiter.timers.is_due(Timer::Chance, now);
         let results =
             if is_chance && request.needs_any_key() { waiter.state.results() } else { None };

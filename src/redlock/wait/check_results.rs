@@ -94,6 +94,11 @@ impl CheckResults {
         unchanged.for_each(|node| self.on(node).for_each(|report| report.tracking = Tracking::On));
     }
 
+    /// Returns `true` if `node` will report the next change of every key.
+    pub(super) fn is_tracked(&mut self, node: NodeId) -> bool {
+        self.on(node).all(|report| report.tracking == Tracking::On)
+    }
+
     /// Returns `true` if no key can become free on `node` before `until` without a notification.
     pub(super) fn is_watched(&mut self, node: NodeId, until: Time) -> bool {
         self.on(node).all(|report| match (report.status, report.tracking) {

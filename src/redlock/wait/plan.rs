@@ -50,6 +50,13 @@ impl Waiting<'_> {
             return;
         };
         let is_polling = waiter.is_polling();
+        // A list can gain room between a refusal and the start of tracking, and its TTL does not show
+        // that. The waiter therefore polls until an attempt has been refused while it was tracking.
+        let may_have_room = is_polling
+            && request.kind().sharing() != Sharing::None
+            && waiter.unchanged_since_attempt.count() <= self.quorum.spare()
+            && waiter.results().is_some_and(|results| results.has_held_key(self.quorum));
+        let is_notified = availability.is_notified && !may_have_room;
         let ttl = request.spec().ttl.duration();
         if request.needs_several_keys() {
             waiter.review_keys(now, request, self.quorum);
@@ -78,9 +85,8 @@ impl Waiting<'_> {
             timers.advance(Timer::Renew, results.sent_at.after(history.round_trip * 2));
         }
         timers.set(Timer::Watch, results.reports().filter_map(NodeReport::watch_at).min());
-        // A recheck must not replace a poll, because a TTL does not show room in a holder list.
-        timers.set(Timer::Poll, (!availability.is_notified).then_some(results.poll_at));
-        timers.set(Timer::Recheck, availability.is_notified.then_some(results.recheck_at));
+        timers.set(Timer::Poll, (!is_notified).then_some(results.poll_at));
+        timers.set(Timer::Recheck, is_notified.then_some(results.recheck_at));
         timers.set(Timer::Deadline, last_moment);
         // Slow nodes get no further check before they have answered the last one.
         let earliest = match results.is_in_flight(self.quorum) {
@@ -137,7 +143,7 @@ impl Waiting<'_> {
                 Some(it) if it.is_open || it.is_next && waiter.may_guess(request) => Step::Attempt,
                 _ => Step::Check,
             },
-            // A TTL does not show that a holder list has gained room since the last attempt.
+            // No notification reports that one of a list's holders has expired.
             Timer::Recheck if waiter.is_polling() && is_listed => {
                 waiter.history.lengthen_recheck(recheck);
                 Step::Attempt

@@ -32,6 +32,9 @@ pub(super) struct Waiter {
     pub(super) sightings: Sightings,
     /// The nodes that failed the latest attempt for a reason other than contention.
     pub(super) failing: NodeSet,
+    /// The nodes that have tracked the keys since before the latest attempt, without reporting a
+    /// change. Their refusal still holds, which a polling waiter cannot tell from a list's TTL.
+    pub(super) unchanged_since_attempt: NodeSet,
     /// `true` once the locker's budget has kept the request back.
     pub(super) was_throttled: bool,
     /// `true` if a node did not answer the latest attempt in time.

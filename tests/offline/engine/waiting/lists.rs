@@ -69,7 +69,7 @@ fn list_holders(world: &mut World, node: usize, holders: &str) {
     world.nodes[node].keys.insert(KEY.into(), (list.into(), until));
 }
 
-/// The lock gains room without a notification, as it can between an attempt and the read of its TTL.
+/// The lock gains room without a notification, as it does when one of several holders expires.
 #[test]
 fn polling_waiter_finds_room_in_a_list_with_its_recheck() {
     for kind in [LockKind::Shared, LockKind::Permit] {
@@ -96,7 +96,34 @@ fn polling_waiter_tries_a_full_list_at_doubling_intervals() {
     let deadline = patient(&world).deadline;
     world.acquire(Spec { deadline, max_holders: 3, ..listed(LockKind::Permit) });
     world.live(RECHECK * (1 + 2 + 4));
-    assert_eq!(world.engine.stats().attempts, 4);
+    assert_eq!(world.engine.stats().attempts, 5, "one attempt follows the start of tracking");
+}
+
+/// No notification reports this release, and the key's TTL does not show it.
+#[test]
+fn polling_waiter_finds_a_permit_that_is_released_just_after_an_attempt() {
+    for nodes in [1, 3] {
+        for attempts in 1..=2 {
+            let mut world = world_with(nodes, false);
+            let nodes = 0..nodes;
+            nodes.clone().for_each(|node| list_holders(&mut world, node, "cde"));
+            let deadline = patient(&world).deadline;
+            world.acquire(Spec { deadline, max_holders: 3, ..listed(LockKind::Permit) });
+            let start = world.now;
+            while world.engine.stats().attempts < attempts {
+                nodes.clone().for_each(|node| world.answer(node));
+                world.pass(ms(1));
+            }
+            for node in nodes {
+                world.serve(node);
+                list_holders(&mut world, node, "cd");
+                world.tell(node, "r");
+            }
+            world.live(ms(250));
+            world.granted();
+            assert!(world.now.since(start) < secs(1), "after {attempts} attempts");
+        }
+    }
 }
 
 /// Lets time pass, with a round trip in each millisecond.
