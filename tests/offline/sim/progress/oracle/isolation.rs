@@ -34,8 +34,8 @@ impl World {
     /// Returns until when timeouts of its own locker may hold back the request of caller `c`, or
     /// zero if they may not.
     ///
-    /// While replies are late, timeouts on its own lock may do so for about as long as they have
-    /// lasted. Those on other locks may only if the overload is severe.
+    /// While replies are late, timeouts on its own lock may do so for a quarter longer than they
+    /// have lasted. Those on other locks may only if the overload is severe.
     pub(super) fn held_back_until(&self, c: usize) -> u64 {
         let habit = self.callers[c].habit;
         let Some(wait) = self.callers[c].wait else {
@@ -53,19 +53,17 @@ impl World {
         let own = recent.filter(|it| it.process == habit.process);
         let relevant = own.filter(|it| is_severe || it.lock.overlaps(habit.lock));
         match relevant.map(|it| it.length).max() {
-            // "About as long" allows half as much again.
-            Some(length) => wait.requested_at + length * 3 / 2,
+            Some(length) => wait.requested_at + length * 5 / 4,
             None => 0,
         }
     }
 }
 
 /// The longest time for which a request that is held back may overlook a free lock.
-pub(super) const OVERSIGHT_MAX: u64 = 500 * MS;
+pub(super) const OVERSIGHT_MAX: u64 = 250 * MS;
 
 /// The lateness of replies beyond which the nodes count as severely overloaded.
 const SEVERE_LATENESS: u64 = 25 * MS;
 
-/// For how long a timeout may affect new requests. A user expects a disturbance to be forgotten
-/// within a second or two.
-const RECENT: u64 = 2 * SECOND;
+/// For how long a timeout may affect new requests.
+const RECENT: u64 = SECOND;
