@@ -4,7 +4,7 @@
 //! and back. The grants are compared with those of an ideal queue on one server. A surge must not
 //! report outages or delay another client's reads.
 //!
-//! Two surges take their rate from the servers' measured cost of a timeout, so that they overload
+//! Some surges take their rate from the servers' measured cost of a timeout, so that they overload
 //! any machine. `surge-full` fails without the join budget, and `surge-names` without its rule for
 //! very late replies.
 
@@ -42,7 +42,10 @@ pub const SURGES: &[Target] = &[
     ("surge-slots-single", |row| check(SLOTS, Single, 0.85, row)),
     ("surge-order-single", |row| check(ORDERS, Single, 0.65, row)),
     ("surge-plain-three", |row| check(on_three(KEYS), Three, 0.7, row)),
-    ("surge-plain-three-names", many_names),
+    ("surge-plain-three-names-short", |row| many_names(MANY_NAMES, row)),
+    ("surge-plain-three-names-mixed", |row| many_names(MIXED_TIMEOUTS, row)),
+    ("surge-plain-three-names-patient", |row| many_names(PATIENT_NAMES, row)),
+    ("surge-plain-three-names-default", |row| many_names(DEFAULT_TIMEOUTS, row)),
     ("surge-fenced-three", |row| check(on_three(FENCED), Three, 0.7, row)),
     ("surge-readers-three", |row| check(on_three(READERS), Three, 0.7, row)),
     ("surge-permits-three", |row| check(on_three(PERMITS), Three, 0.7, row)),
@@ -63,6 +66,15 @@ pub const SURGES_TEST: &[Target] = &[("surge-plain-single", |row| {
 
 const FENCED: Load = Load { kind: Kind::Fenced, names: 20, rate: 4000.0, ..KEYS };
 const READERS: Load = Load { kind: Kind::Readers, ..FENCED };
+/// The hold gives these locks the capacity of the other surges on three nodes.
+const MANY_NAMES: Load = Load { names: 500, hold: Duration::from_millis(500), ..KEYS };
+const MIXED_TIMEOUTS: Load = Load {
+    timeout: Duration::from_secs(1),
+    timeout_spread: Duration::from_millis(950),
+    ..MANY_NAMES
+};
+const PATIENT_NAMES: Load = Load { timeout: Duration::from_secs(3), ..MANY_NAMES };
+const DEFAULT_TIMEOUTS: Load = Load { timeout: Duration::from_secs(30), ..MANY_NAMES };
 
 /// The cores that the futile requests of [`full_core`] would take. A server without the
 /// budget survives somewhat more than one, because a backlog makes each request cheaper.
@@ -79,6 +91,11 @@ const NEIGHBOUR_MAX: Duration = Duration::from_millis(5);
 /// The factor by which cancels may lower the grants of `lock_all`. Its first waiter is always about
 /// to be cancelled, which it cannot foresee, and needs two round trips to use its turn.
 const CANCELLED_CLAIMS: f64 = 0.75;
+/// The longest time for which each half of a surge is measured. A patient request is sent only if it
+/// must be served within that time.
+const SURGE_MAX: Duration = Duration::from_secs(12);
+/// A timeout with which every lock of a surge always has a waiter.
+const IDEAL_TIMEOUT_MAX: Duration = Duration::from_millis(500);
 /// The calm demand, as a share of the locks' capacity.
 const CALM: f64 = 0.4;
 /// The smallest share of the calm demand that must be served again after the surge.
@@ -129,9 +146,7 @@ fn full_core(row: &mut Row) -> Result<()> {
 
 /// Checks a surge in which a locker seldom asks for a lock again, so that its own timeouts do not
 /// tell it which requests are futile. Only very late replies do.
-fn many_names(row: &mut Row) -> Result<()> {
-    // The hold gives these locks the capacity of the other surges on three nodes.
-    let load = Load { names: 500, hold: Duration::from_millis(500), ..KEYS };
+fn many_names(load: Load, row: &mut Row) -> Result<()> {
     let rate = saturation::rate(load, Three, MANY_NAMES_WASTE)?;
     let limits = Limits {
         // The backlog must grow to 25 ms before the lockers hold back requests for other locks.
@@ -151,18 +166,18 @@ fn check(load: Load, nodes: Nodes, ratio_min: f64, row: &mut Row) -> Result<()> 
 fn check_limits(load: Load, nodes: Nodes, limits: Limits, row: &mut Row) -> Result<()> {
     let Limits { ratio_min, neighbour_max, recovery_min, demand_min } = limits;
     let calm_rate = load.capacity() * CALM;
-    let steady = |rate, length| Phase { rate, length, cancels: false, starts_patiently: false };
     // A surge reaches its steady state, and is gone, after about one timeout.
     let transition = load.timeout + phase(0.3);
     let onset = steady(load.rate, transition);
     // A patient request can rank behind as many others as wait at any time.
     let longest_wait = load.timeout.mul_f64(load.rate / load.capacity());
-    let surge = steady(load.rate, phase(2.0).max(longest_wait));
-    let ideal = measure_ideal(load, &[onset, steady(load.rate, phase(2.0))])?[1].rate;
+    let has_patient = longest_wait <= SURGE_MAX;
+    let surge = steady(load.rate, phase(2.0).max(longest_wait.min(SURGE_MAX)));
+    let ideal = measure_ideal(load)?;
     let phases = [
         steady(calm_rate, phase(0.5)),
         onset,
-        Phase { starts_patiently: true, ..surge },
+        Phase { starts_patiently: has_patient, ..surge },
         Phase { cancels: true, ..surge },
         steady(calm_rate, transition),
         steady(calm_rate, phase(1.0)),
@@ -187,15 +202,26 @@ fn check_limits(load: Load, nodes: Nodes, limits: Limits, row: &mut Row) -> Resu
         );
     }
     row.note(format!("server CPU {:.2}", timeouts.cpu));
-    row.require(timeouts.patient_grants + cancels.patient_grants == 1, "patient request");
+    let patient_grants = timeouts.patient_grants + cancels.patient_grants;
+    row.require(patient_grants == u32::from(has_patient), "patient request");
     Ok(())
 }
 
-fn measure_ideal(load: Load, phases: &[Phase]) -> Result<Vec<Figures>> {
-    cores::apart(
+fn steady(rate: f64, length: Duration) -> Phase {
+    Phase { rate, length, cancels: false, starts_patiently: false }
+}
+
+/// Returns the grants per second of an ideal queue. Each of its waiters needs a connection, so they
+/// give up after [`IDEAL_TIMEOUT_MAX`].
+fn measure_ideal(load: Load) -> Result<f64> {
+    let timeout = load.timeout.min(IDEAL_TIMEOUT_MAX);
+    let load = Load { timeout, timeout_spread: Duration::ZERO, ..load };
+    let phases = [steady(load.rate, timeout + phase(0.3)), steady(load.rate, phase(2.0))];
+    let figures = cores::apart(
         || Ok([Server::start()?]),
-        |servers| surge::run(load, &servers, phases, Ideal::connect(load, &servers[0])),
-    )
+        |servers| surge::run(load, &servers, &phases, Ideal::connect(load, &servers[0])),
+    )?;
+    Ok(figures[1].rate)
 }
 
 fn is_owner(server: &Server) -> bool {

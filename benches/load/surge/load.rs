@@ -21,6 +21,8 @@ pub struct Load {
     pub names: usize,
     pub hold: Duration,
     pub timeout: Duration,
+    /// The range below `timeout` over which the requests' timeouts are spread evenly.
+    pub timeout_spread: Duration,
     /// The requests per second during a surge.
     pub rate: f64,
 }
@@ -32,6 +34,7 @@ pub const KEYS: Load = Load {
     names: 50,
     hold: Duration::from_millis(20),
     timeout: Duration::from_millis(200),
+    timeout_spread: Duration::ZERO,
     rate: 5000.0,
 };
 pub const PATIENT_KEYS: Load = Load { timeout: Duration::from_secs(1), ..KEYS };

@@ -3,7 +3,6 @@
 use std::future::Future;
 
 use quorlock::{AcquireError, Fencing, Locker};
-use tokio::runtime::Handle;
 
 use super::{
     Contender, Outcome, Request,
@@ -20,8 +19,7 @@ impl Lockers {
     pub async fn connect(load: Load, urls: &[String]) -> Result<Self> {
         let mut lockers = Vec::new();
         for _ in 0..load.lockers {
-            let builder = Locker::builder().nodes(urls).runtime(Handle::current());
-            lockers.push(builder.connect_async().await?);
+            lockers.push(Locker::connect_async(urls).await?);
         }
         Ok(Self { kind: load.kind, lockers })
     }

@@ -98,7 +98,7 @@ struct Run<C> {
 }
 
 /// A timeout that outlasts every run.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_secs(600);
 
 /// Runs `phases` without a break on the contender from `connect`, and returns the figures of each.
 /// The neighbour uses `servers[0]`. Fails if exclusion is violated or a request fails otherwise
@@ -138,11 +138,13 @@ impl<C: Contender> Run<C> {
         for (serial, offset) in (first..).zip(offsets) {
             sleep_until(start + Duration::from_nanos(offset)).await;
             let is_patient = phase.starts_patiently && serial == first;
+            let spread = self.load.timeout_spread.as_nanos() as u64;
+            let timeout = self.load.timeout - Duration::from_nanos(random.below(spread + 1));
             let request = Request {
                 serial,
                 client: random.below(self.load.lockers as u64) as usize,
                 name: random.below(self.load.names as u64) as usize,
-                timeout: if is_patient { PATIENCE } else { self.load.timeout },
+                timeout: if is_patient { PATIENCE } else { timeout },
                 is_cancelled: phase.cancels && random.below(2) == 0,
             };
             spawn_local(self.clone().serve(request));
