@@ -180,9 +180,7 @@ impl Waiting<'_> {
                     results.set_all(node, Status::Open);
                     results.replies += 1;
                 }
-                // Reconnecting does not cure a permanent error, so the waiter must not rely on it.
-                _ if !is_ready && waiter.failing.contains(node) => {}
-                _ if !is_ready => results.set_all(node, Status::Disconnected),
+                _ if !is_ready => results.set_all(node, waiter.status_of_disconnected(node)),
                 Some(left) => results.set_all(node, Status::Quarantined { until: now.after(left) }),
                 None if skipped.contains(node) => {}
                 None => asked.insert(node),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    availability::NodeReport,
+    availability::{NodeReport, Status},
     check_results::CheckResults,
     history::{PATIENCE_MIN, RetryHistory},
     holders::KnownHolders,
@@ -134,6 +134,12 @@ impl Waiter {
 
     pub(super) fn is_polling(&self) -> bool {
         matches!(self.state, State::Polling(_))
+    }
+
+    /// Returns what the waiter may expect of the disconnected `node`. A failing node may reconnect
+    /// endlessly, so that wakes no waiter, and none may wait for it.
+    pub(super) fn status_of_disconnected(&self, node: NodeId) -> Status {
+        if self.failing.contains(node) { Status::Unknown } else { Status::Disconnected }
     }
 
     /// Returns how long to wait for the remaining nodes after some have reported a turn or a grant.

@@ -12,7 +12,7 @@ use quorlock::{
 };
 use test_support::world::{Command, World, ms, queue_call, secs, spec, ttl};
 
-use super::{in_both_modes, world_with};
+use super::{in_both_modes, patient, world_with};
 
 /// A duration longer than any other delay in these tests.
 const LONG: Duration = Duration::from_secs(200);
@@ -156,6 +156,27 @@ fn waiter_that_found_all_nodes_down_retries_when_they_return() {
         let grant = world.granted();
         assert_eq!(grant.attempt.number(), 2);
     });
+}
+
+/// A reconnect does not wake a waiter that has last had errors from the node, so it must keep
+/// polling. A cluster's router answers with errors while a master stalls, and then reconnects.
+#[test]
+fn waiter_keeps_polling_nodes_that_fail_and_then_disconnect() {
+    for nodes in [1, 3] {
+        in_both_modes(nodes, |mut world| {
+            for node in &mut world.nodes {
+                node.instead = Some(Box::new(|_| Some(b"-BUSY Redis is busy\r\n".into())));
+            }
+            world.acquire(patient(&world));
+            world.live(ms(500));
+            for node in 0..nodes {
+                world.nodes[node].instead = None;
+                world.cut(node);
+            }
+            world.live(ms(300));
+            world.granted();
+        });
+    }
 }
 
 /// The nodes reconnect at once, but cannot vote until any locks that they lost have expired.
