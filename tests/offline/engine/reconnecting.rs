@@ -1,8 +1,9 @@
 //! When a locker connects to a port that is silent, slow or refusing, and when it has recovered.
 //!
-//! The engine and a `Redial` decide. [`Outage`] stands in for the driver and the port.
+//! The engine and a `Redial` decide. [`Outage`] stands in for the driver and the port. The runbook
+//! is the section "Reconnecting" of `docs/operating.md`.
 
-use std::{fmt::Write, io, time::Duration};
+use std::{io, ops::Range, time::Duration};
 
 use quorlock::internal::{
     LateHandshake,
@@ -16,51 +17,77 @@ use test_support::world::{CONNECT_TIMEOUT, World, ms, secs, spec, ttl, watched};
 
 use self::{Caller::*, Port::*, Transport::*};
 
-/// Each row ends with the seconds at which connections start, and at which the node is ready.
-#[rustfmt::skip]
-const TIMELINES: &[(Transport, Port, Caller, &str)] = &[
-    (Plain, Silent(3400), Idle, "0.0 1.0 3.0 7.0 -> 7.0"),
-    (Plain, Silent(3400), Holder, "0.0 1.0 3.0 6.3 -> 6.3"),
-    (Plain, Silent(3400), Sparse, "0.0 1.0 2.0 3.0 4.0 -> 4.0"),
-    (Plain, Silent(3400), Constant, "0.0 1.0 2.0 3.0 4.0 -> 4.0"),
-    (Plain, Silent(20400), Idle, "0.0 1.0 3.0 7.0 14.1 21.9 -> 21.9"),
-    (Plain, Silent(20400), Holder, "0.0 1.0 3.0 6.3 9.3 11.8 14.1 16.0 17.7 19.2 20.2 21.4 -> 21.4"),
-    (Plain, Silent(20400), Sparse, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.0 12.4 13.9 15.7 17.6 19.8 20.8 -> 20.8"),
-    (Plain, Silent(20400), Constant, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.2 12.7 14.2 16.0 18.0 20.2 22.7 -> 22.7"),
-    (Plain, Slow(2500), Idle, "0.0 1.0 -> 3.5"),
-    (Plain, Slow(2500), Holder, "0.0 1.0 -> 3.5"),
-    (Plain, Slow(2500), Sparse, "0.0 1.0 2.0 -> 4.5"),
-    (Plain, Slow(2500), Constant, "0.0 1.0 2.0 -> 4.5"),
-    (Plain, Refusing(3400), Idle, "0.0 0.0 0.1 0.2 0.5 1.2 1.9 2.7 3.4 3.9 -> 3.9"),
-    (Plain, Refusing(3400), Holder, "0.0 0.0 0.1 0.2 0.4 0.5 0.7 1.0 1.2 1.3 1.6 1.7 1.9 2.0 2.3 2.5 2.7 2.9 3.1 3.3 3.5 -> 3.5"),
-    (Plain, Refusing(3400), Sparse, "0.0 0.0 0.1 0.2 0.5 1.3 2.1 2.7 3.4 -> 3.4"),
-    (Plain, Refusing(3400), Constant, "0.0 0.0 0.1 0.2 0.5 1.3 2.0 2.5 3.2 3.8 -> 3.8"),
-    (Tls, Silent(3400), Idle, "0.0 1.0 5.0 -> 5.0"),
-    (Tls, Silent(3400), Holder, "0.0 1.0 4.0 -> 4.0"),
-    (Tls, Silent(3400), Sparse, "0.0 1.0 2.0 3.0 4.0 -> 4.0"),
-    (Tls, Silent(3400), Constant, "0.0 1.0 2.0 3.0 4.0 -> 4.0"),
-    (Tls, Silent(20400), Idle, "0.0 1.0 5.0 13.0 21.0 -> 21.0"),
-    (Tls, Silent(20400), Holder, "0.0 1.0 4.0 6.0 8.0 10.0 12.0 14.0 15.0 16.0 17.0 18.0 19.0 20.0 21.0 -> 21.0"),
-    (Tls, Silent(20400), Sparse, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.0 12.0 13.0 14.0 15.0 17.0 19.0 20.5 -> 20.5"),
-    (Tls, Silent(20400), Constant, "0.0 1.0 2.0 3.0 4.0 5.0 6.0 7.0 8.0 9.0 10.0 11.0 12.0 13.0 14.0 15.0 17.0 19.0 21.0 -> 21.0"),
-    (Tls, Slow(2500), Idle, "0.0 1.0 -> 5.0"),
-    (Tls, Slow(2500), Holder, "0.0 1.0 -> 5.0"),
-    (Tls, Slow(2500), Sparse, "0.0 1.0 2.0 -> 5.0"),
-    (Tls, Slow(2500), Constant, "0.0 1.0 2.0 -> 5.0"),
-    (Tls, Refusing(3400), Idle, "0.0 0.0 0.1 0.2 0.5 1.2 1.9 2.7 3.4 3.9 -> 4.0"),
-    (Tls, Refusing(3400), Holder, "0.0 0.0 0.1 0.2 0.4 0.5 0.7 1.0 1.2 1.3 1.6 1.7 1.9 2.0 2.3 2.5 2.7 2.9 3.1 3.3 3.5 -> 3.5"),
-];
+const TRANSPORTS: [Transport; 2] = [Plain, Tls];
+const CALLERS: [Caller; 4] = [Idle, Holder, Sparse, Constant];
+const HOLDER_TTL: Duration = secs(30);
+const CALL_TIMEOUT: Duration = ms(500);
+/// The interval of an idle locker, and the time for which a failed call discounts later deadlines.
+const IDLE_INTERVAL: Duration = CONNECT_TIMEOUT.saturating_mul(8);
+/// The time in which the event loop closes a connection and opens the next.
+const SLACK: Duration = TICK.saturating_mul(2);
 
 #[test]
-fn connections_follow_their_timelines() {
-    let mut differences = String::new();
-    for &(transport, port, caller, expected) in TIMELINES {
-        let found = timeline(transport, port, caller);
-        if found != expected {
-            writeln!(differences, "({transport:?}, {port:?}, {caller:?}, {found:?}),").unwrap();
+fn silent_port_gets_connections_at_the_intervals_of_the_runbook() {
+    for_each_caller(|transport, caller| {
+        for silence in (1400..25_000).step_by(1900) {
+            let outage = recover(transport, Silent(silence), caller);
+            let starts = &outage.starts;
+            for pair in starts.windows(2) {
+                let due = outage.next_connection_due(caller, pair[0]);
+                assert!(pair[1] <= due + SLACK, "{:?} is after {due:?}: {starts:?}", pair[1]);
+                assert!(pair[1] >= pair[0] + CONNECT_TIMEOUT, "too soon: {starts:?}");
+            }
+            let served = starts.iter().find(|start| **start >= ms(silence)).unwrap();
+            assert!(outage.elapsed() <= *served + SLACK, "{:?}: {starts:?}", outage.elapsed());
+        }
+    });
+}
+
+#[test]
+fn idle_locker_backs_off_from_a_silent_port() {
+    for transport in TRANSPORTS {
+        let starts = recover(transport, Silent(50_000), Idle).starts;
+        let mut later = starts.windows(2).filter(|pair| pair[0] >= IDLE_INTERVAL).peekable();
+        assert!(later.peek().is_some(), "{starts:?}");
+        assert!(later.all(|pair| pair[1] - pair[0] >= IDLE_INTERVAL * 3 / 4), "{starts:?}");
+    }
+}
+
+/// The earlier connection that stays open shows that the server is only slow, which ends the
+/// replacements.
+#[test]
+fn slow_port_gets_no_connection_after_its_first_answer() {
+    for_each_caller(|transport, caller| {
+        for delay in [1500, 2500, 6500] {
+            let outage = recover(transport, Slow(delay), caller);
+            let starts = &outage.starts;
+            assert!(starts.iter().all(|start| *start <= ms(delay)), "{starts:?}");
+            assert!(outage.elapsed() <= ms(delay) * 2 + SLACK, "{:?}", outage.elapsed());
+        }
+    });
+}
+
+#[test]
+fn refusing_port_is_retried_within_a_second() {
+    for_each_caller(|transport, caller| {
+        let outage = recover(transport, Refusing(8400), caller);
+        let starts = &outage.starts;
+        // A locker with a lock is in a hurry. See `Need::is_urgent`.
+        let longest = if caller == Holder { ms(250) + SLACK } else { secs(1) };
+        assert!(starts.windows(2).all(|pair| pair[1] - pair[0] <= longest), "{starts:?}");
+        let mut later = starts.windows(2).filter(|pair| pair[0] >= secs(1));
+        assert!(later.all(|pair| pair[1] - pair[0] >= ms(100)), "no backoff: {starts:?}");
+        assert!(outage.elapsed() <= ms(8400) + longest, "{:?}", outage.elapsed());
+    });
+}
+
+fn for_each_caller(test: impl Fn(Transport, Caller)) {
+    for transport in TRANSPORTS {
+        for caller in CALLERS {
+            println!("{transport:?}, {caller:?}");
+            test(transport, caller);
         }
     }
-    assert!(differences.is_empty(), "these timelines have changed:\n{differences}");
 }
 
 #[test]
@@ -81,7 +108,7 @@ fn pending_release_does_not_delay_the_connection_for_a_call() {
 
 /// Makes a call just after a silence of which an eighth is longer than the call waits.
 fn late_call_succeeds_after(event: fn(&mut Outage, LeaseId)) {
-    for transport in [Plain, Tls] {
+    for transport in TRANSPORTS {
         for silence in (40_000..45_500).step_by(550) {
             let mut world = World::new(1);
             let held = world.acquired_by(Spec { ttl: ttl(secs(600)), ..spec("held") }).lease;
@@ -116,7 +143,7 @@ enum Port {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Caller {
     Idle,
-    /// Holds a lock that expires after 30 s.
+    /// Holds a lock that expires after [`HOLDER_TTL`].
     Holder,
     /// Waits for half a second, every ten seconds.
     Sparse,
@@ -124,23 +151,23 @@ enum Caller {
     Constant,
 }
 
-fn timeline(transport: Transport, port: Port, caller: Caller) -> String {
+/// Plays an outage until the node is ready again.
+fn recover(transport: Transport, port: Port, caller: Caller) -> Outage {
     let mut world = World::new(1);
     if caller == Holder {
-        world.acquired_by(Spec { ttl: ttl(secs(30)), ..watched("held") });
+        world.acquired_by(Spec { ttl: ttl(HOLDER_TTL), ..watched("held") });
     }
     let mut outage = Outage::begin(world, transport, port);
     let mut next_call = ms(500);
     while outage.world.ready() == 0 {
         assert!(outage.elapsed() < secs(60), "{transport:?}, {port:?}, {caller:?}: no recovery");
         if matches!(caller, Sparse | Constant) && outage.elapsed() >= next_call {
-            outage.call(ms(500));
-            next_call += if caller == Sparse { secs(10) } else { ms(500) };
+            outage.call(CALL_TIMEOUT);
+            next_call += if caller == Sparse { secs(10) } else { CALL_TIMEOUT };
         }
         outage.tick();
     }
-    let starts = outage.starts.iter().map(|start| format!("{:.1} ", start.as_secs_f64()));
-    format!("{}-> {:.1}", starts.collect::<String>(), outage.elapsed().as_secs_f64())
+    outage
 }
 
 /// A locker whose only connection has broken.
@@ -152,7 +179,10 @@ struct Outage {
     transport: Transport,
     port: Port,
     began_at: Time,
+    /// When each connection started.
     starts: Vec<Duration>,
+    /// The period of each call, from its start to its deadline.
+    calls: Vec<Range<Duration>>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -171,7 +201,16 @@ impl Outage {
         world.cut(0);
         let redial = Redial::new(CONNECT_TIMEOUT, transport == Tls);
         let began_at = world.now;
-        Self { world, redial, link: Link::Closed, transport, port, began_at, starts: Vec::new() }
+        Self {
+            world,
+            redial,
+            link: Link::Closed,
+            transport,
+            port,
+            began_at,
+            starts: Vec::new(),
+            calls: Vec::new(),
+        }
     }
 
     fn elapsed(&self) -> Duration {
@@ -180,7 +219,31 @@ impl Outage {
 
     fn call(&mut self, timeout: Duration) {
         let now = self.world.now;
+        self.calls.push(self.elapsed()..self.elapsed() + timeout);
         self.world.engine.acquire(now, Spec { deadline: Some(now.after(timeout)), ..spec("r") });
+    }
+
+    /// Returns when the runbook demands the connection that follows a silent one from `start`.
+    fn next_connection_due(&self, caller: Caller, start: Duration) -> Duration {
+        let after = |interval: Duration| start + interval.max(CONNECT_TIMEOUT);
+        let mut due = after(IDLE_INTERVAL);
+        if caller == Holder {
+            due = due.min(after(HOLDER_TTL.saturating_sub(start) / 8));
+        }
+        for call in &self.calls {
+            // A call fails at its deadline. A seventh of the outage at `start` is an eighth of the
+            // outage at the next connection.
+            due = due.min(after(start / 7).max(call.end));
+            let follows = |failed: &Range<Duration>| {
+                (failed.end..failed.end + IDLE_INTERVAL).contains(&call.start)
+            };
+            let seen_at = call.start.max(start);
+            let wanted_at = after(call.end.saturating_sub(seen_at) / 4).max(seen_at);
+            if call.contains(&wanted_at) && !self.calls.iter().any(follows) {
+                due = due.min(wanted_at);
+            }
+        }
+        due
     }
 
     fn run_until(&mut self, elapsed: Duration) {
