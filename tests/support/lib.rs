@@ -16,6 +16,8 @@ pub mod child;
 #[cfg(unix)]
 pub mod cluster;
 #[cfg(unix)]
+mod deployment;
+#[cfg(unix)]
 pub mod endpoint;
 #[cfg(unix)]
 pub mod extending;

@@ -63,6 +63,9 @@ struct Shared {
     /// The listening socket, or `None` while the proxy refuses connections.
     listener: Mutex<Option<TcpListener>>,
     script: Mutex<Script>,
+    /// Each text to replace in the server's replies, with its replacement.
+    #[cfg(feature = "internals")]
+    rewrites: Mutex<Vec<(String, String)>>,
     /// Every connection accepted so far, including closed ones.
     connections: Mutex<Vec<Arc<Connection>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -98,6 +101,8 @@ impl Proxy {
             address: listener.local_addr()?,
             listener: Mutex::new(None),
             script: Mutex::new(Box::new(|_| Plan::default())),
+            #[cfg(feature = "internals")]
+            rewrites: Mutex::default(),
             connections: Mutex::default(),
             threads: Mutex::default(),
             stop: AtomicBool::new(false),
@@ -177,6 +182,12 @@ impl Proxy {
     /// Sets the faults to apply to both existing and new connections.
     pub fn set_live(&self, plan: Plan) {
         self.shared.set_live(plan);
+    }
+
+    /// Replaces `text` in the server's replies, unless it is split between two reads. A server then
+    /// seems to announce another address, but only to the clients of this proxy.
+    pub fn rewrite(&self, text: String, replacement: String) {
+        lock(&self.shared.rewrites).push((text, replacement));
     }
 
     /// Closes the listening socket, so that new connections are refused.

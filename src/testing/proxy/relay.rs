@@ -138,6 +138,8 @@ impl Relay {
             self.connection.chunks.fetch_add(1, Ordering::SeqCst);
             let flow = self.flow();
             let bytes = buffer[..len].into();
+            #[cfg(feature = "internals")]
+            let bytes = if self.direction == 1 { self.rewrite(bytes) } else { bytes };
             let delay = flow.delay;
             let chunk = Chunk { bytes, due: Instant::now() + delay, delay, cut: None };
             #[cfg(feature = "internals")]
@@ -149,6 +151,18 @@ impl Relay {
                 return;
             }
         }
+    }
+
+    /// Applies the proxy's [rewrites](super::Proxy::rewrite) to `bytes`.
+    #[cfg(feature = "internals")]
+    fn rewrite(&self, bytes: Box<[u8]>) -> Box<[u8]> {
+        let mut bytes = bytes.into_vec();
+        for (text, replacement) in lock(&self.shared.rewrites).iter() {
+            while let Some(at) = bytes.windows(text.len()).position(|it| it == text.as_bytes()) {
+                bytes.splice(at..at + text.len(), replacement.bytes());
+            }
+        }
+        bytes.into()
     }
 
     /// Writes the queued chunks to `to` when they are due.

@@ -2,7 +2,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::{ms, random::Random};
+use crate::{deployment::Nodes, ms, random::Random};
 
 /// Enough to save most of the servers' start-up time, and few enough that all holders can react to
 /// the event at once.
@@ -35,14 +35,6 @@ pub(super) enum Event {
     Delete,
     Eviction,
     Close,
-}
-
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Nodes {
-    One,
-    Three,
-    Sentinel,
-    Cluster,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

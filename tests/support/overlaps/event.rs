@@ -9,14 +9,14 @@ use std::{
 
 use quorlock::testing::{Answer, Data, Server};
 
-use super::{
-    act::{Act, Event, Nodes},
-    stage::{SERVICE, Stage, run},
+use super::act::{Act, Event};
+use crate::{
+    deployment::{Deployment, Nodes, SERVICE, run},
+    eventually, info, on_all,
 };
-use crate::{eventually, info, on_all};
 
 /// Takes the snapshot or stops the replication, so that the event loses all later writes.
-pub(super) fn prepare(act: &Act, stage: &Stage) {
+pub(super) fn prepare(act: &Act, stage: &Deployment) {
     if act.event == Event::SnapshotRestart {
         on_all(&stage.masters, &["SAVE"]);
     }
@@ -28,7 +28,7 @@ pub(super) fn prepare(act: &Act, stage: &Stage) {
 }
 
 /// Causes the event of `act`. `keys` are those of the held locks.
-pub(super) fn cause(act: &Act, stage: &mut Stage, keys: &[&str]) {
+pub(super) fn cause(act: &Act, stage: &mut Deployment, keys: &[&str]) {
     match act.event {
         Event::SlowWork | Event::Close => {}
         Event::EmptyRestart | Event::SnapshotRestart => {
@@ -58,7 +58,7 @@ fn restart(server: &mut Server) {
     server.restart(Data::Keep).expect("the server restarts");
 }
 
-fn promote(nodes: Nodes, stage: &mut Stage) {
+fn promote(nodes: Nodes, stage: &mut Deployment) {
     let replica = stage.replica.take().expect("a promotion has a replica");
     let mut old = mem::replace(&mut stage.masters[0], replica);
     old.kill().expect("the server stops");

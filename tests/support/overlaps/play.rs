@@ -19,10 +19,13 @@ use super::{
     act::Act,
     event,
     scene::{Rival, Scene, Snapshot, TAG},
-    stage::{Stage, keys},
+    stage::{self, keys},
     workers::{Work, compete, connect, work},
 };
-use crate::{block_on, ms, poll_slowly, scenes::sleep_until, secs, stalls::longest_stall};
+use crate::{
+    block_on, deployment::Deployment, ms, poll_slowly, scenes::sleep_until, secs,
+    stalls::longest_stall,
+};
 
 /// What happened in one scene.
 pub(super) struct Record {
@@ -50,7 +53,7 @@ struct Shared {
     start: Instant,
     urls: Vec<String>,
     /// Locked for writing from the start until the event is over.
-    stage: RwLock<Stage>,
+    stage: RwLock<Deployment>,
     /// Locked for writing while no rival may make a new request.
     pause: RwLock<()>,
 }
@@ -68,7 +71,7 @@ const LOOK_INTERVAL: Duration = ms(500);
 
 /// Returns a record of each scene, and the longest stall of the machine during the event.
 pub(super) fn play(act: &Act, scenes: &[&Scene]) -> (Vec<Record>, Duration) {
-    let stage = Stage::start(act);
+    let stage = stage::start(act);
     let casts = take_locks(act, scenes, &stage);
     let held: Vec<_> = casts.iter().flat_map(|cast| cast.keys.clone()).collect();
     let held: Vec<_> = held.iter().map(String::as_str).collect();
@@ -94,7 +97,7 @@ pub(super) fn play(act: &Act, scenes: &[&Scene]) -> (Vec<Record>, Duration) {
 }
 
 /// Connects the lockers once the new servers grant locks, and lets the holders acquire theirs.
-fn take_locks(act: &Act, scenes: &[&Scene], stage: &Stage) -> Vec<Cast> {
+fn take_locks(act: &Act, scenes: &[&Scene], stage: &Deployment) -> Vec<Cast> {
     let first = connect(&stage.urls).expect("the servers are healthy");
     poll_slowly("the servers grant a lock", || {
         first.lock(format!("{TAG}warm-up")).try_acquire().is_ok()
@@ -116,7 +119,7 @@ fn take_locks(act: &Act, scenes: &[&Scene], stage: &Stage) -> Vec<Cast> {
     casts
 }
 
-fn await_waiters(scenes: &[&Scene], stage: &Stage, deadline: Instant) {
+fn await_waiters(scenes: &[&Scene], stage: &Deployment, deadline: Instant) {
     for scene in scenes.iter().filter(|scene| scene.rival == Rival::Waiter) {
         let queue = format!("{}*:wait-queue*", scene.name);
         let is_queued = || stage.masters.iter().all(|master| !keys(master, &queue).is_empty());
@@ -127,7 +130,12 @@ fn await_waiters(scenes: &[&Scene], stage: &Stage, deadline: Instant) {
 }
 
 /// Causes the event, with a pause of the tries if it is a deletion, and returns its period.
-fn cause_event(act: &Act, stage: &mut Stage, held: &[&str], shared: &Shared) -> Range<Duration> {
+fn cause_event(
+    act: &Act,
+    stage: &mut Deployment,
+    held: &[&str],
+    shared: &Shared,
+) -> Range<Duration> {
     let pause = act.event.is_deletion().then(|| shared.pause.write().unwrap());
     if pause.is_some() {
         thread::sleep(PAUSE_BEFORE);
@@ -200,7 +208,7 @@ fn play_scene(act: &Act, scene: &Scene, cast: Cast, shared: &Shared) -> Record {
 }
 
 /// Waits for the next look, and returns those of the `held` keys that exist, with their nodes.
-fn look(stage: &Stage, scene: &Scene, held: &BTreeSet<String>) -> BTreeSet<String> {
+fn look(stage: &Deployment, scene: &Scene, held: &BTreeSet<String>) -> BTreeSet<String> {
     thread::sleep(LOOK_INTERVAL);
     let mut found = BTreeSet::new();
     for (node, master) in stage.masters.iter().enumerate() {

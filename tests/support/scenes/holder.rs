@@ -8,13 +8,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{LockGuard, Locker, testing::Server};
+use quorlock::{LockGuard, Locker};
 
 use super::{
     FOREVER, HOLD,
     kind::Kind,
     scene::{HEAD_START, Holder, Wait},
     sleep_until,
+    stage::Stage,
 };
 use crate::{kinds::key_of, on_all, send};
 
@@ -46,7 +47,7 @@ pub(super) enum Freed {
 
 impl Held {
     /// Takes the lock of `wait` through `locker`, shortly before the scene starts.
-    pub(super) fn take(wait: &Wait, locker: &Locker, servers: &[Server]) -> Self {
+    pub(super) fn take(wait: &Wait, locker: &Locker, stage: &Stage<'_>) -> Self {
         let take = |ttl: Duration| {
             wait.kind.blocker(locker, &wait.name).ttl(ttl).acquire().expect("a free lock")
         };
@@ -68,7 +69,10 @@ impl Held {
                 let guard = take(FOREVER);
                 let key = key_of(&guard).to_owned();
                 guard.release().expect("the nodes are healthy");
-                on_all(servers, &["SET", &key, "foreign", "PX", &FOREVER.as_millis().to_string()]);
+                on_all(
+                    stage.masters_of(&key),
+                    &["SET", &key, "foreign", "PX", &FOREVER.as_millis().to_string()],
+                );
                 State::ForeignKey(key)
             }
         };
@@ -76,7 +80,7 @@ impl Held {
     }
 
     /// Gives up the lock when `wait` says so, in a scene that has begun at `start`.
-    pub(super) fn give_up(&mut self, wait: &Wait, start: Instant, servers: &[Server]) -> Freed {
+    pub(super) fn give_up(&mut self, wait: &Wait, start: Instant, stage: &Stage<'_>) -> Freed {
         match &self.state {
             State::Free => return Freed::Always,
             State::Expiring(period) => return Freed::Within(period.clone()),
@@ -88,7 +92,8 @@ impl Held {
         match std::mem::replace(&mut self.state, State::Free) {
             State::Guard(guard) => drop(guard),
             State::ForeignKey(key) => {
-                self.releases = servers.iter().map(|server| send(server, &["DEL", &key])).collect();
+                let masters = stage.masters_of(&key);
+                self.releases = masters.iter().map(|server| send(server, &["DEL", &key])).collect();
             }
             State::Free | State::Expiring(_) => unreachable!("these need no release"),
         }

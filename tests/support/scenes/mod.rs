@@ -1,7 +1,8 @@
 //! Checks waits against the clock, in seeded scenes on real servers.
 //!
 //! A scene combines a fault that ends, a lasting delay, other traffic of the same locker, and
-//! several waits. Each wait must keep these promises:
+//! several waits. It plays on one node, three nodes, a Sentinel node or a cluster. Each wait must
+//! keep these promises:
 //!
 //! - A timeout comes within 0.15 s of its deadline.
 //! - A lock that becomes free in good time, or that others pass around, is acquired within 0.5 s,

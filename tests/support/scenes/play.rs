@@ -7,7 +7,7 @@ use std::{
     time::Instant,
 };
 
-use quorlock::{AcquireError, Locker, testing::Server};
+use quorlock::{AcquireError, Locker};
 
 use super::{
     FOREVER, HOLD,
@@ -50,7 +50,7 @@ pub(super) struct Request {
 #[derive(Clone, Copy)]
 struct Cast<'a> {
     start: Instant,
-    servers: &'a [Server],
+    stage: &'a Stage<'a>,
     /// The lockers of rivals and earlier waiters, which have a long node timeout.
     others: &'a [Locker; 2],
 }
@@ -66,14 +66,13 @@ impl Drop for SetOnDrop<'_> {
 
 pub(super) fn play(scene: &Scene) -> Record {
     let stage = &Stage::start(scene);
-    let servers = &stage.servers[..];
-    let others = &[(); 2].map(|()| patient_shared(stage.servers.tcp_urls()));
-    let holder = unhurried().nodes(stage.servers.tcp_urls()).connect().expect("healthy nodes");
+    let others = &[(); 2].map(|()| patient_shared(&stage.direct_urls));
+    let holder = unhurried().nodes(&stage.direct_urls).connect().expect("healthy nodes");
     let _stuck = traffic::hold_stuck_locks(scene, &holder);
     let is_over = &AtomicBool::new(false);
     thread::scope(|scope| {
         let ending = SetOnDrop(is_over);
-        let held: Vec<_> = scene.waits.iter().map(|it| Held::take(it, &holder, servers)).collect();
+        let held: Vec<_> = scene.waits.iter().map(|it| Held::take(it, &holder, stage)).collect();
         if !scene.is_delay_new {
             begin_delay(scope, stage, is_over);
         }
@@ -82,7 +81,7 @@ pub(super) fn play(scene: &Scene) -> Record {
         }
         let lockers = connect(scene, stage);
         let start = Instant::now();
-        let cast = Cast { start, servers, others };
+        let cast = Cast { start, stage, others };
         let probe = |port| scope.spawn(move || probe::run(port, is_over));
         let probes: Vec<_> = stage.ports().into_iter().map(probe).collect();
         let busy_locker = lockers[0].clone();
@@ -115,17 +114,15 @@ pub(super) fn play(scene: &Scene) -> Record {
 
 fn begin_delay<'s>(scope: &'s Scope<'s, '_>, stage: &'s Stage<'_>, is_over: &'s AtomicBool) {
     stage.begin_delay();
-    for server in stage.servers.iter() {
+    for server in stage.masters() {
         scope.spawn(|| stage.run_neighbour(server, is_over));
     }
 }
 
 /// Returns the locker of each wait, with default settings.
 fn connect(scene: &Scene, stage: &Stage<'_>) -> Vec<Locker> {
-    let urls: Vec<_> =
-        stage.ports().iter().map(|port| format!("redis://127.0.0.1:{port}")).collect();
     let connect = || {
-        let locker = Locker::builder().nodes(&urls).connect_lazily().expect("valid URLs");
+        let locker = Locker::builder().nodes(&stage.urls).connect_lazily().expect("valid URLs");
         if !scene.connects_in_fault {
             locker.ready(FOREVER).expect("healthy nodes");
         }
@@ -155,7 +152,7 @@ impl Cast<'_> {
                 Line::BehindOwnLocker => Some(ask(locker, asks_at - HEAD_START)),
             };
             let own = ask(locker, asks_at);
-            let freed = held.give_up(wait, self.start, self.servers);
+            let freed = held.give_up(wait, self.start, self.stage);
             WaitRecord { freed, own: join(own), ahead: ahead.map(join) }
         })
     }

@@ -28,12 +28,23 @@ pub(super) struct Scene {
     pub(super) waits: Vec<Wait>,
 }
 
-/// The number of nodes, and those that the fault affects.
+/// The nodes, and the servers that the fault affects.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Nodes {
     Single,
     AllOfThree,
     OneOfThree,
+    /// One node that a sentinel monitors. A fault of the network affects the sentinel too.
+    Sentinel,
+    /// One cluster of two masters.
+    WholeCluster,
+    HalfOfCluster,
+}
+
+impl Nodes {
+    pub(super) fn is_cluster(self) -> bool {
+        matches!(self, Self::WholeCluster | Self::HalfOfCluster)
+    }
 }
 
 /// A fault that ends.
@@ -104,10 +115,22 @@ pub(super) enum Line {
     BehindOwnLocker,
 }
 
-// The tables that the seed indexes have 7, 8, 5 and 5 entries. See `Scene::draw`.
-pub(super) const NODES: [Nodes; 7] = {
-    use Nodes::{AllOfThree, OneOfThree, Single};
-    [Single, AllOfThree, Single, OneOfThree, Single, AllOfThree, Single]
+// The tables that the seed indexes have 11, 8, 5 and 5 entries. See `Scene::draw`.
+pub(super) const NODES: [Nodes; 11] = {
+    use Nodes::{AllOfThree, HalfOfCluster, OneOfThree, Sentinel, Single, WholeCluster};
+    [
+        Single,
+        AllOfThree,
+        WholeCluster,
+        Sentinel,
+        OneOfThree,
+        HalfOfCluster,
+        Single,
+        Single,
+        WholeCluster,
+        AllOfThree,
+        Sentinel,
+    ]
 };
 pub(super) const FAULTS: [Fault; 8] = {
     use Fault::{Cut, None, Refusal, ScriptFlush, Silence, SlowLink, Stall, WritePause};
@@ -152,10 +175,11 @@ impl Scene {
         let period = start..start + within(random, ms(200)..ms(3500));
         let delay_max = if delay == Delay::SlowNeighbour { ms(10) } else { ms(6) };
         let patience_max = if traffic == Traffic::RetryLoop { ms(300) } else { secs(2) };
+        let nodes = cycle(&NODES, seed);
         let name = |index| format!("scene-{seed}/wait-{index}");
         Self {
             seed,
-            nodes: cycle(&NODES, seed),
+            nodes,
             fault,
             connects_in_fault,
             slow_round_trip: within(random, ms(50)..ms(600)),
@@ -164,14 +188,16 @@ impl Scene {
             is_delay_new: !connects_in_fault && random.permille(800),
             traffic,
             traffic_patience: within(random, ms(100)..patience_max),
-            waits: (0..WAITS).map(|index| Wait::draw(name(index), &period, random)).collect(),
+            waits: (0..WAITS)
+                .map(|index| Wait::draw(name(index), nodes, &period, random))
+                .collect(),
             period,
         }
     }
 }
 
 impl Wait {
-    fn draw(name: String, period: &Range<Duration>, random: &mut Random) -> Self {
+    fn draw(name: String, nodes: Nodes, period: &Range<Duration>, random: &mut Random) -> Self {
         let recovered = period.end + verdict::RECOVERY;
         let last = recovered + AFTERMATH;
         let holder = random.pick(&HOLDERS);
@@ -190,9 +216,11 @@ impl Wait {
             _ if random.permille(300) => frees_at.max(recovered) + secs(10),
             _ => frees_at.max(recovered) + verdict::PROMPT + within(random, ms(300)..ms(1500)),
         };
+        let kind = random.pick(&Kind::ALL);
+        let needs_tag = nodes.is_cluster() && matches!(kind, Kind::Slot | Kind::MultiResource);
         Self {
-            name,
-            kind: random.pick(&Kind::ALL),
+            name: if needs_tag { format!("{{{name}}}") } else { name },
+            kind,
             ttl: secs(random.pick(&[3, 5, 10, 30, 60, 120])),
             holder,
             line: random.pick(&LINES),
@@ -217,6 +245,9 @@ impl fmt::Display for Scene {
             Nodes::Single => ("one node", "it"),
             Nodes::AllOfThree => ("three nodes", "all"),
             Nodes::OneOfThree => ("three nodes", "one"),
+            Nodes::Sentinel => ("a Sentinel node", "it"),
+            Nodes::WholeCluster => ("a cluster", "both masters"),
+            Nodes::HalfOfCluster => ("a cluster", "one master"),
         };
         let fault = match self.fault {
             Fault::None => "no fault",
