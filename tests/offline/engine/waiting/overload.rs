@@ -415,6 +415,16 @@ fn lasting_delay_does_not_renew_a_severe_overload() {
     assert!(take_joins(&mut world) > LOCKS * 2 / 3);
 }
 
+/// Most commands wait for one or two writes of a slow log, but some find the server idle.
+#[test]
+fn fluctuating_delay_does_not_renew_a_severe_overload() {
+    let mut world = severely_overloaded();
+    for length in [ms(14), LATE, ms(14), ms(2), ms(16)].into_iter().cycle().take(45) {
+        measure(&mut world, length);
+    }
+    assert!(take_joins(&mut world) > LOCKS * 2 / 3);
+}
+
 /// If the surge goes on, their joins must not stall the nodes before the replies can show that.
 #[test]
 fn requests_join_gradually_when_a_severe_overload_ends() {
