@@ -44,8 +44,8 @@ pub const SURGES: &[Target] = &[
     ("surge-plain-three", |row| check(on_three(KEYS), Three, 0.7, row)),
     ("surge-plain-three-names-short", |row| many_names(MANY_NAMES, row)),
     ("surge-plain-three-names-mixed", |row| many_names(MIXED_TIMEOUTS, row)),
-    ("surge-plain-three-names-patient", |row| many_names(PATIENT_NAMES, row)),
-    ("surge-plain-three-names-default", |row| many_names(DEFAULT_TIMEOUTS, row)),
+    ("surge-plain-three-names-patient", |row| long_waits(PATIENT_NAMES, row)),
+    ("surge-plain-three-names-default", |row| long_waits(DEFAULT_TIMEOUTS, row)),
     ("surge-fenced-three", |row| check(on_three(FENCED), Three, 0.7, row)),
     ("surge-readers-three", |row| check(on_three(READERS), Three, 0.7, row)),
     ("surge-permits-three", |row| check(on_three(PERMITS), Three, 0.7, row)),
@@ -73,8 +73,8 @@ const MIXED_TIMEOUTS: Load = Load {
     timeout_spread: Duration::from_millis(950),
     ..MANY_NAMES
 };
-const PATIENT_NAMES: Load = Load { timeout: Duration::from_secs(3), ..MANY_NAMES };
-const DEFAULT_TIMEOUTS: Load = Load { timeout: Duration::from_secs(30), ..MANY_NAMES };
+const PATIENT_NAMES: Load = Load { timeout: Duration::from_secs(3), rate: 1500.0, ..MANY_NAMES };
+const DEFAULT_TIMEOUTS: Load = Load { timeout: Duration::from_secs(30), ..PATIENT_NAMES };
 
 /// The cores that the futile requests of [`full_core`] would take. A server without the
 /// budget survives somewhat more than one, because a backlog makes each request cheaper.
@@ -156,6 +156,12 @@ fn many_names(load: Load, row: &mut Row) -> Result<()> {
         ..Limits::calibrated(0.7)
     };
     check_limits(Load { rate, ..load }, Three, limits, row)
+}
+
+/// Checks a surge over many names that lasts for seconds before its first waiter gives up. No locker
+/// holds back a request until then, so the servers must be able to queue the whole demand.
+fn long_waits(load: Load, row: &mut Row) -> Result<()> {
+    check(load, Three, 0.8, row)
 }
 
 /// Checks that `load` on `nodes` gets `ratio_min` of the ideal queue's grants.
