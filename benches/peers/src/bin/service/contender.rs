@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorlock::{Fencing, KeepAlive, Locker, RestartGuard};
 use rslock::LockManager;
-use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 
 use crate::{
     Result,
@@ -22,13 +22,13 @@ pub enum Contender {
     Floor,
     Rslock,
     Default,
-    Runtime,
+    Thread,
     Payment,
 }
 
 impl Contender {
     pub const ALL: [Self; 6] =
-        [Self::NoLock, Self::Floor, Self::Rslock, Self::Default, Self::Runtime, Self::Payment];
+        [Self::NoLock, Self::Floor, Self::Rslock, Self::Default, Self::Thread, Self::Payment];
 
     pub fn by_name() -> [(&'static str, Self); 6] {
         Self::ALL.map(|contender| (contender.name(), contender))
@@ -40,7 +40,7 @@ impl Contender {
             Self::Floor => "floor",
             Self::Rslock => "rslock",
             Self::Default => "default",
-            Self::Runtime => "runtime",
+            Self::Thread => "thread",
             Self::Payment => "payment",
         }
     }
@@ -52,7 +52,9 @@ impl Contender {
             Self::Floor => return Ok(Client::Floor(Floor::connect(urls).await?)),
             Self::Rslock => return Ok(Client::Rslock(LockManager::new(urls.to_vec()))),
             Self::Default => builder,
-            Self::Runtime => builder.runtime(Handle::current()),
+            Self::Thread => {
+                return Ok(Client::Quorlock(spawn_blocking(|| builder.connect()).await??));
+            }
             Self::Payment => builder
                 .keep_alive(KeepAlive::default())
                 .restart_guard(RestartGuard::Always)

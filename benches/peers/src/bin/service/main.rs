@@ -5,7 +5,7 @@
 //! | Argument | Values (default: all) |
 //! | --- | --- |
 //! | `cases=` | the names in `case.rs` and `tail.rs` |
-//! | `contenders=` | `none`, `floor`, `rslock`, `default`, `runtime`, `payment` |
+//! | `contenders=` | `none`, `floor`, `rslock`, `default`, `thread`, `payment` |
 //! | `seconds=` | the measured time per case and contender; by default set by each case |
 //! | `--test` | only checks that everything runs |
 //!

@@ -45,7 +45,7 @@ impl Report {
             }
             if let Some(rslock) = rslock
                 && case.condition == Condition::Distant
-                && matches!(figures.contender, Contender::Default | Contender::Runtime)
+                && matches!(figures.contender, Contender::Default | Contender::Thread)
             {
                 let ratio = ratio(figures.acquires.median(), rslock.acquires.median());
                 self.distant_ratios.push(format!("{ratio:.2} for {}", figures.contender.name()));
@@ -70,8 +70,8 @@ impl Report {
         section.paragraph(format!(
             "- **floor** uses no library, and gives each request its own tokio sockets.\n\
              - **rslock** is another Redlock crate, with its default settings.\n\
-             - **default** is quorlock's `Locker` with its default settings.\n\
-             - **runtime** is a `Locker` with `Builder::runtime`.\n\
+             - **default** is quorlock's `Locker` with its default settings and the `tokio` feature.\n\
+             - **thread** leaves the I/O to its background thread, as without that feature.\n\
              - **payment** is a `Locker` with keep-alive, fencing, `RestartGuard::Always` and a \
              {} s TTL.",
             PAYMENT_TTL.as_secs()

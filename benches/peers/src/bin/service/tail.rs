@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-const CONTENDERS: [Contender; 3] = [Contender::Rslock, Contender::Default, Contender::Runtime];
+const CONTENDERS: [Contender; 3] = [Contender::Rslock, Contender::Default, Contender::Thread];
 const HOLD: Duration = Duration::from_millis(1);
 /// rslock's default delay between attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
