@@ -73,7 +73,7 @@ const MIXED_TIMEOUTS: Load = Load {
     timeout_spread: Duration::from_millis(950),
     ..MANY_NAMES
 };
-const PATIENT_NAMES: Load = Load { timeout: Duration::from_secs(3), rate: 1500.0, ..MANY_NAMES };
+const PATIENT_NAMES: Load = Load { timeout: Duration::from_secs(3), rate: 2000.0, ..MANY_NAMES };
 const DEFAULT_TIMEOUTS: Load = Load { timeout: Duration::from_secs(30), ..PATIENT_NAMES };
 
 /// The cores that the futile requests of [`full_core`] would take. A server without the
@@ -88,6 +88,9 @@ const DEMAND_MIN: f64 = 0.9;
 const OUTAGES_MAX: f64 = 0.01;
 /// The longest median time of a neighbour's read.
 const NEIGHBOUR_MAX: Duration = Duration::from_millis(5);
+/// The same for many names. The backlog must grow to this before the lockers hold back requests for
+/// other locks.
+const NEIGHBOUR_MAX_MANY_NAMES: Duration = Duration::from_millis(25);
 /// The factor by which cancels may lower the grants of `lock_all`. Its first waiter is always about
 /// to be cancelled, which it cannot foresee, and needs two round trips to use its turn.
 const CANCELLED_CLAIMS: f64 = 0.75;
@@ -149,8 +152,7 @@ fn full_core(row: &mut Row) -> Result<()> {
 fn many_names(load: Load, row: &mut Row) -> Result<()> {
     let rate = saturation::rate(load, Three, MANY_NAMES_WASTE)?;
     let limits = Limits {
-        // The backlog must grow to 25 ms before the lockers hold back requests for other locks.
-        neighbour_max: Duration::from_millis(25),
+        neighbour_max: NEIGHBOUR_MAX_MANY_NAMES,
         // A hold outlasts a timeout, so even an ideal queue serves only 0.8 of the calm demand.
         recovery_min: 0.75,
         ..Limits::calibrated(0.7)
@@ -161,7 +163,8 @@ fn many_names(load: Load, row: &mut Row) -> Result<()> {
 /// Checks a surge over many names that lasts for seconds before its first waiter gives up. No locker
 /// holds back a request until then, so the servers must be able to queue the whole demand.
 fn long_waits(load: Load, row: &mut Row) -> Result<()> {
-    check(load, Three, 0.8, row)
+    let limits = Limits { neighbour_max: NEIGHBOUR_MAX_MANY_NAMES, ..Limits::usual(0.8) };
+    check_limits(on_three(load), Three, limits, row)
 }
 
 /// Checks that `load` on `nodes` gets `ratio_min` of the ideal queue's grants.
