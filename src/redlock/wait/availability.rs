@@ -143,9 +143,7 @@ impl NodeReport {
         };
         Some(match self.doubted_at {
             Some(at) => at.after(backup_delay(place)),
-            None if place.is_subscribed => {
-                at.after(backup_delay(place) + BACKUP_STEP * place.is_managed.into())
-            }
+            None if place.is_subscribed => at.after(watch_delay(place)),
             None => at,
         })
     }
@@ -202,6 +200,17 @@ fn will_be_called(place: Place) -> bool {
 /// Returns how long a waiter relies on the waiters ahead of it to keep the queue moving.
 pub(super) fn backup_delay(place: Place) -> Duration {
     BACKUP_STEP * place.position.into()
+}
+
+/// Returns how long a subscribed waiter relies on notices before it tracks the key.
+fn watch_delay(place: Place) -> Duration {
+    match place.state {
+        _ if !place.is_managed => backup_delay(place),
+        // Such a holder serves the queue unless its key is deleted, and each handoff costs a tracking
+        // waiter a join. With the square of the position, a queue of any length causes few of them.
+        State::Held => BACKUP_STEP + backup_delay(place) * place.position.into(),
+        State::Listed | State::Reserved | State::Turn => BACKUP_STEP + backup_delay(place),
+    }
 }
 
 /// Returns `true` if two reported expiry times can be the same, given that a report can be late by

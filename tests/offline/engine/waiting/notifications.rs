@@ -233,6 +233,16 @@ fn subscribed_waiter_checks_as_soon_as_it_finds_a_reservation_gone() {
     assert_eq!(joins_within(ms(1660), "reserved 10 300 3"), 2);
 }
 
+/// Each handoff would cost a tracking waiter a join.
+#[test]
+fn waiters_far_behind_a_holder_from_the_queue_track_its_key_late() {
+    for (position, tracks_at) in [(0, 150), (1, 300), (2, 750), (5, 3900)] {
+        let notice = format!("held {position} 10000 3");
+        assert_eq!(joins_within(ms(tracks_at - 10), &notice), 1, "{position}");
+        assert!(joins_within(ms(tracks_at + 10), &notice) > 1, "{position}");
+    }
+}
+
 /// These nodes pass the handshake's test for tracking, but reject a command that a waiter needs.
 #[test]
 fn waiter_polls_nodes_that_reject_opt_in_tracking() {
