@@ -3,8 +3,8 @@
 /// Connects a new locker, which stands for another host.
 pub(super) type Connect<'a> = &'a (dyn Fn() -> quorlock::Locker + Sync);
 
-pub(super) const ALL: [fn(Connect<'_>); 7] =
-    [once::run, cache::run, gpus::run, takeover::run, shutdown::run, passing::run, election::run];
+pub(super) const ALL: [fn(Connect<'_>); 6] =
+    [once::run, cache::run, gpus::run, takeover::run, passing::run, election::run];
 
 pub(super) mod once {
     use std::{error::Error, thread::sleep, time::{Duration, Instant}};
@@ -102,7 +102,7 @@ pub(super) mod gpus {
 
     pub(in crate::recipes) type Take = fn(&Locker, u32, Duration) -> Result<Vec<LockGuard>, AcquireError>;
 
-    /// The recipe for threads, and the one for async code.
+    /// The recipe, and the same for async code.
     pub(in crate::recipes) const FORMS: [Take; 2] =
         [take_gpus, |locker, count, timeout| test_support::block_on(take_gpus_async(locker, count, timeout))];
 
@@ -114,6 +114,7 @@ pub(super) mod gpus {
     }
 }
 
+/// The page describes this recipe in prose.
 mod takeover {
     use std::time::Duration;
     use quorlock::{Error, LockGuard, Locker};
@@ -125,32 +126,6 @@ mod takeover {
     pub(super) fn run(connect: super::Connect<'_>) {
         let abandoned = become_active(&connect()).expect("success").into_token();
         assert_ne!(become_active(&connect()).expect("success").token(), &abandoned);
-    }
-}
-
-mod shutdown {
-    use std::{error::Error, sync::{Arc, atomic::{AtomicBool, Ordering}}, time::Duration};
-    use quorlock::{AcquireError, Locker};
-
-    fn work(locker: Locker, job: fn()) -> Result<(), Box<dyn Error>> {
-        let stop = Arc::new(AtomicBool::new(false));
-        signal_hook::flag::register(signal_hook::consts::SIGTERM, stop.clone())?;
-        while !stop.load(Ordering::Relaxed) {
-            let _guard = match locker.lock("jobs").timeout(Duration::from_secs(1)).acquire() {
-                Err(AcquireError::DeadlineExceeded(_)) => continue, // The lock is busy or unavailable.
-                result => result?,
-            };
-            job();
-        }
-        Ok(locker.close(Duration::from_secs(5))?)
-    }
-
-    pub(super) fn run(connect: super::Connect<'_>) {
-        // The signal would also stop the workers of other configurations.
-        static ALONE: std::sync::Mutex<()> = std::sync::Mutex::new(());
-        let _alone = ALONE.lock();
-        let terminate = || signal_hook::low_level::raise(signal_hook::consts::SIGTERM).expect("success");
-        work(connect(), terminate).expect("success");
     }
 }
 

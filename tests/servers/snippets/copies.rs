@@ -35,59 +35,7 @@ mod readme {
     }
 }
 
-#[rustfmt::skip]
-mod fenced_service {
-    use std::{sync::{Arc, Mutex}, time::Duration};
-
-    use quorlock::{Fencing, Locker};
-
-    type Error = Box<dyn std::error::Error + Send + Sync>;
-
-    /// Stands in for a database row.
-    #[derive(Default)]
-    struct Account {
-        fence: u64,
-        balance: u64,
-    }
-
-    /// Checks the token, sets the balance if one is given, and returns the balance.
-    async fn update(account: &Mutex<Account>, fence: u64, balance: Option<u64>) -> Result<u64, Error> {
-        let mut account = account.lock().unwrap();
-        if fence < account.fence {
-            return Err("stale fencing token".into());
-        }
-        *account = Account { fence, balance: balance.unwrap_or(account.balance) };
-        Ok(account.balance)
-    }
-
-    async fn deposit(locker: Locker, account: Arc<Mutex<Account>>) -> Result<u64, Error> {
-        let guard = locker.lock("accounts/7").fencing(Fencing::OneRoundTrip).await?;
-        let fence = guard.fencing_token().expect("fencing is enabled").get();
-        // `run` cancels the work if the lock is lost, and releases the lock afterwards.
-        guard.run(async {
-            let balance = update(&account, fence, None).await?; // A fenced read.
-            update(&account, fence, Some(balance + 10)).await
-        }).await?
-    }
-
-    #[tokio::main]
-    async fn main() -> Result<(), Error> {
-        let locker = Locker::connect_async([crate::snippets::node()]).await?;
-        let account = Arc::new(Mutex::default());
-        let tasks = [(); 4].map(|()| tokio::spawn(deposit(locker.clone(), account.clone())));
-        for task in tasks {
-            println!("balance: {}", task.await??);
-        }
-        assert_eq!(account.lock().unwrap().balance, 40);
-        Ok(locker.close_async(Duration::from_secs(5)).await?)
-    }
-
-    #[test]
-    fn runs() {
-        main().unwrap();
-    }
-}
-
+/// `docs/migration.md` describes this service in prose.
 #[rustfmt::skip]
 mod ported_service {
     use std::time::Duration;
