@@ -43,8 +43,10 @@ impl Waiting<'_> {
         self.sessions.iter_mut().for_each(|it| it.record_reply_time(now, history.round_trip));
         let recheck = self.settings.recheck;
         let (limit, results) = match state {
-            State::Polling(results) if history.outgrows(POLLING_PAUSE_MAX) => (recheck, results),
-            State::Polling(results) => (recheck.min(POLLING_PAUSE_MAX), results),
+            State::Polling(results) => match history.outgrows(POLLING_PAUSE_MAX) {
+                true => (recheck, results),
+                false => (recheck.min(POLLING_PAUSE_MAX), results),
+            },
             State::Queued(_) if presence.ticket.is_none() => {
                 // A delayed join would let later requests go first.
                 history.adapt_pause(recheck);

@@ -31,6 +31,8 @@ pub(super) struct Congestion {
     pub(super) distance: Option<Duration>,
     /// The pause after the latest check, before jitter.
     pause: Duration,
+    /// The longest delay of a poll.
+    longest_delay: Duration,
 }
 
 impl RetryHistory {
@@ -49,10 +51,11 @@ impl RetryHistory {
         self.delay() > NEARBY_TIMEOUT_MAX
     }
 
-    /// Returns `true` if pauses up to `limit` are too short, because replies take most of that time.
-    /// That holds until the pause has shrunk again, since the longer pauses keep replies quick.
-    pub(super) fn outgrows(&self, limit: Duration) -> bool {
-        self.delay() > limit * 3 / 4 || self.congestion.pause > limit
+    /// Returns `true` if pauses up to `limit` have proved too short, because a reply took most of
+    /// that time. Quicker replies do not disprove that, since the longer pauses may cause them.
+    pub(super) fn outgrows(&mut self, limit: Duration) -> bool {
+        self.congestion.longest_delay = self.congestion.longest_delay.max(self.delay());
+        self.congestion.longest_delay > limit * 3 / 4
     }
 
     /// Returns the part of the latest round trip that the nodes' distance does not explain.

@@ -140,11 +140,13 @@ fn polling_waiter_notices_the_end_of_a_delay_within_a_second() {
 }
 
 /// A crowd that asked every second would keep the nodes swamped. Replies become quicker only because
-/// it pauses, so its pauses must last.
+/// it pauses, so a later delay must bring the long pauses back.
 #[test]
 fn polling_waiter_pauses_for_a_recheck_after_replies_took_most_of_a_second() {
     let mut world = polling();
     poll_slowly(&mut world, ms(800), 10);
+    poll_slowly(&mut world, ms(1), 30);
+    poll_slowly(&mut world, ms(100), 10);
     let before = world.engine.counts().attempts;
     poll_slowly(&mut world, ms(100), 20);
     let attempts = world.engine.counts().attempts - before;
@@ -161,7 +163,7 @@ fn polling() -> World {
     world.pass(ms(1));
     world.settle();
     world.taken_until(world.now.after(secs(60)));
-    let deadline = Some(world.now.after(secs(60)));
+    let deadline = Some(world.now.after(secs(120)));
     world.acquire(Spec { deadline, node_timeout: secs(1), ..watched("r") });
     world
 }
