@@ -466,9 +466,9 @@ impl Lease {
                 Some(self.held_since())
             }
             (Phase::Held, None) => {
-                let next = self
-                    .next_scheduled()
-                    .map(|next| earliest(next, self.repairs.read(Repairs::due)));
+                // An earlier holder may have planned a repair that must wait for this one's watch.
+                let repair = self.repairs.read(Repairs::due).filter(|_| self.can_spread());
+                let next = self.next_scheduled().map(|next| earliest(next, repair));
                 let next = self.next_separation().map(|at| earliest(at, next)).or(next);
                 Some(earliest(earliest(self.valid_until, next), self.next_defence()))
             }

@@ -13,7 +13,7 @@ use quorlock::{
     },
 };
 use test_support::world::{
-    KEY, NODE_TIMEOUT, Rival, TTL, WATCH_DELAY, World, ms, secs, ttl, votes, watched,
+    KEY, NODE_TIMEOUT, Rival, TTL, WATCH_DELAY, World, kept, ms, secs, ttl, votes, watched,
 };
 
 use super::fencing::commands;
@@ -199,6 +199,24 @@ fn short_holds_that_are_handed_off_cost_no_command() {
             drop_guard(world, &grant);
         });
     }
+}
+
+/// With the default keep-alive, the next holder repairs nothing at first. The planned repair must not
+/// keep its timer due meanwhile.
+#[test]
+fn handoff_postpones_a_planned_repair() {
+    let mut world = world(3);
+    world.nodes[2].instead = Some(Box::new(|_| Some(b"-OOM command not allowed\r\n".to_vec())));
+    let grant = world.acquired_by(kept("r", None));
+    world.acquire(waiting(&world, world.kept_by_default("r")));
+    world.live(ms(5));
+    drop_guard(&mut world, &grant);
+    assert_eq!(take_grant(&mut world).unwrap().token, grant.token);
+    world.nodes[2].instead = None;
+    world.live(WATCH_DELAY - ms(1));
+    assert_eq!(world.held_by(grant.token), [0, 1]);
+    world.live(ms(2));
+    assert_eq!(world.held_by(grant.token), [0, 1, 2]);
 }
 
 #[test]
