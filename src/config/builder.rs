@@ -622,8 +622,9 @@ impl Builder {
     /// [`Locker::ready_async`](crate::Locker::ready_async) is first awaited. Without one, or if the
     /// runtime has no I/O (`enable_io`), the background thread serves all async operations.
     ///
-    /// A program that is built with `panic = "abort"` must call this method to use a runtime, because
-    /// tokio reports the lack of I/O only by a panic.
+    /// Tokio reports the lack of I/O only by a panic. The first locker to use a runtime therefore
+    /// wraps the current panic hook, which sees every panic but that one. A program that is built
+    /// with `panic = "abort"` keeps its hook, and must call this method to use a runtime.
     ///
     /// # Panics
     ///

@@ -31,7 +31,7 @@ pub use self::network::IoCounts;
 #[cfg(feature = "testing")]
 pub(crate) use self::socket::in_process;
 #[cfg(feature = "tokio")]
-pub(crate) use self::system::RuntimePoller;
+pub(crate) use self::system::{RuntimePoller, SelectorHandle};
 #[cfg(all(feature = "internals", feature = "tls"))]
 pub use self::tls::CertificateReading;
 pub(crate) use self::{
@@ -176,13 +176,10 @@ impl Driver {
         Poller::new(self.network.selector())
     }
 
-    /// Creates a poller through which a task in `runtime` can wait for socket events.
+    /// Creates a handle through which a runtime's task can wait for socket events.
     #[cfg(feature = "tokio")]
-    pub(crate) fn runtime_poller(
-        &self,
-        runtime: &tokio::runtime::Handle,
-    ) -> io::Result<RuntimePoller> {
-        RuntimePoller::new(self.network.selector(), runtime)
+    pub(crate) fn selector_handle(&self) -> io::Result<SelectorHandle> {
+        SelectorHandle::new(self.network.selector())
     }
 
     pub(crate) fn engine(&mut self) -> &mut Engine {

@@ -110,13 +110,10 @@ impl Core {
         }
     }
 
-    /// Creates a poller through which a task in `runtime` can wait for socket events.
+    /// Creates a handle through which a runtime's task can wait for socket events.
     #[cfg(feature = "tokio")]
-    pub(super) fn runtime_poller(
-        &self,
-        runtime: &tokio::runtime::Handle,
-    ) -> std::io::Result<crate::driver::RuntimePoller> {
-        self.driver.runtime_poller(runtime)
+    pub(super) fn selector_handle(&self) -> std::io::Result<crate::driver::SelectorHandle> {
+        self.driver.selector_handle()
     }
 
     /// Runs one iteration of the event loop: reads replies, handles queued messages and writes the

@@ -410,6 +410,7 @@ fn long_a_shared_locker_in_a_runtime_allocates_nothing() {
     let builder = unhurried().nodes(servers.tcp_urls());
     let locker = builder.runtime(runtime.handle().clone()).connect().unwrap();
     eventually("all are connected", || test_support::is_ready(&locker));
+    eventually("its task is spawned", || runtime.metrics().num_alive_tasks() == 1);
     let acquire = async || locker.lock("x").try_acquire_async().await.unwrap();
     assert_allocations(0, "released", || {
         runtime.block_on(async { acquire().await.release_async().await.unwrap() });

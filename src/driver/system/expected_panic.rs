@@ -2,33 +2,35 @@
 //! report the panic or end the process.
 
 use std::{
+    cell::Cell,
     panic::{self, AssertUnwindSafe},
-    sync::{Arc, Mutex, PoisonError},
-    thread,
+    sync::Once,
 };
 
-/// Calls `call`, and returns `None` if it panics. The hook still sees the panics of other threads.
+thread_local! {
+    static IS_EXPECTED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Calls `call`, and returns `None` if it panics.
 ///
-/// A thread that is already panicking cannot change the hook, so it gets `None` without a call.
+/// The first call wraps the program's hook, and blocks while that hook runs on any thread. The
+/// wrapper stays, because each change of the hook can overwrite a concurrent one by the program.
 pub(super) fn catch<T>(call: impl FnOnce() -> T) -> Option<T> {
-    static REPLACING_HOOK: Mutex<()> = Mutex::new(());
-    if thread::panicking() {
-        return None;
+    static WRAP_HOOK: Once = Once::new();
+    // A panic that ends the process must name its cause.
+    if cfg!(panic = "abort") {
+        return Some(call());
     }
-    let _replacing = REPLACING_HOOK.lock().unwrap_or_else(PoisonError::into_inner);
-    let caller = thread::current().id();
-    let hook = Arc::new(panic::take_hook());
-    let shared = Arc::clone(&hook);
-    panic::set_hook(Box::new(move |info| {
-        // A panic that ends the process must name its cause.
-        if thread::current().id() != caller || cfg!(panic = "abort") {
-            shared(info);
-        }
-    }));
+    WRAP_HOOK.call_once(|| {
+        let hook = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if !IS_EXPECTED.get() {
+                hook(info);
+            }
+        }));
+    });
+    IS_EXPECTED.set(true);
     let result = panic::catch_unwind(AssertUnwindSafe(call));
-    drop(panic::take_hook());
-    if let Some(hook) = Arc::into_inner(hook) {
-        panic::set_hook(hook);
-    }
+    IS_EXPECTED.set(false);
     result.ok()
 }

@@ -163,6 +163,18 @@ impl SocketWatch {
     }
 }
 
+/// A handle to a [`Selector`], from which a [`RuntimePoller`] is made.
+#[cfg(feature = "tokio")]
+#[derive(Debug)]
+pub(crate) struct SelectorHandle(Registry);
+
+#[cfg(feature = "tokio")]
+impl SelectorHandle {
+    pub(crate) fn new(selector: &Selector) -> io::Result<Self> {
+        selector.registry().try_clone().map(Self)
+    }
+}
+
 /// A registration of an event loop's mio poll instance with a tokio reactor. The reactor wakes a
 /// task when the loop has socket events, without consuming those events.
 #[cfg(feature = "tokio")]
@@ -175,14 +187,15 @@ pub(crate) struct RuntimePoller {
 impl RuntimePoller {
     /// Registers `selector` with the reactor of `runtime`. Fails if the runtime has shut down, or was
     /// built without I/O, which tokio reports only by a panic.
-    pub(crate) fn new(selector: &Selector, runtime: &Handle) -> io::Result<Self> {
+    ///
+    /// This can block while a panic hook runs.
+    pub(crate) fn new(selector: SelectorHandle, runtime: &Handle) -> io::Result<Self> {
         let _inside = runtime.enter();
-        let loop_fd = selector.registry().try_clone()?;
         // This is deprecated because it assumes that the descriptor stays open and unchanged. That
         // holds here: the registry owns this duplicate and closes it on drop, after the reactor has
         // deregistered it.
         #[allow(deprecated)]
-        let register = || AsyncFd::with_interest(loop_fd, tokio::io::Interest::READABLE);
+        let register = || AsyncFd::with_interest(selector.0, tokio::io::Interest::READABLE);
         let loop_fd =
             super::expected_panic::catch(register).ok_or(io::ErrorKind::Unsupported)??;
         Ok(Self { loop_fd })

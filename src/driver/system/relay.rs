@@ -35,6 +35,11 @@ pub(crate) struct PollerWaker(Sleeper);
 #[derive(Debug)]
 pub(crate) struct SocketWatch(Sleeper);
 
+/// A handle to a [`Selector`], from which a [`RuntimePoller`] is made.
+#[cfg(feature = "tokio")]
+#[derive(Debug)]
+pub(crate) struct SelectorHandle(Arc<Mutex<Queue>>);
+
 /// Wakes a task when an event loop has socket events.
 #[cfg(feature = "tokio")]
 #[derive(Debug)]
@@ -179,9 +184,16 @@ impl SocketWatch {
 }
 
 #[cfg(feature = "tokio")]
-impl RuntimePoller {
-    pub(crate) fn new(selector: &Selector, _: &tokio::runtime::Handle) -> io::Result<Self> {
+impl SelectorHandle {
+    pub(crate) fn new(selector: &Selector) -> io::Result<Self> {
         Ok(Self(selector.sleeper.queue.clone()))
+    }
+}
+
+#[cfg(feature = "tokio")]
+impl RuntimePoller {
+    pub(crate) fn new(selector: SelectorHandle, _: &tokio::runtime::Handle) -> io::Result<Self> {
+        Ok(Self(selector.0))
     }
 
     /// Registers the current task to be woken by the next socket event. No event is missed if the

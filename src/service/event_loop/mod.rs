@@ -32,6 +32,9 @@ pub(crate) struct EventLoop {
     pub(super) inbox: Inbox,
     /// The engine and the sockets, or `None` once the locker is closed.
     core: Mutex<Option<Core>>,
+    /// Wakes the runtime task for socket events.
+    #[cfg(feature = "tokio")]
+    runtime_poller: AssertUnwindSafe<std::sync::OnceLock<crate::driver::RuntimePoller>>,
 }
 
 impl EventLoop {
@@ -39,7 +42,12 @@ impl EventLoop {
     /// background thread sleeps on `poller`.
     pub(super) fn new(core: Core, caller_poller: Poller, poller: &Poller) -> io::Result<Self> {
         let inbox = Inbox::new(caller_poller, poller)?;
-        Ok(Self { inbox, core: Mutex::new(Some(core)) })
+        Ok(Self {
+            inbox,
+            core: Mutex::new(Some(core)),
+            #[cfg(feature = "tokio")]
+            runtime_poller: AssertUnwindSafe::default(),
+        })
     }
 
     /// Sends a message to the event loop, without running the loop on the calling thread.

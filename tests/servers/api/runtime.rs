@@ -1,8 +1,12 @@
 //! A locker whose event loop runs on a tokio runtime, including a blocked or stopped runtime.
 
 use std::{
-    panic,
-    sync::atomic::{AtomicU32, Ordering},
+    fs, panic,
+    sync::{
+        Arc, Barrier,
+        atomic::{AtomicU32, Ordering},
+        mpsc,
+    },
     thread,
 };
 
@@ -25,6 +29,13 @@ fn turned_in(runtime: &Handle, servers: &Servers) -> Locker {
     let locker = builder.runtime(runtime.clone()).connect().unwrap();
     eventually("all are connected", || is_ready(&locker));
     locker
+}
+
+/// Waits until `runtime` has `count` tasks, and checks that it has no more.
+#[track_caller]
+fn expect_tasks(runtime: &Runtime, count: usize) {
+    eventually("the tasks are spawned", || runtime.metrics().num_alive_tasks() >= count);
+    assert_eq!(runtime.metrics().num_alive_tasks(), count);
 }
 
 async fn make_pairs(locker: &Locker) {
@@ -68,22 +79,18 @@ fn async_ways_to_connect_start_one_task_for_each_locker() {
     for runtime in runtimes() {
         let servers = Servers::start(2).unwrap();
         let urls = servers.patient_urls();
-        let tasks = || runtime.metrics().num_alive_tasks();
+        let _blocking = runtime.block_on(async { Locker::connect(&urls) }).unwrap();
         let locker = runtime.block_on(Locker::connect_async(&urls)).unwrap();
-        assert_eq!(tasks(), 1);
         runtime.block_on(locker.ready_async(secs(60))).unwrap();
-        assert_eq!(tasks(), 1);
+        expect_tasks(&runtime, 1);
 
         let lazy = Builder::new().nodes(&urls).connect_lazily().unwrap();
         runtime.block_on(lazy.ready_async(secs(60))).unwrap();
-        assert_eq!(tasks(), 2);
+        expect_tasks(&runtime, 2);
 
         let groups = ShardedLocker::builder().group("a", &urls[..1]).group("b", &urls[1..]);
         let _sharded = runtime.block_on(groups.connect_async()).unwrap();
-        assert_eq!(tasks(), 4);
-
-        let _blocking = runtime.block_on(async { Locker::connect(&urls) }).unwrap();
-        assert_eq!(tasks(), 4);
+        expect_tasks(&runtime, 4);
     }
 }
 
@@ -93,7 +100,8 @@ fn configured_runtime_takes_precedence_over_the_current_one() {
     let servers = Servers::start(1).unwrap();
     let builder = Builder::new().nodes(servers.patient_urls()).runtime(configured.handle().clone());
     let _locker = current.block_on(builder.connect_async()).unwrap();
-    assert_eq!([current, configured].map(|it| it.metrics().num_alive_tasks()), [0, 1]);
+    expect_tasks(&configured, 1);
+    expect_tasks(&current, 0);
 }
 
 /// Many services report each panic, or exit at the first.
@@ -115,8 +123,57 @@ fn runtime_without_io_is_left_alone_and_the_panic_hook_sees_nothing() {
             assert_eq!(runtime.metrics().num_alive_tasks(), 0);
         }
         assert_eq!(PANICS.load(Ordering::SeqCst), 0);
-        panic::catch_unwind(|| panic!("the hook is back")).unwrap_err();
+        panic::catch_unwind(|| panic!("the hook sees this")).unwrap_err();
         assert_eq!(PANICS.load(Ordering::SeqCst), 1);
+    });
+}
+
+/// A crash reporter's hook can take seconds, and the hook cannot be changed meanwhile.
+#[test]
+fn lockers_work_while_a_panic_hook_runs() {
+    apart(|| {
+        let servers = Servers::start(1).unwrap();
+        let urls = servers.patient_urls();
+        let hook_step = Arc::new(Barrier::new(2));
+        let in_hook = hook_step.clone();
+        panic::set_hook(Box::new(move |_| {
+            in_hook.wait();
+            in_hook.wait();
+        }));
+        let panicking = thread::spawn(|| panic!("reported slowly"));
+        hook_step.wait();
+
+        let (sender, receiver) = mpsc::channel();
+        thread::spawn(move || {
+            for runtime in runtimes() {
+                let locker = runtime.block_on(Locker::connect_async(&urls)).unwrap();
+                runtime.block_on(make_pairs(&locker));
+            }
+            sender.send(()).unwrap();
+        });
+        let finished = receiver.recv_timeout(secs(20));
+        hook_step.wait();
+        panicking.join().unwrap_err();
+        drop(panic::take_hook());
+        assert_eq!(finished, Ok(()));
+    });
+}
+
+/// `Handle::block_on` does not run the tasks of a current-thread runtime.
+#[test]
+fn closed_locker_leaves_no_descriptor_in_an_idle_runtime() {
+    if crate::lacks_proc() {
+        return;
+    }
+    apart(|| {
+        let runtime = runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let servers = Servers::start(1).unwrap();
+        let descriptors = || fs::read_dir("/proc/self/fd").unwrap().count();
+        let before = descriptors();
+        let locker = runtime.handle().block_on(Locker::connect_async(servers.patient_urls()));
+        expect_tasks(&runtime, 1);
+        locker.unwrap().close(secs(60)).unwrap();
+        eventually("the descriptors are closed", || descriptors() == before);
     });
 }
 
