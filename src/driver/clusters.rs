@@ -250,7 +250,8 @@ impl ClusterNode {
     fn forward_to_engine(&mut self, now: Time, engine: &mut Engine) {
         engine.sessions_mut().add_missing_scripts(self.node, self.router.take_missing_scripts());
         let restarts = self.router.restarts();
-        if std::mem::replace(&mut self.restarts, restarts) < restarts {
+        let has_more_restarts = std::mem::replace(&mut self.restarts, restarts) < restarts;
+        if self.router.take_new_process() || has_more_restarts {
             engine.handle_restart(now, self.node);
         }
         let replies = self.router.replies();

@@ -102,7 +102,7 @@ impl History {
             (clock.saturating_sub(now.0), clock.saturating_sub(millis(*during.start()) - 1));
         let process = identity.run_id.as_deref().unwrap_or("-");
         let is_strict = matches!(guard, RestartGuard::Always | RestartGuard::TrustPersisted);
-        let was_restarted = self.replication_id.is_some() && *self.process != *process;
+        let was_restarted = self.is_new_process(identity);
         let replication_id = findings.replication.id().unwrap_or_default();
         if was_restarted || self.replication_id.as_deref() != Some(replication_id) {
             self.process = process.into();
@@ -124,6 +124,11 @@ impl History {
             let read = self.stored.as_ref().and_then(|it| SlotRecord::parse(it, process, clock));
             self.record = read.or_else(|| self.record.take());
         }
+    }
+
+    /// Returns `true` if `identity` shows another process than the latest probe has.
+    pub(super) fn is_new_process(&self, identity: &Identity) -> bool {
+        self.replication_id.is_some() && *self.process != *identity.run_id.as_deref().unwrap_or("-")
     }
 
     /// Records a handshake that has read `identity` and ends `now`.

@@ -124,6 +124,8 @@ pub struct Cluster {
     restarts: u64,
     /// Whether a master has been disconnected or replaced since the driver last asked.
     is_interrupted: bool,
+    /// Whether a master's handshake has shown a new process since the driver last asked.
+    has_new_process: bool,
     /// The time of the latest failover that this client has found on any master. It comes from the
     /// failover marker.
     latest_failover: Option<Moment>,
@@ -311,7 +313,10 @@ impl Cluster {
 
     /// Returns `true` if the router has replies or an event that its caller has yet to read.
     pub fn has_output(&self) -> bool {
-        !self.replies.is_empty() || self.event.is_some() || self.is_interrupted
+        !self.replies.is_empty()
+            || self.event.is_some()
+            || self.is_interrupted
+            || self.has_new_process
     }
 
     /// Returns `true` if some server's write buffer is too full, so that `write` must refuse more
@@ -338,6 +343,12 @@ impl Cluster {
     /// [`replies`](Self::replies) first.
     pub fn take_interruption(&mut self) -> bool {
         std::mem::take(&mut self.is_interrupted)
+    }
+
+    /// Returns `true`, once, if a master's handshake has shown that it was restarted.
+    /// [`restarts`](Self::restarts) counts that only when the master accepts a probe.
+    pub fn take_new_process(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_process)
     }
 
     /// Returns the bit set of the scripts that a master's handshake has not found since the last
@@ -470,6 +481,8 @@ impl Cluster {
             Input::Handshake(Progress::Done) => {
                 server.error = None;
                 let identity = &server.connection.capabilities().identity;
+                self.has_new_process |=
+                    server.is_master() && server.history.is_new_process(identity);
                 server.history.record_handshake(now, identity, self.settings.restart_guard);
                 if server.has_master_handshake {
                     self.missing_scripts |= !server.connection.capabilities().cached_scripts;

@@ -5,7 +5,11 @@
 
 use smallvec::SmallVec;
 
-use crate::redlock::{kind::script::Script, util::hash_slot::slot_of, wire::queue::Ticket};
+use crate::redlock::{
+    kind::script::Script,
+    util::hash_slot::slot_of,
+    wire::{hold_record, queue::Ticket},
+};
 
 /// One command, split into its name and arguments.
 #[derive(Debug)]
@@ -38,13 +42,24 @@ pub(super) enum Target {
 /// effect determines which of these must be ruled out before the server's reply counts as a vote.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Effect {
-    /// The command acquires, adopts or repairs a lock, or is not known to be harmless. Its success
-    /// cannot be trusted if the server may have lost another holder's lock.
+    /// The command acquires or adopts a lock, or is not known to be harmless. Its success cannot be
+    /// trusted if the server may have lost another holder's lock.
     Acquires,
+    /// The command writes a holder's lock where it is absent. Its success is trusted no more than an
+    /// acquire's, but a quarantined server gets it too, so that the key keeps others out.
+    Repairs,
     /// The command keeps a lock that the client already holds, as an extension does.
     Keeps,
-    /// The command deletes or reads keys. No lock holder relies on the reply, so it is not checked.
+    /// The command deletes or reads keys, or writes a record. No lock holder relies on the reply, so
+    /// it is not checked.
     None,
+}
+
+impl Effect {
+    /// Returns `true` if the command can create a lock's key.
+    pub(super) fn creates_lock(self) -> bool {
+        matches!(self, Self::Acquires | Self::Repairs)
+    }
 }
 
 impl<'a> ParsedCommand<'a> {
@@ -119,7 +134,7 @@ impl<'a> ParsedCommand<'a> {
     /// Returns `true` if the command can create a lock and has several keys, as the acquire of a
     /// fenced or multi-resource lock does.
     pub(super) fn creates_several_keys(&self) -> bool {
-        self.keys().len() > 1 && self.effect() == Effect::Acquires
+        self.keys().len() > 1 && self.effect().creates_lock()
     }
 
     /// Returns the command's effect on a lock if it succeeds.
@@ -139,10 +154,12 @@ impl<'a> ParsedCommand<'a> {
                     | Script::ReleaseAny
                     | Script::ReleaseListed,
                 ) => Effect::None,
+                Some(Script::Repair | Script::RepairListed) => Effect::Repairs,
                 Some(script) if !script.takes_locks() => Effect::Keeps,
                 _ => Effect::Acquires,
             },
-            [b"DEL" | b"DELEX" | b"DELIFEQ", ..]
+            [b"SET", _, hold_record::VALUE, ..]
+            | [b"DEL" | b"DELEX" | b"DELIFEQ", ..]
             | [b"EXISTS" | b"GET" | b"GETRANGE" | b"HGET" | b"HMGET" | b"MGET" | b"PTTL", ..] => {
                 Effect::None
             }
@@ -237,18 +254,21 @@ mod tests {
     }
 
     #[test]
-    fn only_releases_and_reads_skip_the_failover_checks() {
+    fn only_releases_reads_and_records_skip_the_failover_checks() {
         let call = |script: Script| format!("EVALSHA {} 1 foo", script.digest().escape_ascii());
         for (text, expected) in [
             ("SET foo token NX PX 1000", Effect::Acquires),
             (&call(Script::Acquire), Effect::Acquires),
             ("EVALSHA unknown 1 foo", Effect::Acquires),
             ("UNKNOWN foo", Effect::Acquires),
+            (&call(Script::Repair), Effect::Repairs),
+            (&call(Script::RepairListed), Effect::Repairs),
             (&call(Script::Extend), Effect::Keeps),
             (&call(Script::Confirm), Effect::Keeps),
             (&call(Script::Release), Effect::None),
             ("DELIFEQ foo token", Effect::None),
             ("PTTL foo", Effect::None),
+            ("SET foo 1 NX PX 1000", Effect::None),
         ] {
             assert_eq!(ParsedCommand::read(&written(text)).unwrap().effect(), expected, "{text}");
         }

@@ -203,7 +203,7 @@ impl Cluster {
                 return Err((until, self.unavailable_error(id)));
             }
         }
-        if effect != Effect::Acquires {
+        if !effect.creates_lock() {
             return Ok(());
         }
         if is_stalled {
@@ -261,7 +261,7 @@ impl Cluster {
             (Status::Sent(route), Answer::Reply(reply)) => {
                 // A refused acquire is judged too, to report a quarantine instead of contention.
                 let is_harmless = match effect {
-                    Effect::Acquires => reply.starts_with(b"-"),
+                    Effect::Acquires | Effect::Repairs => reply.starts_with(b"-"),
                     Effect::Keeps => is_refusal(&reply),
                     Effect::None => true,
                 };

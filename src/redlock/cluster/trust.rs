@@ -141,9 +141,11 @@ impl Cluster {
                 self.mark_map_stale(now);
             }
         }
-        // An extension is always sent, so that the key survives the quarantine.
-        let failover = if effect == Effect::Acquires { self.known_failover(route) } else { None };
-        let error = self.quarantine(failover, effect, key_ttl, now);
+        // Extensions and repairs are always sent, so that the key is there when the quarantine ends.
+        if effect != Effect::Acquires {
+            return Ok(());
+        }
+        let error = self.quarantine(self.known_failover(route), effect, key_ttl, now);
         error.or_else(|| self.startup_error(route, effect, key_ttl)).map_or(Ok(()), Err)
     }
 
@@ -222,10 +224,10 @@ impl Cluster {
         masters.filter_map(|id| self.startup_of(id, now, policy)).max()
     }
 
-    /// Returns an error if a command acquires a lock in the start-up quarantine of one of its
+    /// Returns an error if a command creates a lock in the start-up quarantine of one of its
     /// servers, and no longer quarantine is known.
     fn startup_error(&self, route: Route, effect: Effect, key_ttl: KeyTtl) -> Option<NodeError> {
-        if effect != Effect::Acquires {
+        if !effect.creates_lock() {
             return None;
         }
         let at = route.sent_at;

@@ -26,6 +26,7 @@ impl Engine {
 
     pub(super) fn node_restarted(&mut self, now: Time, node: NodeId) {
         self.leases.change_all(|lease| lease.outlive_restart(now, node));
+        self.watches.restarted(now);
         if self.quarantines.is_enabled() {
             self.waiting().node_restarted(now, node);
         }

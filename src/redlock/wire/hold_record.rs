@@ -22,8 +22,11 @@ pub(crate) fn key(key: &[u8], token: &[u8], is_cluster_mode: bool) -> Option<Sma
 /// See [`encode_set_absent`] for `checks_key`.
 pub(crate) fn encode(out: &mut impl BufMut, record: &[u8], rest: Duration, checks_key: bool) {
     let millis = rest.as_millis().max(1).to_string();
-    encode_set_absent(out, record, b"1", millis.as_bytes(), checks_key);
+    encode_set_absent(out, record, VALUE, millis.as_bytes(), checks_key);
 }
+
+/// The value of every record, which no lock has.
+pub(crate) const VALUE: &[u8] = b"1";
 
 /// The number of a token's digits in the key. They tell the holders of one lock apart. With more,
 /// a server would have to track ever new keys for a client that watches a busy lock.

@@ -375,6 +375,42 @@ fn lock_is_lost_and_written_back_after_all_nodes_restart() {
     });
 }
 
+/// Holds a lock that is never extended, and restarts its node. The node then
+/// rejects every command for a lock, as a cluster's master does for its first 2 s.
+fn holding_on_a_rejecting_node(spec: Spec<'_>) -> (World, Grant) {
+    let supervision = watched("r").supervision;
+    let (mut world, grant) = holding(1, Spec { ttl: ttl(secs(3600)), supervision, ..spec });
+    world.restart(0);
+    world.nodes[0].instead = Some(Box::new(|command| {
+        let has_key = command.iter().any(|word| word.starts_with(b"lock:"));
+        has_key.then(|| b"-CLUSTERDOWN The cluster is down\r\n".into())
+    }));
+    (world, grant)
+}
+
+#[test]
+fn lock_is_written_back_once_a_restarted_node_stops_rejecting_reads() {
+    for_each_kind(&[1], |_, spec| {
+        let (mut world, grant) = holding_on_a_rejecting_node(spec);
+        world.live(ms(2100));
+        assert_eq!(world.lost(grant.lease), None);
+        world.nodes[0].instead = None;
+        world.live(ms(300));
+        assert_eq!(world.lost(grant.lease), Some(LostReason::Refused));
+        assert_ne!(stored(&world, grant.token), [0]);
+    });
+}
+
+#[test]
+fn reads_that_keep_failing_after_a_restart_become_rare() {
+    let (mut world, _) = holding_on_a_rejecting_node(world(1).kept_by_default("r"));
+    world.live(secs(6));
+    let before = world.nodes[0].commands;
+    world.live(secs(60));
+    // A read is two commands, because it asks for tracking.
+    assert_eq!(world.nodes[0].commands - before, 6 * 2);
+}
+
 #[test]
 fn write_back_loads_its_script() {
     for_each_kind(&[1, 3], |nodes, spec| {

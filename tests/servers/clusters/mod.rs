@@ -1,5 +1,6 @@
 //! Real Redis Clusters used as nodes, including slot migration and failover.
 
+mod defence;
 mod failover;
 mod inspect;
 mod locks;

@@ -59,6 +59,8 @@ pub(in crate::redlock::engine) struct Watched {
     holders: u32,
     /// When to read the nodes that report no changes.
     poll_at: Time,
+    /// How many more times a failed read is repeated after [`POLL_INTERVAL`].
+    quick_retries: u8,
     /// The hashes of the lock's keys, and those of their queues.
     keys: SmallVec<[u64; 1]>,
     queues: SmallVec<[u64; 2]>,
@@ -157,6 +159,15 @@ impl Watches {
             watched.watch.disconnected(node);
             watched.checked.remove(node);
             watched.resting.0.remove(node);
+        }
+    }
+
+    /// Makes all watches repeat failed reads quickly, because a server has restarted. A cluster's
+    /// master rejects reads for its first 2 s, and its quarantine can end a second later.
+    pub(in crate::redlock::engine) fn restarted(&mut self, now: Time) {
+        for watched in self.by_slot.values_mut() {
+            watched.poll_at = now;
+            watched.quick_retries = QUICK_RETRIES;
         }
     }
 
@@ -270,7 +281,8 @@ impl Watching<'_> {
     fn read_for_deletion(&mut self, now: Time, id: LeaseId) {
         let lease = &self.leases[id];
         let watched = self.watches.at(id.slot());
-        let Watched { watch, resting, poll_at, absent, checked, holders, .. } = watched;
+        let Watched { watch, resting, poll_at, quick_retries, absent, checked, holders, .. } =
+            watched;
         *absent = absent.within(lease.watchable());
         // Only the queue script can end the tracking of an absent key.
         let is_useful = |node: &NodeId| match &self.sessions[node.index()] {
@@ -280,7 +292,8 @@ impl Watching<'_> {
         let nodes = lease.watchable().without(*absent).filter(is_useful).collect();
         watch.confine_to(nodes);
         if *poll_at <= now {
-            *poll_at = now.after(RETRY_INTERVAL);
+            *poll_at = now.after(if *quick_retries > 0 { POLL_INTERVAL } else { RETRY_INTERVAL });
+            *quick_retries = quick_retries.saturating_sub(1);
             watch.invalidate(watch.untracked());
         }
         if resting.1 <= now && !watch.outdated(nodes).is_empty() {
@@ -313,8 +326,18 @@ impl Watching<'_> {
         let Watches { by_slot, by_name, .. } = &mut *self.watches;
         let lease = &self.leases[id];
         let watched = by_slot.get_mut(&id.slot()).expect("the lease is watched");
-        let Watched { watch, signal, resting, poll_at, queues, read, unreadable, absent, .. } =
-            watched;
+        let Watched {
+            watch,
+            signal,
+            resting,
+            poll_at,
+            quick_retries,
+            queues,
+            read,
+            unreadable,
+            absent,
+            ..
+        } = watched;
         *absent = absent.within(lease.watchable());
         let has_signal = *signal != Signal::Off;
         if watch.is_recalled() && !has_signal {
@@ -326,8 +349,10 @@ impl Watching<'_> {
         };
         let nodes = lease.watchable().without(*unreadable | *absent).filter(is_useful).collect();
         watch.confine_to(nodes);
-        if has_signal && *poll_at <= now {
+        let polls = has_signal || *quick_retries > 0;
+        if polls && *poll_at <= now {
             *poll_at = now.after(POLL_INTERVAL);
+            *quick_retries = quick_retries.saturating_sub(1);
             watch.invalidate(watch.untracked());
         }
         if resting.1 <= now && !watch.outdated(nodes).is_empty() {
@@ -351,7 +376,7 @@ impl Watching<'_> {
             }
         }
         let read_at = (!watch.outdated(nodes).is_empty()).then_some(resting.1);
-        let poll_at = (has_signal && !watch.untracked().is_empty()).then_some(*poll_at);
+        let poll_at = (polls && !watch.untracked().is_empty()).then_some(*poll_at);
         if let Some(at) = Time::earliest(read_at, poll_at) {
             self.watches.wake_by(id, at);
         }
@@ -495,6 +520,9 @@ fn watcher(now: Time, id: LeaseId, lease: &Lease, kind: ReadKind, settings: &Set
 /// The interval at which a watch for deletion repeats a read that has failed, as during a slot's
 /// migration. The failure may be permanent, so this is as rare as extensions at the default TTL.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The number of quick retries after a restart. They cover 5 s.
+const QUICK_RETRIES: u8 = 20;
 
 /// The interval at which a key is read if no notification is expected.
 pub(in crate::redlock::engine) const POLL_INTERVAL: Duration = Duration::from_millis(250);

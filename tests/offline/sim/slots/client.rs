@@ -312,8 +312,9 @@ impl World {
         while let Some(reply) = self.clients[place].next_reply() {
             self.told(place, reply);
         }
-        // These clients hand no lock off.
+        // These clients neither hand a lock off nor watch it.
         self.clients[place].cluster.take_interruption();
+        self.clients[place].cluster.take_new_process();
         match self.clients[place].cluster.poll_event() {
             None | Some(Told::Ready { .. }) => {}
             Some(Told::Ended(_)) => {

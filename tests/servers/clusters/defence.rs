@@ -1,0 +1,66 @@
+//! What a holder writes to a quarantined master that has lost its lock.
+
+use quorlock::{Fencing, LockGuard, Locker, internal::hash_slot::slot_of, testing::Data};
+use test_support::{cluster::Cluster, eventually, secs, unhurried};
+
+/// Connects with a TTL, and so a quarantine, that no test outlasts.
+fn connect(cluster: &Cluster) -> Locker {
+    unhurried().node(cluster.url_by(&[1, 2])).ttl(secs(600)).connect().unwrap()
+}
+
+fn restart_first_master(cluster: &mut Cluster) {
+    cluster.servers[0].restart(Data::Keep).unwrap();
+    cluster.await_ok();
+}
+
+/// Holds a lock of each kind on the first master, and checks that their keys return after `lose`.
+fn assert_written_back(mut cluster: Cluster, lose: impl FnOnce(&mut Cluster)) {
+    let locker = connect(&cluster);
+    let tag = cluster.name_at(0);
+    let names = ["a", "b", "c", "d", "e", "f"].map(|suffix| format!("{{{tag}}}{suffix}"));
+    let guards: [LockGuard; 5] = [
+        locker.lock(&names[0]),
+        locker.lock(&names[1]).shared(),
+        locker.lock(&names[2]).fencing(Fencing::Confirmed),
+        locker.semaphore(&names[3], 2),
+        locker.lock_all(&names[4..]),
+    ]
+    .map(|request| request.acquire().unwrap());
+
+    lose(&mut cluster);
+    let master = &cluster.servers[cluster.owner(slot_of(tag.as_bytes()))];
+    let stored = || names.iter().filter(|name| master.get(name).unwrap().is_some()).count();
+    eventually("the keys are back", || stored() == names.len());
+    eventually("the guards are lost", || guards.iter().all(|guard| !guard.is_valid()));
+    drop(guards);
+    eventually("the keys are released", || stored() == 0);
+}
+
+#[test]
+fn lost_locks_return_to_a_restarted_master() {
+    assert_written_back(Cluster::start(3, &[]), restart_first_master);
+}
+
+#[test]
+fn lost_locks_return_to_a_promoted_replica() {
+    assert_written_back(Cluster::start(3, &[0]), |cluster| {
+        let name = cluster.name_at(0);
+        cluster.promote(3);
+        // Any client marks the promotion, after which the holder knows of the quarantine.
+        connect(cluster).lock(name).try_acquire().unwrap_err();
+        cluster.servers[3].command(&["FLUSHALL"]).unwrap();
+    });
+}
+
+/// Without the record, a waiter that has seen the restart would wait for the lock's expiry.
+#[test]
+fn release_is_recorded_on_a_restarted_master() {
+    let mut cluster = Cluster::start(3, &[]);
+    let name = cluster.name_at(0);
+    let guard = connect(&cluster).lock(&name).acquire().unwrap();
+    restart_first_master(&mut cluster);
+    eventually("the guard is lost", || !guard.is_valid());
+    guard.release().unwrap_err();
+    let records = cluster.servers[0].command(&["KEYS", "*:released"]).unwrap();
+    assert!(format!("{records:?}").contains(&name), "{records:?}");
+}
