@@ -1,7 +1,7 @@
 //! Checks that no work overlaps with the default settings, in seeded scenes on real servers.
 //!
 //! In a scene, holders work under a lock that a rival wants, and an event hits them. The check
-//! records when each of them works, not when its guard is valid. A holder needs a second to stop
+//! records when each of them works, not when its guard is valid. A holder needs seconds to stop
 //! after its lost signal. A scene fails in these cases:
 //!
 //! - More work runs at once than the lock allows.

@@ -183,7 +183,7 @@ fn play_scene(act: &Act, scene: &Scene, cast: Cast, shared: &Shared) -> Record {
     let (holders, rival, _rival_locker) = thread::scope(|scope| {
         let mut holders = Vec::new();
         for (guard, end) in cast.guards.into_iter().zip(&scene.work_ends) {
-            holders.push(scope.spawn(move || work(guard, start, *end)));
+            holders.push(scope.spawn(move || work(scene, guard, start, *end)));
         }
         if let Some(timeout) = scene.close_timeout {
             let count = if scene.shares_locker { 1 } else { cast.lockers.len() };

@@ -38,6 +38,8 @@ pub(super) struct Scene {
     pub(super) snapshot: Option<Snapshot>,
     /// The timeout of [`Event::Close`].
     pub(super) close_timeout: Option<Duration>,
+    /// The time that work needs to stop after its lost signal.
+    pub(super) stop_time: Duration,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -86,6 +88,9 @@ impl Scene {
             arrival: ms(random.about(300)),
             snapshot: (act.event == Event::SnapshotRestart).then_some(snapshot),
             close_timeout: (act.event == Event::Close).then_some(close_timeout),
+            // The longer time outlasts a newcomer's quarantine on loopback, which could hide a
+            // missing write-back.
+            stop_time: random.pick(&[secs(1), secs(4)]),
         }
     }
 
@@ -120,6 +125,7 @@ fn draw_work(act: &Act, random: &mut Random) -> Duration {
 impl fmt::Display for Scene {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Kind::{:?}, work until {:?}", self.kind, self.work_ends)?;
+        write!(f, ", stops in {:?}", self.stop_time)?;
         if !self.shares_locker {
             write!(f, " on separate lockers")?;
         }

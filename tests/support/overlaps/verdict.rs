@@ -6,7 +6,7 @@ use super::{
     act::{Act, Event},
     play::Record,
     scene::{Scene, Snapshot},
-    workers::{STOP_TIME, Work},
+    workers::Work,
 };
 use crate::scenes::kind::{Kind, PLACES};
 
@@ -58,7 +58,7 @@ fn find_residue(scene: &Scene, record: &Record) -> Option<Failure> {
         }
     }
     let is_left_to_expire = scene.snapshot == Some(Snapshot::Predecessors)
-        || scene.close_timeout.is_some_and(|timeout| timeout < STOP_TIME);
+        || scene.close_timeout.is_some_and(|timeout| timeout < scene.stop_time);
     if is_left_to_expire {
         return None;
     }

@@ -20,8 +20,6 @@ pub(super) struct Work {
     pub(super) loss: Option<(Duration, String)>,
 }
 
-/// The time that work needs to stop after its lost signal.
-pub(super) const STOP_TIME: Duration = secs(1);
 /// How long a rival works. An overlap shows at its start, so this can be short.
 const RIVAL_WORK: Duration = ms(200);
 /// The time after which a rival makes no new request. The longest work ends after 25 s, and a key
@@ -29,7 +27,7 @@ const RIVAL_WORK: Duration = ms(200);
 const RIVAL_PATIENCE: Duration = secs(50);
 
 /// Works under `guard` until `end`, or until it has stopped after a loss. Then drops the guard.
-pub(super) fn work(guard: LockGuard, start: Instant, end: Duration) -> Work {
+pub(super) fn work(scene: &Scene, guard: LockGuard, start: Instant, end: Duration) -> Work {
     let slot = guard.slot();
     let mut work = None;
     // The result is an error after a loss, but the work has happened all the same.
@@ -38,7 +36,7 @@ pub(super) fn work(guard: LockGuard, start: Instant, end: Duration) -> Work {
         let mut loss = None;
         if let Some(reason) = lost.wait_until(start + end) {
             loss = Some((start.elapsed(), reason.to_string()));
-            thread::sleep(STOP_TIME);
+            thread::sleep(scene.stop_time);
         }
         work = Some(Work { period: began..start.elapsed(), slot, loss });
     });
@@ -66,7 +64,7 @@ pub(super) fn compete(
             result
         };
         match result {
-            Ok(guard) => return Ok(work(guard, start, start.elapsed() + RIVAL_WORK)),
+            Ok(guard) => return Ok(work(scene, guard, start, start.elapsed() + RIVAL_WORK)),
             Err(error) if start.elapsed() > RIVAL_PATIENCE => return Err(error.to_string()),
             Err(_) => thread::sleep(scene.retry),
         }
