@@ -102,7 +102,7 @@ impl Workshop {
                 "--profile",
                 "mutants",
             ])
-            .args(["--no-run", "--offline"])
+            .arg("--no-run")
             .args(["--message-format", "json-render-diagnostics"])
             .env("CARGO_TARGET_DIR", place.join("target"))
             .current_dir(&*place)
