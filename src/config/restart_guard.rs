@@ -76,7 +76,7 @@ pub enum RestartGuard {
     /// was promoted shortly before the locker first connected to it.
     ///
     /// That quarantine lasts for the longest TTL, but at most until 30 s after the start. On
-    /// loopback or a Unix socket, it lasts for at most 2 s, in which holders write their keys back.
+    /// loopback or a Unix socket, it lasts for up to about 2 s, so that holders can write back.
     /// [`connect`](crate::Builder::connect) waits for its end.
     ///
     /// It does not apply to the servers of the test kit, or to a service whose uptime is missing or

@@ -3,6 +3,7 @@
 use quorlock::testing::ServerBuilder;
 use test_support::{
     cluster::Cluster,
+    features::reports_clock,
     fleet::{monitor, service_url},
     secs,
 };
@@ -127,6 +128,9 @@ fn quiet_command_waits_silently() {
 #[test]
 fn strict_quarantine_does_not_return_for_the_next_command() {
     let node = NewNode::plain();
+    if !reports_clock(&node.servers[0]) {
+        return println!("skipped: this server's age is known only in whole seconds");
+    }
     for wait in ["--wait=60", "-n", "-n"] {
         let args = ["run", "--restart-guard", "always", "-t", "3", wait, "r", "true"];
         assert_code(&output(&mut node.quorlock(&args)), 0);

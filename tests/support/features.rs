@@ -7,6 +7,8 @@ use quorlock::{
 
 /// Probe for ACL users.
 pub const ACL: &[&str] = &["ACL", "WHOAMI"];
+/// Probe for ACL rules that deny one subcommand. Without them, the ACL log names only the command.
+pub const SUBCOMMAND_RULES: &[&str] = &["ACL", "SETUSER", "probe", "-client|caching"];
 /// Probe for `HELLO`, which negotiates RESP3.
 pub const HELLO: &[&str] = &["HELLO", "2"];
 /// Probe for redirection of notifications to another connection.
@@ -40,6 +42,11 @@ pub fn lacks(server: &Server, feature: &[&str]) -> bool {
         println!("skipped: this server knows no {}", feature.join(" "));
     }
     lacks
+}
+
+/// Returns `true` if `INFO` has the server's clock. Otherwise its age is known only in whole seconds.
+pub fn reports_clock(server: &Server) -> bool {
+    crate::info(server, "server").contains("server_time_usec")
 }
 
 /// Returns `true` and prints a `skipped:` line if scripts ignore `min-replicas-to-write`, as they do

@@ -22,7 +22,10 @@ pub(crate) struct Age {
     pub(super) min: Duration,
     at: Time,
     /// The rest of the second of the server's start, if it was measured in that second. Later
-    /// clients count from the end of that second, so a quarantine ends for all of them at once.
+    /// clients count from the end of that second, so they find the quarantine over too.
+    ///
+    /// It includes the lag of a new server's uptime. A short-lived client is then also still there
+    /// for the reading that exposes a false uptime.
     padding: Duration,
     /// The limit of a start-up quarantine.
     limit: Option<Duration>,
@@ -36,11 +39,9 @@ impl Age {
     /// Returns the age of a server that has reported `uptime` at `now`.
     pub(crate) fn of_process(uptime: Uptime, now: Time) -> Self {
         let elapsed = uptime.since_start_second();
-        let age = Self::new(elapsed.saturating_sub(UPTIME_PRECISION), now);
-        match uptime.clock_micros {
-            Some(_) => Self { padding: UPTIME_PRECISION.saturating_sub(elapsed), ..age },
-            None => age,
-        }
+        let min = elapsed.saturating_sub(UPTIME_PRECISION);
+        let lag = if min.is_zero() { uptime.lag() } else { Duration::ZERO };
+        Self { padding: UPTIME_PRECISION.saturating_sub(elapsed) + lag, ..Self::new(min, now) }
     }
 
     /// Returns the age that a handshake shows, if any.
@@ -79,10 +80,8 @@ impl Age {
             }
             _ => Self::of_process(uptime, now),
         };
-        // A short-lived client must still be there for the reading that exposes a false uptime.
-        let padding = if age.min.is_zero() { age.padding.max(uptime.lag()) } else { age.padding };
         // The age counts from up to a second after the start.
-        Some(Self { limit: Some(limit - UPTIME_PRECISION), padding, ..age })
+        Some(Self { limit: Some(limit - UPTIME_PRECISION), ..age })
     }
 
     pub(super) fn is_at_startup(&self) -> bool {
@@ -167,6 +166,19 @@ mod tests {
     fn uptime_without_a_clock_is_rounded_down() {
         let identity = Identity { clock_micros: None, ..identity(3500) };
         assert_eq!(Age::reported_by(&identity, at(0)).unwrap().at(at(0)), secs(2));
+    }
+
+    #[test]
+    fn quarantine_of_whole_seconds_without_a_clock_is_over_for_the_next_client() {
+        let lag = 100;
+        let reading = |millis| Identity { clock_micros: None, ..identity(millis) };
+        for is_local in [true, false] {
+            for millis in [0, 400, 999, 1000, 1999] {
+                let first = end(&reading(millis), is_local, after_start(millis), secs(10)).unwrap();
+                let elapsed = u64::try_from(first.since(at(100)).as_millis()).unwrap();
+                assert_eq!(end(&reading(elapsed - lag), is_local, first, secs(10)), None);
+            }
+        }
     }
 
     #[test]

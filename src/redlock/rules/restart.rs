@@ -265,7 +265,12 @@ mod tests {
     use crate::redlock::rules::test_time::{at, secs};
 
     fn identity(run_id: &str, uptime: u64) -> Identity {
-        Identity { run_id: Some(run_id.into()), uptime_secs: Some(uptime), ..Identity::default() }
+        Identity {
+            run_id: Some(run_id.into()),
+            uptime_secs: Some(uptime),
+            clock_micros: Some(0),
+            ..Identity::default()
+        }
     }
 
     fn tracker(guard: RestartGuard) -> Restarts {
@@ -287,9 +292,10 @@ mod tests {
         assert_eq!((node.restart_count(), remaining(&node, 0)), (0, None));
         let mut node = tracker(RestartGuard::Always);
         node.record_handshake(at(0), &identity("a", 0));
-        assert_eq!(remaining(&node, 0), Some(10));
-        assert_eq!(remaining(&node, 9), Some(1));
-        assert_eq!(remaining(&node, 10), None);
+        // The TTL counts from the end of the server's first second.
+        assert_eq!(remaining(&node, 0), Some(11));
+        assert_eq!(remaining(&node, 10), Some(1));
+        assert_eq!(remaining(&node, 11), None);
     }
 
     #[test]
@@ -435,6 +441,6 @@ mod tests {
         node.record_handshake(at(0), &Identity { persisted: true, ..identity("a", 0) });
         assert_eq!(remaining(&node, 0), None);
         node.record_handshake(at(1), &identity("b", 0));
-        assert_eq!(remaining(&node, 1), Some(10));
+        assert_eq!(remaining(&node, 1), Some(11));
     }
 }

@@ -8,7 +8,8 @@ use quorlock::{
     testing::{Data, Servers},
 };
 use test_support::{
-    eventually, is_ready, ms, patient_shared, secs, unexempt, unhurried, world::World,
+    eventually, features::reports_clock, is_ready, ms, patient_shared, secs, unexempt, unhurried,
+    world::World,
 };
 use tracing::Level;
 
@@ -102,9 +103,14 @@ fn failing_queue_logs_one_event() {
 fn wait_for_a_new_server_logs_one_event_that_says_how_to_skip_it() {
     told();
     let events = || told().into_iter().filter(|entry| entry.name == "quorlock.startup");
+    let mut limit = 2.0;
     // On a busy machine, the quarantine can end before the locker connects.
     let has_waited = (0..5).any(|_| {
         let server = unexempt().start().unwrap();
+        // Without the server's clock, the wait allows for an uptime that lags.
+        if !reports_clock(&server) {
+            limit = 2.15;
+        }
         for _ in 0..2 {
             let locker = unhurried().node(server.tcp_url()).connect().unwrap();
             locker.close(secs(60)).unwrap();
@@ -116,5 +122,5 @@ fn wait_for_a_new_server_logs_one_event_that_says_how_to_skip_it() {
     assert_eq!(event.level, Level::INFO);
     assert!(event.field("message").contains("set restart_guard to after-change"), "{event:?}");
     let seconds: f64 = event.field("quorlock.no_vote_seconds").parse().unwrap();
-    assert!(seconds > 0.0 && seconds <= 2.0, "{seconds}");
+    assert!(seconds > 0.0 && seconds <= limit, "{seconds}");
 }
