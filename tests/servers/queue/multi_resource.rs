@@ -159,7 +159,11 @@ fn largest_lock_is_awaited_extended_and_released(nodes: &mut Nodes) {
     holder.release();
     let guard = test_support::block_on(waiting).unwrap();
     assert_eq!(guard.resources().count(), 256);
-    guard.extend(crate::queue::nodes::TTL).unwrap();
+    // Once the lock is watched, each extension causes a notification and a read for every key.
+    thread::sleep(ms(200));
+    for _ in 0..3 {
+        guard.extend(crate::queue::nodes::TTL).unwrap();
+    }
     guard.release().unwrap();
     nodes.assert_keys(&[]);
 }

@@ -254,7 +254,9 @@ impl Watching<'_> {
     /// for an exclusive lock stay out of the nodes' queues.
     pub(in crate::redlock::engine) fn signal_local_waiter(&mut self, id: LeaseId) {
         let lease = &self.leases[id];
-        if lease.kind().is_exclusive() && self.waiters.next_for(lease).is_some() {
+        // This runs after the reply for each key, and the lookup hashes all of the lock's keys.
+        let is_armed = self.watches.at(id.slot()).signal == Signal::Armed;
+        if is_armed && lease.kind().is_exclusive() && self.waiters.next_for(lease).is_some() {
             self.signal(id);
         }
     }

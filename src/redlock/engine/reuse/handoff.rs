@@ -107,8 +107,9 @@ impl Engine {
     #[inline(never)] // Keeps the start of other requests short.
     pub(in crate::redlock::engine) fn take_idle(&mut self, now: Time, id: RequestId) -> bool {
         let keys = self.requests[id].keys();
-        let watched: SmallVec<[_; 2]> =
+        let mut watched: SmallVec<[_; 2]> =
             keys.flat_map(|key| self.watches.watchers(&self.leases, Some(key))).collect();
+        watched.dedup();
         for idle in watched {
             self.watching().signal_local_waiter(idle);
             let lease = &self.leases[idle];
