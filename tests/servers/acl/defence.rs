@@ -8,7 +8,7 @@ use quorlock::{
 };
 use test_support::{
     eventually,
-    features::{ACL, lacks},
+    features::{ACL, SUBCOMMAND_RULES, can, lacks},
     ms, secs, unhurried,
 };
 
@@ -47,14 +47,16 @@ fn denials(server: &Server) -> Vec<(String, i64)> {
 
 #[test]
 fn documented_user_defends_a_lock_and_records_its_release() {
-    if lacks(&Server::start().unwrap(), ACL) {
+    let probed = Server::start().unwrap();
+    if lacks(&probed, ACL) {
         return;
     }
+    let setinfo = if can(&probed, SUBCOMMAND_RULES) { "client|setinfo" } else { "client" };
     let mut server = start("");
     let holder = builder(&server).connect().unwrap();
     let other = builder(&server).ttl(secs(1)).connect().unwrap();
     // The documented user lacks only the permissions for newer servers.
-    let is_expected = |it: &str| ["client|setinfo", "delex", "delifeq"].contains(&it);
+    let is_expected = |it: &str| [setinfo, "delex", "delifeq"].contains(&it);
     let assert_allowed = |server: &Server| {
         let denied = denials(server);
         assert!(denied.iter().all(|(object, _)| is_expected(object)), "{denied:?}");
@@ -86,7 +88,7 @@ fn documented_user_defends_a_lock_and_records_its_release() {
 /// Each user connects to a new server, and then holds a lock that is deleted.
 #[test]
 fn missing_permission_causes_no_stream_of_errors() {
-    const RULES: [&str; 11] = [
+    const RULES: [&str; 12] = [
         "-getrange",
         "-pttl",
         "-time",
@@ -94,16 +96,19 @@ fn missing_permission_causes_no_stream_of_errors() {
         "-exists",
         "-eval",
         "-evalsha",
+        "-client",
         "-client|caching",
         "-client|tracking",
         "resetkeys ~locks/r*",
         "resetkeys ~locks/r",
     ];
-    if lacks(&Server::start().unwrap(), ACL) {
+    let probed = Server::start().unwrap();
+    if lacks(&probed, ACL) {
         return;
     }
+    let has_subcommands = can(&probed, SUBCOMMAND_RULES);
     thread::scope(|scope| {
-        for rules in RULES {
+        for rules in RULES.into_iter().filter(|rules| has_subcommands || !rules.contains('|')) {
             scope.spawn(move || assert_few_errors(rules));
         }
     });

@@ -1,7 +1,12 @@
 //! What a holder writes to a quarantined master that has lost its lock.
 
 use quorlock::{Fencing, LockGuard, Locker, internal::hash_slot::slot_of, testing::Data};
-use test_support::{cluster::Cluster, eventually, secs, unhurried};
+use test_support::{
+    cluster::Cluster,
+    eventually,
+    features::{TRACKING, lacks},
+    secs, unhurried,
+};
 
 /// Connects with a TTL, and so a quarantine, that no test outlasts.
 fn connect(cluster: &Cluster) -> Locker {
@@ -43,7 +48,12 @@ fn lost_locks_return_to_a_restarted_master() {
 
 #[test]
 fn lost_locks_return_to_a_promoted_replica() {
-    assert_written_back(Cluster::start(3, &[0]), |cluster| {
+    let cluster = Cluster::start(3, &[0]);
+    // Only a watch notices the flush before the next extension.
+    if lacks(&cluster.servers[0], TRACKING) {
+        return;
+    }
+    assert_written_back(cluster, |cluster| {
         let name = cluster.name_at(0);
         cluster.promote(3);
         // Any client marks the promotion, after which the holder knows of the quarantine.

@@ -69,7 +69,7 @@ fn wait_until_refused_by_the_queue(nodes: &Nodes) {
         commands.extend(nodes.take_commands(0));
         // Without tracking, a waiter checks a full queue by joining again.
         commands.iter().skip_while(|it| !it.contains(QUEUE_KEY)).any(|it| !it.contains(QUEUE_KEY))
-            || commands.iter().filter(|it| it.contains("\"join\"")).count() > 1
+            || commands.iter().any(|it| it.contains("\"rejoin\""))
     });
 }
 
