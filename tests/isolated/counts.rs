@@ -814,7 +814,8 @@ fn commands_and_bytes_of_a_pair() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let servers = Servers::start(3).unwrap();
     let value = labelled(Token::NONE).len();
-    let set = u64::try_from(60 + value.to_string().len() + value).unwrap();
+    let value_bytes = u64::try_from(value.to_string().len() + value).unwrap();
+    let set = 60 + value_bytes;
     let script = 133;
     for wait_queue in [true, false] {
         let locker = connected_by(unhurried().wait_queue(wait_queue), &servers);
@@ -824,8 +825,8 @@ fn commands_and_bytes_of_a_pair() {
         let release = match own_release(&servers[0]) {
             _ if wait_queue => script,
             None => script,
-            Some("delex") => 87,
-            Some(_) => 79,
+            Some("delex") => 45 + value_bytes,
+            Some(_) => 37 + value_bytes,
         };
         let each = Entry { set: 100, scripts: 100, bytes: 100 * (set + release) };
         let cost = Books::new(&locker, &servers).of(|| (0..100).for_each(|_| pair()));
