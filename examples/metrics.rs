@@ -43,8 +43,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn work(locker: &Locker) {
-    for job in 0.. {
-        let resource = format!("orders/{}", job % 3);
+    for order in (0..3).cycle() {
+        let resource = format!("orders/{order}");
         let Ok(guard) = locker.lock(&resource).timeout(Duration::from_millis(50)).acquire() else {
             continue; // Failed acquires appear in the metrics too.
         };

@@ -14,9 +14,8 @@ options=(--sanitizer none --no-trace-compares)
 targets=${TARGET:-$(basename -s .rs fuzz/fuzz_targets/*.rs)}
 seconds=${SECONDS_EACH:-60}
 
-# Without a nightly toolchain, RUSTC_BOOTSTRAP lets the stable compiler accept libFuzzer's options.
-fuzz=(cargo +nightly fuzz)
-cargo +nightly --version >/dev/null 2>&1 || fuzz=(env RUSTC_BOOTSTRAP=1 cargo fuzz)
+# RUSTC_BOOTSTRAP lets the stable compiler accept libFuzzer's options.
+fuzz=(env RUSTC_BOOTSTRAP=1 cargo fuzz)
 
 missing() {
     if ! cargo fuzz --version >/dev/null 2>&1; then

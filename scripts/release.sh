@@ -21,7 +21,7 @@ toolchain() { # name: is it here, or can it be fetched?
 
 field() { sed -n "s/^$1 = \"\(.*\)\"/\1/p" Cargo.toml | head -n 1; }
 
-# The compiler that Cargo.toml promises. What only tests use may need a later one.
+# The compiler that Cargo.toml promises.
 msrv() {
     local version
     version=$(field rust-version)
@@ -36,9 +36,8 @@ msrv() {
 
 # The lowest version of each direct dependency that Cargo.toml allows. The tree is a copy, as its Cargo.lock is written.
 minimal() {
-    toolchain nightly || return
     local tree=$CARGO_TARGET_DIR/minimal
-    copy "$tree" && cargo +nightly update --quiet -Z direct-minimal-versions --manifest-path "$tree/Cargo.toml" &&
+    copy "$tree" && RUSTC_BOOTSTRAP=1 cargo update --quiet -Z direct-minimal-versions --manifest-path "$tree/Cargo.toml" &&
         cargo check --quiet --all-features --lib --bins --manifest-path "$tree/Cargo.toml"
 }
 
@@ -57,7 +56,7 @@ features() {
 
 # As docs.rs builds them.
 docs() {
-    toolchain nightly && RUSTDOCFLAGS='--cfg docsrs -D warnings' cargo +nightly doc --quiet --all-features --no-deps
+    RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='--cfg docsrs -D warnings' cargo doc --quiet --all-features --no-deps
 }
 
 # Packs, and builds what was packed: library, command and examples.
@@ -72,24 +71,22 @@ install() { scripts/install-check.sh; }
 repeat() { scripts/repeat.sh; }
 
 # conda-forge's standard library for a target works only with conda-forge's compiler of the same version.
-# The library and the command are checked with the oldest compiler. The tests' dependencies need a newer one.
-macos() { macos_with "$(field rust-version)" && macos_with 1.94 --workspace --tests --examples; }
-
-macos_with() { # compiler version, cargo options
-    local version=$1 target=aarch64-apple-darwin
+macos() {
+    local version target=aarch64-apple-darwin options=(--workspace --tests --examples)
+    version=$(field rust-version)
     local home=$PWD/.tools/conda/rust-$version-$target
     if forged "$home" "rust=$version" "rust-std-$target=$version"; then
-        PATH=$home/bin:$PATH check_for "$target" "${@:2}"
+        PATH=$home/bin:$PATH check_for "$target" "${options[@]}"
     else
-        standard_library "$target" && check_for "$target" "${@:2}"
+        standard_library "$target" && check_for "$target" "${options[@]}"
     fi
 }
 
 freebsd() { standard_library x86_64-unknown-freebsd && check_for x86_64-unknown-freebsd; }
 
-# The tests' dependencies need a newer compiler than the library does.
 aarch64() {
-    local version=1.94 target=aarch64-unknown-linux-gnu
+    local version target=aarch64-unknown-linux-gnu
+    version=$(field rust-version)
     local home=$PWD/.tools/conda/rust-$version-$target
     scripts/setup.sh cross || { why='no qemu-aarch64 or aarch64-linux-gnu-gcc' && return 75; }
     if forged "$home" "rust=$version" "rust-std-$target=$version"; then

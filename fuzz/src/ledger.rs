@@ -598,7 +598,7 @@ impl TokenHistory {
             (Some(moment), nodes(&supports))
         });
         let at_once = (None, nodes(&|on| on.counts.contains(&token)));
-        let at_once = Some(at_once).filter(|_| fencing == Fencing::OneRoundTrip || quorum == 1);
+        let at_once = (fencing == Fencing::OneRoundTrip || quorum == 1).then_some(at_once);
         let ways: Vec<_> = rounds.chain(at_once).filter(|way| way.1.len() >= quorum).collect();
         assert!(!ways.is_empty(), "no quorum supports {token} of {self:#?}");
         let moment = ways.iter().find_map(|way| way.0);

@@ -63,7 +63,7 @@ impl Address {
     pub(super) fn canonical(&self) -> Self {
         match self {
             Self::Tcp { host: Host::Name(name), port } => {
-                let name = name.strip_suffix('.').unwrap_or(name);
+                let name = name.trim_suffix('.');
                 Self::Tcp { host: Host::Name(name.into()), port: *port }
             }
             Self::Tcp { .. } | Self::Cluster(_) | Self::Service(_) => self.clone(),

@@ -117,19 +117,13 @@ impl fmt::Display for Size {
 
 /// Removes a byte order mark and converts UTF-16 to UTF-8.
 fn decode(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
-    match &*bytes {
-        [0xEF, 0xBB, 0xBF, rest @ ..] => Ok(rest.to_vec()),
-        [0xFF, 0xFE, rest @ ..] => from_utf16(rest, u16::from_le_bytes),
-        [0xFE, 0xFF, rest @ ..] => from_utf16(rest, u16::from_be_bytes),
-        _ => Ok(bytes),
-    }
-}
-
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<Vec<u8>> {
-    let units: Option<Vec<_>> =
-        bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
-    let text = units.and_then(|units| String::from_utf16(&units).ok());
-    text.map(String::into_bytes).ok_or_else(|| invalid_data(INVALID_UTF16))
+    let text = match &*bytes {
+        [0xEF, 0xBB, 0xBF, rest @ ..] => return Ok(rest.to_vec()),
+        [0xFF, 0xFE, rest @ ..] => String::from_utf16le(rest),
+        [0xFE, 0xFF, rest @ ..] => String::from_utf16be(rest),
+        _ => return Ok(bytes),
+    };
+    text.map(String::into_bytes).map_err(|_| invalid_data(INVALID_UTF16))
 }
 
 fn into_text(bytes: Vec<u8>) -> io::Result<String> {

@@ -84,7 +84,7 @@ impl Default for RetryPolicy {
 }
 
 /// Upper limit for a retry delay. A longer delay most likely has the wrong unit.
-const RETRY_MAX: Duration = Duration::from_secs(60 * 60);
+const RETRY_MAX: Duration = Duration::from_hours(1);
 
 #[cfg(test)]
 mod tests {

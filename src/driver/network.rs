@@ -321,12 +321,11 @@ impl Network {
             return self.continue_connect(node);
         }
         link.state = State::ReadingFiles;
-        if !std::mem::replace(&mut link.is_being_read, true) {
-            if let Err(error) = self.reader.read(node, link.password_file.clone(), link.tls.clone())
-            {
-                link.is_being_read = false;
-                self.disconnected(node, error.into());
-            }
+        if !std::mem::replace(&mut link.is_being_read, true)
+            && let Err(error) = self.reader.read(node, link.password_file.clone(), link.tls.clone())
+        {
+            link.is_being_read = false;
+            self.disconnected(node, error.into());
         }
     }
 
@@ -584,10 +583,10 @@ impl Network {
     #[inline]
     fn check_master(&mut self, node: NodeId) {
         let link = &mut self.links[node.index()];
-        if let Some(why) = link.untrusted_master_error() {
-            if !link.suspend() {
-                self.disconnected(node, why);
-            }
+        if let Some(why) = link.untrusted_master_error()
+            && !link.suspend()
+        {
+            self.disconnected(node, why);
         }
     }
 }

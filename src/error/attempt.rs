@@ -89,7 +89,8 @@ impl QuarantineCause {
     /// Names this cause of a quarantine of `millis` milliseconds, and its remedy.
     fn describe(self, millis: u32, ttl_min_secs: Option<u8>) -> String {
         let units = [(3_600_000, "h"), (60_000, "m"), (1000, "s")];
-        let (unit, name) = units.into_iter().find(|(it, _)| millis % it == 0).unwrap_or((1, "ms"));
+        let (unit, name) =
+            units.into_iter().find(|(it, _)| millis.is_multiple_of(*it)).unwrap_or((1, "ms"));
         let time = format!("{}{name}", millis / unit);
         let shorter = "use a shorter TTL with keep-alive";
         let (cause, remedy) = match self {

@@ -75,10 +75,10 @@ impl Campaign {
         drop(state);
         drop(waiters);
         // The holder of the term can see the loss, and resign, before the campaign has advanced.
-        if let Stage::Leading(guard, _, term) = stage {
-            if guard.lost_signal().is_lost() {
-                term.keep(*guard);
-            }
+        if let Stage::Leading(guard, _, term) = stage
+            && guard.lost_signal().is_lost()
+        {
+            term.keep(*guard);
         }
     }
 

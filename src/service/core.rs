@@ -386,10 +386,8 @@ impl Core {
 
     fn reveal_token(&mut self, now: Time, lease: LeaseId, answer: Option<Promise<Extended>>) {
         let is_separating = self.driver.engine().reveal_token(now, lease);
-        if is_separating {
-            if let Some(answer) = answer {
-                self.await_extension(lease, answer);
-            }
+        if is_separating && let Some(answer) = answer {
+            self.await_extension(lease, answer);
         }
     }
 
@@ -592,11 +590,9 @@ impl Core {
             let take_by = holder.take_by;
             self.untaken.set(lease.slot(), take_by);
         }
-        if is_requested {
-            if let Some(answer) = self.extending.at(lease.slot()).pop_front() {
-                self.awaited_results -= 1;
-                answer.complete(result);
-            }
+        if is_requested && let Some(answer) = self.extending.at(lease.slot()).pop_front() {
+            self.awaited_results -= 1;
+            answer.complete(result);
         }
     }
 

@@ -29,7 +29,7 @@ use crate::{
 /// The default value is an expired lock.
 #[derive(Default)]
 pub(crate) struct Held {
-    resource: SmallVec<[u8; 24]>,
+    resource: SmallVec<u8, 24>,
     /// End of the lock's validity, in nanoseconds on the monotonic clock, or zero once the lock is
     /// marked as ended. To avoid overstating the validity, it is lowered before a shorter TTL is
     /// sent to the nodes, and raised only after a quorum has confirmed an extension.
@@ -100,7 +100,7 @@ impl Held {
     /// Reinitializes a recycled `Held` for a new lock. The buffer for the resource name is reused.
     pub(super) fn reset(&mut self, resource: &[u8], valid_until: Time) {
         self.resource.clear();
-        self.resource.extend_from_slice(resource);
+        self.resource.extend_from_slice_copy(resource);
         *self.valid_until.get_mut() = valid_until.as_nanos();
         *self.is_taken.get_mut() = false;
         *self.is_token_known.get_mut() = false;

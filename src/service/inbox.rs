@@ -157,11 +157,12 @@ impl Inbox {
         let now = clock::now();
         let before = state.ownership.alarm();
         let result = change(&mut state.ownership, now);
-        if let Some(condition) = state.ownership.alarm() {
-            if Some(condition) != before && state.alarm.change(now, condition) {
-                drop(state);
-                self.background.wake();
-            }
+        if let Some(condition) = state.ownership.alarm()
+            && Some(condition) != before
+            && state.alarm.change(now, condition)
+        {
+            drop(state);
+            self.background.wake();
         }
         result
     }
@@ -173,10 +174,10 @@ impl Inbox {
         if wake.background {
             self.background.wake();
         }
-        if wake.runtime {
-            if let Some(runtime) = self.runtime.get() {
-                runtime.wake_by_ref();
-            }
+        if wake.runtime
+            && let Some(runtime) = self.runtime.get()
+        {
+            runtime.wake_by_ref();
         }
     }
 

@@ -139,8 +139,8 @@ impl ShardedBuilder {
             return Err(ConfigError::NoGroups);
         }
         groups.sort_by(|(one, _), (other, _)| one.cmp(other));
-        if let Some(pair) = groups.windows(2).find(|pair| pair[0].0 == pair[1].0) {
-            return Err(ConfigError::DuplicateGroup(pair[0].0.as_str().into()));
+        if let Some([(name, _), _]) = groups.array_windows().find(|[a, b]| a.0 == b.0) {
+            return Err(ConfigError::DuplicateGroup(name.as_str().into()));
         }
         let parsed: Vec<_> = groups
             .into_iter()

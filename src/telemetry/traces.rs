@@ -66,17 +66,15 @@ impl LockTrace {
 
     pub(super) fn attempted(&mut self, attempt: &Attempt) {
         self.attempts = attempt.number();
-        if !self.has_logged_mismatch {
-            if let Some(permits) = attempt.permit_mismatch() {
-                self.has_logged_mismatch = true;
-                let span = self.span.clone();
-                let resource = self.resource.clone();
-                call_deferred(move || {
-                    with_span_subscriber(&span, || {
-                        log_mismatch(&span, resource.as_deref(), permits)
-                    });
-                });
-            }
+        if !self.has_logged_mismatch
+            && let Some(permits) = attempt.permit_mismatch()
+        {
+            self.has_logged_mismatch = true;
+            let span = self.span.clone();
+            let resource = self.resource.clone();
+            call_deferred(move || {
+                with_span_subscriber(&span, || log_mismatch(&span, resource.as_deref(), permits));
+            });
         }
         if enabled!(target: "quorlock", Level::DEBUG) {
             let span = self.span.clone();

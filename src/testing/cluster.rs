@@ -239,10 +239,8 @@ fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> Input
                     replies.add(b"-ERR the key has several holders\r\n");
                 }
                 Some(command) => {
-                    if is_tracked {
-                        if let Some(key) = command.key() {
-                            state.track(key, &replies);
-                        }
+                    if is_tracked && let Some(key) = command.key() {
+                        state.track(key, &replies);
                     }
                     if let (Command::Watch { queue, .. }, true) = (&command, is_tracked) {
                         state.track(queue, &replies);
@@ -430,4 +428,4 @@ const OTHER_TOKEN: [u8; Token::LEN] = [b'0'; Token::LEN];
 
 /// The TTL of the keys that a node creates to simulate `Outcome::Granted` or `Outcome::Contended`.
 /// It is meant to outlast the test.
-const LONG_TTL: Duration = Duration::from_secs(60 * 60);
+const LONG_TTL: Duration = Duration::from_hours(1);

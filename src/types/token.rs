@@ -49,7 +49,7 @@ impl Token {
 /// Fills `digits` with two hex digits for each of the `bytes`.
 #[inline]
 fn write_hex<const N: usize>(digits: &mut [u8], bytes: [u8; N]) {
-    for (pair, byte) in digits.chunks_exact_mut(2).zip(bytes) {
+    for (pair, byte) in digits.as_chunks_mut::<2>().0.iter_mut().zip(bytes) {
         // Arithmetic in place of a table lets the compiler convert many bytes at once.
         let hex = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
         pair.copy_from_slice(&[hex(byte >> 4), hex(byte & 15)]);

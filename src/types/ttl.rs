@@ -37,7 +37,7 @@ impl Ttl {
     /// trip leave no time for work. With a longer one, a crashed holder would block the resource
     /// for impractically long. (Servers would accept 31,700 years.)
     pub(crate) const RANGE: RangeInclusive<Duration> =
-        Duration::from_millis(10)..=Duration::from_secs(24 * 60 * 60);
+        Duration::from_millis(10)..=Duration::from_hours(24);
 
     /// Validates `ttl` and rounds it down to whole milliseconds. It must be in the allowed range
     /// and exceed the drift allowance.

@@ -161,7 +161,7 @@ fn execute(mut state: State, c: usize, n: usize) -> State {
     let (key, Client { links, has_won, .. }) = (&mut state.keys[n], &mut state.clients[c]);
     match links[n].commands.pop_front() {
         Some(Command::Acquire) => {
-            links[n].reply = Some(*key.get_or_insert(c as u8)).filter(|_| has_won.is_none())
+            links[n].reply = has_won.is_none().then_some(*key.get_or_insert(c as u8))
         }
         _ => *key = key.filter(|owner| usize::from(*owner) != c),
     }

@@ -118,6 +118,7 @@ pub fn block_on<F: Future>(future: F) -> F::Output {
 /// alive only if the waker leaked.
 pub fn polled_once(future: impl Future) -> Weak<impl Wake> {
     struct Task;
+    #[expect(clippy::manual_noop_waker, reason = "`Waker::noop` has no reference count")]
     impl Wake for Task {
         fn wake(self: Arc<Self>) {}
     }

@@ -35,7 +35,7 @@ impl File {
             let line = 1 + error.span().map_or(0, |span| text[..span.start].matches('\n').count());
             let reason = explain::file_error(text, &error);
             let hint = text.lines().nth(line - 1).and_then(invisible::in_line);
-            let hint = hint.map(|hint| format!("\n  {hint}")).unwrap_or_default();
+            let hint = hint.map_or_default(|hint| format!("\n  {hint}"));
             Failure::usage(format_args!("{}:{line}: {reason}{hint}", path.display()))
         })
     }

@@ -121,8 +121,7 @@ impl Config {
     /// Returns a builder for the nodes that are responsible for all of `resources`. Fails if
     /// sharding assigns the resources to different groups of nodes.
     pub(crate) fn builder_for_all(&self, resources: &[OsString]) -> Result<Builder, Failure> {
-        let builder =
-            self.builder(resources.first().map(|it| it.as_bytes()).unwrap_or_default())?;
+        let builder = self.builder(resources.first().map_or_default(|it| it.as_bytes()))?;
         let groups = ShardedBuilder::from(self.settings());
         let mut names = resources.iter().filter_map(|it| groups.group_of(it.as_bytes()));
         let first = names.next().unwrap_or_default();
@@ -279,4 +278,4 @@ const DEFAULT_TTL: Duration = Duration::from_secs(30);
 const TTL_MIN: Duration = Duration::from_millis(10);
 
 /// The library's upper limit for a TTL.
-const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const TTL_MAX: Duration = Duration::from_hours(24);

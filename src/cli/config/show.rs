@@ -61,7 +61,7 @@ impl Config {
                 Err(problem) => problem,
             };
             let source = name.and_then(|name| self.source(name)).filter(|it| *it != "default");
-            let source = source.map(|source| format!("; set by {source}")).unwrap_or_default();
+            let source = source.map_or_default(|source| format!("; set by {source}"));
             let problem = format!("{message}{source}");
             if problems.contains(&problem) {
                 return problems;

@@ -60,7 +60,7 @@ fn bound_to_parent(command: &[OsString], mark: Option<Mark>) -> Command {
     }
     let mut bound = Command::new(SELF_EXE);
     bound.arg0("quorlock").arg(SUBCOMMAND).arg(std::process::id().to_string());
-    bound.arg(mark.map(|mark| mark.0.to_string()).unwrap_or_default()).args(command);
+    bound.arg(mark.map_or_default(|mark| mark.0.to_string())).args(command);
     bound
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn cannot_execute(command: &[OsString], error: &io::Error) -> Failure
         io::ErrorKind::NotFound => exit::NOT_FOUND,
         _ => exit::NOT_EXECUTABLE,
     };
-    let name = command.first().map(OsString::as_os_str).unwrap_or_default();
+    let name = command.first().map_or_default(OsString::as_os_str);
     // The name may be a node URL that was given without `--node`.
     let redacted = redact_urls(name.to_string_lossy().into_owned(), command);
     let name = if redacted == name.to_string_lossy() { name } else { redacted.as_ref() };

@@ -49,7 +49,7 @@ impl Conflict {
     ) -> Failure {
         failure(lock_args, || {
             let within = wait.limit.filter(|limit| !limit.is_zero());
-            let within = within.map(|limit| format!(" within {limit:?}")).unwrap_or_default();
+            let within = within.map_or_default(|limit| format!(" within {limit:?}"));
             let reason = match self.describe_holder(builder, target, wait) {
                 Some(holder) if lock_args.verbose => format!("{holder}; {}", self.error),
                 Some(holder) => holder,

@@ -90,11 +90,11 @@ pub(crate) fn with_lock(
     warn_if_password_readable(&settings);
     // A limited wait cannot deadlock. It admits a nested reader or permit holder, and lets a
     // background job queue behind its parent's lock.
-    if settings.timeout.is_none() {
-        if let Some(failure) = find_deadlock(&builder, lock_args, &target)? {
-            record.is_taken = true;
-            return Err(failure);
-        }
+    if settings.timeout.is_none()
+        && let Some(failure) = find_deadlock(&builder, lock_args, &target)?
+    {
+        record.is_taken = true;
+        return Err(failure);
     }
     let (sender, events) = channel();
     signals::listen(sender.clone()).map_err(|error| {
@@ -211,10 +211,8 @@ fn hold(
         true => exit_with(loss) == Exit::Code(0),
         false => end.was_executed(),
     };
-    if is_done {
-        if let Some(hold) = options.at_least {
-            guard.at_least(hold).unwrap_or_else(log);
-        }
+    if is_done && let Some(hold) = options.at_least {
+        guard.at_least(hold).unwrap_or_else(log);
     }
     match release(locker, guard) {
         Err(error @ ReleaseError::NotHeld(_)) if loss.is_none() => {

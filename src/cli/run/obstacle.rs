@@ -75,10 +75,10 @@ impl Search<'_> {
             resources.extend(self.target.resources.iter().map(|resource| resource.as_bytes()));
         }
         for resource in resources {
-            if let Some(Suspicion::NoHolder(_)) = self.suspicion(resource).await {
-                if let Some(Obstacle::OtherData(failure)) = self.examine(resource).await {
-                    return Some(failure);
-                }
+            if let Some(Suspicion::NoHolder(_)) = self.suspicion(resource).await
+                && let Some(Obstacle::OtherData(failure)) = self.examine(resource).await
+            {
+                return Some(failure);
             }
         }
         None

@@ -149,7 +149,7 @@ impl Options {
 }
 
 /// The library's upper limit for a minimum hold time.
-const MIN_HOLD_MAX: Duration = Duration::from_secs(31 * 24 * 60 * 60);
+const MIN_HOLD_MAX: Duration = Duration::from_hours(31 * 24);
 
 /// Returns the help text that follows the options.
 pub(crate) fn help() -> String {

@@ -285,7 +285,7 @@ fn front(items: impl ExactSizeIterator<Item = String>) -> String {
 
 /// Formats a label for appending to a holder or waiter.
 fn label_suffix(label: Option<&str>) -> String {
-    label.map(|label| format!(" ({})", printable(label))).unwrap_or_default()
+    label.map_or_default(|label| format!(" ({})", printable(label)))
 }
 
 fn shared(holders: usize) -> String {

@@ -353,17 +353,15 @@ const TIMEOUT: Bounds =
 
 /// The range of the interval at which a waiter rechecks a lock in case it missed a notification. A
 /// shorter interval would flood the nodes, and a longer one would not usefully limit the wait.
-const RECHECK: Bounds = Bounds {
-    range: Duration::from_millis(10)..=Duration::from_secs(60 * 60),
-    text: "10 ms to 1 h",
-};
+const RECHECK: Bounds =
+    Bounds { range: Duration::from_millis(10)..=Duration::from_hours(1), text: "10 ms to 1 h" };
 
 /// The allowed range of `counter_ttl`, after which a counter that generates fencing tokens expires.
 ///
 /// This TTL must exceed the clock skew between nodes, so the minimum covers the skew of poorly
 /// maintained machines. The maximum ensures that counters eventually expire.
 const COUNTER_TTL: Bounds = Bounds {
-    range: Duration::from_secs(60)..=Duration::from_secs(365 * 24 * 60 * 60),
+    range: Duration::from_mins(1)..=Duration::from_hours(365 * 24),
     text: "1 min to 365 days",
 };
 
@@ -373,7 +371,7 @@ const SPIN: Bounds = Bounds { range: Duration::ZERO..=Duration::from_millis(1), 
 
 /// The longest minimum hold time, which is enough for a monthly job. `ttl_max` does not apply,
 /// because no guard relies on a lock after its release.
-const MIN_HOLD_MAX: Duration = Duration::from_secs(31 * 24 * 60 * 60);
+const MIN_HOLD_MAX: Duration = Duration::from_hours(31 * 24);
 
 /// Maximum length of the key prefix. With the longest resource name, a key is then 5 KiB.
 const KEY_PREFIX_LEN_MAX: usize = 1024;

@@ -68,7 +68,7 @@ pub(super) fn has_several_urls(text: &str) -> bool {
 }
 
 fn starts_url(text: &str) -> bool {
-    let url = Scheme::split(text.strip_prefix(QUOTES).unwrap_or(text));
+    let url = Scheme::split(text.trim_prefix(QUOTES));
     url.is_some_and(|(scheme, rest)| scheme.kind != Kind::Unix || rest.starts_with('/'))
 }
 
@@ -129,7 +129,7 @@ fn without_comment(line: &str) -> &str {
 
 /// Removes the brackets of a JSON or TOML array, but not those of an IPv6 address.
 fn without_brackets(list: &str) -> &str {
-    let inner = list.strip_prefix('[').and_then(|list| list.strip_suffix(']')).map(str::trim);
+    let inner = list.strip_circumfix('[', ']').map(str::trim);
     inner.filter(|inner| inner.starts_with(QUOTES)).unwrap_or(list)
 }
 

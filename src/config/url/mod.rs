@@ -90,7 +90,7 @@ impl TryFrom<&str> for NodeConfig {
 
 /// Removes a pair of quotes around `text`. Some readers of env files leave them in the value.
 fn unquoted(text: &str) -> &str {
-    QUOTES.iter().find_map(|&quote| text.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(text)
+    QUOTES.iter().find_map(|&quote| text.strip_circumfix(quote, quote)).unwrap_or(text)
 }
 
 /// Parses a node URL, or returns the reason why it is invalid.
@@ -229,7 +229,7 @@ fn parse_endpoint(endpoint: &str, port_default: u16) -> Result<Address, &'static
 /// Parses an IPv4 address or a host name.
 fn parse_host(host: &str) -> Result<Host, &'static str> {
     let given = host.to_ascii_lowercase();
-    let host = given.strip_suffix('.').unwrap_or(&given);
+    let host = given.trim_suffix('.');
     if host.is_empty() {
         return Err(NO_HOST);
     }

@@ -147,10 +147,11 @@ fn read_keys(
     };
     let mut statuses: Vec<_> = states.into_iter().zip(queues).map(status).collect();
     // After a failure, the holders are shown without their ages.
-    if is_usable && holds::read(&mut connection, keys, &mut statuses, read_at).is_ok() {
-        if let Some(start) = starts::read(&mut connection, config) {
-            statuses.iter_mut().for_each(|status| status.record_start(start));
-        }
+    if is_usable
+        && holds::read(&mut connection, keys, &mut statuses, read_at).is_ok()
+        && let Some(start) = starts::read(&mut connection, config)
+    {
+        statuses.iter_mut().for_each(|status| status.record_start(start));
     }
     Ok(statuses)
 }

@@ -150,14 +150,14 @@ fn examine(
         report.missing_rights.retain(|rule| !rule.starts_with("+z"));
     }
     // Redis and Valkey, which run one script at a time, count as direct from version 6 on.
-    if let Some(key) = key.as_ref() {
-        if !connection.handshake().is_direct() {
-            let rival = basic_handshake(node, config).and_then(|settings| {
-                BlockingConnection::open(node, master.adapt_handshake(settings), deadline)
-            });
-            report.interleaves_scripts =
-                rival.ok().and_then(|mut rival| test_atomicity([&mut connection, &mut rival], key));
-        }
+    if let Some(key) = key.as_ref()
+        && !connection.handshake().is_direct()
+    {
+        let rival = basic_handshake(node, config).and_then(|settings| {
+            BlockingConnection::open(node, master.adapt_handshake(settings), deadline)
+        });
+        report.interleaves_scripts =
+            rival.ok().and_then(|mut rival| test_atomicity([&mut connection, &mut rival], key));
     }
     let is_cluster_mode = connection.is_cluster_mode();
     match key {

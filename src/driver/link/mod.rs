@@ -447,10 +447,10 @@ impl Link {
         close_all(self.redial.take_expired(now), registry);
         if let (State::Resolving { fallback_at }, Address::Tcp { host: Host::Name(name), .. }) =
             (&self.state, &self.address)
+            && *fallback_at <= now
+            && self.last_target.is_some()
         {
-            if *fallback_at <= now && self.last_target.is_some() {
-                self.fall_back(timeout_error(name), now, registry)?;
-            }
+            self.fall_back(timeout_error(name), now, registry)?;
         }
         let State::Connecting(race) = &mut self.state else {
             return Ok(());

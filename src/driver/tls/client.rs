@@ -198,7 +198,7 @@ fn server_name(tls: &Tls, address: &Address) -> Result<ServerName<'static>, Stri
         // certificates.
         (None, Address::Tcp { host: Host::Name(name), .. }) => {
             let name = name.split_once('%').map_or(&**name, |(ip, _)| ip);
-            &name.strip_suffix('.').unwrap_or(name).to_owned()
+            &name.trim_suffix('.').to_owned()
         }
         // A placeholder until the master is known.
         (None, Address::Service(service)) => return server_name(tls, &service.sentinels[0]),

@@ -54,7 +54,7 @@ pub(super) fn system_authorities() -> Result<Arc<RootCertStore>, String> {
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(found.certs);
         if store.is_empty() {
-            let why = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+            let why = found.errors.first().map_or_default(|error| format!(" ({error})"));
             return Err(format!(
                 "no system root certificates were found{why}; install them, or set `ca` or `pin`"
             ));

@@ -123,7 +123,7 @@ impl Presented<'_> {
         let is = |name| matches!(fault, Fault::Other(error) if format!("{error:?}").contains(name));
         let certificate = self.certificate.as_ref();
         let quoted = |prefix, name: Option<String>| {
-            name.map(|name| format!("{prefix}\"{name}\"")).unwrap_or_default()
+            name.map_or_default(|name| format!("{prefix}\"{name}\""))
         };
         let (cause, remedy) = match fault {
             _ if is("UnsupportedCertVersion") && certificate.is_some_and(|it| it.version == 3) => (

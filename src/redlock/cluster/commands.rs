@@ -57,7 +57,7 @@ pub(super) struct Command {
     /// - the decision whether it counts as a vote on a lock,
     /// - other servers' replies to the same command, or
     /// - the replies to earlier commands.
-    reply: SmallVec<[u8; 32]>,
+    reply: SmallVec<u8, 32>,
     /// The push messages that must follow the reply.
     pushes: Vec<u8>,
 }
@@ -230,14 +230,14 @@ impl Commands {
         self.held += 1;
         let command = self.get(number);
         command.status = Status::Held(route, now);
-        command.reply = SmallVec::from_slice(reply);
+        command.reply = SmallVec::from(reply);
     }
 
     pub(super) fn has_held(&self) -> bool {
         self.held > 0
     }
 
-    pub(super) fn take_reply(&mut self, number: CommandNumber) -> SmallVec<[u8; 32]> {
+    pub(super) fn take_reply(&mut self, number: CommandNumber) -> SmallVec<u8, 32> {
         std::mem::take(&mut self.get(number).reply)
     }
 
@@ -309,7 +309,7 @@ impl Commands {
             replies.extend_from_slice(&self.get(number).pushes);
             self.pop_oldest();
         } else {
-            self.get(number).reply = SmallVec::from_slice(reply);
+            self.get(number).reply = SmallVec::from(reply);
             self.blocked += usize::from(!self.get(number).is_postponed);
         }
         self.deliver(replies);
@@ -393,10 +393,10 @@ impl Commands {
         &mut self,
         number: CommandNumber,
         reply: &[u8],
-    ) -> Option<SmallVec<[u8; 32]>> {
+    ) -> Option<SmallVec<u8, 32>> {
         let command = self.get(number);
         if !command.reply.starts_with(b"-") {
-            command.reply = SmallVec::from_slice(reply);
+            command.reply = SmallVec::from(reply);
         }
         match &mut command.status {
             Status::Broadcast(left @ 2..) => {

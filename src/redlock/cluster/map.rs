@@ -209,10 +209,10 @@ impl Cluster {
     /// may be redirected, so later commands for the same slot are made to wait for them.
     fn mark_detoured(&mut self) {
         for number in self.commands.numbers() {
-            if let Status::Sent(route) = self.commands.get(number).status {
-                if self.owner(route.slot) != Some(route.server()) {
-                    self.commands.set_detoured(number, true);
-                }
+            if let Status::Sent(route) = self.commands.get(number).status
+                && self.owner(route.slot) != Some(route.server())
+            {
+                self.commands.set_detoured(number, true);
             }
         }
     }

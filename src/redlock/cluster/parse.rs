@@ -14,7 +14,7 @@ use crate::redlock::{
 /// One command, split into its name and arguments.
 #[derive(Debug)]
 pub(super) struct ParsedCommand<'a> {
-    args: SmallVec<[&'a [u8]; 12]>,
+    args: SmallVec<&'a [u8], 12>,
     /// The length of the encoded command in bytes.
     pub(super) len: usize,
 }
@@ -108,7 +108,7 @@ impl<'a> ParsedCommand<'a> {
     }
 
     /// Returns the words of a command that has a [`joiner`](Self::joiner), with another `wake`.
-    pub(super) fn with_wake(mut self, wake: &'a [u8]) -> SmallVec<[&'a [u8]; 12]> {
+    pub(super) fn with_wake(mut self, wake: &'a [u8]) -> SmallVec<&'a [u8], 12> {
         let index = self.args.len() - self.script_args().len() + WAKE_ARG;
         self.args[index] = wake;
         self.args

@@ -36,7 +36,7 @@ pub(super) enum Answer {
     /// A `MOVED`, `ASK` or `TRYAGAIN` error.
     Redirected(Redirection),
     /// A reply that is not a redirection, as raw RESP bytes to pass on to the command's sender.
-    Reply(SmallVec<[u8; 64]>),
+    Reply(SmallVec<u8, 64>),
 }
 
 impl Answer {
@@ -44,7 +44,7 @@ impl Answer {
     /// endpoint appended.
     pub(super) fn read(reply: Reply<'_>, by: &Endpoint) -> Self {
         let (ReplyKind::Error(text) | ReplyKind::BulkError(text)) = reply.kind() else {
-            return Self::Reply(SmallVec::from_slice(reply.raw()));
+            return Self::Reply(SmallVec::from(reply.raw()));
         };
         if let Some(redirection) = Redirection::parse(text, by) {
             return Self::Redirected(redirection);
@@ -286,7 +286,7 @@ impl Cluster {
             (_, answer) => {
                 let reply = match answer {
                     Answer::Reply(reply) => reply,
-                    Answer::Redirected(_) => SmallVec::from_slice(b"-ERR sent on\r\n"),
+                    Answer::Redirected(_) => SmallVec::from(b"-ERR sent on\r\n"),
                 };
                 if let Some(reply) = self.commands.record_broadcast_reply(number, &reply) {
                     self.settle(now, number, &reply);

@@ -127,7 +127,7 @@ impl Engine {
     pub fn valid_until(&self, id: LeaseId) -> Time {
         match self.leases.get(id) {
             Some(lease) => lease.valid_until(),
-            None => self.groups.share(id).map(Share::valid_until).unwrap_or_default(),
+            None => self.groups.share(id).map_or_default(Share::valid_until),
         }
     }
 

@@ -88,10 +88,10 @@ impl Engine {
         keep_until: Time,
         reporting: Reporting,
     ) -> bool {
-        if let Some(host) = self.groups.remove_lost(id) {
-            if self.leases.get(host).is_some_and(Lease::is_defending) {
-                self.step(now, |engine| engine.release_lease(now, host, Reporting::Unawaited));
-            }
+        if let Some(host) = self.groups.remove_lost(id)
+            && self.leases.get(host).is_some_and(Lease::is_defending)
+        {
+            self.step(now, |engine| engine.release_lease(now, host, Reporting::Unawaited));
         }
         let is_defending = self.leases.get(id).is_some_and(Lease::is_defending);
         if is_defending {

@@ -165,11 +165,11 @@ impl Engine {
         let lease = &self.leases[command.lease];
         let quarantine =
             self.quarantines.attempt_error(now, node, lease.is_adopted(), lease.keys());
-        if let Some(error) = quarantine {
-            if command.verb.takes_lock() {
-                self.record_vote(now, node, command, Vote::NotSent(error));
-                return false;
-            }
+        if let Some(error) = quarantine
+            && command.verb.takes_lock()
+        {
+            self.record_vote(now, node, command, Vote::NotSent(error));
+            return false;
         }
         let is_wanted = lease.wants(now, node, command);
         if is_wanted {

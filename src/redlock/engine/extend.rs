@@ -51,10 +51,10 @@ impl Engine {
         else {
             return;
         };
-        if let Some(until) = shortened_to {
-            if !lease.is_host() {
-                self.output.emit(Event::Shortened { lease: id, until });
-            }
+        if let Some(until) = shortened_to
+            && !lease.is_host()
+        {
+            self.output.emit(Event::Shortened { lease: id, until });
         }
         self.end_downgraded_guards(now, id);
         self.broadcast(now, id, Verb::Extend, targets);

@@ -110,7 +110,7 @@ impl Engine {
 
     /// Returns the nodes whose replies a given-up lease still awaits.
     pub fn pending_nodes(&self, id: LeaseId) -> NodeSet {
-        self.leases.get(id).map(Lease::pending_nodes).unwrap_or_default()
+        self.leases.get(id).map_or_default(Lease::pending_nodes)
     }
 
     /// Returns `true` if a release is pending on a node that is connected or connecting. The

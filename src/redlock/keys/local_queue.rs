@@ -35,7 +35,7 @@ pub(crate) struct LocalQueue {
     /// When the locker first acquired the lock, if it has retaken it since without a wait queue.
     pub(crate) retaken_since: Option<Time>,
     /// The active requests, in the order of their ranks.
-    active: SmallVec<[(Position, RequestId, SharingClass); 2]>,
+    active: SmallVec<(Position, RequestId, SharingClass), 2>,
     /// The number of requests that may be active, if one was refused since the queue was empty.
     window: Option<usize>,
     /// The limit on the lock's holders, if the latest failed attempt has met it.
@@ -294,7 +294,7 @@ impl LocalQueue {
     }
 
     pub(super) fn remembered_until(&self) -> Time {
-        let futile_until = self.futile_wait.map(|wait| wait.expires_at).unwrap_or_default();
+        let futile_until = self.futile_wait.map_or_default(|wait| wait.expires_at);
         self.vacated_until.max(self.contended_until).max(futile_until)
     }
 }

@@ -67,7 +67,7 @@ impl Keys {
         &self,
         leases: &Slab<Lease, LeaseTag>,
         lease: &Lease,
-    ) -> SmallVec<[LeaseId; 1]> {
+    ) -> SmallVec<LeaseId, 1> {
         let mut found = SmallVec::new();
         if !self.holders.is_empty() {
             found.extend(self.holder(leases, lease.kind(), lease.key()));
@@ -117,8 +117,7 @@ impl Keys {
     /// long enough. Call this after a hold or a request has ended.
     pub(super) fn close(&mut self, now: Time, kind: LockKind, key: &[u8]) {
         self.remove_unused(now, kind, key);
-        while self.lingering.front().is_some_and(|(until, ..)| *until <= now) {
-            let (_, kind, key) = self.lingering.pop_front().expect("the list has a front");
+        while let Some((_, kind, key)) = self.lingering.pop_front_if(|(until, ..)| *until <= now) {
             self.get_mut(kind, &key).expect("a lingering queue is kept").is_lingering = false;
             self.remove_unused(now, kind, &key);
         }

@@ -104,7 +104,7 @@ pub(super) fn max_rounds(adopts: bool) -> u32 {
 pub struct Listing {
     /// The sequence number of the round that this reply answers.
     pub round: u32,
-    pub others: SmallVec<[Rival; 4]>,
+    pub others: SmallVec<Rival, 4>,
 }
 
 /// Another client that holds or wants a permit of the same semaphore.
@@ -133,7 +133,7 @@ impl Limit {
             Self::New(own) => return are_fewer_than(own, others),
             Self::Held(own) => own,
         };
-        let mut clients: SmallVec<[(&[u8], u32); 16]> = others
+        let mut clients: SmallVec<(&[u8], u32), 16> = others
             .map(|other| (other.token.as_bytes(), other.limit.unwrap_or(0).max(own)))
             .collect();
         // The wait queue may record less than a client's number, so its largest record counts.
@@ -273,7 +273,7 @@ impl Admission {
 /// Returns `true` if `others` contains fewer than `limit` distinct clients, as identified by their
 /// lock tokens.
 fn are_fewer_than<'a>(limit: u32, others: impl Iterator<Item = &'a Rival>) -> bool {
-    let mut tokens: SmallVec<[&[u8]; 16]> = others.map(|other| other.token.as_bytes()).collect();
+    let mut tokens: SmallVec<&[u8], 16> = others.map(|other| other.token.as_bytes()).collect();
     tokens.sort_unstable();
     tokens.dedup();
     tokens.len() < usize::try_from(limit).unwrap_or(usize::MAX)

@@ -54,7 +54,8 @@ impl SlotCursor {
         let below_count = |number: usize| u16::try_from(number % count).unwrap_or(0);
         if !self.has_more() {
             // Only a stride that shares no factor with the count reaches every slot.
-            let is_coprime = |it: &usize| (2..=count).all(|by| it % by > 0 || count % by > 0);
+            let is_coprime =
+                |it: &usize| (2..=count).all(|by| !it.is_multiple_of(by) || count % by > 0);
             let strides = (1..=count).filter(is_coprime);
             let stride = strides.clone().nth(random / count % strides.count()).unwrap_or(1);
             self.current = self.first.take().unwrap_or_else(|| below_count(random));

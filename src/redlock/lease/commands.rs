@@ -130,7 +130,7 @@ impl Lease {
     ///
     /// Returns `None` if the lock has no fencing, the server is not in cluster mode, or no such
     /// name exists.
-    pub fn counter_key_in_slots(&self, session: &Session) -> Option<SmallVec<[u8; 128]>> {
+    pub fn counter_key_in_slots(&self, session: &Session) -> Option<SmallVec<u8, 128>> {
         if !self.is_fenced() || !session.identity().is_cluster_mode {
             return None;
         }

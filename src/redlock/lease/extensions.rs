@@ -178,16 +178,16 @@ impl Extensions {
     ) -> Extension {
         let ended = self.current.take().expect("an extension is in progress");
         self.has_failed = result.is_err();
-        if let Some(schedule) = self.schedule.as_mut() {
-            if ended.goal != Goal::Separate {
-                if let (Goal::Ttl(ttl), Ok(_)) = (ended.goal, result) {
-                    schedule.set_ttl(ttl, drift);
-                }
-                match result {
-                    // A member may have got less than it asked for, because its host has no more.
-                    Ok(_) if valid_until == until => schedule.extended(started),
-                    _ => schedule.failed(now, valid_until.since(now)),
-                }
+        if let Some(schedule) = self.schedule.as_mut()
+            && ended.goal != Goal::Separate
+        {
+            if let (Goal::Ttl(ttl), Ok(_)) = (ended.goal, result) {
+                schedule.set_ttl(ttl, drift);
+            }
+            match result {
+                // A member may have got less than it asked for, because its host has no more.
+                Ok(_) if valid_until == until => schedule.extended(started),
+                _ => schedule.failed(now, valid_until.since(now)),
             }
         }
         ended

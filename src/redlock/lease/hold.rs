@@ -316,7 +316,7 @@ impl Lease {
     pub fn pending_nodes(&self) -> NodeSet {
         match (self.phase, self.deferred()) {
             (Phase::Detached, _) => {
-                let offered = self.offering().map(Offering::outstanding).unwrap_or_default();
+                let offered = self.offering().map_or_default(Offering::outstanding);
                 let acquiring: NodeSet =
                     self.nodes.all().filter(|node| self.awaits_acquire(*node)).collect();
                 acquiring | self.nodes.changing() | self.nodes.repairing() | offered

@@ -75,7 +75,7 @@ pub struct Lease {
     kind: KindState,
     /// The lock's Redis key, including the key prefix. For a multi-resource lock, all of its keys
     /// encoded as one list.
-    key: SmallVec<[u8; 24]>,
+    key: SmallVec<u8, 24>,
     /// A short hash of `key`, by which a session keeps the commands for one key in order.
     key_hash: u16,
     owner: Owner,
@@ -274,7 +274,7 @@ impl Lease {
 
     fn set_key(&mut self, key: &[u8]) {
         self.key.clear();
-        self.key.extend_from_slice(key);
+        self.key.extend_from_slice_copy(key);
         let [low, high, ..] = names::hash(key).to_le_bytes();
         self.key_hash = u16::from_le_bytes([low, high]);
     }

@@ -143,13 +143,13 @@ impl Lease {
         settings: &Settings,
     ) {
         let started = self.offering().and_then(Offering::started);
-        if let Some(started) = started {
-            if self.kind().has_admission_rule() {
-                let until = valid_until(started, self.ttl_of(0), settings.drift);
-                self.kind.admission().record_entry(now, node, until);
-                if !grant.has_rivals || settings.names.len() == 1 {
-                    self.record_holders(node, Listing::default(), quorum);
-                }
+        if let Some(started) = started
+            && self.kind().has_admission_rule()
+        {
+            let until = valid_until(started, self.ttl_of(0), settings.drift);
+            self.kind.admission().record_entry(now, node, until);
+            if !grant.has_rivals || settings.names.len() == 1 {
+                self.record_holders(node, Listing::default(), quorum);
             }
         }
     }

@@ -121,10 +121,8 @@ impl Lease {
         let can_join = !self.awaiting_early_extension().is_empty();
         let is_valid = now < self.valid_until;
         let has_work = is_valid && (can_admit || !missing.is_empty());
-        if !has_work {
-            if let Some(repairs) = self.repairs.get_mut() {
-                repairs.timer.cancel();
-            }
+        if !has_work && let Some(repairs) = self.repairs.get_mut() {
+            repairs.timer.cancel();
         }
         if has_work && self.may_have_beaten_leader(now) {
             self.repairs.force().timer.limit_doublings(1);
@@ -132,10 +130,8 @@ impl Lease {
         let round_trip = self.round_trip();
         let is_due = has_work && self.repairs.force().timer.fire(now, round_trip);
         let extends_early = is_valid && can_join || is_due && can_admit;
-        if extends_early {
-            if let Some(schedule) = self.schedule_mut() {
-                schedule.advance(now);
-            }
+        if extends_early && let Some(schedule) = self.schedule_mut() {
+            schedule.advance(now);
         }
         is_due
     }

@@ -133,7 +133,7 @@ impl Lease {
     /// second retry, because the first usually wins or meets a holder.
     pub fn join_for_tie(&mut self, nodes: NodeSet) -> NodeSet {
         let Tie { retries, queued, closed, .. } = &mut self.delays.force().tie;
-        let nodes = retries.filter(|it| it.count() > 1).map(|_| nodes).unwrap_or_default();
+        let nodes = retries.filter(|it| it.count() > 1).map_or_default(|_| nodes);
         *queued |= nodes;
         if matches!(self.phase, Phase::Confirming { .. }) {
             *closed |= nodes;
@@ -185,7 +185,7 @@ impl Lease {
 
     /// Returns and forgets the nodes whose wait queues the attempt has joined.
     pub fn take_tie_queues(&mut self) -> NodeSet {
-        self.delays.get_mut().map(|it| std::mem::take(&mut it.tie.queued)).unwrap_or_default()
+        self.delays.get_mut().map_or_default(|it| std::mem::take(&mut it.tie.queued))
     }
 
     /// Returns and forgets the nodes that have granted the attempt after it claimed its turn there.

@@ -40,7 +40,7 @@ pub struct Fence {
     mode: Fencing,
     /// The value of the fencing counter that each node returned with its grant, or zero if the node
     /// has not granted the lock.
-    counts: SmallVec<[u64; 7]>,
+    counts: SmallVec<u64, 7>,
     /// The fencing token that the confirmation round asks the nodes to confirm, or zero before that
     /// round.
     proposed: u64,

@@ -59,7 +59,7 @@ impl Role {
 #[derive(Clone, Debug, Default)]
 pub struct Rivals {
     /// Sorted by rival.
-    seen: SmallVec<[(RivalId, NodeId); 7]>,
+    seen: SmallVec<(RivalId, NodeId), 7>,
     has_waiter: bool,
 }
 

@@ -20,7 +20,7 @@ pub fn slot_of(key: &[u8]) -> u16 {
 ///
 /// A key without a hash tag is wrapped in braces. Returns `None` if such a key contains `}`,
 /// because that brace would end the new tag too early.
-pub fn sibling_key(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
+pub fn sibling_key(key: &[u8], suffix: &[u8]) -> Option<SmallVec<u8, 128>> {
     let is_plain = !key.contains(&b'}');
     let (open, close): (&[u8], &[u8]) = match tag(key) {
         Some(_) => (b"", b""),
@@ -32,8 +32,8 @@ pub fn sibling_key(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
 
 /// Returns `key` followed by `suffix` and, unless `key` has a hash tag, a tag that keeps the result
 /// in the slot of `key`. Returns `None` if a stray `{` in `key` defeats that tag.
-pub fn tagged_key(key: &[u8], suffix: &[u8]) -> Option<SmallVec<[u8; 128]>> {
-    let mut name: SmallVec<_> = key.iter().chain(suffix).copied().collect();
+pub fn tagged_key(key: &[u8], suffix: &[u8]) -> Option<SmallVec<u8, 128>> {
+    let mut name: SmallVec<_, _> = key.iter().chain(suffix).copied().collect();
     if tag(key).is_none() {
         name.push(b'{');
         name.extend(tag_for(slot_of(key)));

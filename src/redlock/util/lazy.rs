@@ -12,7 +12,7 @@ impl<T: Default> Lazy<T> {
 
     /// Returns the result of `read`, or the default result if the value has not been allocated.
     pub(crate) fn read<R: Default>(&self, read: impl FnOnce(&T) -> R) -> R {
-        self.get().map(read).unwrap_or_default()
+        self.get().map_or_default(read)
     }
 
     /// Returns the value if it has been allocated.

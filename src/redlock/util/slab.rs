@@ -133,13 +133,9 @@ impl<T: Default, Tag> Slab<T, Tag> {
     /// Returns the value of `id` for changing, and the different value of `other` for reading.
     pub fn pair(&mut self, id: Id<Tag>, other: Id<Tag>) -> (&mut T, &T) {
         assert!(self.get(id).is_some() && self.get(other).is_some(), "both IDs are current");
-        let index = index_of(id.slot());
-        let other = index_of(other.slot());
-        let (front, back) = self.slots.split_at_mut(index.max(other));
-        match index < other {
-            true => (&mut front[index].value, &back[0].value),
-            false => (&mut back[0].value, &front[other].value),
-        }
+        let indices = [id.slot(), other.slot()].map(index_of);
+        let [slot, other] = self.slots.get_disjoint_mut(indices).expect("the IDs differ");
+        (&mut slot.value, &other.value)
     }
 
     /// Returns the ID that uses slot `index`, or `None` if the slot is free.

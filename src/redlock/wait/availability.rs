@@ -240,7 +240,7 @@ impl Availability {
         let needed = usize::from(quorum.needed());
         let count =
             |is: &dyn Fn(&NodeReport) -> bool| reports.iter().filter(|report| is(report)).count();
-        let mut dues: SmallVec<[Time; 7]> =
+        let mut dues: SmallVec<Time, 7> =
             reports.iter().filter_map(|report| report.due(round_trip)).collect();
         dues.sort_unstable();
         let is_next = |report: &NodeReport| match report.status {

@@ -291,11 +291,13 @@ impl Waiting<'_> {
         let request = &self.requests[query.request];
         // Other data in one of several slots leaves the others.
         let has_choice = request.needs_any_key() && request.slots().count() > 1;
-        if query.is_last && results.replies >= self.quorum.needed() && !has_choice {
-            if let Some(queue) = self.waiters.keys.get_mut(request.kind(), request.key()) {
-                queue.has_other_data =
-                    results.has_endless_key(self.quorum).unwrap_or(queue.has_other_data);
-            }
+        if query.is_last
+            && results.replies >= self.quorum.needed()
+            && !has_choice
+            && let Some(queue) = self.waiters.keys.get_mut(request.kind(), request.key())
+        {
+            queue.has_other_data =
+                results.has_endless_key(self.quorum).unwrap_or(queue.has_other_data);
         }
         if !query.is_last || results.replies != self.quorum.needed() {
             return false;

@@ -22,7 +22,7 @@ pub(super) struct CheckResults {
     pub(super) sent_at: Time,
     /// The indices of the checked keys among the request's keys.
     pub(super) keys: KeySet,
-    reports: SmallVec<[NodeReport; 5]>,
+    reports: SmallVec<NodeReport, 5>,
     /// The nodes on which the keys were tracked, unchanged and unexpired when the check began. If a
     /// key turns out to be gone there, the node has failed to send a notification.
     pub(super) unchanged: NodeSet,
@@ -46,7 +46,7 @@ impl CheckResults {
         poll_at: Time,
         recheck_at: Time,
     ) -> Self {
-        let reports = SmallVec::from_elem(NodeReport::default(), keys.len() * nodes);
+        let reports = smallvec::from_elem(NodeReport::default(), keys.len() * nodes);
         Self {
             sent_at: now,
             keys,

@@ -319,10 +319,8 @@ impl Waiter {
     /// Later news does not postpone that join.
     fn keep_entry(&mut self, place: Place) {
         let is_owed = place.state == queue::State::Listed && place.position == 0;
-        if is_owed {
-            if let Some(results) = self.state.results() {
-                self.timers.advance(Timer::Refresh, results.sent_at.after(CALL));
-            }
+        if is_owed && let Some(results) = self.state.results() {
+            self.timers.advance(Timer::Refresh, results.sent_at.after(CALL));
         }
     }
 }

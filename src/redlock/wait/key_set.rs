@@ -4,7 +4,7 @@ use smallvec::SmallVec;
 
 /// Some indices into a request's keys, in ascending order.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct KeySet(SmallVec<[u8; 16]>);
+pub(super) struct KeySet(SmallVec<u8, 16>);
 
 impl KeySet {
     pub(super) fn one(index: usize) -> Self {
@@ -34,7 +34,7 @@ impl KeySet {
 
     /// Iterates over a copy of the indices.
     pub(super) fn iter(&self) -> impl Iterator<Item = usize> + use<> {
-        SmallVec::<[u8; 16]>::from_slice(&self.0).into_iter().map(usize::from)
+        self.0.clone().into_iter().map(usize::from)
     }
 }
 

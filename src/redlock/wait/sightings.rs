@@ -30,7 +30,7 @@ use crate::{
 
 /// The holders that one waiter has seen, sorted by the indices of the key and the node.
 #[derive(Debug, Default)]
-pub(super) struct Sightings(SmallVec<[((usize, usize), Sighting); 3]>);
+pub(super) struct Sightings(SmallVec<((usize, usize), Sighting), 3>);
 
 /// What a waiter has seen of the holders of one key on one node.
 #[derive(Clone, Copy, Debug, Default)]
@@ -138,7 +138,7 @@ impl Waiting<'_> {
         node: NodeId,
         place: Place,
     ) {
-        let expiry = place.ttl.map(|ttl| now.after(ttl)).unwrap_or_default();
+        let expiry = place.ttl.map_or_default(|ttl| now.after(ttl));
         let sighting = self.sighting(id, index, node);
         *sighting = match place.state {
             State::Held => {

@@ -44,7 +44,7 @@ impl Waiting<'_> {
         let waited = now.since(waiter.position.rank);
         let precise = usable.filter(|node| session(*node).has_precise_clock(waited)).collect();
         if (has_asked || !usable.into_iter().any(is_awaited)) && self.quorum.is_met_by(precise) {
-            let mut times: SmallVec<[u64; 7]> = usable.filter_map(clock).collect();
+            let mut times: SmallVec<u64, 7> = usable.filter_map(clock).collect();
             times.sort_unstable();
             let micros = times[(times.len() - 1) / 2];
             let serial = waiter.position.serial;

@@ -93,12 +93,12 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     let counter = if script.takes_counter_keys() { args.counter } else { &[] };
     let keys = kind.split(key).chain(kind.split(counter));
     let count_of_keys = number(keys.clone().count());
-    let mut words: SmallVec<[&[u8]; WORDS]> = match by {
+    let mut words: SmallVec<&[u8], WORDS> = match by {
         Invocation::DelEx => return command(out, &[b"DELEX", key, b"IFEQ", value]),
         Invocation::DelIfEq => return command(out, &[b"DELIFEQ", key, value]),
         Invocation::Serving => return encode_serving(out, args),
-        Invocation::Digest => SmallVec::from_slice(&[&b"EVALSHA"[..], &script.digest()[..]]),
-        Invocation::Source => SmallVec::from_slice(&[&b"EVAL"[..], script.source().as_bytes()]),
+        Invocation::Digest => SmallVec::from([&b"EVALSHA"[..], &script.digest()[..]]),
+        Invocation::Source => SmallVec::from([&b"EVAL"[..], script.source().as_bytes()]),
     };
     words.push(count_of_keys.as_bytes());
     words.extend(keys);
@@ -176,7 +176,7 @@ fn with_hold(args: CommandArgs<'_>, mut run: impl FnMut(&[&[u8]])) {
 /// Calls `run` with the `leading` arguments of an extension, followed by those of its step.
 fn with_step(leading: &[&[u8]], args: ScriptArgs, mut run: impl FnMut(&[&[u8]])) {
     let mut run_with = |step: &[&[u8]]| {
-        run(&leading.iter().chain(step).copied().collect::<SmallVec<[&[u8]; 5]>>());
+        run(&leading.iter().chain(step).copied().collect::<SmallVec<&[u8], 5>>());
     };
     match (args.source, args.step) {
         (Some(source), _) => run_with(&[b"copy", source.as_bytes()]),
@@ -196,8 +196,7 @@ pub fn encode_alignment<'a>(
 ) {
     let numbers = [number(keys.clone().count()), number(highest), millis(counter_ttl)];
     let [len, highest, counter_ttl] = numbers.each_ref().map(Decimal::as_bytes);
-    let mut words =
-        SmallVec::<[&[u8]; WORDS]>::from_slice(&[b"EVALSHA", Script::Align.digest(), len]);
+    let mut words = SmallVec::<&[u8], WORDS>::from([&b"EVALSHA"[..], Script::Align.digest(), len]);
     keys.for_each(|key| words.push(key));
     command_from_parts(out, &words, &[token.as_bytes(), highest, counter_ttl]);
 }
@@ -257,7 +256,7 @@ pub fn encode_serving_release(
     };
     let keys = kind.split(key);
     let count = number(keys.clone().count());
-    let mut words = SmallVec::<[&[u8]; WORDS]>::from_slice(&[b"EVALSHA", digest, count.as_bytes()]);
+    let mut words = SmallVec::<&[u8], WORDS>::from([&b"EVALSHA"[..], digest, count.as_bytes()]);
     keys.for_each(|key| words.push(key));
     command_from_parts(out, &words, &[token.as_bytes(), run, form]);
 }
@@ -280,20 +279,20 @@ const BEFORE_KEY: &[u8] = b"\r\n$1\r\n1\r\n";
 ///
 /// The extend and release scripts compare only the lock token, so a client with another label can
 /// extend and release the lock.
-fn annotated(args: CommandArgs<'_>) -> SmallVec<[u8; VALUE_LEN_MAX]> {
+fn annotated(args: CommandArgs<'_>) -> SmallVec<u8, VALUE_LEN_MAX> {
     let mut value = labelled(args.token, args.label);
     if args.script_args.stores_limit {
-        value.extend_from_slice(LIMIT_PREFIX.as_bytes());
-        value.extend_from_slice(number(args.script_args.max_holders).as_bytes());
+        value.extend_from_slice_copy(LIMIT_PREFIX.as_bytes());
+        value.extend_from_slice_copy(number(args.script_args.max_holders).as_bytes());
     }
     value
 }
 
-fn labelled(token: &Token, label: &str) -> SmallVec<[u8; VALUE_LEN_MAX]> {
-    let mut value = SmallVec::from_slice(token.as_bytes());
+fn labelled(token: &Token, label: &str) -> SmallVec<u8, VALUE_LEN_MAX> {
+    let mut value = SmallVec::from(token.as_bytes());
     if !label.is_empty() {
         value.push(b' ');
-        value.extend_from_slice(label.as_bytes());
+        value.extend_from_slice_copy(label.as_bytes());
     }
     value
 }

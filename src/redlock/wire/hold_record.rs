@@ -13,7 +13,7 @@ use crate::redlock::util::hash_slot::tagged_key;
 
 /// Returns the key of the record for the holder of the lock `key` with `token`. Returns `None` if
 /// no name is in the lock's slot.
-pub(crate) fn key(key: &[u8], token: &[u8], is_cluster_mode: bool) -> Option<SmallVec<[u8; 128]>> {
+pub(crate) fn key(key: &[u8], token: &[u8], is_cluster_mode: bool) -> Option<SmallVec<u8, 128>> {
     let suffix = [b":quorlock-hold:", token.get(..TOKEN_DIGITS)?].concat();
     if is_cluster_mode { tagged_key(key, &suffix) } else { Some([key, &suffix].concat().into()) }
 }

@@ -18,7 +18,7 @@ use crate::{error::ProtocolError, redlock::kind::Sharing, types::KeyState};
 pub struct Occupants {
     pub sharing: Sharing,
     /// Empty if the key is absent or could not be read. Other data counts as one client.
-    pub ids: SmallVec<[RivalId; 2]>,
+    pub ids: SmallVec<RivalId, 2>,
     /// `true` if the key lists permits that may all be withdrawn, even if a quorum lists them.
     pub is_tentative: bool,
     pub reservation: Reservation,

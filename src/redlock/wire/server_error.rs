@@ -59,7 +59,7 @@ impl ServerError {
     /// Classifies the text of an error reply, either raw or as stored in a [`NodeError`].
     pub fn classify(text: &[u8]) -> Self {
         let known = lookup_code(text).map(|(_, error)| error);
-        let phrase = text.strip_prefix(b"ERR ").unwrap_or(text);
+        let phrase = text.trim_prefix(b"ERR ");
         let is_match = |(start, _): &&(&str, Self)| phrase.starts_with(start.as_bytes());
         let known = known.or_else(|| PHRASES.iter().find(is_match).map(|(_, error)| *error));
         match known {
@@ -249,7 +249,7 @@ pub fn strip_script_wrapper(text: &[u8]) -> &[u8] {
     let line = &text[location + LOCATION.len()..];
     let end = line.windows(2).position(|window| window == b": ");
     let error = end.map_or(text, |end| &line[end + 2..]);
-    error.strip_prefix(b"-").unwrap_or(error)
+    error.trim_prefix(b"-")
 }
 
 /// Makes server text safe to store and print, by truncating it to 200 bytes and escaping it.

@@ -25,9 +25,9 @@ const EMPTY_QUEUE_TTL_MAX: Duration = Duration::from_secs(60);
 /// The state of a lock and its wait queue on one node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Snapshot {
-    pub holders: SmallVec<[RivalId; 2]>,
+    pub holders: SmallVec<RivalId, 2>,
     /// The first two waiters whose turn has not come, or `None` if there is no queue.
-    pub waiters: Option<SmallVec<[Ticket; 2]>>,
+    pub waiters: Option<SmallVec<Ticket, 2>>,
 }
 
 /// Returns the TTL of the empty queue of a lock with `ttl`.

@@ -84,7 +84,7 @@ pub(crate) fn has_record(reply: Reply<'_>) -> Result<bool, ProtocolError> {
 }
 
 /// The lifetime of the record. It covers the interval of a monthly job.
-pub(crate) const RECORD_TTL: Duration = Duration::from_secs(40 * 86_400);
+pub(crate) const RECORD_TTL: Duration = Duration::from_hours(40 * 24);
 
 /// The most by which a server's uptime lags after a second. It may come from a time that the server
 /// updates ten times a second, and clocks drift.

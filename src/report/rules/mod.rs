@@ -464,7 +464,7 @@ fn skew(one: Clock, other: Clock) -> Option<f64> {
 }
 
 fn even_node_count(nodes: usize) -> Option<Finding> {
-    (nodes % 2 == 0).then(|| {
+    nodes.is_multiple_of(2).then(|| {
         finding(
             Severity::Remark,
             Kind::EvenNodes,

@@ -233,7 +233,7 @@ impl Call {
     fn permit_reply(now: Time, round: u64, id: &str, list: &List) -> Vec<u8> {
         let others = list.others().iter().filter(|other| other.kind != 'w').map(|other| {
             let waited = millis(now).saturating_sub(other.since);
-            let limit = other.limit().map(|limit| format!(":{limit}")).unwrap_or_default();
+            let limit = other.limit().map_or_default(|limit| format!(":{limit}"));
             format!(" {waited}:{}{limit}", other.token)
         });
         bulk(&format!("in {round} {id}{}", others.collect::<String>()))
@@ -381,7 +381,7 @@ impl Call {
     /// Returns the end of the calling client's entry in a holder list: the time at which the client
     /// started waiting (`since`), its lock token and its number of permits, if any.
     fn entry_tail(&self, since: u64) -> String {
-        let limit = self.limit.map(|limit| format!("{LIMIT_PREFIX}{limit}")).unwrap_or_default();
+        let limit = self.limit.map_or_default(|limit| format!("{LIMIT_PREFIX}{limit}"));
         format!("{since} {}{limit}", self.token)
     }
 
@@ -407,9 +407,7 @@ impl Call {
     /// from the others.
     fn list(&self, now: Time, server: &Server) -> List {
         let entry = server.live(now, &self.keys[0]);
-        entry
-            .map(|(value, until)| List::read(now, (value, *until), &self.token))
-            .unwrap_or_default()
+        entry.map_or_default(|(value, until)| List::read(now, (value, *until), &self.token))
     }
 
     /// Returns the number of consecutive fencing tokens that this call reserves.

@@ -324,7 +324,7 @@ impl KeyAndToken {
 /// The name and arguments of one command, borrowed from the input.
 #[derive(Clone, Debug)]
 pub struct RawCommand<'a> {
-    args: SmallVec<[&'a [u8]; 24]>,
+    args: SmallVec<&'a [u8], 24>,
 }
 
 impl<'a> RawCommand<'a> {

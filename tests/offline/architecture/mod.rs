@@ -89,10 +89,11 @@ fn waiting_has_no_import_cycle() {
     for dependency in &uses {
         let file = &dependency.file;
         let is_part = file.starts_with("redlock/wait/") && !file.ends_with("mod.rs");
-        if let Some(target) = &dependency.defined_in {
-            if is_part && target != file {
-                imports.push((file, target));
-            }
+        if let Some(target) = &dependency.defined_in
+            && is_part
+            && target != file
+        {
+            imports.push((file, target));
         }
     }
     assert!(imports.iter().any(|(_, target)| *target == "redlock/wait/waiter.rs"));

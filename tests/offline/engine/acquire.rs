@@ -127,8 +127,8 @@ fn silent_nodes_time_out_and_still_receive_the_release() {
 fn error_reply_is_a_failed_vote_with_the_server_message() {
     for reply in ["LOADING Redis is loading", "READONLY You can't write", "OOM command", "BUSY x"] {
         let mut world = World::new(3);
-        for node in 0..2 {
-            world.nodes[node].instead = Some(Box::new(move |command| {
+        for node in &mut world.nodes[..2] {
+            node.instead = Some(Box::new(move |command| {
                 (command[0] == b"SET").then(|| format!("-{reply}\r\n").into())
             }));
         }

@@ -142,7 +142,7 @@ fn manual_extension_queues_after_the_one_in_flight() {
     world.extend(grant.lease, secs(60)).unwrap();
     world.extend(grant.lease, secs(70)).unwrap();
     world.settle();
-    let results: Vec<_> = world.events.drain(..).collect();
+    let results: Vec<_> = std::mem::take(&mut world.events);
     let [
         Event::Extended { is_requested: false, result: Ok(_), .. },
         Event::Extended { is_requested: true, result: Ok(_), .. },
@@ -162,7 +162,7 @@ fn queued_extensions_fail_when_the_lock_is_lost() {
     world.extend(grant.lease, TTL).unwrap();
     world.nodes.iter_mut().for_each(|node| node.keys.clear());
     world.settle();
-    let results: Vec<_> = world.events.drain(..).collect();
+    let results: Vec<_> = std::mem::take(&mut world.events);
     assert!(
         matches!(
             results[..],

@@ -32,12 +32,12 @@ impl Model {
         for node in members {
             fence.record_grant(node, u64::from(granted(&attempt.lanes[node.index()]).unwrap()));
         }
-        if attempt.phase == Phase::Claiming {
-            if let Some((token, standing)) = fence.one_round_token(members, self.quorum()) {
-                let token = small(token.get());
-                let step = Step::TakeAtOnce { attempt: a, token, read: members };
-                return self.get_through(*state, a, step, token, standing, found);
-            }
+        if attempt.phase == Phase::Claiming
+            && let Some((token, standing)) = fence.one_round_token(members, self.quorum())
+        {
+            let token = small(token.get());
+            let step = Step::TakeAtOnce { attempt: a, token, read: members };
+            return self.get_through(*state, a, step, token, standing, found);
         }
         fence.propose(members);
         let next = self.proposed(state, a, &fence);

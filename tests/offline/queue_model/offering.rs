@@ -6,15 +6,15 @@
 
 use quorlock::internal::{offer::Offering, time::Time};
 
-use crate::queue_model::state::{NODES, State, Status, id};
+use crate::queue_model::state::{State, Status, id};
 
 impl State {
     pub fn offering(&self, c: usize) -> Offering {
         let client = &self.clients[c];
         let sent_at = |validity: u8| Time::from_nanos(validity.into());
         let mut offering = Offering::new(sent_at(client.validity));
-        for n in 0..NODES {
-            let status = self.nodes[n].links[c].view.status;
+        for (n, node) in self.nodes.iter().enumerate() {
+            let status = node.links[c].view.status;
             if !matches!(status, Status::New) {
                 offering.send(id(n));
             }

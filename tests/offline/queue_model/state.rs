@@ -308,8 +308,8 @@ impl State {
     /// Returns the nodes for which client `c`'s view satisfies `is_wanted`.
     pub fn select(&self, c: usize, is_wanted: impl Fn(&View) -> bool) -> NodeSet {
         let mut set = NodeSet::default();
-        for n in 0..NODES {
-            if is_wanted(&self.nodes[n].links[c].view) {
+        for (n, node) in self.nodes.iter().enumerate() {
+            if is_wanted(&node.links[c].view) {
                 set.insert(id(n));
             }
         }

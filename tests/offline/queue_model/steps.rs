@@ -36,8 +36,7 @@ impl Model {
                     take(Step::Act { client, action });
                 }
             }
-            for node in 0..NODES {
-                let link = &state.nodes[node].links[client];
+            for (node, link) in state.nodes.iter().map(|it| &it.links[client]).enumerate() {
                 if let Some(&(command, _)) = link.commands.items().first() {
                     take(Step::Run { client, node, command });
                 }

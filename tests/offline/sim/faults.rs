@@ -151,14 +151,14 @@ impl World {
         let everywhere = self.rng.coin();
         let key = self.rng.below(u64::from(self.plan.resources)) as u8;
         for other in 0..self.plan.nodes {
-            if everywhere || other == n {
-                if let Some(holder) = self.nodes[other].holder(self.now, key) {
-                    self.tally.deletions += 1;
-                    let t = self.oracle.find(holder.token);
-                    self.oracle.tokens[t].deleted = true;
-                    self.nodes[other].server.write(name(key), None);
-                    self.changed(other, key, None);
-                }
+            if (everywhere || other == n)
+                && let Some(holder) = self.nodes[other].holder(self.now, key)
+            {
+                self.tally.deletions += 1;
+                let t = self.oracle.find(holder.token);
+                self.oracle.tokens[t].deleted = true;
+                self.nodes[other].server.write(name(key), None);
+                self.changed(other, key, None);
             }
         }
     }

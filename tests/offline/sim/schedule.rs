@@ -468,7 +468,7 @@ impl Plan {
     }
 
     pub fn caches(&self, c: usize) -> bool {
-        self.caching && c % 2 == 0
+        self.caching && c.is_multiple_of(2)
     }
 
     /// Returns `true` if client `c` uses the wait queue.

@@ -121,7 +121,7 @@ impl World {
         let mut label_rng = Random(!seed);
         plan.labels.fill_with(|| labels::draw(&mut label_rng));
         plan.keeps_tokens = seed % 7 == 2;
-        plan.many_readers = plan.company && !plan.only_permits && seed % 3 == 0;
+        plan.many_readers = plan.company && !plan.only_permits && seed.is_multiple_of(3);
         plan.steps *= if plan.many_readers { 3 } else { 1 };
         if seed & STICKY == STICKY {
             plan.make_sticky(&mut rng);

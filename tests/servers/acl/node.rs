@@ -122,12 +122,12 @@ impl Node<'_> {
     fn lifecycle([locker, other]: &[Locker; 2], lock: (Kind, bool)) -> Result<(), String> {
         let (kind, is_fenced) = lock;
         let mut first = request(locker, lock).try_acquire().map_err(|error| error.to_string())?;
-        if kind == Kind::Downgraded {
-            if let Err(error) = first.downgrade(secs(600)) {
-                first.extend(secs(600)).unwrap();
-                first.release().unwrap();
-                return Err(error.to_string());
-            }
+        if kind == Kind::Downgraded
+            && let Err(error) = first.downgrade(secs(600))
+        {
+            first.extend(secs(600)).unwrap();
+            first.release().unwrap();
+            return Err(error.to_string());
         }
         let (joining, blocked) = match kind {
             Kind::Plain | Kind::Multi => (None, kind),

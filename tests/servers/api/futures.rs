@@ -128,7 +128,7 @@ fn future_dropped_by_its_waker_releases_the_lock() {
         if let Some(acquire) = &mut *task.acquire.lock().unwrap() {
             assert!(Pin::new(acquire).poll(&mut Context::from_waker(&waker)).is_pending());
         }
-        let locker = Some(locker).filter(|_| !is_last_handle);
+        let locker = (!is_last_handle).then_some(locker);
         servers.iter().for_each(|server| server.resume().unwrap());
         has_ended.recv_timeout(secs(60)).unwrap();
         if let Some(locker) = &locker {

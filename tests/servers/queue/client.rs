@@ -71,7 +71,11 @@ pub(crate) enum Api {
 impl Api {
     /// Alternates between the lockers, as far as both support `kind`.
     pub(crate) fn alternating(index: usize, kind: Kind) -> Self {
-        if index % 2 == 0 || kind == Kind::Leader { Self::Locker } else { Self::LocalLocker }
+        if index.is_multiple_of(2) || kind == Kind::Leader {
+            Self::Locker
+        } else {
+            Self::LocalLocker
+        }
     }
 }
 

@@ -145,7 +145,7 @@ impl Pair {
             41..48 => self.serve_offers(rng),
             48..55 => self.release(rng),
             55..58 if self.has_resp3 => self.contend(rng),
-            58 | 59 => self.write(RELEASED, Some(("1", 2_000)).filter(|_| rng.permille(700))),
+            58 | 59 => self.write(RELEASED, rng.permille(700).then_some(("1", 2_000))),
             _ => self.call(rng),
         }
     }
@@ -285,7 +285,7 @@ impl Pair {
             let offer = waiters::Offer { token, round, ttl_ms, fresh_ms, block, counter_ttl_ms };
             let entry = self.entry(millis(self.now) * 1000 + index, mode, rng);
             waiters::QueuedWaiter {
-                offer: Some(offer).filter(|_| entry.channel.is_some()),
+                offer: entry.channel.is_some().then_some(offer),
                 is_movable: true,
                 ..entry
             }
@@ -301,7 +301,7 @@ impl Pair {
     fn contend(&mut self, rng: &mut Random) -> String {
         self.model.queues.clear();
         self.write(QUEUE, None);
-        self.write(LOCK, Some(("another holder", 2_000)).filter(|_| rng.permille(200)));
+        self.write(LOCK, rng.permille(200).then_some(("another holder", 2_000)));
         if !self.model.pubsub.is_denied {
             (1..=LOCKERS).for_each(|locker| self.subscribe(locker));
         }
@@ -436,7 +436,7 @@ impl Pair {
         let mut words = vec!["EVAL", Script::Batch.source()];
         let is_batch = rng.permille(400);
         if is_batch {
-            self.write(SECOND, Some((&*token, 2_000)).filter(|_| rng.permille(700)));
+            self.write(SECOND, rng.permille(700).then_some((&*token, 2_000)));
             words.push("2");
             words.extend(rng.pick(&[[LOCK, SECOND], [SECOND, LOCK]]));
             words.extend([&*token; 2]);
@@ -692,7 +692,7 @@ fn encode(waiter: Waiter, has_resp3: bool, run_id: &str, rng: &mut Random) -> Ve
         0 | 1 => Operation::Leave,
         2 | 3 => Operation::Claim(entry, token),
         4 => Operation::Join(entry, None),
-        5 | 6 => Operation::Rejoin(entry, Some(offer).filter(|_| rng.permille(800))),
+        5 | 6 => Operation::Rejoin(entry, rng.permille(800).then_some(offer)),
         _ => Operation::Join(entry, Some(offer)),
     };
     let is_observer = matches!(operation, Operation::Leave) && rng.permille(150);

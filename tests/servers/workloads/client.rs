@@ -33,7 +33,7 @@ const PERMITS: u32 = 2;
 pub fn run(orders: &Orders) {
     // Half of the clients use `LocalLocker` and half use `Locker`.
     let number: u64 = setting("NUMBER").parse().unwrap();
-    if number % 2 == 0 {
+    if number.is_multiple_of(2) {
         Client::<LocalLocker>::new(number, orders).run();
     } else {
         Client::<Locker>::new(number, orders).run();
@@ -109,7 +109,7 @@ impl<'a, L: Locking> Client<'a, L> {
         let builder = Builder::new().nodes(setting("NODES").split(',')).restart_guard(guard);
         // A third of the clients repair their locks on nodes that lost them.
         // Each request decides on keep-alive, so that the other locks can expire.
-        let builder = builder.without_keep_alive().repair(self.number % 3 == 0);
+        let builder = builder.without_keep_alive().repair(self.number.is_multiple_of(3));
         let builder = builder.retry(RetryPolicy::jittered(ms(5), ms(30)));
         let builder = if always { builder.ttl_max(TTL) } else { builder };
         while self.locker.is_none() && self.orders.phase() <= until {

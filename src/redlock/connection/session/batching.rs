@@ -153,12 +153,12 @@ impl Session {
     /// Queues the commands at the indices `members` of `segment` as one batch, and marks them.
     fn queue_batch(&mut self, segment: &mut [Expected], members: &[usize], stream: Stream<'_>) {
         self.provide_script(Script::Batch, segment[members[0]].deadline);
-        let mut order = Members::from_slice(members);
+        let mut order = Members::from(members);
         let member = |entry: &Expected| match entry.purpose {
             Purpose::Command(command) => Member::of(command.verb, stream.of(entry)),
             _ => unreachable!("only lock commands are candidates"),
         };
-        let mut args: SmallVec<[Member<'_>; batch::LEN_MAX]> =
+        let mut args: SmallVec<Member<'_>, { batch::LEN_MAX }> =
             members.iter().map(|at| member(&segment[*at])).collect();
         // The members have different keys, so their order is free.
         let mut with_ttl = 0;
@@ -169,7 +169,7 @@ impl Session {
                 with_ttl += 1;
             }
         }
-        let run_id = SmallVec::<[u8; 64]>::from_slice(self.run().as_bytes());
+        let run_id = SmallVec::<u8, 64>::from(self.run().as_bytes());
         let Range { start, end } = self.connection.append(|out| batch::encode(out, &args, &run_id));
         let len = u8::try_from(order.len()).expect("a batch is bounded");
         for (index, at) in (0..).zip(order) {
@@ -256,7 +256,7 @@ impl Batching {
 }
 
 /// The indices of a batch's members among the commands that are being rewritten.
-type Members = SmallVec<[usize; batch::LEN_MAX]>;
+type Members = SmallVec<usize, { batch::LEN_MAX }>;
 
 /// Selects the candidates that can run as one batch ahead of all other `entries`. Also returns the
 /// number of entries that were examined, which is at least one.

@@ -47,10 +47,10 @@ impl Session {
     ) -> Delivery {
         self.begin_command(now);
         // A stale connection closes once all replies have arrived, so it takes no new commands.
-        if !self.is_ready() || self.is_stale() || self.has_denied_permissions() {
-            if let Some(delivery) = self.withhold(now, command) {
-                return delivery;
-            }
+        if (!self.is_ready() || self.is_stale() || self.has_denied_permissions())
+            && let Some(delivery) = self.withhold(now, command)
+        {
+            return delivery;
         }
         if command.verb.takes_lock() {
             self.check_role_for_acquire(now);

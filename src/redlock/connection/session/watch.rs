@@ -60,7 +60,7 @@ pub struct Reading {
 #[derive(Debug)]
 pub(super) struct PendingRead {
     watcher: Watcher,
-    key: SmallVec<[u8; 64]>,
+    key: SmallVec<u8, 64>,
     tracks: bool,
     is_last: bool,
 }

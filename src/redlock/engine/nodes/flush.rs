@@ -36,7 +36,7 @@ pub struct ReleaseWait {
 }
 
 /// A list of releases. A flush after each lock has few, and must not allocate.
-type Releases = SmallVec<[LeaseId; 4]>;
+type Releases = SmallVec<LeaseId, 4>;
 
 impl ReleaseWait {
     /// Starts to wait until the releases are confirmed, and acknowledged by every working node.

@@ -54,13 +54,14 @@ impl Engine {
         // A failover marker dates its server, whatever the uptime.
         let identity = self.sessions[node].identity();
         let is_marked = identity.marker.is_some() || identity.promotion_age.is_some();
-        if !is_marked && self.startup_remaining(now, node).is_some() {
-            if let Some(uptime) = identity.uptime() {
-                self.quarantines.plan_uptime_check(node, now.after(uptime.recheck_delay()));
-                let record = uptime::record_key(&self.settings.key_prefix);
-                let overdue = self.cleanup_deadline(now);
-                self.sessions[node].query_uptime_record(now, &record, overdue);
-            }
+        if !is_marked
+            && self.startup_remaining(now, node).is_some()
+            && let Some(uptime) = identity.uptime()
+        {
+            self.quarantines.plan_uptime_check(node, now.after(uptime.recheck_delay()));
+            let record = uptime::record_key(&self.settings.key_prefix);
+            let overdue = self.cleanup_deadline(now);
+            self.sessions[node].query_uptime_record(now, &record, overdue);
         }
     }
 

@@ -77,7 +77,7 @@ impl Engine {
     /// Returns the median of the nodes' clocks in Unix seconds, or `None` if none has been read.
     fn date(&self, now: Time) -> Option<u32> {
         let clocks = self.sessions.all.iter().filter_map(|session| session.clock_on_arrival(now));
-        let mut clocks: SmallVec<[u64; 15]> = clocks.collect();
+        let mut clocks: SmallVec<u64, 15> = clocks.collect();
         clocks.sort_unstable();
         (clocks.get(clocks.len() / 2)? / 1_000_000).try_into().ok()
     }

@@ -366,16 +366,15 @@ impl Inquiring<'_> {
             inquiry.tracking.insert(node);
             inquiry.subscribing.insert(node);
         }
-        if let Some(round) = inquiry.round.as_mut() {
-            if inquiry.number == read.round {
-                round.unanswered.remove(node);
-                let quarantine =
-                    self.quarantines.error_for_ttl(now, node, &inquiry.key, inquiry.ttl);
-                round.states[node.index()] = match quarantine {
-                    Some(error) if is_free => KeyState::Unknown(error),
-                    _ => state,
-                };
-            }
+        if let Some(round) = inquiry.round.as_mut()
+            && inquiry.number == read.round
+        {
+            round.unanswered.remove(node);
+            let quarantine = self.quarantines.error_for_ttl(now, node, &inquiry.key, inquiry.ttl);
+            round.states[node.index()] = match quarantine {
+                Some(error) if is_free => KeyState::Unknown(error),
+                _ => state,
+            };
         }
         self.advance(now, read.inquiry);
     }

@@ -62,8 +62,8 @@ pub(in crate::redlock::engine) struct Watched {
     /// How many more times a failed read is repeated after [`POLL_INTERVAL`].
     quick_retries: u8,
     /// The hashes of the lock's keys, and those of their queues.
-    keys: SmallVec<[u64; 1]>,
-    queues: SmallVec<[u64; 2]>,
+    keys: SmallVec<u64, 1>,
+    queues: SmallVec<u64, 2>,
 }
 
 /// The events that a watch detects.
@@ -109,7 +109,7 @@ impl Watches {
 
     /// Returns the nodes on which any watch has not found the lock `id`.
     pub(in crate::redlock::engine) fn absent(&self, id: LeaseId) -> NodeSet {
-        self.by_slot.get(&id.slot()).map(|watched| watched.absent).unwrap_or_default()
+        self.by_slot.get(&id.slot()).map_or_default(|watched| watched.absent)
     }
 
     fn get_mut(&mut self, id: LeaseId) -> Option<&mut Watched> {
@@ -125,7 +125,7 @@ impl Watches {
         &self,
         leases: &Slab<Lease, LeaseTag>,
         name: Option<&[u8]>,
-    ) -> SmallVec<[LeaseId; 2]> {
+    ) -> SmallVec<LeaseId, 2> {
         let id = |slot: &u32| leases.id_at(*slot).expect("a watch ends before its lease");
         match name.map(names::hash) {
             Some(hash) => {
@@ -244,7 +244,7 @@ impl Watching<'_> {
         let lease = &self.leases[id];
         let Watches { by_slot, by_name, .. } = &mut *self.watches;
         by_slot.entry(id.slot()).or_insert_with(|| {
-            let keys: SmallVec<_> = lease.keys().map(names::hash).collect();
+            let keys: SmallVec<_, _> = lease.keys().map(names::hash).collect();
             by_name.extend(keys.iter().map(|hash| (*hash, id.slot())));
             Watched { keys, ..Watched::default() }
         })

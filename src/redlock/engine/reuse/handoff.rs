@@ -107,7 +107,7 @@ impl Engine {
     #[inline(never)] // Keeps the start of other requests short.
     pub(in crate::redlock::engine) fn take_idle(&mut self, now: Time, id: RequestId) -> bool {
         let keys = self.requests[id].keys();
-        let mut watched: SmallVec<[_; 2]> =
+        let mut watched: SmallVec<_, 2> =
             keys.flat_map(|key| self.watches.watchers(&self.leases, Some(key))).collect();
         watched.dedup();
         for idle in watched {

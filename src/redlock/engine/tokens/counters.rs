@@ -14,7 +14,7 @@ impl Engine {
     /// Chooses the start that the attempt `id` proposes for a new counter.
     pub(in crate::redlock::engine) fn propose_counter_start(&mut self, now: Time, id: LeaseId) {
         let clocks = self.sessions.all.iter().filter_map(|session| session.clock_on_arrival(now));
-        self.leases[id].set_counter_start(propose_start(&clocks.collect::<SmallVec<[u64; 16]>>()));
+        self.leases[id].set_counter_start(propose_start(&clocks.collect::<SmallVec<u64, 16>>()));
     }
 
     /// Raises the counters that lag behind the highest one that the lock `id` has seen. No caller

@@ -143,10 +143,10 @@ impl Engine {
         }
         // A release that is postponed or resent reaches a node after this one.
         for earlier in superseded {
-            if let Some(lease) = self.leases.get_unmarked(earlier) {
-                if lease.is_within(owner, &self.settings.key_prefix) {
-                    lease.set_keep_until(until);
-                }
+            if let Some(lease) = self.leases.get_unmarked(earlier)
+                && lease.is_within(owner, &self.settings.key_prefix)
+            {
+                lease.set_keep_until(until);
             }
         }
     }

@@ -31,7 +31,7 @@ pub(in crate::redlock::engine) struct Guards {
     /// Pairs of the hash of a token or key, and a slot.
     index: BTreeSet<(u64, u32)>,
     /// The hashes under which each slot is in `index`.
-    hashes: BySlot<SmallVec<[u64; 2]>>,
+    hashes: BySlot<SmallVec<u64, 2>>,
     /// The slots that no search has covered yet. They need no marks, so a locker that never
     /// searches stores nothing for each lock.
     unseen: Range<u32>,
@@ -94,7 +94,7 @@ impl Engine {
     /// either a guard that keeps others out, or the one that has expired last.
     fn own_validity(&mut self, now: Time, request: RequestId) -> Option<Time> {
         self.update_guard_index();
-        let mut ended = SmallVec::<[u32; 4]>::new();
+        let mut ended = SmallVec::<u32, 4>::new();
         let mut latest = None;
         'keys: for key in self.requests[request].keys() {
             latest = latest.max(self.guards.expiries.get(&names::hash(key)).copied());
@@ -129,7 +129,7 @@ impl Engine {
             return self.guards.expiries.clear();
         }
         let expired_at = self.valid_until(id).min(now);
-        let hashes: SmallVec<[u64; 2]> = self.lease_behind(id).keys().map(names::hash).collect();
+        let hashes: SmallVec<u64, 2> = self.lease_behind(id).keys().map(names::hash).collect();
         for hash in hashes {
             let latest = self.guards.expiries.entry(hash).or_insert(expired_at);
             *latest = expired_at.max(*latest);
@@ -257,7 +257,7 @@ impl Engine {
     /// Returns the other guards that have the token of `id` and one of its keys. Omits a member
     /// without a lease, which relies only on its host's entry.
     #[cold]
-    fn duplicates_of(&mut self, id: LeaseId) -> SmallVec<[LeaseId; 2]> {
+    fn duplicates_of(&mut self, id: LeaseId) -> SmallVec<LeaseId, 2> {
         let mut guards = self.guards_with(*self.leases[id].token());
         let has_key = |key: &[u8]| self.leases[id].keys().any(|own| own == key);
         guards.retain(|other| match self.leases.get(*other) {
@@ -267,7 +267,7 @@ impl Engine {
         guards
     }
 
-    fn guards_with(&mut self, token: Token) -> SmallVec<[LeaseId; 2]> {
+    fn guards_with(&mut self, token: Token) -> SmallVec<LeaseId, 2> {
         self.update_guard_index();
         let guards = self.guards.slots(token.as_bytes()).filter_map(|slot| self.guard_in(slot));
         guards.filter(|(_, own)| *own == token).map(|(id, _)| id).collect()
@@ -281,7 +281,7 @@ impl Engine {
                 self.guards.index.remove(&(hash, slot));
             }
             if let Some((id, token)) = self.guard_in(slot) {
-                let mut hashes: SmallVec<_> =
+                let mut hashes: SmallVec<_, _> =
                     self.lease_behind(id).keys().map(names::hash).collect();
                 hashes.push(names::hash(token.as_bytes()));
                 self.guards.index.extend(hashes.iter().map(|hash| (*hash, slot)));

@@ -31,7 +31,7 @@ impl Engine {
     /// Removes and returns the reports whose commits are [postponed](Self::postpone_commits).
     #[inline]
     pub fn take_stamped(&mut self) -> Vec<Stamped> {
-        self.output.stamped.as_mut().map(std::mem::take).unwrap_or_default()
+        self.output.stamped.as_mut().map_or_default(std::mem::take)
     }
 
     /// Completes the extension or adoption that a node has answered with a stamp.

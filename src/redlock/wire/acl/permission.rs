@@ -171,7 +171,7 @@ impl Permission {
     /// `key` but never creates it.
     ///
     /// The command is empty for permissions that are tested in another way or not at all.
-    pub fn probe(self, key: &[u8]) -> SmallVec<[&[u8]; 6]> {
+    pub fn probe(self, key: &[u8]) -> SmallVec<&[u8], 6> {
         let args = self.probe_template().iter().map(|word| match *word {
             KEY => key,
             DIGEST => probe_digest(),

@@ -56,7 +56,7 @@ impl Keys {
     /// `marker` is the name of the failover marker, without a hash tag. Returns `None` if no name
     /// within `slots` is found for that key.
     pub(crate) fn within(slots: &[RangeInclusive<u16>], marker: &[u8]) -> Option<Self> {
-        let prefix = marker.strip_suffix(MARKER_KEY).unwrap_or(marker);
+        let prefix = marker.trim_suffix(MARKER_KEY);
         Some(Self {
             marker: key_in_slots(slots, marker)?,
             backup: alternate_key_in_slots(slots, &[prefix, b"quorlock:backup"].concat()),

@@ -79,7 +79,7 @@ mod tests {
         ] {
             for fate in [Fate::NotSent, Fate::Sent] {
                 let reply = encode(fate, &cause);
-                let text = reply.strip_prefix('-').and_then(|text| text.strip_suffix("\r\n"));
+                let text = reply.strip_circumfix('-', "\r\n");
                 let (parsed_fate, parsed) = parse(text.unwrap().as_bytes()).unwrap();
                 let summary = |error: &NodeError| (error.to_string(), error.is_permanent());
                 assert_eq!((parsed_fate, summary(&parsed)), (fate, summary(&cause)));

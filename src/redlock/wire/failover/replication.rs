@@ -11,9 +11,9 @@ pub struct Replication {
     pub is_replica: bool,
     /// `master_replid`, or empty. It changes at every promotion and restart, but also when the
     /// server creates or frees its replication backlog.
-    id: SmallVec<[u8; 40]>,
+    id: SmallVec<u8, 40>,
     /// `master_replid2`, or empty. A promotion sets it, and freeing the backlog resets it to zeros.
-    previous_id: SmallVec<[u8; 40]>,
+    previous_id: SmallVec<u8, 40>,
     has_backlog: bool,
     pub has_replicas: bool,
     /// Whether `INFO server` has a `run_id`.

@@ -73,7 +73,7 @@ impl Details {
 
     fn read_state(&mut self, reply: Reply<'_>) {
         let parts: Vec<_> = reply.children().map(text).collect();
-        let field = |name| parts.chunks_exact(2).find(|pair| pair[0] == Some(name))?[1];
+        let field = |name| parts.as_chunks::<2>().0.iter().find(|pair| pair[0] == Some(name))?[1];
         let others = field("num-other-sentinels").and_then(|count| count.parse::<usize>().ok());
         self.sentinels = others.map(|others| others.saturating_add(1));
         self.tenure = field("role-reported").filter(|role| *role == "master").and_then(|_| {

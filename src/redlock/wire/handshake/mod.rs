@@ -411,10 +411,11 @@ impl Handshake {
     fn end_pass(&mut self) -> Result<Option<Pass>, NodeError> {
         let process = &self.capabilities.identity.run_id;
         let is_known = process.is_some() && *process == self.known_process;
-        if !is_known && !matches!(self.refusal, Some(Refusal::NoHello)) {
-            if let Some(error) = self.lookup_error.clone() {
-                self.refusal = Some(Refusal::Node(error));
-            }
+        if !is_known
+            && !matches!(self.refusal, Some(Refusal::NoHello))
+            && let Some(error) = self.lookup_error.clone()
+        {
+            self.refusal = Some(Refusal::Node(error));
         }
         match self.refusal.take() {
             Some(Refusal::NoHello) => {
@@ -486,10 +487,8 @@ impl Handshake {
             Step::Info => error == ServerError::Denied,
             _ => false,
         };
-        if is_missing {
-            if let Some(permission) = step.permission() {
-                self.capabilities.denied.record_rejection(permission, text);
-            }
+        if is_missing && let Some(permission) = step.permission() {
+            self.capabilities.denied.record_rejection(permission, text);
         }
         self.is_read_denied |= step == Step::Read && error == ServerError::KeyDenied;
         let text = if step == Step::Mark { strip_script_wrapper(text) } else { text };

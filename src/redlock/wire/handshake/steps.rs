@@ -174,11 +174,11 @@ impl HandshakeConfig {
         for &script in scripts {
             emit(Step::Find(script), &[b"EVALSHA", script.digest(), b"0"]);
         }
-        if !self.is_cluster_member {
-            if let Some(key) = self.probe_key.as_deref() {
-                let [one, other] = [b"0", b"1"].map(|suffix| [key, suffix].concat());
-                emit(Step::CrossSlot, &[b"EVAL", PROBE.as_bytes(), b"2", &one, &other]);
-            }
+        if !self.is_cluster_member
+            && let Some(key) = self.probe_key.as_deref()
+        {
+            let [one, other] = [b"0", b"1"].map(|suffix| [key, suffix].concat());
+            emit(Step::CrossSlot, &[b"EVAL", PROBE.as_bytes(), b"2", &one, &other]);
         }
         if let Some(key) = &self.probe_key {
             emit(Step::Hidden, &hidden_probe(key));
@@ -215,12 +215,12 @@ impl HandshakeConfig {
         if self.persistence {
             emit(Step::Info, &[b"INFO", b"persistence"]);
         }
-        if !self.is_cluster_member {
-            if let Some(key) = self.marker.as_ref() {
-                let millis = Decimal::new(tenure.as_millis().try_into().unwrap_or(0));
-                let args = [b"EVAL", MARKER_SCRIPT.as_bytes(), b"1", key, millis.as_bytes()];
-                emit(Step::Mark, if tenure.is_zero() { &args[..4] } else { &args });
-            }
+        if !self.is_cluster_member
+            && let Some(key) = self.marker.as_ref()
+        {
+            let millis = Decimal::new(tenure.as_millis().try_into().unwrap_or(0));
+            let args = [b"EVAL", MARKER_SCRIPT.as_bytes(), b"1", key, millis.as_bytes()];
+            emit(Step::Mark, if tenure.is_zero() { &args[..4] } else { &args });
         }
     }
 
@@ -314,7 +314,7 @@ impl HandshakeConfig {
 /// Returns the `AUTH` command for `credentials`, or `None` if they have no password.
 ///
 /// The user name `default` is omitted, because Redis 5 accepts only a password.
-pub fn login(credentials: &Credentials) -> Option<SmallVec<[&[u8]; 3]>> {
+pub fn login(credentials: &Credentials) -> Option<SmallVec<&[u8], 3>> {
     let password = credentials.password.as_ref()?.as_bytes();
     let user = credentials.user.as_ref().map(|user| user.as_bytes());
     let user = user.filter(|user| *user != b"default");

@@ -430,8 +430,8 @@ fn wait_fails_when_a_majority_has_permanent_errors() {
 fn wait_fails_when_a_late_permanent_error_completes_a_majority() {
     in_both_modes(3, |mut world| {
         world.taken_until(world.now.after(secs(600)));
-        for node in 0..2 {
-            world.nodes[node].instead =
+        for node in &mut world.nodes[..2] {
+            node.instead =
                 Some(Box::new(|command| (command[0] == b"SET").then(|| b"-NOPERM no\r\n".into())));
         }
         world.acquire(patient(&world));

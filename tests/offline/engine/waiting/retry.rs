@@ -228,8 +228,8 @@ fn waiter_does_not_retry_on_each_reconnection_to_replicas() {
 #[test]
 fn permanent_errors_on_a_majority_fail_the_request_at_once() {
     in_both_modes(3, |mut world| {
-        for node in 0..2 {
-            world.nodes[node].instead = Some(Box::new(|command| {
+        for node in &mut world.nodes[..2] {
+            node.instead = Some(Box::new(|command| {
                 (command[0] == b"SET").then(|| b"-NOPERM this user has no permissions\r\n".into())
             }));
         }

@@ -122,10 +122,10 @@ impl World {
         }
         self.keep_rivals_out(self.now + self.reaction_time());
         let is_missing = |(n, count): &&(usize, usize)| self.holder_count(*n, key) < *count;
-        if let Some((n, _)) = deleted.iter().find(is_missing) {
-            if self.clients[0].holds.iter().all(|hold| self.now < hold.stops_by) {
-                self.violated(Check::Defence, format!("c0 does not write its key back to n{n}"));
-            }
+        if let Some((n, _)) = deleted.iter().find(is_missing)
+            && self.clients[0].holds.iter().all(|hold| self.now < hold.stops_by)
+        {
+            self.violated(Check::Defence, format!("c0 does not write its key back to n{n}"));
         }
     }
 

@@ -164,7 +164,7 @@ impl World {
             if !self.until("reader", |world| world.is_told(0)) {
                 return;
             }
-            ends.extend(Some(self.now + time).filter(|_| self.has(0)));
+            ends.extend(self.has(0).then_some(self.now + time));
             self.pass(self.longest_ttl().millis() * MS / 64);
             while let Some(i) = ends.iter().position(|end| *end <= self.now) {
                 ends.swap_remove(i);

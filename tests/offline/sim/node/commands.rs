@@ -85,12 +85,12 @@ impl World {
         let reply = self.run_on_model(n, call);
         trace!(self, "n{n} answers {:?} with {}", sent.command, reply.escape_ascii());
         let said = Self::said(sent, &reply);
-        if let (Parsed::ScriptCall(call), Said::Denied(_)) = (call, said) {
-            if let Some(source) = &call.source {
-                let host = self.oracle.find(token_of(source.as_bytes()));
-                self.oracle.tokens[host].read_absent |= 1 << n;
-                self.oracle.tokens[t].host = Some(host);
-            }
+        if let (Parsed::ScriptCall(call), Said::Denied(_)) = (call, said)
+            && let Some(source) = &call.source
+        {
+            let host = self.oracle.find(token_of(source.as_bytes()));
+            self.oracle.tokens[host].read_absent |= 1 << n;
+            self.oracle.tokens[t].host = Some(host);
         }
         self.record_count(n, sent, call, said);
         self.check_command(l, sent, call, said, &holders);

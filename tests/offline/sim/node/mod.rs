@@ -116,7 +116,7 @@ impl Node {
     /// Returns `true` if the node behaves like Redis 8, which sends the pushes that a command
     /// causes for its own connection after the reply. Redis 6 sends them first.
     fn is_modern(&self) -> bool {
-        self.process % 3 != 0
+        !self.process.is_multiple_of(3)
     }
 
     /// Resets the state that does not survive a restart.

@@ -350,9 +350,7 @@ impl Oracle {
             lock.each().flat_map(|key| taken[usize::from(key)].clone()).collect()
         };
         let mut taken = of(&self.taken);
-        taken.extend(
-            Some(of(&self.read)).filter(|_| lock.kind.is_exclusive()).into_iter().flatten(),
-        );
+        taken.extend(lock.kind.is_exclusive().then_some(of(&self.read)).into_iter().flatten());
         (taken.iter().copied().max().unwrap_or(0), taken.contains(&number))
     }
 

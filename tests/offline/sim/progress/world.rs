@@ -163,10 +163,10 @@ impl World {
             Some((_, Life::Killed { .. })) => return,
             _ => {}
         }
-        if let Event::Closed(l) | Event::Run(l, _) | Event::ToNode(l, _) = event {
-            if let Some(postponed) = self.delays.postponed(self.links[l].node) {
-                return postponed.push(event);
-            }
+        if let Event::Closed(l) | Event::Run(l, _) | Event::ToNode(l, _) = event
+            && let Some(postponed) = self.delays.postponed(self.links[l].node)
+        {
+            return postponed.push(event);
         }
         match event {
             Event::Act(c) => self.act(c),

@@ -228,11 +228,10 @@ impl Engine {
             lost.push(id);
             // With an entry of its own, such a reader would have been lost before its next call.
             let is_monitored = group.has_denied_keep_alive || group.is_watched_by(id);
-            if let Some(attempt) = denial {
-                if !is_monitored || is_extending {
-                    self.output
-                        .emit(Event::Denied { lease: id, attempt: Box::new(attempt.clone()) });
-                }
+            if let Some(attempt) = denial
+                && (!is_monitored || is_extending)
+            {
+                self.output.emit(Event::Denied { lease: id, attempt: Box::new(attempt.clone()) });
             }
         }
         for id in lost {
