@@ -331,6 +331,9 @@ impl LockGuard {
     /// If you have just shortened the lock, call `flush` first. A slow minority of the nodes
     /// otherwise keeps the longer TTL.
     ///
+    /// If the nodes have [lost](LostReason::Refused) the lock, this releases what is left of it and
+    /// returns [`Token::NONE`], which cannot be adopted.
+    ///
     /// # Blocking
     ///
     /// Blocks only for a reader that [shares an entry](crate::manual::lock_types#many-readers),
@@ -360,6 +363,10 @@ impl LockGuard {
     /// ```
     #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
+        // An adoption could overtake the release of the keys that were written back.
+        if self.held.reason() == Some(LostReason::Refused) {
+            return Token::NONE;
+        }
         if self.state.is_member && !callbacks::is_running() {
             self.separate();
         } else {

@@ -24,7 +24,7 @@ impl Token {
     pub(crate) const BYTES: usize = 20;
     pub(crate) const LEN: usize = 2 * Self::BYTES;
 
-    /// An all-zero placeholder for a token that has not been generated yet.
+    /// An all-zero token, which no lock has.
     pub const NONE: Self = Self { digits: [b'0'; Self::LEN] };
 
     /// Returns the token as 40 hex digits. An exclusive lock stores these digits at the start of

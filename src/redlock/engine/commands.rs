@@ -410,11 +410,12 @@ impl Engine {
     /// sent that command.
     pub fn detach(&mut self, now: Time, id: LeaseId) {
         self.ended.remove(id);
-        // The keys of a lost lock must not be adopted.
-        self.end_defence(now, id, now, Reporting::Unawaited);
+        self.end_host_defence(now, id);
         self.step(now, |engine| match engine.lock(id) {
             Lock::Own(_) => engine.detach_lease(now, id),
             Lock::Shared(_) | Lock::Separating(_) => engine.detach_member(now, id),
+            // The token was passed on before the loss, and a release could follow its adoption.
+            Lock::Ended if engine.is_defending(id) => engine.abandon_defence(now, id),
             Lock::Ended => {}
         });
     }

@@ -88,12 +88,8 @@ impl Engine {
         keep_until: Time,
         reporting: Reporting,
     ) -> bool {
-        if let Some(host) = self.groups.remove_lost(id)
-            && self.leases.get(host).is_some_and(Lease::is_defending)
-        {
-            self.step(now, |engine| engine.release_lease(now, host, Reporting::Unawaited));
-        }
-        let is_defending = self.leases.get(id).is_some_and(Lease::is_defending);
+        self.end_host_defence(now, id);
+        let is_defending = self.is_defending(id);
         if is_defending {
             self.step(now, |engine| {
                 engine.leases[id].set_keep_until(keep_until);
@@ -101,6 +97,21 @@ impl Engine {
             });
         }
         is_defending
+    }
+
+    /// Releases the shared entry that is defended for the lost reader `id`, if that was its last.
+    #[inline]
+    pub(super) fn end_host_defence(&mut self, now: Time, id: LeaseId) {
+        if let Some(host) = self.groups.remove_lost(id)
+            && self.is_defending(host)
+        {
+            self.step(now, |engine| engine.release_lease(now, host, Reporting::Unawaited));
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_defending(&self, id: LeaseId) -> bool {
+        self.leases.get(id).is_some_and(Lease::is_defending)
     }
 
     /// Records the release of lock `id` on those of `nodes` that have restarted during its hold. A

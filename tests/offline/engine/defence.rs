@@ -576,7 +576,7 @@ fn nothing_comes_back_after_a_detach() {
             world.engine.detach(world.now, grant.lease);
             world.carry();
             world.settle();
-            assert_eq!(is_free(&world), is_lost, "only a valid lock can be adopted");
+            assert!(!is_free(&world), "a release could follow the adoption");
             flush_all(&mut world);
             world.live(secs(1));
             assert!(is_free(&world) && !world.engine.has_locks());

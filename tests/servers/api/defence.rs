@@ -13,7 +13,9 @@ use quorlock::{
 use test_support::{
     all_have, block_on, default_label, eventually,
     features::{REDIRECTION, lacks},
-    info, is_ready, labelled, ms, on_all, pttl, secs, size,
+    info, is_ready, labelled, ms, on_all, proxies,
+    proxy::{Plan, Proxy},
+    pttl, secs, size,
     stalls::{assert_order, repeat_if_stalled},
     values,
 };
@@ -434,4 +436,32 @@ fn sharded_close_waits_for_the_guards_of_every_group() {
     drop(guards);
     assert_eq!(closing.join().unwrap(), Ok(()));
     assert_eq!(groups.each_ref().map(|servers| size(&servers[0])), [0, 0]);
+}
+
+/// The holder's link is slow, so an adoption would overtake the release of the written-back keys.
+#[test]
+fn lost_lock_cannot_be_passed_on() {
+    for count in [1, 3] {
+        let servers = Servers::start(count).unwrap();
+        if lacks(&servers[0], REDIRECTION) {
+            return;
+        }
+        let proxies = proxies(&servers);
+        let urls = proxies.iter().map(Proxy::url);
+        let holder = Builder::new().nodes(urls).node_timeout(secs(10)).connect().unwrap();
+        let heir = connect(&servers);
+        eventually("all are connected", || is_ready(&holder));
+        let guard = holder.lock("r").acquire().unwrap();
+        await_watches(&servers, 1);
+        servers.iter().for_each(|server| _ = server.command(&["DEL", "r"]).unwrap());
+        let reason = guard.lost_signal().wait_until(Instant::now() + secs(20));
+        assert_eq!(reason, Some(LostReason::Refused));
+        let keys = || servers.iter().filter_map(|server| server.get("r").unwrap()).count();
+        eventually("the keys are written back", || keys() == count);
+
+        proxies.iter().for_each(|proxy| proxy.set_live(Plan::delay(STOP_TIME)));
+        let adoption = heir.lock("r").adopt(&guard.into_token());
+        assert!(matches!(adoption, Err(AcquireError::NotHeld(_))), "{adoption:?}");
+        eventually("the keys are released", || keys() == 0);
+    }
 }
