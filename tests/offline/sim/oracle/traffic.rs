@@ -33,7 +33,8 @@ impl World {
         }
         let bit = 1 << n;
         let token = &mut self.oracle.tokens[t];
-        token.client = c;
+        // A previous owner may still be releasing the token.
+        token.client = token.adopter.unwrap_or(c);
         match command {
             Command::Set { key, .. } => self.check_claim(c, t, key, bit),
             Command::Queue { key, .. } => self.check_offer(l, t, key),
@@ -214,6 +215,10 @@ impl World {
                 }
                 Said::Repaired(t) => tokens[t].repaired(bit, quorum),
                 Said::Extended(t) => {
+                    // A separation that copies its host's repaired entry is a repair too.
+                    if tokens[t].heard_denied & tokens[t].host_repaired & bit != 0 {
+                        tokens[t].repaired(bit, quorum);
+                    }
                     tokens[t].extended |= bit;
                     let is_adoption = tokens[t].adopted && tokens[t].holders == 0;
                     tokens[t].heard_granted |= if is_adoption { bit } else { 0 };
