@@ -43,6 +43,7 @@ pub fn run() -> Result<(), String> {
     refuse_logins()?;
     stall_keep_alive()?;
     reply_slowly()?;
+    stutter()?;
     refuse_late()?;
     change_number_of_permits()?;
     delete_in_turn()?;
@@ -127,7 +128,8 @@ fn drop_ended_guard() -> Result<(), String> {
 
 /// Releases a lock twice, on a node that has only the script for the second release.
 fn overtake_release() -> Result<(), String> {
-    let mut world = World::for_scene(Mode::Sound);
+    // With the queue, both releases would use one script.
+    let mut world = World::for_plan(Plan { wait_queue: 0, ..World::scene_plan(1, Mode::Sound) });
     let lock = Lock { keys: 1, ..BOTH };
     // The client learns that the node has both scripts.
     for lock in [Lock::on(0), lock] {
@@ -162,8 +164,9 @@ fn refuse_logins() -> Result<(), String> {
 fn stall_keep_alive() -> Result<(), String> {
     let mut world = World::for_scene(Mode::Sound);
     world.keep_alive();
-    world.stall(3500 * MS);
-    world.pass(4 * SECOND);
+    world.pass(3 * SECOND);
+    world.stall(500 * MS);
+    world.pass(SECOND);
     require(world.links[0].nudges == 0, "a nudge for a keep-alive extension")
 }
 
@@ -177,12 +180,23 @@ fn reply_slowly() -> Result<(), String> {
     require(nudges == 3, &format!("{nudges} nudges for a slow node"))
 }
 
+/// Delays ten replies in a row, each for long enough to draw one nudge.
+fn stutter() -> Result<(), String> {
+    let mut world = World::for_scene(Mode::Sound);
+    let hold = world.hold(Lock::on(0), None, Supervision::Holder);
+    world.detach(hold);
+    for _ in 0..10 {
+        world.submit_during_stall(Lock::on(0), 15 * MS);
+    }
+    let nudges = world.links[0].nudges;
+    require(nudges == 7, &format!("{nudges} nudges for ten late replies"))
+}
+
 /// Delays a refusal, and then the next reply beyond its timeout, as a crowd does.
 fn refuse_late() -> Result<(), String> {
     let mut world = World::for_scene(Mode::Sound);
     let hold = world.hold(Lock::on(0), None, Supervision::Holder);
-    let now = world.clients[0].time(world.now);
-    world.clients[0].engine.detach(now, hold.lease);
+    world.detach(hold);
     world.submit_during_stall(Lock::on(0), 200 * MS);
     // With the short node timeout, this reply is overdue after the connect timeout.
     world.stall(1500 * MS);
@@ -193,7 +207,8 @@ fn refuse_late() -> Result<(), String> {
     require(world.links.len() == 1, "a reconnect to a node that is busy with a crowd")
 }
 
-/// Fills a semaphore under two numbers of permits, and then flushes three nodes in turn.
+/// Fills a semaphore under two numbers of permits, while one of three nodes misses the first
+/// holder. Then flushes the nodes in turn.
 fn change_number_of_permits() -> Result<(), String> {
     let mut world = World::for_scene_on(3, Mode::Repaired);
     let permit = Lock { kind: LockKind::Permit, keys: 1 };
@@ -206,11 +221,14 @@ fn change_number_of_permits() -> Result<(), String> {
             interval: if max_holders == 1 { TTL / 3 } else { TTL / 30 },
             ..params
         });
+        world.nodes[2].refusing = (max_holders == 1).then_some(Refusal::Oom);
         let spec = world.spec(permit, &resource, ttl, Supervision::Engine { keep_alive });
         world.submit(0, permit, Spec { max_holders, ..spec });
-        world.until("verdict", |world| world.clients[0].pending.is_empty());
+        world.pass(20 * MS);
     }
     require(world.kept_alive().len() == 3, "a wrong number of permits")?;
+    world.pass(20 * SECOND);
+    require(world.nodes[2].holders(world.now).len() == 3, "a permit that is not repaired")?;
     for node in 0..3 {
         world.nodes[node].server.keys.clear();
         world.pass(20 * SECOND);
@@ -306,6 +324,11 @@ impl World {
         let deadline = Some(self.clients[1].time(self.now).after(3 * TTL));
         let spec = self.spec(Lock::on(0), &resource, ttl, Supervision::Holder);
         self.submit(1, Lock::on(0), Spec { ttl, deadline, ..spec });
+    }
+
+    fn detach(&mut self, hold: Hold) {
+        let now = self.clients[0].time(self.now);
+        self.clients[0].engine.detach(now, hold.lease);
     }
 
     /// Keeps the node from running commands for `time`.

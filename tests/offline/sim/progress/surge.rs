@@ -32,35 +32,65 @@ const RELEASE: u64 = START + LONG_TIMEOUT + 300 * MS;
 pub fn run() -> Result<(), String> {
     run_surge()?;
     run_lasting_lag()?;
+    run_bystanders()?;
+    run_outlived_wait()?;
     run_short_backlog()
 }
 
 /// Throttled requests must notice that their locks have become free, although no reply is timely.
 fn run_lasting_lag() -> Result<(), String> {
     let callers = (0..LOCKS).flat_map(second_request_in_time).collect();
-    // The lag begins when the waiters have measured the shorter route.
-    let faults = vec![(2 * START, Fault::Lag { delay: 3 * MS, jitter: 0 })];
-    expect_grants(Plan { callers, faults, script_time: 0, ..plan(2) }, 2 * LOCKS)
+    expect_grants(Plan { callers, ..lagging_plan(2) }, 2 * LOCKS)
+}
+
+/// With a small delay, a timeout on one lock must not keep the requests for others out of line.
+fn run_bystanders() -> Result<(), String> {
+    let mut callers = vec![holder(0), long_request(0, START)];
+    for key in 1..LOCKS {
+        let start = START + LONG_TIMEOUT + 20 * MS;
+        callers.extend([holder(key), long_request(key, start), latecomer(key)]);
+    }
+    expect_grants(Plan { callers, ..lagging_plan(3) }, 3 * LOCKS - 2)
+}
+
+/// A request must join once it has waited longer than the one that has timed out before it.
+fn run_outlived_wait() -> Result<(), String> {
+    let given_up = RELEASE - 700 * MS;
+    let mut callers = vec![once(1, 0, 0)];
+    for key in 1..LOCKS {
+        let impatient = once(1, key, given_up - TIMEOUT);
+        callers.extend([holder(key), impatient, long_request(key, given_up + MS), latecomer(key)]);
+    }
+    expect_grants(Plan { callers, ..lagging_plan(3) }, 3 * LOCKS - 2)
 }
 
 /// Requests that a short backlog has throttled must join when it is gone. Later waiters would
 /// otherwise get their locks, which are never free.
 fn run_short_backlog() -> Result<(), String> {
     let mut callers: Vec<_> = (0..LOCKS).flat_map(second_request_in_time).collect();
-    for key in 0..LOCKS {
-        let start = RELEASE - 100 * MS + key * 5 * MS;
-        let later = once(2, key, start);
-        callers.push(Habit { patience: Patience::Patient, hold: LONG_TIMEOUT, ..later });
-    }
+    callers.extend((0..LOCKS).map(latecomer));
     expect_grants(Plan { callers, ..plan(3) }, 3 * LOCKS)
 }
 
 /// Returns a holder of the lock `key`, and a caller whose first request times out. The holder
 /// releases the lock early in the second request.
 fn second_request_in_time(key: u64) -> [Habit; 2] {
-    let holder = Habit { hold: RELEASE, ..once(0, key, key * 5 * MS) };
+    [holder(key), Habit { rounds: Some(2), ..long_request(key, START) }]
+}
+
+fn holder(key: u64) -> Habit {
+    Habit { hold: RELEASE, ..once(0, key, key * 5 * MS) }
+}
+
+fn long_request(key: u64, start: u64) -> Habit {
     let patience = Patience::Once { timeout: LONG_TIMEOUT };
-    [holder, Habit { patience, rounds: Some(2), ..once(1, key, START + key * MS / 4) }]
+    Habit { patience, ..once(1, key, start + key * MS / 4) }
+}
+
+/// Returns a waiter that arrives just before the release. Whoever it overtakes times out.
+fn latecomer(key: u64) -> Habit {
+    let start = RELEASE - 100 * MS + key * 5 * MS;
+    Habit { patience: Patience::Patient, hold: LONG_TIMEOUT, ..once(2, key, start) }
 }
 
 fn expect_grants(plan: Plan, expected: u64) -> Result<(), String> {
@@ -119,6 +149,12 @@ fn plan(lockers: u64) -> Plan {
     }
 }
 
+fn lagging_plan(lockers: u64) -> Plan {
+    // The lag begins when the waiters have measured the shorter route.
+    let faults = vec![(2 * START, Fault::Lag { delay: 3 * MS, jitter: 0 })];
+    Plan { faults, script_time: 0, ..plan(lockers) }
+}
+
 #[test]
 fn surge_does_not_stop_the_grants() {
     assert_eq!(run_surge(), Ok(()));
@@ -132,4 +168,14 @@ fn throttled_requests_get_the_locks_that_become_free() {
 #[test]
 fn throttled_requests_join_when_a_short_backlog_is_gone() {
     assert_eq!(run_short_backlog(), Ok(()));
+}
+
+#[test]
+fn timeout_does_not_throttle_the_requests_for_other_locks() {
+    assert_eq!(run_bystanders(), Ok(()));
+}
+
+#[test]
+fn throttled_request_joins_when_it_has_outlived_the_timeout() {
+    assert_eq!(run_outlived_wait(), Ok(()));
 }
