@@ -49,6 +49,7 @@ pub fn run() -> Result<(), String> {
     delete_in_turn()?;
     restart_under_waiter()?;
     (0..200).try_for_each(|step| restart_before_newcomer(step * 5 * MS))?;
+    overtake_acquire()?;
     overtake_release()
 }
 
@@ -124,6 +125,29 @@ fn drop_ended_guard() -> Result<(), String> {
     };
     require(locked_after(20) == [true, true], "an erased minimum hold")?;
     require(locked_after(20) == [true, false], "another resource's minimum hold")
+}
+
+/// Extends a lock on a slow node that lacks the acquire script, and so denies the lock before it
+/// grants it.
+fn overtake_acquire() -> Result<(), String> {
+    let plan = Plan { repair: false, ..World::scene_plan(3, Mode::Sound) };
+    let mut world = World::for_plan(plan);
+    world.oracle.only = Some(Check::Extension);
+    let extend = |world: &mut World| {
+        world.extend(0, 0, Ttl::round_up(TTL));
+        world.pass(40 * MS);
+    };
+    // The client learns that the nodes have both scripts.
+    world.hold(BOTH, None, Supervision::Holder);
+    extend(&mut world);
+    world.release(0, 0, false);
+    world.until_quiet();
+    world.nodes[0].scripts &= !Script::Acquire.bit();
+    world.stall(20 * MS);
+    world.hold(BOTH, None, Supervision::Holder);
+    extend(&mut world);
+    extend(&mut world);
+    require(world.oracle.violation.is_none(), "a vote after a denial")
 }
 
 /// Releases a lock twice, on a node that has only the script for the second release.
