@@ -45,20 +45,23 @@ fn every_mutant_is_caught() {
     assert!(!mutants.is_empty(), "none is called {only}");
     let sources = Sources::read();
     let workshop = Workshop::open();
-    // The unmodified sources must pass, or a detection would prove nothing.
-    for family in patch::FAMILIES.map(|it| Some(it.1)).into_iter().chain([None]) {
-        assert_eq!(workshop.hunt("none", &sources, family, 1000), Ok(Found::default()));
-    }
+    let original = workshop.build("none", &sources).unwrap();
+    let hunt = |mutant: &Mutant| {
+        let simulation = workshop.build(&mutant.name, &mutant.applied_to(&sources)?)?;
+        let found = simulation.hunt(mutant.family, 0..SCHEDULES_MAX)?;
+        // The unmodified sources must pass that schedule, or the detection would prove nothing.
+        if let Some((count, _)) = found.caught
+            && let Some((_, by)) = original.hunt(mutant.family, count - 1..count)?.caught
+        {
+            return Err(format!("schedule {count} fails without {} too: {by}", mutant.name));
+        }
+        row(mutant, &found)
+    };
 
     let (next, rows) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
         while let Some(mutant) = mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let row = mutant
-                .applied_to(&sources)
-                .and_then(|patched| {
-                    workshop.hunt(&mutant.name, &patched, mutant.family, SCHEDULES_MAX)
-                })
-                .and_then(|found| row(mutant, &found));
+            let row = hunt(mutant);
             println!("{}", row.as_ref().unwrap_or_else(|error| error));
             rows.lock().unwrap().push((&mutant.name, row));
         }

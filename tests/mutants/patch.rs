@@ -98,7 +98,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 const SOURCES: [&str; 4] = ["lua", "src", "tests/offline/sim", "tests/support/watchdog.rs"];
 
 /// The patch files that need other schedules, each with the variable that selects those.
-pub const FAMILIES: [(&str, &str); 4] = [
+const FAMILIES: [(&str, &str); 4] = [
     ("lock_kinds.toml", "COMPANY"),
     ("cache.toml", "CACHING"),
     ("endpoint.toml", "ENDPOINTS"),

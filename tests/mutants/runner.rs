@@ -4,6 +4,7 @@
 
 use std::{
     fs,
+    ops::Range,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::Mutex,
@@ -18,11 +19,14 @@ use crate::patch::{ROOT, Sources};
 /// The build directory for mutants. The mutex allows one build at a time.
 pub struct Workshop(Mutex<PathBuf>);
 
+/// A copy of a built simulation, because the next build overwrites the original.
+pub struct Simulation(PathBuf);
+
 /// The number of schedules that the simulation needed to detect a mutant.
 #[derive(Debug, Default, PartialEq)]
 pub struct Found {
     /// The schedule count at the first violation, and the name of the check that failed.
-    pub caught: Option<(String, String)>,
+    pub caught: Option<(u64, String)>,
     /// The schedule count at the first violation of mutual exclusion.
     pub doubled: Option<String>,
 }
@@ -52,37 +56,8 @@ impl Workshop {
         Self(Mutex::new(place))
     }
 
-    /// Builds `sources` and runs up to `schedules` schedules in search of a violation. The
-    /// variable `family` selects them.
-    pub fn hunt(
-        &self,
-        name: &str,
-        sources: &Sources,
-        family: Option<&'static str>,
-        schedules: u64,
-    ) -> Result<Found, String> {
-        let program = self.build(name, sources)?;
-        let simulation = Command::new(&program)
-            .args(["sim::mutation::", "--ignored", "--nocapture"])
-            .env("SCHEDULES", schedules.to_string())
-            .envs(family.map(|variable| (variable, "1")))
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn();
-        let said = wait(simulation.unwrap()).map_err(|error| format!("{name} {error}"));
-        fs::remove_file(program).unwrap();
-        let said = said?;
-        let find = |what| said.lines().find_map(|line| line.strip_prefix(what));
-        let caught = find("caught ").and_then(|found| found.split_once(' '));
-        Ok(Found {
-            caught: caught.map(|(schedules, by)| (schedules.into(), by.into())),
-            doubled: find("doubled ").map(Into::into),
-        })
-    }
-
-    /// Builds the simulation and returns a copy of the binary, because the next build overwrites
-    /// it.
-    fn build(&self, name: &str, sources: &Sources) -> Result<PathBuf, String> {
+    /// Builds the simulation from `sources`.
+    pub fn build(&self, name: &str, sources: &Sources) -> Result<Simulation, String> {
         let place = self.0.lock().unwrap();
         for (path, text) in &sources.0 {
             let path = place.join(path);
@@ -119,7 +94,35 @@ impl Workshop {
             .next_back();
         let copy = place.join(name);
         fs::copy(program.expect("the simulation"), &copy).unwrap();
-        Ok(copy)
+        Ok(Simulation(copy))
+    }
+}
+
+impl Simulation {
+    /// Runs the schedules of `seeds` in search of a violation. The variable `family` selects them.
+    pub fn hunt(&self, family: Option<&str>, seeds: Range<u64>) -> Result<Found, String> {
+        let simulation = Command::new(&self.0)
+            .args(["sim::mutation::", "--ignored", "--nocapture"])
+            .env("SKIP", seeds.start.to_string())
+            .env("SCHEDULES", seeds.end.to_string())
+            .envs(family.map(|variable| (variable, "1")))
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn();
+        let name = self.0.file_name().unwrap().display();
+        let said = wait(simulation.unwrap()).map_err(|error| format!("{name} {error}"))?;
+        let find = |what| said.lines().find_map(|line| line.strip_prefix(what));
+        let caught = find("caught ").and_then(|found| found.split_once(' '));
+        Ok(Found {
+            caught: caught.map(|(schedules, by)| (schedules.parse().unwrap(), by.into())),
+            doubled: find("doubled ").map(Into::into),
+        })
+    }
+}
+
+impl Drop for Simulation {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(&self.0);
     }
 }
 

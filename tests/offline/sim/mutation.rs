@@ -1,6 +1,9 @@
 //! The entry point that `tests/mutants` runs to measure how quickly a mutant is detected.
 
-use std::panic::{catch_unwind, set_hook, take_hook};
+use std::{
+    ops::Range,
+    panic::{catch_unwind, set_hook, take_hook},
+};
 
 use crate::sim::{
     Mode,
@@ -11,9 +14,9 @@ use crate::sim::{
     world::{CACHING, COMPANY, World},
 };
 
-/// Runs up to `seeds` schedules. Returns the number of the first that fails, counted from one, and
+/// Runs the schedules of `seeds`. Returns the number of the first that fails, counted from one, and
 /// the failed check. A panic counts as a failure unless `only` is set.
-fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
+fn hunt(only: Option<Check>, mut seeds: Range<u64>) -> Option<(u64, String)> {
     let first = if std::env::var_os("COMPANY").is_some() { COMPANY } else { 0 };
     let caching = if std::env::var_os("CACHING").is_some() { CACHING } else { 0 };
     let is_endpoint = std::env::var_os("ENDPOINTS").is_some();
@@ -25,7 +28,7 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
         (_, true) => Mode::MixedTtls,
         _ => mode(seed),
     };
-    (0..seeds).find_map(|seed| {
+    seeds.find_map(|seed| {
         let result = catch_unwind(|| {
             if only.is_none() && first == 0 && !is_endpoint && seed < PROGRESS_SCHEDULES {
                 progress::run(caching + seed, false)
@@ -69,11 +72,11 @@ fn hunt(only: Option<Check>, seeds: u64) -> Option<(u64, String)> {
 #[ignore = "for mutated builds: `make mutants`"]
 fn report_first_violation() {
     set_hook(Box::new(|_| {})); // Mutants are expected to panic.
-    let caught = hunt(None, number("SCHEDULES").unwrap_or(1000));
+    let caught = hunt(None, number("SKIP").unwrap_or(0)..number("SCHEDULES").unwrap_or(1000));
     // A short search suffices, because most mutants fail another check first. It still takes longer
     // than the first, and only the table needs it.
     let is_for_table = caught.is_some() && std::env::var_os("WRITE").is_some();
-    let doubled = is_for_table.then(|| hunt(Some(Check::Exclusion), 2000)).flatten();
+    let doubled = is_for_table.then(|| hunt(Some(Check::Exclusion), 0..2000)).flatten();
     let _ = take_hook();
     if let Some((schedules, by)) = caught {
         println!("caught {schedules} {by}");
