@@ -28,14 +28,17 @@ pub(crate) fn quoted(name: &[u8]) -> String {
 /// Quotes and backslashes are unchanged, so text that is already escaped is not escaped again.
 #[cfg(any(feature = "cli", feature = "tracing"))]
 pub(crate) fn printable(text: impl AsRef<[u8]>) -> String {
+    use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
+
     let mut shown = String::new();
     for chunk in text.as_ref().utf8_chunks() {
         for c in chunk.valid().chars() {
             match u8::try_from(c) {
                 Ok(b' '..=b'~') => shown.push(c),
                 Ok(byte) if byte.is_ascii() => shown.extend(byte.escape_ascii().map(char::from)),
-                // `str::escape_debug` keeps a combining mark unless it is the first character.
-                _ => shown.extend(format!(" {c}").escape_debug().skip(1)),
+                // Many scripts need combining marks, which `escape_debug` would escape.
+                _ if c.general_category_group() == GeneralCategoryGroup::Mark => shown.push(c),
+                _ => shown.extend(c.escape_debug()),
             }
         }
         shown.extend(chunk.invalid().escape_ascii().map(char::from));

@@ -69,6 +69,7 @@ mod tests {
         for (text, expected) in [
             (&br#"o'brien CORP\ann "x""#[..], r#"o'brien CORP\ann "x""#),
             ("b\u{fc}cher e\u{301}".as_bytes(), "b\u{fc}cher e\u{301}"),
+            ("हिन्दी น้ำ".as_bytes(), "हिन्दी น้ำ"),
             (b"a\n\x1b[2J\x7f\xfe", r"a\n\x1b[2J\x7f\xfe"),
             ("\u{9b}\u{202e}".as_bytes(), r"\u{9b}\u{202e}"),
         ] {
