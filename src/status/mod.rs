@@ -137,7 +137,7 @@ impl Builder {
     ///
     /// let locks = Builder::new().nodes(&urls).status_all("jobs/")?;
     /// assert!(locks.is_complete);
-    /// assert!(locks.found.keys().eq([&b"jobs/1"[..].into()]));
+    /// assert!(locks.found.keys().map(|name| &**name).eq([b"jobs/1"]));
     /// # drop(guards);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
