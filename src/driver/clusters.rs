@@ -90,6 +90,11 @@ impl Clusters {
         self.0.iter_mut().for_each(|cluster| cluster.router.interrupt_measurements(polled_at));
     }
 
+    /// Dates the input that the routers have read so far to `time` at the latest.
+    pub(super) fn backdate_input(&mut self, time: Time) {
+        self.0.iter_mut().for_each(|cluster| cluster.router.backdate_input(time));
+    }
+
     /// Returns the cluster that the connection ID `link` belongs to. `link` may be the ID of the
     /// cluster node itself, or of the connection to one of its servers.
     pub(super) fn owner_of(&mut self, link: NodeId) -> Option<&mut ClusterNode> {

@@ -224,9 +224,13 @@ impl Driver {
     pub(crate) fn resume(&mut self) {
         let now = clock::now();
         if now.since(self.checked_at) > MAX_POLL_AGE {
-            self.engine.sessions_mut().interrupt_measurements(self.checked_at);
-            self.clusters.interrupt_measurements(self.checked_at);
+            let polled_at = self.checked_at;
+            self.engine.sessions_mut().interrupt_measurements(polled_at);
+            self.clusters.interrupt_measurements(polled_at);
             self.run_once(Some(now));
+            // Input that has waited unread does not show that its connection still works.
+            self.engine.sessions_mut().backdate_input(polled_at);
+            self.clusters.backdate_input(polled_at);
         }
     }
 

@@ -363,6 +363,9 @@ impl Drop for Shared {
             // may have been locked at the time of the fork.
             return mem::forget(self.driver.clone());
         }
+        if driver.engine().has_pending_release() {
+            driver.resume();
+        }
         let deadline = clock::now().after(self.config.linger);
         driver.expedite_releases(clock::now(), deadline);
         while driver.engine().has_pending_release() && clock::now() < deadline {

@@ -30,6 +30,11 @@ impl Cluster {
         }
     }
 
+    /// Dates the input that has been read so far to `time` at the latest.
+    pub(crate) fn backdate_input(&mut self, time: Time) {
+        self.servers.iter_mut().for_each(|it| it.replied_at = it.replied_at.min(time));
+    }
+
     /// Returns when the reconnect that [`replace_if_idle`](Self::replace_if_idle) scheduled is due.
     pub(super) fn next_replacement(&self) -> Option<Time> {
         let due = self.servers.iter().filter_map(|server| {

@@ -132,6 +132,24 @@ fn flushing_or_dropping_a_local_locker_reconnects() {
     });
 }
 
+/// The slow acquire draws a nudge, whose reply stays unread until the locker runs again.
+#[test]
+fn unread_reply_does_not_hide_that_a_connection_was_idle() {
+    for is_flushed in [true, false] {
+        assert_released(|node| {
+            let locker = node.builder().connect_local().unwrap();
+            locker.lock("r").acquire().unwrap().release().unwrap();
+            node.proxy.set_live(Plan::delay(ms(50)));
+            let guard = locker.lock("r").acquire().unwrap();
+            node.drop_idle_connections();
+            drop(guard);
+            if is_flushed {
+                assert_eq!(locker.flush(secs(4)), 0, "{}", node.url);
+            }
+        });
+    }
+}
+
 #[cfg(feature = "cli")]
 #[test]
 fn run_and_hold_reconnect() {

@@ -129,6 +129,11 @@ impl Session {
         }
     }
 
+    /// Dates the input that has been read so far to `time` at the latest.
+    pub(crate) fn backdate_input(&mut self, time: Time) {
+        self.input_at = self.input_at.min(time);
+    }
+
     /// Returns the time at which the connection is closed unless a reply arrives first.
     pub fn reply_deadline(&self) -> Time {
         let replace_at = self.current.replace_at.unwrap_or(Time::NEVER);

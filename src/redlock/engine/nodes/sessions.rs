@@ -96,6 +96,11 @@ impl Sessions {
         self.all.iter_mut().for_each(|session| session.interrupt_measurement(polled_at));
     }
 
+    /// Dates the input that has been read so far to `time` at the latest.
+    pub(crate) fn backdate_input(&mut self, time: Time) {
+        self.all.iter_mut().for_each(|session| session.backdate_input(time));
+    }
+
     /// Returns the round-trip time from which the default node timeout is derived.
     ///
     /// The farthest node decides, because a quorum needs it as soon as a closer one fails.
