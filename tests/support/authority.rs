@@ -37,7 +37,7 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
+        let issuer = CertifiedIssuer::self_signed(params, new_key()).unwrap();
         fs::write(dir.join("ca.pem"), issuer.pem()).unwrap();
         Self { dir, issuer }
     }
@@ -60,7 +60,7 @@ impl Authority {
         let names: Vec<_> = names.iter().copied().map(String::from).collect();
         let mut params = CertificateParams::new(names).unwrap();
         change(&mut params);
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         let cert = params.signed_by(&key, &self.issuer).unwrap();
         let number = fs::read_dir(&self.dir).unwrap().count();
         let file = |kind| self.dir.join(format!("{number}-{kind}.pem"));
@@ -110,4 +110,10 @@ impl Drop for Authority {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.dir);
     }
+}
+
+/// Generates a P-256 key. The curve decides what a handshake costs a server, which tests and
+/// benchmarks depend on.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
 }
