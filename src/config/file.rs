@@ -123,7 +123,8 @@ fn decode(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
         [0xFE, 0xFF, rest @ ..] => String::from_utf16be(rest),
         _ => return Ok(bytes),
     };
-    text.map(String::into_bytes).map_err(|_| invalid_data(INVALID_UTF16))
+    let text = text.map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, INVALID_UTF16))?;
+    Ok(text.into_bytes())
 }
 
 fn into_text(bytes: Vec<u8>) -> io::Result<String> {

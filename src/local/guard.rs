@@ -291,7 +291,8 @@ impl LocalGuard {
     /// Consumes the guard without releasing the lock, and returns the lock token.
     ///
     /// Another process can use the token to take over the lock with `adopt`. See
-    /// [`LockGuard::into_token`](crate::LockGuard::into_token) for details.
+    /// [`LockGuard::into_token`](crate::LockGuard::into_token) for details. This guard writes no
+    /// lost keys back, so it always returns its token.
     #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
         self.state.released = true;

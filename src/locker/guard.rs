@@ -331,8 +331,9 @@ impl LockGuard {
     /// If you have just shortened the lock, call `flush` first. A slow minority of the nodes
     /// otherwise keeps the longer TTL.
     ///
-    /// If the nodes have [lost](LostReason::Refused) the lock, this releases what is left of it and
-    /// returns [`Token::NONE`], which cannot be adopted.
+    /// If this guard has learned that the nodes [lost](LostReason::Refused) the lock, this releases
+    /// the keys that were written back and returns [`Token::NONE`]. Any other token may belong to
+    /// a lost lock too, which only the adoption shows.
     ///
     /// # Blocking
     ///

@@ -282,6 +282,20 @@ fn files_can_be_pipes() {
     assert_eq!(stderr(&output(config.env("QUORLOCK_PASSWORD_FILE", scratch.path("pipe")))), "");
 }
 
+#[test]
+fn run_waits_for_a_password_file_only_if_it_may_be_unfinished() {
+    let (servers, scratch) = (servers(1), Scratch::new("unusable"));
+    for (contents, waits) in [(&b""[..], true), (b"\xff\xfep\0\n", false), (&[b'p'; 70_000], false)]
+    {
+        fs::write(scratch.path("password"), contents).unwrap();
+        let mut run = quorlock(&["run", "-N", &servers[0].tcp_url(), "--wait", "5s", "r", "true"]);
+        let output = output(run.env("QUORLOCK_PASSWORD_FILE", scratch.path("password")));
+        assert_code(&output, 69);
+        assert!(stderr(&output).contains("cannot read the password file"), "{output:?}");
+        assert_eq!(stderr(&output).contains("trying again"), waits, "{output:?}");
+    }
+}
+
 /// Covers fault L23.
 #[test]
 fn oversized_files_are_rejected() {

@@ -176,7 +176,14 @@ impl PasswordFile {
     }
 
     fn credentials(&self) -> Result<Credentials, NodeError> {
-        Ok(Credentials { user: self.user.clone(), password: Some(Secret::new(self.read()?)) })
+        let password = self.read().map_err(|error| match error.kind() {
+            // Unlike a missing or empty file, this one is not waiting to be written.
+            io::ErrorKind::FileTooLarge | io::ErrorKind::InvalidInput => {
+                NodeError::Config(error.to_string().into())
+            }
+            _ => error.into(),
+        })?;
+        Ok(Credentials { user: self.user.clone(), password: Some(Secret::new(password)) })
     }
 
     fn read(&self) -> io::Result<Vec<u8>> {
