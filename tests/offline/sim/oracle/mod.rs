@@ -289,6 +289,20 @@ impl Token {
         self.repaired_denials = [0, first, second];
     }
 
+    /// Records that node `n` has granted an extension, an adoption or a separation.
+    fn record_extension(&mut self, n: usize, quorum: u32) {
+        let bit = 1 << n;
+        // A separation that copies its host's repaired entry is a repair too.
+        if self.heard_denied & self.host_repaired & bit != 0 {
+            self.repaired(bit, quorum);
+        }
+        self.extended |= bit;
+        let is_adoption = self.adopted && self.holders == 0;
+        self.heard_granted |= if is_adoption { bit } else { 0 };
+        let (_, ungranted) = &mut self.ungranted_adoptions[n];
+        *ungranted = ungranted.saturating_sub(1);
+    }
+
     /// Records a repair on the node `bit`.
     fn repaired(&mut self, bit: u8, quorum: u32) {
         self.failed_adoption &= !bit;

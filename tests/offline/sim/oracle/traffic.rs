@@ -214,17 +214,7 @@ impl World {
                     tokens[t].known_before[n] = known;
                 }
                 Said::Repaired(t) => tokens[t].repaired(bit, quorum),
-                Said::Extended(t) => {
-                    // A separation that copies its host's repaired entry is a repair too.
-                    if tokens[t].heard_denied & tokens[t].host_repaired & bit != 0 {
-                        tokens[t].repaired(bit, quorum);
-                    }
-                    tokens[t].extended |= bit;
-                    let is_adoption = tokens[t].adopted && tokens[t].holders == 0;
-                    tokens[t].heard_granted |= if is_adoption { bit } else { 0 };
-                    let (_, ungranted) = &mut tokens[t].ungranted_adoptions[n];
-                    *ungranted = ungranted.saturating_sub(1);
-                }
+                Said::Extended(t) => tokens[t].record_extension(n, quorum),
                 Said::Stamped(t) => tokens[t].heard_stamped |= bit,
                 Said::Refused(t) => tokens[t].heard_refused |= bit,
                 Said::SetFailed(t) => tokens[t].heard_failed |= bit,
