@@ -7,9 +7,17 @@ pub mod cores;
 pub mod ideal;
 pub mod load;
 pub mod lockers;
+mod meter;
 mod neighbour;
 
-use std::{cell::RefCell, future::Future, rc::Rc, time::Duration};
+use std::{
+    cell::RefCell,
+    future::Future,
+    rc::Rc,
+    sync::mpsc::{Sender, channel},
+    thread,
+    time::Duration,
+};
 
 use quorlock::testing::{Server, random::Random};
 use tokio::{
@@ -17,11 +25,11 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use self::{load::Load, neighbour::Neighbour};
+use self::{load::Load, meter::Meter};
 use crate::{
     Result,
     holders::{Holders, Place},
-    support::{samples::Sorted, usage::server_cpu},
+    support::samples::Sorted,
 };
 
 /// A lock service with one client for each locker of a load.
@@ -110,24 +118,36 @@ pub fn run<C: Contender>(
     connect: impl Future<Output = Result<C>>,
 ) -> Result<Vec<Figures>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, async {
-        let holders = (0..load.names).map(|_| Holders::new(load.holders_max())).collect();
-        let contender = connect.await?;
-        let run = Rc::new(Run { load, contender, holders, counts: RefCell::default() });
-        let mut meter = Meter::start(servers)?;
-        let mut random = Random(0);
-        let mut serial = 0;
-        let mut figures = Vec::new();
-        for phase in phases {
-            serial += run.offer(*phase, serial, &mut random).await;
-            figures.push(meter.read(run.counts.take())?);
-        }
-        run.holders.iter().try_for_each(Holders::check)?;
-        Ok(figures)
-    })
+    let tasks = LocalSet::new();
+    let contender = tasks.block_on(&runtime, connect)?;
+    let holders = (0..load.names).map(|_| Holders::new(load.holders_max())).collect();
+    let run = Rc::new(Run { load, contender, holders, counts: RefCell::default() });
+    let meter = Meter::start(servers)?;
+    let figures = thread::scope(|scope| {
+        let (sender, receiver) = channel();
+        // An overloaded server is slow to answer the meter, which must not stop the callers.
+        let reader = scope.spawn(|| meter.read_each(receiver).map_err(|error| error.to_string()));
+        tasks.block_on(&runtime, run.offer_all(phases, sender));
+        reader.join().expect("the meter does not panic")
+    })?;
+    run.holders.iter().try_for_each(Holders::check)?;
+    Ok(figures)
 }
 
 impl<C: Contender> Run<C> {
+    /// Sends the counts and the length of each phase to `meter`, until that has failed.
+    async fn offer_all(self: &Rc<Self>, phases: &[Phase], meter: Sender<(Counts, Duration)>) {
+        let mut random = Random(0);
+        let mut serial = 0;
+        for phase in phases {
+            let started = Instant::now();
+            serial += self.offer(*phase, serial, &mut random).await;
+            if meter.send((self.counts.take(), started.elapsed())).is_err() {
+                return;
+            }
+        }
+    }
+
     /// Starts the requests of `phase`, whose serials start at `first`, and returns their number.
     async fn offer(self: &Rc<Self>, phase: Phase, first: u64, random: &mut Random) -> u64 {
         let count = (phase.rate * phase.length.as_secs_f64()).ceil() as u64;
@@ -178,36 +198,5 @@ impl Request {
             true => timeout(self.timeout, acquire(PATIENCE)).await.ok(),
             false => Some(acquire(self.timeout).await),
         }
-    }
-}
-
-/// Turns the counts and the servers' usage since its last reading into figures.
-struct Meter<'a> {
-    servers: &'a [Server],
-    neighbour: Neighbour,
-    read_at: Instant,
-    cpu: Duration,
-}
-
-impl<'a> Meter<'a> {
-    fn start(servers: &'a [Server]) -> Result<Self> {
-        let neighbour = Neighbour::start(&servers[0])?;
-        Ok(Self { servers, neighbour, cpu: server_cpu(servers)?, read_at: Instant::now() })
-    }
-
-    fn read(&mut self, counts: Counts) -> Result<Figures> {
-        if let Some(error) = counts.error {
-            return Err(format!("a request has failed: {error}").into());
-        }
-        let seconds = std::mem::replace(&mut self.read_at, Instant::now()).elapsed().as_secs_f64();
-        let cpu_before = std::mem::replace(&mut self.cpu, server_cpu(self.servers)?);
-        Ok(Figures {
-            demand: f64::from(counts.requests) / seconds,
-            rate: f64::from(counts.grants) / seconds,
-            outages: f64::from(counts.outages) / f64::from(counts.requests),
-            patient_grants: counts.patient_grants,
-            cpu: (self.cpu - cpu_before).as_secs_f64() / seconds,
-            neighbour: self.neighbour.take_times()?,
-        })
     }
 }
