@@ -10,7 +10,10 @@
 
 use std::time::Duration;
 
-use quorlock::testing::{Answer, Server};
+use quorlock::{
+    Locker,
+    testing::{Answer, Server},
+};
 
 use crate::{
     Result,
@@ -243,11 +246,13 @@ fn measure_lockers(load: Load, nodes: Nodes, phases: &[Phase]) -> Result<Vec<Fig
         |mut deployment| {
             // The neighbour uses the master of the first lock. The others reply with a redirection.
             deployment.servers.sort_by_key(|server| !is_owner(server));
-            let urls: Vec<_> = deployment.zones[0].split(' ').map(str::to_owned).collect();
             let connect = async {
-                let lockers = Lockers::connect(load, &urls).await?;
+                // `connect_async` would move the whole fleet's I/O to the callers' thread.
+                let connect = |_| Locker::connect(deployment.zones[0].split(' '));
+                let lockers =
+                    (0..load.lockers).map(connect).collect::<std::result::Result<_, _>>()?;
                 priority::lower_locker_threads()?;
-                Ok(lockers)
+                Ok(Lockers { kind: load.kind, lockers })
             };
             surge::run(load, &deployment.servers, phases, connect)
         },

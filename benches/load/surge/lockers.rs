@@ -4,25 +4,12 @@ use std::future::Future;
 
 use quorlock::{AcquireError, Fencing, Locker};
 
-use super::{
-    Contender, Outcome, Request,
-    load::{Kind, Load},
-};
-use crate::{Result, holders::Place};
+use super::{Contender, Outcome, Request, load::Kind};
+use crate::holders::Place;
 
 pub struct Lockers {
-    kind: Kind,
-    lockers: Vec<Locker>,
-}
-
-impl Lockers {
-    pub async fn connect(load: Load, urls: &[String]) -> Result<Self> {
-        let mut lockers = Vec::new();
-        for _ in 0..load.lockers {
-            lockers.push(Locker::connect_async(urls).await?);
-        }
-        Ok(Self { kind: load.kind, lockers })
-    }
+    pub kind: Kind,
+    pub lockers: Vec<Locker>,
 }
 
 impl Contender for Lockers {

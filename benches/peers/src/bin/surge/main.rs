@@ -5,9 +5,9 @@
 //!
 //! | Argument | Values | Default |
 //! | --- | --- | --- |
-//! | `cells=` | the demands `50`, `75`, `100`, `125`, `150`, `200`, and `patient`, `one`,
-//! `permits`, `slots`, `order` | all | | `contenders=` | `ideal`, `rslock`, `quorlock` | all | |
-//! `seconds=` | the measured time per cell and contender | 4 |
+//! | `cells=` | the demands `50`, `75`, `100`, `125`, `150`, `200`, and `patient`, `one`, `permits`, `slots`, `order` | all |
+//! | `contenders=` | `ideal`, `rslock`, `quorlock` | all |
+//! | `seconds=` | the measured time per cell and contender | 4 |
 //!
 //! Lists are separated by commas. The run fails if a lock has more holders than it admits.
 
@@ -97,8 +97,17 @@ fn measure(load: Load, library: Library, length: Duration) -> Result<Figures> {
             Library::Rslock => {
                 surge::run(load, &servers, &phases, async { Ok(Rslock::new(load, &urls)) })
             }
-            Library::Quorlock => surge::run(load, &servers, &phases, Lockers::connect(load, &urls)),
+            Library::Quorlock => surge::run(load, &servers, &phases, connect(load, &urls)),
         }
     };
     Ok(cores::apart(|| Ok([Server::start()?]), run)?.remove(1))
+}
+
+/// Connects each locker as the README does, so that it uses the current runtime.
+async fn connect(load: Load, urls: &[String]) -> Result<Lockers> {
+    let mut lockers = Vec::new();
+    for _ in 0..load.lockers {
+        lockers.push(quorlock::Locker::connect_async(urls).await?);
+    }
+    Ok(Lockers { kind: load.kind, lockers })
 }
