@@ -297,7 +297,8 @@ impl Pair {
         format!("{count} waiters have offers; {}", self.release(rng))
     }
 
-    /// Lets subscribed waiters of one kind join and take turns, which mostly needs only the short paths.
+    /// Lets subscribed waiters of one kind join, take turns and give up, which mostly needs only the
+    /// short paths.
     fn contend(&mut self, rng: &mut Random) -> String {
         self.model.queues.clear();
         self.write(QUEUE, None);
@@ -306,7 +307,7 @@ impl Pair {
             (1..=LOCKERS).for_each(|locker| self.subscribe(locker));
         }
         let mode = rng.pick(&["x1", "x1", "p1", "p3", "r2"]);
-        let (len, block) = (rng.pick(&[2, 5, 14]), rng.pick(&[0, 0, 1]));
+        let (len, block) = (rng.pick(&[2, 5, 14, 20]), rng.pick(&[0, 0, 1]));
         let (mut tokens, mut done) = (VecDeque::new(), Vec::new());
         for index in 0..len + 12 {
             let token = draw_token(rng).to_string();
@@ -323,8 +324,22 @@ impl Pair {
                 done.push(self.end_hold(&tokens.pop_front().unwrap(), rng));
                 self.assert_equal();
             }
+            if index >= len && rng.permille(300) {
+                done.extend(self.leave_front(rng));
+                self.assert_equal();
+            }
         }
         format!("{done:#?}")
+    }
+
+    /// Makes the first waiter leave the queue, if there is one.
+    fn leave_front(&mut self, rng: &mut Random) -> Option<String> {
+        let (queue, _) = self.model.queues.get(QUEUE.as_bytes())?;
+        let ticket = queue.entries.first()?.ticket.to_string();
+        let words =
+            ["EVAL", Script::Queue.source(), "3", LOCK, QUEUE, COUNTER, "leave", &ticket, ""];
+        let limit = if rng.permille(100) { Limit::Memory } else { Limit::None };
+        Some(self.run("leave", &words, limit))
     }
 
     /// Joins the queue as a subscribed waiter, with a new offer if there are `terms`.
@@ -474,8 +489,8 @@ impl Pair {
         let is_short = calls(&self.server, "type") == general_runs;
         if is_short {
             self.note(&format!("short {source}"), &reply);
-            let is_in_tail = source == "reply" && self.ask(&["EXISTS", TAIL]) == Reply::Integer(1);
-            self.seen.extend(is_in_tail.then(|| "short with tail".into()));
+            let has_tail = self.ask(&["EXISTS", TAIL]) == Reply::Integer(1);
+            self.seen.extend(has_tail.then(|| format!("short {source} with tail")));
         }
 
         let pushes = self.model.pubsub.take_pushes();
@@ -781,6 +796,9 @@ const COVERED: &[&str] = &[
     "reply listed",
     "reply reserved",
     "reply turn",
+    "short leave with tail",
+    "short push after leave held",
+    "short push after leave listed",
     "short push after release among",
     "short push after release grant",
     "short push after release listed",
@@ -790,7 +808,7 @@ const COVERED: &[&str] = &[
     "short push after reply listed",
     "short reply held",
     "short reply listed",
-    "short with tail",
+    "short reply with tail",
 ];
 
 /// Replaces the server's clock with `NOW`, and keeps the expiry time of a key under `until:KEY`.
