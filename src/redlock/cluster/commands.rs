@@ -30,6 +30,8 @@ pub(super) struct Command {
     /// The ID of the locker, if the command joins a wait queue.
     pub(super) joiner: Option<u64>,
     pub(super) status: Status,
+    /// The server to which the command was last sent, if it has a slot.
+    pub(super) server: Option<ServerId>,
     /// Whether the command is off its normal route: it is waiting to be sent or was redirected,
     /// instead of being outstanding at its slot's owner. Later commands for the slot wait for it,
     /// so that a release cannot overtake its acquire.
@@ -134,6 +136,8 @@ pub(super) struct Commands {
     held: usize,
     /// Number of final replies that wait for the reply to an earlier command.
     blocked: usize,
+    /// Number of postponed commands that have a final reply.
+    resumable: usize,
     /// Number of commands at the front whose replies have been returned or postponed.
     passed: usize,
     /// Number of postponed commands in each slot that has any.
@@ -161,6 +165,7 @@ impl Commands {
             key_ttl,
             joiner: parsed.joiner(),
             status: Status::Unsent,
+            server: None,
             is_detoured: false,
             followed_ask: false,
             resends: 0,
@@ -310,7 +315,10 @@ impl Commands {
             self.pop_oldest();
         } else {
             self.get(number).reply = SmallVec::from(reply);
-            self.blocked += usize::from(!self.get(number).is_postponed);
+            match self.get(number).is_postponed {
+                true => self.resumable += 1,
+                false => self.blocked += 1,
+            }
         }
         self.deliver(replies);
     }
@@ -337,12 +345,15 @@ impl Commands {
                 (Some(postponed), _) => {
                     *postponed += 1;
                     command.is_postponed = true;
+                    self.resumable += usize::from(command.status == Status::Answered);
                     replies.extend_from_slice(POSTPONED);
                 }
-                (None, Status::Answered) => replies.extend_from_slice(&command.reply),
+                (None, Status::Answered) => {
+                    replies.extend_from_slice(&command.reply);
+                    replies.extend_from_slice(&command.pushes);
+                }
                 (None, _) => break,
             }
-            replies.extend_from_slice(&command.pushes);
             self.blocked -= usize::from(command.status == Status::Answered);
             self.passed += 1;
         }
@@ -353,11 +364,14 @@ impl Commands {
     /// postponed.
     fn deliver_postponed(&mut self, replies: &mut BytesMut) {
         while self.passed > 0 && self.commands[0].status == Status::Answered {
-            if let Command { is_postponed: true, target: Target::Slot(slot), reply, .. } =
-                &self.commands[0]
+            if let Command {
+                is_postponed: true, target: Target::Slot(slot), reply, pushes, ..
+            } = &self.commands[0]
             {
                 replies.extend_from_slice(RESUMED);
                 replies.extend_from_slice(reply);
+                replies.extend_from_slice(pushes);
+                self.resumable -= 1;
                 match self.postponed.get_mut(slot) {
                     Some(left @ 2..) => *left -= 1,
                     _ => drop(self.postponed.remove(slot)),
@@ -368,21 +382,33 @@ impl Commands {
         }
     }
 
-    /// Appends a RESP3 push message to `replies`, or delays it to keep it in order.
+    /// Appends a RESP3 push message of the server `from` to `replies`, or delays it to keep it in
+    /// order.
     ///
-    /// If replies have arrived but are still waiting, the push is queued after the last of them.
+    /// If replies of that server are still waiting, the push is queued after the last of them.
     /// Otherwise it could overtake an older report on its key, and a request that waits for that lock
     /// would stay asleep. The push is not delayed if too many bytes are queued there already.
-    pub(super) fn forward_push(&mut self, push: &[u8], replies: &mut BytesMut) {
+    pub(super) fn forward_push(&mut self, from: ServerId, push: &[u8], replies: &mut BytesMut) {
         // Bounds the memory that a server can fill with pushes while another server is slow.
         const DELAYED_BYTES_MAX: usize = 1 << 16;
-        let has_reply =
-            |it: &&mut Command| matches!(it.status, Status::Answered | Status::Held(..));
-        let is_waiting = self.is_blocked() || self.has_held();
-        let last = is_waiting.then(|| self.commands.range_mut(self.passed..).rfind(has_reply));
-        match last.flatten().filter(|command| command.pushes.len() < DELAYED_BYTES_MAX) {
-            Some(command) => command.pushes.extend_from_slice(push),
-            None => replies.extend_from_slice(push),
+        // During a stall, the commands that have passed are too many to search for every push.
+        let skipped = match self.resumable > 0 || self.has_held() {
+            true => 0,
+            false if self.is_blocked() => self.passed,
+            false => self.commands.len(),
+        };
+        let has_waiting_reply = |(index, command): &(usize, &mut Command)| {
+            command.server == Some(from)
+                && matches!(command.status, Status::Answered | Status::Held(..))
+                && (command.is_postponed || *index >= self.passed)
+        };
+        let mut candidates = self.commands.iter_mut().enumerate().skip(skipped);
+        if let Some((_, last)) = candidates.rfind(has_waiting_reply)
+            && last.pushes.len() < DELAYED_BYTES_MAX
+        {
+            last.pushes.extend_from_slice(push);
+        } else {
+            replies.extend_from_slice(push);
         }
     }
 
@@ -474,6 +500,25 @@ mod tests {
         commands.settle(d, b"+d", &mut replies);
         assert_eq!(&replies[..], b"+a+b+c+d");
         assert!(commands.commands.is_empty() && commands.bytes.is_empty());
+    }
+
+    /// Postponed replies resume in order, so that of a recovered server can wait for another one.
+    #[test]
+    fn push_follows_only_the_postponed_replies_of_its_own_server() {
+        let commands = &mut Commands::default();
+        let mut replies = BytesMut::new();
+        let [a, b] = written(commands, &["a", "b"])[..] else { panic!() };
+        let [silent, recovered, healthy] = [0, 1, 2].map(|index| ServerId::at(index).unwrap());
+        for (number, server) in [(a, silent), (b, recovered)] {
+            commands.get(number).server = Some(server);
+            commands.postpone_oldest(&mut replies);
+        }
+        replies.clear();
+        commands.settle(b, b"+b", &mut replies);
+        commands.forward_push(recovered, b">recovered", &mut replies);
+        commands.forward_push(healthy, b">healthy", &mut replies);
+        commands.settle(a, b"+a", &mut replies);
+        assert_eq!(replies, [b">healthy", RESUMED, b"+a", RESUMED, b"+b>recovered"].concat());
     }
 
     #[test]

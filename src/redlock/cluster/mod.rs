@@ -491,7 +491,7 @@ impl Cluster {
             }
             Input::Push(push) => match ShardPush::parse(push) {
                 Some(push) => self.handle_shard_push(now, id, push),
-                None => self.commands.forward_push(push.raw(), &mut self.replies),
+                None => self.commands.forward_push(id, push.raw(), &mut self.replies),
             },
             Input::Reply { entry: None, .. } => {
                 server.connection.pop(now);

@@ -148,7 +148,7 @@ impl Cluster {
                     Some(rest) if is_trusted => [TRUSTED, rest].concat(),
                     _ => raw,
                 };
-                self.commands.forward_push(&push, &mut self.replies);
+                self.commands.forward_push(id, &push, &mut self.replies);
             }
             ShardPush::Ignored => {}
         }

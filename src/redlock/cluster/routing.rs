@@ -175,6 +175,7 @@ impl Cluster {
         };
         self.servers[to.index()].set_late_effect(late_effect);
         self.commands.get(number).status = Status::Sent(route);
+        self.commands.get(number).server = Some(to);
     }
 
     /// Checks that a command with this `effect` on a lock can be sent to the server `id` now.

@@ -63,8 +63,8 @@ pub(super) struct Server {
     /// Connecting to the cluster then finishes without this server. A command that is waiting for
     /// this server to connect does not hold up the replies to later commands.
     pub(super) is_unreachable: bool,
-    /// Whether the router has stopped waiting for an overdue reply from this server, and no reply
-    /// has arrived since.
+    /// Whether this server has left a command unanswered for the stall timeout, and no reply has
+    /// arrived since.
     pub(super) is_stalled: bool,
     pub(super) history: History,
     pub(super) probe: Probe,
@@ -207,7 +207,7 @@ impl Server {
     }
 
     /// Returns `true` if this server has yet to answer a command from the node's `Session`. A
-    /// command that was passed to `abandon` counts only until the server's next reply.
+    /// command that has stalled counts only until the server's next reply.
     pub(super) fn has_unanswered_command(&self) -> bool {
         self.is_stalled || self.purposes().any(|it| matches!(it, Purpose::Command(_)))
     }
@@ -217,14 +217,15 @@ impl Server {
         self.purposes().any(|purpose| purpose == Purpose::Command(number))
     }
 
-    /// Stops waiting for the reply to command `number`, and sets `is_stalled`. The reply is
-    /// discarded when it arrives. Does nothing if that reply is not outstanding.
-    pub(super) fn abandon(&mut self, number: CommandNumber) {
+    /// Stops waiting for the reply to command `number`, which is discarded when it arrives. Returns
+    /// `false` if that reply is not outstanding.
+    pub(super) fn abandon(&mut self, number: CommandNumber) -> bool {
         let purpose = Purpose::Command(number);
-        if let Some(expected) = self.connection.find_mut(|it| it.purpose == purpose) {
-            expected.purpose = Purpose::Discard;
-            self.is_stalled = true;
-        }
+        let Some(expected) = self.connection.find_mut(|it| it.purpose == purpose) else {
+            return false;
+        };
+        expected.purpose = Purpose::Discard;
+        true
     }
 
     /// Returns the send time of the oldest unanswered slot map request.

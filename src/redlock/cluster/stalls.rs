@@ -107,7 +107,11 @@ impl Cluster {
                 self.commands.postpone_oldest(&mut self.replies);
                 continue;
             };
-            self.servers.iter_mut().for_each(|server| server.abandon(number));
+            // A command without a slot cannot be postponed, so it is given up long before a stall.
+            let has_slot = !matches!(self.commands.get(number).status, Status::Broadcast(_));
+            for server in &mut self.servers {
+                server.is_stalled |= server.abandon(number) && has_slot;
+            }
             let command = self.commands.get(number);
             let key_ttl = command.key_ttl;
             match (command.status, command.effect) {

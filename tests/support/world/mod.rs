@@ -6,6 +6,7 @@
 mod caller;
 mod node;
 mod others;
+mod postponed;
 
 pub use caller::{NODE_TIMEOUT, TTL, WATCH_DELAY, kept, spec, ttl, votes, watched};
 pub use node::{Command, NUDGE_REPLY, command};

@@ -12,7 +12,7 @@ use crate::{
         engine::Engine,
         kind::LockKind,
         quorum::Verdict,
-        request::{Obstacle, Request},
+        request::Obstacle,
         util::{NodeId, RequestId},
         wait::Step,
     },
@@ -86,7 +86,7 @@ impl Engine {
             return;
         }
         if let AcquireError::DeadlineExceeded(attempt) = error {
-            let attempt = attempt.get_or_insert_with(|| Box::new(self.node_states(now, request)));
+            let attempt = attempt.get_or_insert_with(|| Box::new(self.node_states(now, id)));
             attempt.ending = Ending::OtherData;
         }
     }
@@ -161,13 +161,8 @@ impl Engine {
         if !request.is_over(now) {
             return verdict;
         }
-        let node_timeout = request.spec().node_timeout;
         let excuse = |(node, vote): (NodeId, &Vote)| match vote {
-            Vote::Unknown(NodeError::Timeout)
-                if !self.sessions.is_overdue(now, node, node_timeout) =>
-            {
-                Vote::Pending
-            }
+            Vote::Unknown(NodeError::Timeout) if !self.is_overdue(now, node, id) => Vote::Pending,
             vote => vote.clone(),
         };
         let votes = self.nodes().zip(attempt.votes.iter()).map(excuse).collect();
@@ -190,7 +185,7 @@ impl Engine {
 
     /// Returns the error for a timeout of request `id`, without the votes of an attempt in progress.
     fn timeout_error(&mut self, now: Time, id: RequestId) -> AcquireError {
-        let mut states = self.node_states(now, &self.requests[id]);
+        let mut states = self.node_states(now, id);
         if !states.lacks_quorum() {
             self.waiting().share_obstacle(id);
             let request = &self.requests[id];
@@ -232,16 +227,27 @@ impl Engine {
             None if self.waiters.has_joined(id) => Ending::OwnLock(self.own_guard(now, id)?),
             None => return None,
         };
-        Some(Attempt { ending, ..self.node_states(now, &self.requests[id]) })
+        Some(Attempt { ending, ..self.node_states(now, id) })
     }
 
-    /// Returns a record with an error for each node that could not vote on `request` now. The other
-    /// nodes are pending.
-    fn node_states(&self, now: Time, request: &Request) -> Attempt {
+    /// Returns `true` if `node` has had its time to reply to request `id`, and has not.
+    ///
+    /// A request's last full attempt is due one node timeout before the deadline. Its timer fires a
+    /// little late, so three quarters of that time must suffice.
+    fn is_overdue(&self, now: Time, node: NodeId, id: RequestId) -> bool {
+        let request = &self.requests[id];
+        let node_timeout = request.spec().node_timeout;
+        let session = &self.sessions[node];
+        session.is_unresponsive(now, node_timeout - node_timeout / 4)
+            || session.has_postponed(id, request.lease())
+    }
+
+    /// Returns a record with an error for each node that could not vote on request `id` now. The
+    /// other nodes are pending.
+    fn node_states(&self, now: Time, id: RequestId) -> Attempt {
+        let request = &self.requests[id];
         let state = |(node, connection): (NodeId, Vote)| match connection {
-            Vote::Granted if self.sessions.is_overdue(now, node, request.spec().node_timeout) => {
-                Vote::Unknown(NodeError::Timeout)
-            }
+            Vote::Granted if self.is_overdue(now, node, id) => Vote::Unknown(NodeError::Timeout),
             Vote::Granted => self
                 .quarantines
                 .error(now, node, request.keys())

@@ -304,19 +304,6 @@ impl Sessions {
         free < needed && free + full >= needed
     }
 
-    /// Returns `true` if `node` has had its time to reply, and has not.
-    ///
-    /// A request's last full attempt is due one node timeout before the deadline. Its timer fires a
-    /// little late, so three quarters of that time must suffice.
-    pub(in crate::redlock::engine) fn is_overdue(
-        &self,
-        now: Time,
-        node: NodeId,
-        node_timeout: Duration,
-    ) -> bool {
-        self[node].is_unresponsive(now, node_timeout - node_timeout / 4)
-    }
-
     /// Returns `true` if a reply from any node is outstanding, not counting handshakes.
     pub fn is_awaiting(&self) -> bool {
         self.all.iter().any(Session::has_pending_replies)

@@ -1,4 +1,7 @@
-//! Which commands the cluster router sends to the importing master after an `ASK` redirection.
+//! The cluster router against model masters, without an engine.
+
+mod redirects;
+mod slow_masters;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -27,21 +30,47 @@ use test_support::{
 
 const KEY: &[u8] = b"{r}";
 
-/// The ports of the master that owns all slots, and of the one that imports the slot of `KEY`.
+/// The ports of the master that owns the slot of `KEY`, and of another one.
 const OWNER: u16 = 7000;
-const IMPORTER: u16 = 7001;
+const OTHER: u16 = 7001;
 
-/// A router and its model servers, by port. The owner redirects every command for `KEY`.
-struct Migration {
+#[derive(Clone, Copy, PartialEq)]
+enum Layout {
+    /// The owner has all slots, and redirects every command for `KEY` to the other master.
+    Migrating,
+    /// The other master has the slots above that of `KEY`.
+    Split,
+}
+
+impl Layout {
+    fn slot_map(self) -> String {
+        let range = |first: u16, last: u16, port: u16| {
+            format!("*3\r\n:{first}\r\n:{last}\r\n*2\r\n$4\r\nnode\r\n:{port}\r\n")
+        };
+        let slot = slot_of(KEY);
+        match self {
+            Self::Migrating => format!("*1\r\n{}", range(0, 16383, OWNER)),
+            Self::Split => {
+                format!("*2\r\n{}{}", range(0, slot, OWNER), range(slot + 1, 16383, OTHER))
+            }
+        }
+    }
+}
+
+/// A router and its model servers, by port.
+struct Masters {
     router: Cluster,
+    layout: Layout,
     now: Time,
+    /// The port of a master that does not answer.
+    silent: Option<u16>,
     servers: BTreeMap<u16, (ServerId, Server)>,
     /// The ports that have received a command for `KEY`, in order.
     route: Vec<u16>,
 }
 
-impl Migration {
-    fn new() -> Self {
+impl Masters {
+    fn new(layout: Layout) -> Self {
         let mut router = Cluster::new(Settings {
             seeds: [Endpoint::new("node", OWNER)].into(),
             handshake: HandshakeConfig { is_cluster_member: true, ..World::greetings(1).remove(0) },
@@ -49,13 +78,15 @@ impl Migration {
             connect_timeout: CONNECT_TIMEOUT,
             node_timeout: NODE_TIMEOUT,
         });
+        router.adapt_timeout(TTL);
         let now = Time::from_nanos(1_000_000_000);
         router.open(now);
-        let mut migration = Self { router, now, servers: BTreeMap::new(), route: Vec::new() };
-        migration.settle();
-        let event = migration.router.poll_event();
+        let mut masters =
+            Self { router, layout, now, silent: None, servers: BTreeMap::new(), route: Vec::new() };
+        masters.settle();
+        let event = masters.router.poll_event();
         assert!(matches!(event, Some(Event::Ready { .. })), "{event:?}");
-        migration
+        masters
     }
 
     fn send(&mut self, verb: Verb, counter: &[u8]) {
@@ -74,8 +105,23 @@ impl Migration {
         };
         let mut bytes = Vec::new();
         encode(&mut bytes, verb, Invocation::Digest, args);
-        self.router.write(self.now, &bytes, QuarantinePolicy::default(), &KeyTtls::default());
+        self.write(&bytes);
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        self.router.write(self.now, bytes, QuarantinePolicy::default(), &KeyTtls::default());
         self.settle();
+    }
+
+    /// Advances the time, and runs the router's timers when they are due.
+    fn pass(&mut self, time: Duration) {
+        let end = self.now.after(time);
+        while let Some(due) = self.router.poll_timeout().filter(|due| *due <= end) {
+            self.now = self.now.max(due);
+            self.router.handle_timeout(self.now);
+            self.settle();
+        }
+        self.now = end;
     }
 
     /// Opens connections and answers commands until the router has nothing to send.
@@ -87,8 +133,9 @@ impl Migration {
                     self.router.handle_connected(id);
                 }
             }
-            let is_busy = |id| !self.router.outgoing(id).is_empty();
-            match self.servers.iter().find(|(_, (id, _))| is_busy(*id)) {
+            let is_busy =
+                |port, id| self.silent != Some(port) && !self.router.outgoing(id).is_empty();
+            match self.servers.iter().find(|(port, (id, _))| is_busy(**port, *id)) {
                 Some((&port, _)) => self.answer(port),
                 None => return,
             }
@@ -108,41 +155,14 @@ impl Migration {
             let reply = match words[..] {
                 [b"INFO", b"replication"] => bulk("role:master\r\n"),
                 [b"TIME"] => b"*2\r\n$1\r\n1\r\n$1\r\n0\r\n".into(),
-                [b"ASKING"] => b"+OK\r\n".into(),
-                [b"CLUSTER", b"SLOTS"] => {
-                    format!("*1\r\n*3\r\n:0\r\n:16383\r\n*2\r\n$4\r\nnode\r\n:{OWNER}\r\n").into()
-                }
-                _ if port == OWNER && words.contains(&KEY) => {
-                    format!("-ASK {} node:{IMPORTER}\r\n", slot_of(KEY)).into()
+                [b"ASKING"] | [b"CLIENT", b"CACHING", _] => b"+OK\r\n".into(),
+                [b"CLUSTER", b"SLOTS"] => self.layout.slot_map().into(),
+                _ if self.layout == Layout::Migrating && port == OWNER && words.contains(&KEY) => {
+                    format!("-ASK {} node:{OTHER}\r\n", slot_of(KEY)).into()
                 }
                 _ => server.execute(self.now, &Command::parse(&words)),
             };
             self.router.handle_input(self.now, *id, &reply);
         }
     }
-}
-
-#[test]
-fn acquire_of_one_key_follows_ask() {
-    let mut migration = Migration::new();
-    migration.send(Verb::Acquire, b"");
-    assert_eq!(migration.route, [OWNER, IMPORTER]);
-    assert_eq!(migration.router.replies(), b"+OK\r\n");
-}
-
-/// Before Redis 7, a master replies `ASK` if any key is missing. It may lack only the counter and
-/// still have the lock, so a grant by the importer could create a second holder.
-#[test]
-fn fenced_acquire_does_not_follow_ask() {
-    let mut migration = Migration::new();
-    migration.send(Verb::AcquireFenced, b"{r}:fencing-counter");
-    assert_eq!(migration.route, [OWNER]);
-
-    // The router asks the owner once more, and then reports an error.
-    migration.now = migration.router.poll_timeout().unwrap();
-    migration.router.handle_timeout(migration.now);
-    migration.settle();
-    assert_eq!(migration.route, [OWNER, OWNER]);
-    let reply = String::from_utf8_lossy(migration.router.replies());
-    assert!(reply.starts_with('-'), "{reply}");
 }

@@ -14,6 +14,7 @@ mod offers;
 mod overload;
 mod pacing;
 mod placeholder;
+mod postponed;
 mod queue;
 mod retry;
 mod slots;

@@ -16,7 +16,7 @@ use super::patient;
 /// Gives `resource` to another client for ten minutes.
 pub(super) fn take(world: &mut World, resource: &str) {
     let (key, until) = (format!("lock:{resource}").into_bytes(), world.now.after(secs(600)));
-    for node in 0..3 {
+    for node in 0..world.nodes.len() {
         world.nodes[node].keys.insert(key.clone(), (b"theirs".into(), until));
         world.tell(node, resource);
     }

@@ -495,6 +495,23 @@ fn lock_that_has_become_free_is_acquired_after_one_more_round_trip() {
     world.granted();
 }
 
+/// An attempt of each throttled request would add to the backlog of a cluster's slow master.
+#[test]
+fn postponed_read_does_not_show_a_free_lock() {
+    let mut world = overloaded();
+    world.set_clusters();
+    request(&mut world, 1, secs(10));
+    round_trips(&mut world, 3, LATE);
+    let attempts = world.engine.counts().attempts;
+    request(&mut world, 0, secs(10));
+    free(&mut world, 0);
+    let late: Vec<_> = (0..3).map(|node| world.postpone(node)).collect();
+    assert_eq!(world.engine.counts().attempts, attempts);
+    (0..3).for_each(|node| world.feed(node, &late[node]));
+    round_trips(&mut world, 1, LATE);
+    world.granted();
+}
+
 /// The reads are at most 250 ms apart, which is 32 round trips. A read and an attempt follow.
 #[test]
 fn throttled_request_notices_that_its_lock_has_become_free() {
