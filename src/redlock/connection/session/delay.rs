@@ -19,9 +19,10 @@ impl Session {
         self.connection.timer().current(now)
     }
 
-    /// Returns by how much a reply at `now` takes longer than twice the node's distance.
+    /// Returns by how much a reply at `now` takes longer than twice the node's distance. A
+    /// cluster is late while one master is, however promptly the others reply.
     pub fn reply_delay(&self, now: Time) -> Duration {
-        self.beyond_distance(self.current_round_trip(now))
+        self.beyond_distance(self.current_round_trip(now)).max(self.postponed_for(now))
     }
 
     /// Returns the [delay](Self::reply_delay) that two round trips in a row have had. The second

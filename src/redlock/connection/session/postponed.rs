@@ -6,10 +6,13 @@
 //! [`POSTPONED`]: crate::redlock::wire::cluster::POSTPONED
 //! [`RESUMED`]: crate::redlock::wire::cluster::RESUMED
 
+use std::time::Duration;
+
 use super::{Caller, Expected, Purpose, Session};
 use crate::{
     error::ProtocolError,
     redlock::util::{LeaseId, RequestId},
+    types::Time,
 };
 
 impl Session {
@@ -19,7 +22,10 @@ impl Session {
     /// A waiter's queries are kept, because it would answer a failure with more commands for the
     /// slow master. The reads of watches and attempts fail, because they rely on the order of their
     /// replies.
-    pub(super) fn postpone(&mut self, entry: Expected) -> bool {
+    pub(super) fn postpone(&mut self, now: Time, entry: Expected) -> bool {
+        if self.current.postponed.is_empty() {
+            self.current.postponed_since = now;
+        }
         let is_awaited = matches!(
             entry.purpose,
             Purpose::Command(_) | Purpose::Inquiry(_) | Purpose::InquiryTtl(_) | Purpose::Queue
@@ -40,6 +46,14 @@ impl Session {
         }
         self.connection.expect_next(entry);
         Ok(())
+    }
+
+    /// Returns for how long replies have been postponed without a break.
+    pub(super) fn postponed_for(&self, now: Time) -> Duration {
+        match self.current.postponed.is_empty() {
+            true => Duration::ZERO,
+            false => now.since(self.current.postponed_since),
+        }
     }
 
     /// Returns `true` if a reply is postponed for request `id` or for its `attempt`. The master of

@@ -512,6 +512,22 @@ fn postponed_read_does_not_show_a_free_lock() {
     world.granted();
 }
 
+/// Most resumed requests of a surge would add to the backlog of the slow master.
+#[test]
+fn timely_replies_resume_nothing_while_a_master_is_late() {
+    let mut world = overloaded();
+    world.set_clusters();
+    joins_of_a_surge(&mut world, secs(10));
+    world.acquire(spec("slow"));
+    let late: Vec<_> = (0..3).map(|node| world.postpone(node)).collect();
+    world.pass(ms(2));
+    (0..3).for_each(|_| measure(&mut world, PROMPT));
+    assert_eq!(take_joins(&mut world), 0);
+    (0..3).for_each(|node| world.feed(node, &late[node]));
+    round_trips(&mut world, LOCKS, PROMPT);
+    assert_eq!(take_joins(&mut world), LOCKS - 1);
+}
+
 /// The reads are at most 250 ms apart, which is 32 round trips. A read and an attempt follow.
 #[test]
 fn throttled_request_notices_that_its_lock_has_become_free() {
