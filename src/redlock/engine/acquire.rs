@@ -471,7 +471,7 @@ impl Engine {
         if let Some(heir) = heir {
             self.pass_placeholder(heir, offer);
         } else if let Some(offer) = offer {
-            self.abandon_attempt(now, offer);
+            self.abandon_offer(now, offer);
         }
         self.request_timers.reset(id.slot());
         // The slab keeps a freed request for reuse, so drop its boxed votes now.

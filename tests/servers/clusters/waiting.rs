@@ -9,6 +9,7 @@ use std::{
 use quorlock::{
     RetryPolicy,
     internal::{hash_slot::slot_of, queue::queue_key},
+    testing::Server,
 };
 use test_support::{
     calls,
@@ -68,4 +69,23 @@ fn waiter_queues_at_the_importing_master() {
         write!(stream, "ASKING\r\nGET {queue}\r\nQUIT\r\n").unwrap();
         io::read_to_string(stream).unwrap().contains("second")
     });
+}
+
+/// A release cannot serve a cluster's queue itself, but an offer that was not granted frees nothing.
+#[test]
+fn waiter_that_gives_up_runs_only_a_leave_and_a_release() {
+    let cluster = Cluster::patient(&Server::builder(), 1);
+    let master = &cluster.servers[0];
+    master.command(&["SET", "busy", "holder", "PX", "600000"]).unwrap();
+    let locker = unhurried().recheck(secs(3600)).node(cluster.url_by(&[0])).connect().unwrap();
+    let waiting = locker.lock("busy").timeout(secs(600)).acquire_async();
+    eventually("it is queued", || locker.stats().unwrap().queued > 0);
+    // This reply follows that to the join.
+    locker.lock("free").try_acquire().unwrap().release().unwrap();
+    assert_eq!(locker.flush(secs(60)), 0);
+
+    reset_calls(&cluster.servers);
+    drop(waiting);
+    assert_eq!(locker.flush(secs(60)), 0);
+    assert_eq!(calls(master, "evalsha") + calls(master, "eval"), 2);
 }
