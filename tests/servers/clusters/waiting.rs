@@ -71,7 +71,7 @@ fn waiter_queues_at_the_importing_master() {
     });
 }
 
-/// A release cannot serve a cluster's queue itself, but an offer that was not granted frees nothing.
+/// An offer that was not granted frees nothing, so no call has to serve the queue.
 #[test]
 fn waiter_that_gives_up_runs_only_a_leave_and_a_release() {
     let cluster = Cluster::patient(&Server::builder(), 1);

@@ -297,8 +297,8 @@ impl Pair {
         format!("{count} waiters have offers; {}", self.release(rng))
     }
 
-    /// Lets subscribed waiters of one kind join, take turns and give up, which mostly needs only the
-    /// short paths.
+    /// Lets subscribed waiters of one kind join, take turns and give up, which mostly needs only
+    /// the short paths.
     fn contend(&mut self, rng: &mut Random) -> String {
         self.model.queues.clear();
         self.write(QUEUE, None);

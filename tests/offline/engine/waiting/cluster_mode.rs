@@ -1,4 +1,4 @@
-//! In cluster mode, a waiter that gives up serves the queue only if it may have been granted the lock.
+//! In cluster mode, a waiter that gives up serves the queue only if it may have the lock.
 
 use quorlock::internal::{
     handshake::NodeCapabilities,
