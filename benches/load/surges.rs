@@ -194,7 +194,8 @@ fn check_limits(load: Load, nodes: Nodes, limits: Limits, row: &mut Row) -> Resu
         steady(calm_rate, transition),
         steady(calm_rate, phase(1.0)),
     ];
-    let figures = measure_lockers(load, nodes, &phases)?;
+    let io = if demand_min.is_some() { Io::OwnThreads } else { Io::Runtime };
+    let figures = measure_lockers(load, nodes, io, &phases)?;
     let [_, _, timeouts, cancels, _, calm] = &figures[..] else {
         unreachable!("each phase has its figures");
     };
@@ -240,17 +241,30 @@ fn is_owner(server: &Server) -> bool {
     matches!(server.command(&["EXISTS", &resource(0)]), Ok(Answer::Integer(_)))
 }
 
-fn measure_lockers(load: Load, nodes: Nodes, phases: &[Phase]) -> Result<Vec<Figures>> {
+/// Where the lockers do their I/O.
+#[derive(Clone, Copy)]
+enum Io {
+    /// On the callers' thread, as in the README.
+    Runtime,
+    /// On a thread per locker. The I/O of a calibrated surge would fill the callers' one thread.
+    OwnThreads,
+}
+
+fn measure_lockers(load: Load, nodes: Nodes, io: Io, phases: &[Phase]) -> Result<Vec<Figures>> {
     cores::apart(
         || Deployment::start(nodes),
         |mut deployment| {
             // The neighbour uses the master of the first lock. The others reply with a redirection.
             deployment.servers.sort_by_key(|server| !is_owner(server));
             let connect = async {
-                // `connect_async` would move the whole fleet's I/O to the callers' thread.
-                let connect = |_| Locker::connect(deployment.zones[0].split(' '));
-                let lockers =
-                    (0..load.lockers).map(connect).collect::<std::result::Result<_, _>>()?;
+                let mut lockers = Vec::new();
+                for _ in 0..load.lockers {
+                    let urls = deployment.zones[0].split(' ');
+                    lockers.push(match io {
+                        Io::Runtime => Locker::connect_async(urls).await?,
+                        Io::OwnThreads => Locker::connect(urls)?,
+                    });
+                }
                 priority::lower_locker_threads()?;
                 Ok(Lockers { kind: load.kind, lockers })
             };
