@@ -12,10 +12,10 @@ use quorlock::{
     testing::Server,
 };
 use test_support::{
-    calls,
+    block_on, calls,
     cluster::Cluster,
     eventually,
-    features::{TRACKING, lacks},
+    features::{SHARD_CHANNELS, TRACKING, lacks},
     ms, on_all, reset_calls, secs, unhurried,
 };
 
@@ -88,4 +88,40 @@ fn waiter_that_gives_up_runs_only_a_leave_and_a_release() {
     drop(waiting);
     assert_eq!(locker.flush(secs(60)), 0);
     assert_eq!(calls(master, "evalsha") + calls(master, "eval"), 2);
+}
+
+/// A waiter cannot leave while the keys of its lock are on two masters. The new master cannot
+/// publish to its channel, so it would get a whole turn in which to respond.
+#[test]
+fn entries_that_a_migration_has_left_delay_no_waiter() {
+    let cluster = Cluster::patient(&Server::builder(), 2);
+    if lacks(&cluster.servers[0], SHARD_CHANNELS) {
+        return;
+    }
+    let name = cluster.name_at(0);
+    let queue = String::from_utf8(queue_key(name.as_bytes(), true).unwrap().to_vec()).unwrap();
+    let entries = || cluster.get(&queue).unwrap_or_default().lines().skip(1).count();
+    let connect = |label| unhurried().label(label).node(cluster.url()).connect().unwrap();
+    let holder = connect("holder");
+    let guard = holder.lock(&name).ttl(secs(600)).without_keep_alive().try_acquire().unwrap();
+    let lockers = ["early"; 4].map(connect);
+    let waits = lockers.each_ref().map(|it| it.lock(&name).timeout(secs(600)).acquire_async());
+    eventually("they are queued", || entries() == 4);
+
+    let slot = slot_of(name.as_bytes());
+    let from = cluster.begin_to_move(slot, 1);
+    let port = cluster.servers[1].port().to_string();
+    cluster.servers[from].command(&["MIGRATE", "127.0.0.1", &port, &queue, "0", "5000"]).unwrap();
+    drop(waits);
+    drop(lockers);
+    cluster.move_keys(slot, from, 1);
+    cluster.end_move(&[slot], from, 1);
+    assert_eq!(entries(), 4);
+
+    let waiter = connect("late");
+    let waiting = waiter.lock(&name).timeout(secs(600)).acquire_async();
+    eventually("it is queued", || cluster.get(&queue).unwrap().contains("late"));
+    assert_eq!(entries(), 1);
+    guard.release().unwrap();
+    block_on(waiting).unwrap().release().unwrap();
 }
