@@ -3,7 +3,8 @@
 -- include parts/values
 -- include parts/stamp
 
--- Deletes each of KEYS that holds `token`, or leaves it for `hold` milliseconds. Returns the script's reply.
+-- Deletes each of KEYS that holds `token`, or leaves it for `hold` milliseconds. Returns the script's reply,
+-- and true if it has deleted a key.
 local function release_keys(token, hold)
   local values, to_delete, reply = read_values(), {}, 1
   for i = 1, #KEYS do
@@ -21,5 +22,5 @@ local function release_keys(token, hold)
   if #to_delete > 0 then
     redis.call('DEL', unpack(to_delete))
   end
-  return reply
+  return reply, #to_delete > 0
 end

@@ -44,9 +44,10 @@ pub struct Call {
 impl Call {
     /// Runs the script on `server` and returns the encoded reply.
     pub fn run(&self, now: Time, server: &mut Server) -> Vec<u8> {
+        let has_key = self.serves && self.keys.iter().any(|key| self.holds(now, server, key));
         let reply = self.run_script(now, server);
-        let is_unlisted = self.script == Script::ReleaseListed && reply != number(1);
-        if !self.serves || is_unlisted {
+        let has_made_room = has_key || reply == number(1);
+        if !self.serves || !has_made_room {
             return reply;
         }
         let served: Vec<_> = self.keys.iter().map(|key| server.serve(now, key)).collect();

@@ -116,6 +116,20 @@ fn release_of_an_unlisted_token_does_not_serve_the_queue() {
     }
 }
 
+/// A node that lags behind the quorum gets such a release for each failed attempt.
+#[test]
+fn release_that_frees_none_of_several_keys_does_not_serve_their_queues() {
+    let queue = format!("queue:1 0 - -\n{:040} x1 pull waits 1 0 - ", 1);
+    for server in servers() {
+        server.command(&["MSET", "b", OTHER, "b:wait-queue", &queue]).unwrap();
+        for (form, expected) in [("all", -1), ("any", 0)] {
+            let reply = eval(&server, Script::Batch.source(), &["a", "b"], &[TOKEN, "", form]);
+            assert_eq!(reply, Answer::Integer(expected));
+            assert_eq!(calls(&server, "time"), 0, "{form}");
+        }
+    }
+}
+
 #[test]
 fn short_fenced_acquire_has_the_effect_of_the_general_one() {
     let without_hincrby = Script::Acquire.source().replace("'HINCRBY'", "'NO-HINCRBY'");
