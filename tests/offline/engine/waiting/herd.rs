@@ -331,6 +331,15 @@ fn commands_per_handoff_do_not_grow_with_the_queue() {
     assert!(2 * many <= 3 * few, "{many} with 200 waiters, {few} with 10");
 }
 
+/// Each offer is stale by its turn, so each handoff calls its waiter and alerts the backups.
+#[test]
+fn backups_do_not_check_a_call_that_was_answered() {
+    let mut herd = waiting(40, true);
+    hand_off(&mut herd, ms(600), 41);
+    let Handoffs { commands, .. } = hand_off(&mut herd, ms(600), 40);
+    assert!(commands <= 40 * 15, "{commands} for 40 handoffs");
+}
+
 /// Each waiter last saw itself at the back, so only the nodes can tell it that it has moved up.
 #[test]
 fn paused_waiters_in_a_long_moving_queue_cost_time_by_their_own_number() {
