@@ -4,6 +4,10 @@
 //! answer. Each waiter therefore backs off exponentially while replies take much longer than the
 //! distance of the nodes explains. A notice from a node ends the pause.
 //!
+//! A waiter far back checks too seldom to learn that way, but a locker can have thousands. If their
+//! checks delay the front by a whole [call](queue::CALL), every turn lapses, which causes further
+//! checks. They therefore *make way* while the locker's queue calls are very late.
+//!
 //! This limits the waiters that are already there, which may never give up. The locker's
 //! [budget](super::budget) limits new ones.
 
@@ -11,6 +15,7 @@ use std::time::Duration;
 
 use super::{
     Waiting,
+    availability::{BACKUP_STEP, NodeReport, Status},
     history::{PATIENCE_MIN, RECHECK_GROWTH},
     queued::Queued,
     waiter::{State, Waiter},
@@ -20,7 +25,7 @@ use crate::{
         util::RequestId,
         wire::queue::{self, Place},
     },
-    types::Time,
+    types::{Time, node_timeout::NEARBY_TIMEOUT_MAX},
 };
 
 impl Waiting<'_> {
@@ -63,6 +68,42 @@ impl Waiting<'_> {
             results.quiet_until = now.after(self.random.delay(pause, pause * 2).min(limit));
         }
     }
+
+    /// Postpones the [precautions](super::timer::Timer::is_precaution) of request `id`, if it is
+    /// behind the front and the nodes are far behind with this locker's calls. Returns `true` if so.
+    ///
+    /// A lasting delay postpones them by at most one `recheck` for each waiter ahead, and never
+    /// beyond the longest interval between rechecks.
+    pub(super) fn make_way(&mut self, now: Time, id: RequestId) -> bool {
+        // Without an unanswered call, the measurement may date from a delay that has ended.
+        let delay = self.quorum_time(|session| match session.has_queue_call_before(Time::NEVER) {
+            true => session.reply_delay(now),
+            false => Duration::ZERO,
+        });
+        let Waiter { state, timers, .. } = self.waiters.by_request.at(id.slot());
+        let State::Queued(Queued { results, .. }) = state else {
+            return false;
+        };
+        let ahead = u32::from(results.reports().filter_map(waiters_ahead).min().unwrap_or(0));
+        let limit = results.sent_at.after(self.settings.recheck * ahead.min(RECHECK_GROWTH));
+        let latest = limit.min(timers.next_needed());
+        if delay <= NEARBY_TIMEOUT_MAX || latest <= now {
+            return false;
+        }
+        let pause = self.random.delay(BACKUP_STEP * ahead, BACKUP_STEP * ahead * 2);
+        self.timers.set(id.slot(), latest.min(now.after(pause)));
+        true
+    }
+}
+
+/// Returns the number of waiters on whom a waiter can rely according to `report`, if that shows its
+/// place. Without a subscription, only its own checks would report its turn.
+fn waiters_ahead(report: &NodeReport) -> Option<u16> {
+    if report.status == Status::Open {
+        return Some(0);
+    }
+    let place = report.last_place()?;
+    Some(if place.is_subscribed { place.position } else { 0 })
 }
 
 /// Returns the longest pause of a queued waiter at `place`.

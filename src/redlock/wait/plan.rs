@@ -133,6 +133,10 @@ impl Waiting<'_> {
             State::Polling(_) if waiter.timers.is_due(Timer::Poll, now) => Timer::Poll,
             _ => waiter.timers.first_due(now).unwrap_or(Timer::Refresh),
         };
+        if timer.is_precaution() && self.make_way(now, id) {
+            return Step::Wait;
+        }
+        let (request, waiter) = self.parts(id);
         match timer {
             Timer::Start => self.start(now, id),
             Timer::Deadline => self.last_step(now, id),

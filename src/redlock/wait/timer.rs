@@ -42,6 +42,11 @@ impl Timer {
         Self::Deadline,
     ];
 
+    /// Returns `true` if a waiter behind the front needs this timer only in case those ahead fail.
+    pub(super) fn is_precaution(self) -> bool {
+        matches!(self, Self::Chance | Self::Watch | Self::Recheck)
+    }
+
     #[allow(clippy::as_conversions)] // The only way to get a discriminant.
     fn index(self) -> usize {
         self as usize
@@ -100,5 +105,11 @@ impl TimerTable {
     /// Returns when the next timer fires.
     pub(super) fn next(&self) -> Time {
         self.0.into_iter().min().unwrap_or(Time::NEVER)
+    }
+
+    /// Returns when the next timer fires that is no [precaution](Timer::is_precaution).
+    pub(super) fn next_needed(&self) -> Time {
+        let needed = Timer::ALL.into_iter().filter(|timer| !timer.is_precaution());
+        needed.map(|timer| self.get(timer)).min().unwrap_or(Time::NEVER)
     }
 }

@@ -1,5 +1,6 @@
 //! Waiting for a lock: retry timing, the wait queue, notifications and fairness.
 
+mod backups;
 mod cluster_mode;
 mod deadline;
 mod delays;
