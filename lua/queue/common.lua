@@ -24,8 +24,8 @@ local function publish(ticket, channel, message)
   return redis.pcall('SPUBLISH', string.format('quorlock:wake:%s{%d}', locker, channel), message)
 end
 
--- Returns false if the locker of `ticket` does not listen on this server, and nothing if the caller cannot publish to it.
--- A locker that is connected may still be paused.
+-- Returns false if the locker of `ticket` does not listen on this server, and nothing if the caller cannot publish to
+-- it. A locker that is connected may still be paused.
 local function is_connected(ticket, channel)
   local receivers = channel and publish(ticket, channel, '')
   if type(receivers) == 'table' and find(receivers.err, 'non local key', 1, true) then

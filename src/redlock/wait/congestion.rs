@@ -69,8 +69,8 @@ impl Waiting<'_> {
         }
     }
 
-    /// Postpones the [precautions](super::timer::Timer::is_precaution) of request `id`, if it is
-    /// behind the front and the nodes are far behind with this locker's calls. Returns `true` if so.
+    /// Postpones the [precautions](super::timer::Timer::is_precaution) of request `id` and returns
+    /// `true`, if it is behind the front and this locker's queue calls are very late.
     ///
     /// A lasting delay postpones them by at most one `recheck` for each waiter ahead, and never
     /// beyond the longest interval between rechecks.
