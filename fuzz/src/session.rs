@@ -340,7 +340,7 @@ impl Model {
                 match answer {
                     Answer::Notice { .. } => assert_eq!(meaning, Some(Meaning::Queued(*answer))),
                     // The session reports a `NOSCRIPT` that it cannot cure as a failure.
-                    Answer::NoScript | Answer::Failed => {
+                    Answer::NoScript | Answer::Failed | Answer::Unrouted => {
                         let is_error = matches!(meaning, Some(Meaning::NoScript | Meaning::Other));
                         assert!(is_error, "{answer:?} for {meaning:?}");
                     }

@@ -24,14 +24,11 @@ local function publish(ticket, channel, message)
   return redis.pcall('SPUBLISH', string.format('quorlock:wake:%s{%d}', locker, channel), message)
 end
 
--- Returns false if the locker of `ticket` does not listen on this server, and nothing if the caller cannot publish to
--- it. A locker that is connected may still be paused.
+-- Returns false if the locker of `ticket` has disconnected, and nothing if the caller cannot publish to it.
+-- A locker that is connected may still be paused.
 local function is_connected(ticket, channel)
   local receivers = channel and publish(ticket, channel, '')
-  if type(receivers) == 'table' and find(receivers.err, 'non local key', 1, true) then
-    -- The entry has migrated from another master. Its waiter may be gone, because a leave fails during a migration.
-    return false
-  elseif type(receivers) ~= 'number' then
+  if type(receivers) ~= 'number' then
     return nil
   elseif channel > 0 then
     return receivers > 0

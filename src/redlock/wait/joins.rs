@@ -166,7 +166,7 @@ impl Waiting<'_> {
             }
             Answer::Notice { .. } => Status::Unknown,
             Answer::NoScript => unreachable!("the engine repeats the call"),
-            Answer::Failed => {
+            Answer::Failed | Answer::Unrouted => {
                 waiter.presence.reject(now, node);
                 self.review_access(now, id);
                 Status::Unknown

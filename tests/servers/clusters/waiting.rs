@@ -12,10 +12,10 @@ use quorlock::{
     testing::Server,
 };
 use test_support::{
-    block_on, calls,
+    calls,
     cluster::Cluster,
     eventually,
-    features::{SHARD_CHANNELS, TRACKING, lacks},
+    features::{TRACKING, lacks},
     ms, on_all, reset_calls, secs, unhurried,
 };
 
@@ -91,20 +91,17 @@ fn waiter_that_gives_up_runs_only_a_leave_and_a_release() {
 }
 
 /// A waiter cannot leave while the keys of its lock are on two masters. The new master cannot
-/// publish to its channel, so it would get a whole turn in which to respond.
+/// publish to its channel, so its entry would get a whole turn in which to respond.
 #[test]
-fn entries_that_a_migration_has_left_delay_no_waiter() {
+fn waiters_that_give_up_during_a_migration_leave_afterwards() {
     let cluster = Cluster::patient(&Server::builder(), 2);
-    if lacks(&cluster.servers[0], SHARD_CHANNELS) {
-        return;
-    }
     let name = cluster.name_at(0);
     let queue = String::from_utf8(queue_key(name.as_bytes(), true).unwrap().to_vec()).unwrap();
     let entries = || cluster.get(&queue).unwrap_or_default().lines().skip(1).count();
-    let connect = |label| unhurried().label(label).node(cluster.url()).connect().unwrap();
-    let holder = connect("holder");
-    let guard = holder.lock(&name).ttl(secs(600)).without_keep_alive().try_acquire().unwrap();
-    let lockers = ["early"; 4].map(connect);
+    let connect = || unhurried().recheck(secs(3600)).node(cluster.url()).connect().unwrap();
+    let holder = connect();
+    let _guard = holder.lock(&name).ttl(secs(600)).without_keep_alive().try_acquire().unwrap();
+    let lockers = [(); 4].map(|()| connect());
     let waits = lockers.each_ref().map(|it| it.lock(&name).timeout(secs(600)).acquire_async());
     eventually("they are queued", || entries() == 4);
 
@@ -113,15 +110,10 @@ fn entries_that_a_migration_has_left_delay_no_waiter() {
     let port = cluster.servers[1].port().to_string();
     cluster.servers[from].command(&["MIGRATE", "127.0.0.1", &port, &queue, "0", "5000"]).unwrap();
     drop(waits);
-    drop(lockers);
+    lockers.iter().for_each(|locker| assert_eq!(locker.flush(secs(60)), 0));
+    // The first repetitions fail too.
+    thread::sleep(ms(600));
     cluster.move_keys(slot, from, 1);
     cluster.end_move(&[slot], from, 1);
-    assert_eq!(entries(), 4);
-
-    let waiter = connect("late");
-    let waiting = waiter.lock(&name).timeout(secs(600)).acquire_async();
-    eventually("it is queued", || cluster.get(&queue).unwrap().contains("late"));
-    assert_eq!(entries(), 1);
-    guard.release().unwrap();
-    block_on(waiting).unwrap().release().unwrap();
+    eventually("they have left", || entries() == 0);
 }

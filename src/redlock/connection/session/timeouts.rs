@@ -21,6 +21,7 @@ impl Session {
             State::Ready => self
                 .reply_deadline()
                 .min(self.parked.retry_at.unwrap_or(Time::NEVER))
+                .min(self.leftovers.retry_at.unwrap_or(Time::NEVER))
                 .min(self.current.role.poll_at),
             State::Disconnected { retry_at } => retry_at,
             _ if self.awaits_transport() => self.connect_deadline,

@@ -1,4 +1,4 @@
-//! In cluster mode, a waiter that gives up serves the queue only if it may have the lock.
+//! How a waiter that gives up leaves the queue of a cluster.
 
 use quorlock::internal::{
     handshake::NodeCapabilities,
@@ -7,7 +7,7 @@ use quorlock::internal::{
     queue::{Call, Entry, Operation, Ticket},
     request::Spec,
 };
-use test_support::world::{Rival, TTL, World, ms};
+use test_support::world::{Rival, TTL, World, ms, queue_call, secs};
 
 use super::{multi_resource::take, patient, take_joins};
 
@@ -78,4 +78,78 @@ fn replied_grant_that_crosses_a_cancel_goes_to_the_next_waiter() {
     world.serve(0);
     assert_eq!(take_joins(&mut world), 1);
     assert_cancel_serves_queue(world, id);
+}
+
+/// Answers the calls of the queue script as a router does while the slot migrates.
+fn begin_migration(world: &mut World) {
+    world.set_clusters();
+    world.nodes[0].instead =
+        Some(Box::new(|command| queue_call(command).map(|_| b"-UNSENT away moving\r\n".into())));
+}
+
+/// Returns the number of leaves that the node has received since its log was last taken.
+fn take_leaves(world: &mut World) -> usize {
+    let calls = world.nodes[0].take_log().into_iter().filter_map(|it| queue_call(&it));
+    calls.filter(|call| call.waiter().is_none() && call.ticket != Ticket::NONE).count()
+}
+
+#[test]
+fn failed_leaves_are_tested_singly_and_then_repeated_together() {
+    let mut world = World::new(1);
+    let ids = ["a", "b", "c"].map(|name| {
+        take(&mut world, name);
+        world.acquire(Spec { resource: name.as_bytes(), ..patient(&world) })
+    });
+    world.live(ms(0));
+    begin_migration(&mut world);
+    ids.into_iter().for_each(|id| cancel(&mut world, id));
+    world.take_logs();
+    world.live(secs(1));
+    assert_eq!(take_leaves(&mut world), 4);
+    assert_eq!(world.nodes[0].queues.len(), 3);
+
+    world.nodes[0].instead = None;
+    world.live(ms(250));
+    assert_eq!(take_leaves(&mut world), 3);
+    assert!(world.nodes[0].queues.is_empty());
+    world.live(secs(60));
+    assert_eq!(take_leaves(&mut world), 0);
+}
+
+/// A waiter whose join fails leaves the queue, and joins with the same ticket a second later.
+#[test]
+fn failed_leave_does_not_remove_a_waiter_that_has_joined_again() {
+    let (mut world, id) = waiting();
+    let ticket = world.engine.ticket_of(id).unwrap();
+    begin_migration(&mut world);
+    world.take_logs();
+    while take_joins(&mut world) == 0 {
+        world.live(ms(1));
+    }
+    // A second entry makes the repetitions take turns.
+    world.nodes[0].instead = None;
+    take(&mut world, "other");
+    let other = world.acquire(Spec { resource: b"other", ..patient(&world) });
+    world.live(ms(0));
+    begin_migration(&mut world);
+    cancel(&mut world, other);
+    world.live(ms(900));
+
+    world.nodes[0].instead = None;
+    world.live(secs(1));
+    assert_eq!(world.nodes[0].queues.len(), 1);
+    let (queue, _) = world.nodes[0].queues.values().next().unwrap();
+    assert_eq!(queue.entries[0].ticket, ticket);
+}
+
+#[test]
+fn leave_that_the_server_rejects_is_not_repeated() {
+    let (mut world, id) = waiting();
+    world.set_clusters();
+    world.nodes[0].instead =
+        Some(Box::new(|command| queue_call(command).map(|_| b"-ERR no\r\n".into())));
+    cancel(&mut world, id);
+    world.take_logs();
+    world.live(secs(10));
+    assert_eq!(take_leaves(&mut world), 0);
 }
