@@ -75,6 +75,6 @@ impl Parked {
 /// whose limit is twice as high. If a release is refused, its keys are left to expire.
 const COMMANDS_MAX: usize = 4096;
 
-/// The delay before resending a release or a `leave` that the node rejected temporarily. It is short
-/// compared with a typical lock's TTL, and a retry usually costs one command.
+/// The delay before resending a release or a `leave` that the node rejected temporarily. It is
+/// short compared with a typical lock's TTL, and a retry usually costs one command.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
