@@ -87,7 +87,8 @@ fn waiter_that_gives_up_runs_only_a_leave_and_a_release() {
     reset_calls(&cluster.servers);
     drop(waiting);
     assert_eq!(locker.flush(secs(60)), 0);
-    assert_eq!(calls(master, "evalsha") + calls(master, "eval"), 2);
+    let commands = ["evalsha", "eval", "delex", "delifeq"].map(|name| calls(master, name));
+    assert_eq!(commands.iter().sum::<u64>(), 2, "{commands:?}");
 }
 
 /// A waiter cannot leave while the keys of its lock are on two masters. The new master cannot
