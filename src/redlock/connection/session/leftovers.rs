@@ -4,6 +4,7 @@
 //! Such an entry would delay the next waiter until its turn times out, so the next connection to
 //! a master removes it. A cluster stays connected while a slot migrates, and does not signal the
 //! end. One `leave` is therefore repeated at intervals, and the others follow when it succeeds.
+//! Repeating all of them would load the server for as long as a migration is stuck.
 
 use std::collections::VecDeque;
 
@@ -11,11 +12,11 @@ use super::parked::RETRY_DELAY;
 use crate::{redlock::wire::queue::Ticket, types::Time};
 
 /// The lock's key and the ticket of an entry.
-type Entry = (Box<[u8]>, Ticket);
+pub(super) type Leftover = (Box<[u8]>, Ticket);
 
 #[derive(Debug, Default)]
 pub(super) struct Leftovers {
-    entries: VecDeque<Entry>,
+    entries: VecDeque<Leftover>,
     /// The highest ticket that has joined a queue since the last connect. A request that arrives
     /// during an outage has a higher one, and no entry to remove.
     last_joined: Ticket,
@@ -50,7 +51,7 @@ impl Leftovers {
     }
 
     /// Takes the oldest entry, if a repetition is due.
-    pub(super) fn take_probe(&mut self, now: Time) -> Option<Entry> {
+    pub(super) fn take_probe(&mut self, now: Time) -> Option<Leftover> {
         self.retry_at.take_if(|at| *at <= now)?;
         let entry = self.entries.pop_front()?;
         self.probe = Some(entry.1);
@@ -59,7 +60,7 @@ impl Leftovers {
     }
 
     /// Records that `ticket` has left a queue. Takes all entries if that was the probe.
-    pub(super) fn record_leave(&mut self, ticket: Ticket) -> VecDeque<Entry> {
+    pub(super) fn record_leave(&mut self, ticket: Ticket) -> VecDeque<Leftover> {
         match self.probe.take_if(|probe| *probe == ticket) {
             Some(_) => std::mem::take(&mut self.entries),
             None => VecDeque::new(),
@@ -67,7 +68,7 @@ impl Leftovers {
     }
 
     /// Takes the entries for a new connection.
-    pub(super) fn take(&mut self) -> VecDeque<Entry> {
+    pub(super) fn take(&mut self) -> VecDeque<Leftover> {
         std::mem::take(self).entries
     }
 }

@@ -6,6 +6,7 @@ use quorlock::internal::{
     kind::Sharing,
     queue::{Call, Entry, Operation, Ticket},
     request::Spec,
+    session::Caller,
 };
 use test_support::world::{Rival, TTL, World, ms, queue_call, secs};
 
@@ -15,6 +16,8 @@ use super::{multi_resource::take, patient, take_joins};
 /// so a waiter must join before it changes to cluster mode.
 const RESOURCE: &str = "{r}";
 const KEY: &[u8] = b"lock:{r}";
+const ENTRY: Entry<'_> =
+    Entry { sharing: Sharing::None, max_holders: 1, queue_ttl: TTL, label: "" };
 
 fn request(world: &mut World) -> RequestId {
     world.acquire(Spec { resource: RESOURCE.as_bytes(), ..patient(world) })
@@ -44,9 +47,8 @@ fn call_as_other(world: &mut World, ticket: Ticket, operation: Operation<'_>) {
 #[track_caller]
 fn assert_cancel_serves_queue(mut world: World, id: RequestId) {
     let ticket = Rival::younger().ticket;
-    let entry = Entry { sharing: Sharing::None, max_holders: 1, queue_ttl: TTL, label: "" };
     world.nodes[0].subscribe_other(ticket.locker);
-    call_as_other(&mut world, ticket, Operation::Join(entry, None));
+    call_as_other(&mut world, ticket, Operation::Join(ENTRY, None));
     assert_eq!(world.entries(0), [(ticket, None)]);
 
     let mut capabilities = NodeCapabilities::default();
@@ -140,6 +142,33 @@ fn failed_leave_does_not_remove_a_waiter_that_has_joined_again() {
     assert_eq!(world.nodes[0].queues.len(), 1);
     let (queue, _) = world.nodes[0].queues.values().next().unwrap();
     assert_eq!(queue.entries[0].ticket, ticket);
+}
+
+/// Returns the number of repetitions of a failed leave whose ticket was joining the queue of `key`.
+fn repetitions_beside_join(key: &[u8]) -> usize {
+    let (mut world, id) = waiting();
+    let ticket = world.engine.ticket_of(id).unwrap();
+    begin_migration(&mut world);
+    let deadline = world.now.after(secs(1));
+    let join = Call { key, ticket, operation: Operation::Join(ENTRY, None) };
+    let node = world.id(0);
+    let session = &mut world.engine.sessions_mut()[node];
+    session.leave_queues(world.now, [KEY], ticket, Caller::None, deadline);
+    assert!(session.call_queue(world.now, join, Caller::None, deadline));
+    world.carry();
+    world.settle();
+    world.take_logs();
+
+    world.nodes[0].instead = None;
+    world.live(ms(250));
+    take_leaves(&mut world)
+}
+
+/// A request for several keys has one ticket for all of their queues.
+#[test]
+fn failed_leave_is_repeated_unless_its_ticket_joins_the_same_queue() {
+    assert_eq!(repetitions_beside_join(b"lock:{r}2"), 1);
+    assert_eq!(repetitions_beside_join(KEY), 0);
 }
 
 #[test]
