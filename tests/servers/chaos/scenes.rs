@@ -7,7 +7,7 @@ use test_support::{
 };
 
 /// Runs alone, because a locker cannot tell the wait of its own thread for a core from a late
-/// reply. Beside other tests it can find a severe overload (G23) that the probes' threads do not see.
+/// reply. Beside other tests it can find a severe overload (G23) that the probes do not see.
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_alone_waits_keep_their_promises() {

@@ -5,29 +5,27 @@ use std::time::Duration;
 use quorlock::internal::{queue::CALL, request::Spec};
 use test_support::world::{Rival, World, ms, secs, watched};
 
-use super::{multi_resource::take, patient};
+use super::{
+    multi_resource::take,
+    overload::{PROMPT, round_trips},
+    patient,
+};
 
 /// The default interval of a waiter's rechecks.
 const RECHECK: Duration = Duration::from_secs(5);
-
-fn round_trip(world: &mut World, length: Duration) {
-    (0..3).for_each(|node| world.serve(node));
-    world.pass(length);
-    (0..3).for_each(|node| world.deliver(node));
-}
 
 /// Returns a world in which a request has joined the queue of "r", behind a rival if `is_second`.
 /// The holder has not come through the queue, so the waiter must soon track the key.
 fn waiting(is_second: bool) -> World {
     let mut world = World::unconnected(3);
     world.pass(Duration::ZERO);
-    (0..6).for_each(|_| round_trip(&mut world, Duration::from_micros(100)));
+    round_trips(&mut world, 6, PROMPT);
     world.taken_until(world.now.after(secs(600)));
     if is_second {
         (0..3).for_each(|node| world.join_as(Rival::older(), node));
     }
     world.acquire(patient(&world));
-    (0..6).for_each(|_| round_trip(&mut world, Duration::from_micros(100)));
+    round_trips(&mut world, 6, PROMPT);
     world
 }
 
@@ -45,7 +43,7 @@ fn commands_while_late(world: &mut World, delay: Duration, time: Duration) -> us
             ..watched(&name)
         });
         count += commands_for_r(world);
-        round_trip(world, delay);
+        round_trips(world, 1, delay);
     }
     count
 }

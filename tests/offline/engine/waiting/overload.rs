@@ -23,7 +23,7 @@ const LATE: Duration = Duration::from_millis(8);
 /// A round trip at which the overload is severe.
 const VERY_LATE: Duration = Duration::from_millis(30);
 /// The round trip of the idle nodes.
-const PROMPT: Duration = Duration::from_micros(100);
+pub(super) const PROMPT: Duration = Duration::from_micros(100);
 
 fn name(index: usize) -> String {
     format!("r{index}")
@@ -43,7 +43,7 @@ fn request(world: &mut World, index: usize, timeout: Duration) -> RequestId {
 }
 
 /// Lets `count` round trips of `length` pass.
-fn round_trips(world: &mut World, count: usize, length: Duration) {
+pub(super) fn round_trips(world: &mut World, count: usize, length: Duration) {
     for _ in 0..count {
         (0..3).for_each(|node| world.serve(node));
         world.pass(length);
