@@ -71,9 +71,10 @@ mod ported_service {
     #[test]
     fn keeps_its_lock_and_resumes_after_a_restart() {
         use quorlock::testing::{Data, Server};
-        use test_support::{block_on, eventually, is_ready, secs};
+        use test_support::{block_on, eventually, features::reports_clock, is_ready, ms};
 
         let mut server = Server::builder().persistent(true).start().unwrap();
+        let has_clock = reports_clock(&server);
         let locker = start(&format!("{}?node_timeout=5s", server.tcp_url())).unwrap();
         eventually("the locker is connected", || is_ready(&locker));
         let status = |order| block_on(handle(locker.clone(), order, async {}));
@@ -83,7 +84,10 @@ mod ported_service {
             assert_eq!(status(3), 503);
             server.restart(Data::Keep).unwrap();
             eventually("the locker has reconnected", || is_ready(&locker));
-            assert!(locker.stats().unwrap().nodes[0].stays_away.unwrap() < secs(11));
+            // The TTL, the drift allowance, the restart's second, and Redis 5's lagging uptime.
+            let longest = ms(10_000 + 102 + 1000 + if has_clock { 0 } else { 150 });
+            let stays_away = locker.stats().unwrap().nodes[0].stays_away.unwrap();
+            assert!(stays_away <= longest, "{stays_away:?}");
             assert_eq!(status(3), 503);
             eventually("the quarantine ends", || status(3) == 200);
         };
