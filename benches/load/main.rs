@@ -30,7 +30,6 @@ mod laws;
 mod network;
 mod nodes;
 mod overlaps;
-mod priority;
 mod process;
 #[allow(unused_imports)] // Its unit test is not built without a harness.
 #[path = "../peers/src/bin/contention/relay/mod.rs"]

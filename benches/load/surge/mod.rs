@@ -9,6 +9,7 @@ pub mod load;
 pub mod lockers;
 mod meter;
 mod neighbour;
+pub mod priority;
 
 use std::{
     cell::RefCell,

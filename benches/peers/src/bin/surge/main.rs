@@ -38,6 +38,7 @@ use crate::{
         ideal::Ideal,
         load::{Kind, Load},
         lockers::Lockers,
+        priority,
     },
 };
 
@@ -109,5 +110,6 @@ async fn connect(load: Load, urls: &[String]) -> Result<Lockers> {
     for _ in 0..load.lockers {
         lockers.push(quorlock::Locker::connect_async(urls).await?);
     }
+    priority::lower_locker_threads()?;
     Ok(Lockers { kind: load.kind, lockers })
 }

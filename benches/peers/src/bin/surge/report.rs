@@ -23,10 +23,11 @@ pub fn section(libraries: &[Library], rows: &[Row], time: Duration) -> Section {
     let mut section = Section::new("surge", "Surges");
     section.paragraph(format!(
         "Requests arrive at random times, whether or not earlier ones were served, and give up \
-         after {} ms. One server on loopback has one core, and all clients share another. Each \
-         figure covers {} s after a warm-up. The contenders are those of [Server cost of \
-         waiting](#server-cost-of-waiting), and the run fails if a lock has more holders than it \
-         admits.",
+         after {} ms. One server on loopback has one core, and all clients share another. The \
+         lockers' background threads have the lowest priority, or they would starve the one thread \
+         of all callers. Each figure covers {} s after a warm-up. The contenders are those of \
+         [Server cost of waiting](#server-cost-of-waiting), and the run fails if a lock has more \
+         holders than it admits.",
         millis(KEYS.timeout),
         time.as_secs_f64(),
     ));

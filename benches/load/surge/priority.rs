@@ -1,8 +1,8 @@
 //! Lets the callers of a surge run ahead of their lockers' threads.
 //!
 //! The callers of a whole fleet share one thread, and each locker has one of its own. If they fill
-//! their core, the callers get only one thread's share. They then release their locks up to 0.1 s
-//! late, which would count against the lockers. In a real fleet, each caller has its own machine.
+//! their core, the callers get only one thread's share. They can then notice a grant seconds late,
+//! which would count against the lockers. In a real fleet, each caller has its own machine.
 
 use crate::Result;
 
