@@ -34,7 +34,8 @@ local function notify_backups(call)
     position = math.min(math.max(position * 2, 1), last)
     local at = lines[position]
     local entry = parse_entry(at and queue.text or tail.read(position - #lines - 1, 1)[1], at or 1)
-    if entry and entry.ticket ~= call.ticket then
+    -- A called waiter learns its position when it responds. If it were told to wait, nothing would call it again.
+    if entry and entry.ticket ~= call.ticket and entry.state ~= 'called' then
       notify(call, entry, place(call, position))
     end
   end

@@ -508,6 +508,7 @@ impl Pair {
                 both = both.map(|it| it.replace(&probe, ""));
             }
             assert_eq!(both[0], both[1], "{what}: locker {locker}");
+            self.assert_calls_stand(&received, &what);
             self.note("push", &received);
             if is_short {
                 self.note(&format!("short push after {source}"), &received);
@@ -522,6 +523,17 @@ impl Pair {
             self.seen.insert("full".into());
         }
         format!("{what}: {reply:?}")
+    }
+
+    /// Asserts that `received` tells no called waiter to wait. Nothing would call it again.
+    fn assert_calls_stand(&self, received: &str, what: &str) {
+        let entries = self.model.queues.values().flat_map(|(queue, _)| &queue.entries);
+        for entry in entries.filter(|entry| entry.is_called) {
+            for state in ["held", "listed", "reserved"] {
+                let notice = format!("{} {state} ", entry.ticket);
+                assert!(!received.contains(&notice), "{what}: {notice}");
+            }
+        }
     }
 
     /// Runs a script call under `limit`, and returns the encoded reply.

@@ -7,7 +7,7 @@ use quorlock::{
     internal::{
         engine::Reporting,
         kind::{LockKind, Sharing},
-        queue::{Call, Operation, Ticket},
+        queue::{CALL, Call, Entry, Operation, Ticket},
         request::Spec,
         script::Script,
     },
@@ -57,6 +57,38 @@ fn permit_beside_another_holder_is_confirmed_unless_one_node_has_counted() {
         let log = world.nodes[0].take_log();
         let calls = |script| log.iter().filter(|it| Script::named(&it[1]) == Some(script)).count();
         assert_eq!([Script::Permit, Script::ExtendPermit].map(calls), [0, confirmations]);
+    }
+}
+
+/// A node calls an entry only once, so it must not take back a call that it still records.
+#[test]
+fn call_that_a_writer_interrupts_is_repeated_at_its_release() {
+    for kind in [LockKind::Shared, LockKind::Permit] {
+        let entry =
+            Entry { sharing: kind.sharing(), max_holders: 2, queue_ttl: secs(60), label: "" };
+        let operation = Operation::Join(entry, None);
+        let peer = Call { key: KEY, ticket: Ticket::new(2, 2, 0), operation };
+        let mut world = World::new(3);
+        offer(&mut world, listed(kind));
+        // The waiter misses its call, so the nodes drop its entry and its offer.
+        world.live(secs(1));
+        (0..3).for_each(|node| world.release_as_other(node));
+        world.pass(2 * CALL);
+        (0..3).for_each(|node| world.release_as_other(node));
+        (0..3).for_each(|node| world.deliver(node));
+        world.pass(Duration::ZERO);
+        // It joins again and is called behind a peer, but an older writer then gets the lock.
+        for node in 0..3 {
+            world.nodes[node].subscribe_other(peer.ticket.locker);
+            world.nodes[node].call_as_other(world.now, peer);
+            world.serve(node);
+            world.join_as(Rival::older(), node);
+        }
+        assert_eq!(world.held_by(Rival::older().token), [0, 1, 2]);
+        world.live(ms(10));
+        (0..3).for_each(|node| world.release_as_other(node));
+        world.live(Duration::ZERO);
+        assert_eq!(world.granted().kind, kind);
     }
 }
 
