@@ -24,6 +24,15 @@ fn lockers(nodes: usize) -> (Servers, Locker, Locker) {
     (servers, one, other)
 }
 
+/// Waits until every node has answered the commands that `locker` has sent.
+///
+/// An extension returns at a quorum, and `flush` waits only for releases. This sends one behind
+/// those commands.
+fn await_replies(locker: &Locker) {
+    locker.lock("barrier").try_acquire().unwrap().release().unwrap();
+    assert_eq!(locker.flush(TTL), 0);
+}
+
 fn assert_nothing_is_left(servers: &Servers, lockers: [&Locker; 2]) {
     for locker in lockers {
         assert_eq!(locker.flush(TTL), 0);
@@ -477,7 +486,7 @@ fn permits_survive_a_change_of_their_number() {
         let extend_all = || {
             for guard in guards.iter().rev().cycle().take(4 * guards.len()) {
                 guard.extend(TTL).unwrap();
-                assert_eq!(one.flush(TTL), 0);
+                await_replies(&one);
             }
         };
         extend_all();
@@ -501,11 +510,11 @@ fn slots_survive_a_change_of_their_number() {
     let acquire = |slots| one.slots("s", slots).try_acquire().unwrap();
     let guards = [2, 2, 4, 4].map(acquire);
     for server in servers.iter() {
-        assert_eq!(one.flush(TTL), 0);
+        await_replies(&one);
         server.command(&["FLUSHALL"]).unwrap();
         for guard in guards.iter().cycle().take(4 * guards.len()) {
             guard.extend(TTL).unwrap();
-            assert_eq!(one.flush(TTL), 0);
+            await_replies(&one);
         }
     }
     for slots in [2, 4] {
