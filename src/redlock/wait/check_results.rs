@@ -1,5 +1,7 @@
 //! The nodes' reports on a waiter's keys since its latest check.
 
+use std::iter;
+
 use smallvec::SmallVec;
 
 use super::{
@@ -46,7 +48,7 @@ impl CheckResults {
         poll_at: Time,
         recheck_at: Time,
     ) -> Self {
-        let reports = smallvec::from_elem(NodeReport::default(), keys.len() * nodes);
+        let reports = iter::repeat_n(NodeReport::default(), keys.len() * nodes).collect();
         Self {
             sent_at: now,
             keys,
