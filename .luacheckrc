@@ -3,7 +3,7 @@
 std = "lua51"
 read_globals = { "ARGV", "KEYS", "bit", "cjson", "cmsgpack", "redis", "struct" }
 
--- The build script replaces these names with numbers. Run luacheck from the repository's root.
+-- The build script replaces these names with their values. Run luacheck from the repository's root.
 for line in io.lines("lua/constants.lua") do
   read_globals[#read_globals + 1] = line:match("^local ([%w_]+)")
 end

@@ -78,9 +78,10 @@ bench-contention: setup
 		$(if $(SECONDS),seconds=$(SECONDS))
 
 # Checks every lock kind under load for collapse, recovery and cost beside a fixed release, single waits against the
-# clock, and that no work overlaps with the default settings, in about 25 minutes.
+# clock, and that no work overlaps with the default settings, in about 28 minutes.
 # ONLY=permits-10x50,zones selects rows by the words of their names, which `scripts/load.sh --list` prints.
 # With ONLY=scenes or ONLY=overlaps, SEED=… repeats a run, and SCENE=… plays one scene.
+# ONLY=held flushes and restarts a server under 100,000 locks. LOCKS=… limits that number, also for ONLY=overlaps.
 load: setup
 	scripts/load.sh $(ONLY)
 

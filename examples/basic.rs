@@ -17,9 +17,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         nodes = servers.patient_urls();
     }
 
-    let locker = LocalLocker::connect(&nodes)?;
-    let request = locker.lock("orders/42").ttl(Duration::from_secs(10));
-    let guard = request.timeout(Duration::from_secs(2)).acquire()?;
+    let locker =
+        LocalLocker::builder().nodes(&nodes).ttl(Duration::from_secs(10)).connect_local()?;
+    let guard = locker.lock("orders/42").timeout(Duration::from_secs(2)).acquire()?;
     println!("held: {}", guard.attempt());
     println!("valid for another {:.3?}", guard.validity());
 

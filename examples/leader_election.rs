@@ -55,24 +55,16 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Campaigns for leadership in a loop, as each instance of a service would.
+/// Campaigns for leadership, as each instance of a service would.
 fn campaign(address: String, nodes: impl Iterator<Item = String>) -> Result<(), Box<dyn Error>> {
     let locker = Builder::new().nodes(nodes).label(&address).connect()?;
     let leader = locker.lock("scheduler").ttl(TTL).campaign()?;
-    loop {
-        let term = match leader.elected(Duration::MAX) {
-            Ok(term) => term,
-            Err(error @ AcquireError::Closed) => return Err(error.into()),
-            Err(error) => {
-                // The candidate retries after a second.
-                eprintln!("{address} cannot campaign: {error}");
-                continue;
-            }
-        };
+    leader.run_blocking(|term| {
         println!("{address} leads with fencing token {}", term.fencing_token());
         // A real service would do the leader's work here, until the lost signal fires.
         println!("{address} lost leadership: {}", term.lost_signal().wait());
-    }
+    })?;
+    Ok(())
 }
 
 /// Returns the current leader's address. Any client can query this.

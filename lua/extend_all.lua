@@ -3,13 +3,13 @@
 -- KEYS: the locks.
 -- ARGV and the reply are those of extend.lua.
 -- luacheck: read globals extend_key read_values
-local token, ttl, step, stamp = unpack(ARGV)
+local token, ttl, step, stamp, adopts = unpack(ARGV)
 -- include parts/values
 local values = read_values()
 for i = 1, #KEYS do
   if not values[i] then
     return -2
-  elseif string.sub(values[i], 1, TOKEN_LEN) ~= token then
+  elseif string.sub(values[i], 1, TOKEN_LEN) ~= token or adopts and string.find(values[i], LOST_MARK, 1, true) then
     return -3
   end
 end

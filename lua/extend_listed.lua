@@ -6,9 +6,10 @@
 --   and optionally:
 --       step           "prepare" or "commit" (see parts/stamp), or "copy"
 --       argument       the stamp, or the token whose entry is copied if the client has none
+--       adopts         as in extend.lua
 -- The reply is that of extend.lua.
 -- luacheck: read globals add clock extend_holder now overwrite read write
-local token, ttl, step, argument = unpack(ARGV)
+local token, ttl, step, argument, adopts = unpack(ARGV)
 local source = step == 'copy' and argument
 local value = redis.call('GET', KEYS[1])
 if not value then
@@ -19,7 +20,7 @@ end
 -- Parsing a long list is slow, so an entry without a stamp is raised or copied directly.
 local BEFORE_TOKEN = 31 -- The length of "\nr END SINCE ".
 local own = string.find(value, token, 1, true)
-local at = own or source and string.find(value, source, 1, true)
+local at = not adopts and own or source and string.find(value, source, 1, true)
 if at and at > BEFORE_TOKEN and string.sub(value, 1, 9) == 'shared:1\n' and string.sub(value, 11, 13) ~= ' 0 ' then
   local line = at - BEFORE_TOKEN
   local ends, since, start, holder, label, stop = string.match(value, '^\nr (%d+) (%d+) ()(%x+)([^\n]*)()', line)
@@ -42,7 +43,7 @@ elseif source and not entry then
   local original = read(value, source).own
   entry = original and {kind = original.kind, ends = now, rest = (string.gsub(original.rest, source, token, 1))}
 end
-if not entry or entry.kind ~= 'r' then
+if not entry or entry.kind ~= 'r' or adopts and string.find(entry.rest, LOST_MARK, 1, true) then
   return -3
 end
 

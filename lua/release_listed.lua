@@ -1,9 +1,9 @@
 -- Releases a reader's or a permit's entry, or the exclusive lock of a writer whose downgrade has not run.
 --
 -- KEYS: the lock.
--- ARGV: token            or its first digits followed by dots, to release every reader that matches
+-- ARGV: token            or its first digits followed by dots, to force out every holder that matches
 --   and optionally:
---       hold             the rest of the minimum hold time in milliseconds, or 0
+--       hold             the rest of the minimum hold time in milliseconds, or 0; with dots, the stand-ins' TTL
 --       "shares" source  the token of the entry that a reader shares
 -- The reply is that of release.lua, or 8 if the reader has no entry of its own and the shared one is listed. A hold
 -- then raises the expiry of that entry.

@@ -1,7 +1,7 @@
 -- Restores a reader's or a permit's entry on a node that lacks it. An existing entry keeps its expiry.
 --
 -- KEYS: the lock.
--- ARGV: value          the token and the label
+-- ARGV: value          as in repair.lua
 --       ttl            in milliseconds
 --   and optionally:
 --       permits        the number of permits, or 0 for a reader
@@ -12,6 +12,10 @@
 --
 -- The call that recreates a list adds a stand-in for each other holder, so that no waiter gets that place. A stand-in's
 -- token is a number followed by zeros. Each later repair replaces one.
+-- include parts/list
+-- include parts/limit
+-- include parts/lost
+-- include parts/vacant
 local heading, kind, limit = 'shared:1', 'r', tonumber(ARGV[3] or 0)
 if limit > 0 then
   heading, kind = 'permits:1', 'p'
@@ -20,12 +24,20 @@ local token, value = string.sub(ARGV[1], 1, 40), redis.call('GET', KEYS[1])
 if not value or string.sub(value, 1, #heading + 1) ~= heading .. '\n' then
   if not is_vacant(value) then
     -- A downgraded writer may still have its plain key here. The next extension converts it.
-    return string.sub(value, 1, 40) == token and 4 or -4
+    local is_writer = string.sub(value, 1, 40) == token
+    if is_writer and is_lost(ARGV[1]) and not is_lost(value) then
+      mark_key(KEYS[1], value, token)
+    end
+    return is_writer and 4 or -4
   end
   value = ''
 end
 local list, zeros = read(value, token), string.rep('0', 32)
 if list.own and list.own.kind == kind then
+  if is_lost(ARGV[1]) and not is_lost(list.own.rest) then
+    add(list, kind, list.own.ends - now, mark_lost(list.own.rest, token))
+    write(heading, list, overwrite)
+  end
   return 4
 end
 if list.holders == 0 then

@@ -61,5 +61,8 @@ extract_release
 build current "$PWD" main.rs "$(grep '^serde_json = "' Cargo.toml)" \
     "test-support.path = \"$PWD/tests/support\""
 build "$release" "$work/$release/source" generator/mod.rs
+# The overlap scenes run the command, but do not measure it, so it needs no optimization.
+cargo build --quiet --features cli --bin quorlock --target-dir "$work"
 
+export QUORLOCK_LOAD_COMMAND=$work/debug/quorlock
 QUORLOCK_LOAD_RELEASE=$work/release/load-$release exec "$work/release/load-current" "$@"

@@ -12,9 +12,10 @@
 //! [Waiters take turns](manual::waiting). They queue on the nodes in order of arrival, and are
 //! notified when the lock is free.
 //!
-//! A lock lasts as long as its guard. If the holder crashes, the lock expires after its *TTL*, 10 s
-//! by default. If a server [loses the lock](manual::lock_types#losing-a-lock), the holder is told
-//! to stop, and keeps others out until it has.
+//! A lock lasts as long as its guard. If the holder crashes, the lock expires after its *TTL*, 15 s
+//! by default. A holder that is cut off is [told to stop](manual::lock_types#time-to-stop) before
+//! then. If a server [loses the lock](manual::lock_types#losing-a-lock), the holder is told too, and
+//! keeps others out until it has stopped.
 //!
 //! # Examples
 //!
@@ -154,18 +155,22 @@ pub mod internal {
             kind::{self, script, semaphore},
             lease, quorum, request,
             rules::{
-                fence, handoff_streak, keep_alive, key_ttls, master, offer, quarantine, restart,
-                tie, watch,
+                fence, flush, handoff_streak, keep_alive, key_ttls, master, offer, quarantine,
+                restart, stop, tie, watch,
             },
             util::{hash_slot, ids, names, nodes, random, slab, timers},
             wire::{
-                KeyStart, acl, ballot, batch, command, compare_commands, failover, handshake,
-                notification, occupants, queue, resp, server_error, snapshot, uptime,
+                KeyStart, acl, ballot, batch, command, compare_commands, failover, flush_marker,
+                handshake, notification, occupants, queue, resp, server_error, snapshot, uptime,
             },
         },
         telemetry::Nodes,
         types::{time, token, ttl},
     };
+
+    pub fn printable(text: &[u8]) -> String {
+        crate::text::printable(text)
+    }
 }
 
 #[cfg(feature = "serde")]

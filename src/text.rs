@@ -1,8 +1,11 @@
-//! Converts names and labels, which may be arbitrary bytes, to text.
+//! Converts names, labels and paths, which may be arbitrary bytes, to text.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, path::Path};
 
-/// Escapes every byte that is not printable ASCII. A valid label is therefore unchanged.
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
+
+/// Converts a stored label to the form of [`Holder::label`](crate::Holder::label), in which every
+/// byte that is not printable ASCII is escaped. A valid label is unchanged.
 pub(crate) fn ascii(bytes: &[u8]) -> String {
     let mut text = String::new();
     for byte in bytes {
@@ -14,22 +17,11 @@ pub(crate) fn ascii(bytes: &[u8]) -> String {
     text
 }
 
-/// Quotes a name for a message. Escapes unprintable bytes, double quotes and backslashes.
-pub(crate) fn quoted(name: &[u8]) -> String {
-    match std::str::from_utf8(name) {
-        Ok(text) => format!("{text:?}"),
-        Err(_) => format!("\"{}\"", name.escape_ascii()),
-    }
-}
-
 /// Escapes control characters and invalid UTF-8, so that `text` stays on one line and cannot
 /// control the terminal.
 ///
 /// Quotes and backslashes are unchanged, so text that is already escaped is not escaped again.
-#[cfg(any(feature = "cli", feature = "tracing"))]
 pub(crate) fn printable(text: impl AsRef<[u8]>) -> String {
-    use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
-
     let mut shown = String::new();
     for chunk in text.as_ref().utf8_chunks() {
         for c in chunk.valid().chars() {
@@ -44,6 +36,21 @@ pub(crate) fn printable(text: impl AsRef<[u8]>) -> String {
         shown.extend(chunk.invalid().escape_ascii().map(char::from));
     }
     shown
+}
+
+/// Returns a [`printable`] name in double quotes. Also escapes its own, and its backslashes.
+pub(crate) fn quoted(name: &[u8]) -> String {
+    let mut escaped = Vec::new();
+    for &byte in name {
+        escaped.extend(matches!(byte, b'"' | b'\\').then_some(b'\\'));
+        escaped.push(byte);
+    }
+    format!("\"{}\"", printable(escaped))
+}
+
+/// Returns a [`printable`] path.
+pub(crate) fn printable_path(path: &Path) -> String {
+    printable(path.as_os_str().as_encoded_bytes())
 }
 
 /// Truncates user input to [`DISPLAY_CHARS_MAX`] characters for use in a message.
@@ -69,7 +76,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quoting_escapes_only_unprintable_text() {
-        assert_eq!(quoted("it's b\u{fc}cher\n".as_bytes()), "\"it's b\u{fc}cher\\n\"");
+    fn quoting_escapes_only_unprintable_bytes_and_quotes() {
+        for (resource, expected) in [
+            (&b"it's"[..], r#""it's""#),
+            ("b\u{fc}cher/4 2".as_bytes(), "\"b\u{fc}cher/4 2\""),
+            (b"a\n\x1b\xff", r#""a\n\x1b\xff""#),
+            // An unescaped quote would end the string.
+            (b"a\"b", r#""a\"b""#),
+        ] {
+            assert_eq!(quoted(resource), expected);
+        }
+    }
+
+    #[test]
+    fn printable_text_is_unchanged_and_escaping_is_idempotent() {
+        for (text, expected) in [
+            (&br#"o'brien CORP\ann "x""#[..], r#"o'brien CORP\ann "x""#),
+            ("b\u{fc}cher e\u{301}".as_bytes(), "b\u{fc}cher e\u{301}"),
+            ("हिन्दी น้ำ".as_bytes(), "हिन्दी น้ำ"),
+            (b"a\n\x1b[2J\x7f\xfe", r"a\n\x1b[2J\x7f\xfe"),
+            ("\u{9b}\u{202e}".as_bytes(), r"\u{9b}\u{202e}"),
+        ] {
+            assert_eq!(printable(text), expected);
+            assert_eq!(printable(expected), expected);
+        }
     }
 }

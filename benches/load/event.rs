@@ -8,7 +8,7 @@ use crate::{Result, nodes::Deployment, phase, process::Generator};
 
 /// The quarantine after a failover: the default TTL and its drift allowance. It is the
 /// library's own time, so `--test` cannot shorten it.
-const QUARANTINE: Duration = Duration::from_millis(10_200);
+const QUARANTINE: Duration = Duration::from_millis(15_250);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Event {

@@ -8,7 +8,8 @@
 //! - The [`targets`] are loads with limits of their own.
 //! - The [`surges`] send requests at random times, whether or not earlier ones were served.
 //! - The [`scenes`] check single waits against the clock.
-//! - The [`overlaps`] check that no work overlaps with the default settings.
+//! - The [`overlaps`] check that no work overlaps with the default settings. That includes a flush
+//!   and a restart under 100,000 held locks, in the rows whose names begin with `held`.
 //!
 //! A failed cell, target or surge is repeated if steal time can explain the failure. Other
 //! processes on the machine are not detected.
@@ -43,6 +44,7 @@ mod surge;
 mod surges;
 mod table;
 mod targets;
+mod tracking;
 
 use std::time::{Duration, Instant};
 
@@ -58,8 +60,8 @@ use crate::{
 };
 
 /// The time within which optional samples are taken. It must exceed the time of the required ones,
-/// which is about 1,270 s, or no result is ever measured further.
-const BUDGET: Duration = Duration::from_secs(1420);
+/// which is about 1,470 s, or no result is ever measured further.
+const BUDGET: Duration = Duration::from_secs(1620);
 /// The time that is reserved for repeating a target. The longest one takes this long, apart from
 /// the scenes and the overlaps, which run first and are never repeated.
 const TARGET_TIME: Duration = Duration::from_secs(24);

@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-use quorlock::testing::{Answer, Server};
+use quorlock::{
+    internal::flush_marker,
+    testing::{Answer, Server},
+};
 use test_support::{
     cluster::Cluster,
+    eager_url,
     endpoint::{Endpoint, Relay},
 };
 
@@ -32,12 +36,13 @@ pub struct Deployment {
     pub servers: Vec<Server>,
 }
 
-/// Sums the memory of the keys that will still exist in a second, which excludes reservations.
+/// Sums the memory of the keys that will still exist in a second, which excludes reservations. It
+/// also omits the key that ends in its argument: the flush marker, of which any load leaves one.
 const BYTES_SCRIPT: &str = "
     local bytes = 0
     for _, key in ipairs(redis.call('KEYS', '*')) do
         local ttl = redis.call('PTTL', key)
-        if ttl == -1 or ttl > 1000 then
+        if (ttl == -1 or ttl > 1000) and string.sub(key, -#ARGV[1]) ~= ARGV[1] then
             bytes = bytes + redis.call('MEMORY', 'USAGE', key, 'SAMPLES', 0)
         end
     end
@@ -53,7 +58,7 @@ impl Deployment {
                 // Restore the server's default, so that a stall is not taken for a failure.
                 cluster.configure("cluster-node-timeout", "15000");
                 Ok(Self {
-                    zones: vec![cluster.url()],
+                    zones: vec![eager_url(cluster.url())],
                     network: None,
                     relay: None,
                     servers: cluster.servers,
@@ -67,7 +72,8 @@ impl Deployment {
     pub fn in_zones(round_trip: Duration) -> Result<Self> {
         let mut nodes = Self::standalone(ZONES)?;
         let network = nodes.network.insert(Network::to_zones(&nodes.servers, round_trip)?);
-        nodes.zones = (0..ZONES).map(|zone| network.redis_urls(zone).join(" ")).collect();
+        let urls = |zone| network.redis_urls(zone).iter().map(eager_url).collect::<Vec<_>>();
+        nodes.zones = (0..ZONES).map(|zone| urls(zone).join(" ")).collect();
         Ok(nodes)
     }
 
@@ -96,7 +102,8 @@ impl Deployment {
 
     /// Returns the memory of the lasting keys on all masters.
     pub fn bytes(&self) -> Result<f64> {
-        let bytes = |server: &Server| match server.command(&["EVAL", BYTES_SCRIPT, "0"])? {
+        let marker = str::from_utf8(flush_marker::NAME)?;
+        let bytes = |server: &Server| match server.command(&["EVAL", BYTES_SCRIPT, "0", marker])? {
             Answer::Integer(bytes) => Ok(bytes as f64),
             answer => Err(format!("cannot measure the keys: {answer:?}").into()),
         };
@@ -109,12 +116,12 @@ impl Deployment {
 
     fn behind(Endpoint { relay, primary, replica }: Endpoint) -> Self {
         let servers = vec![primary, replica];
-        Self { zones: vec![relay.url()], network: None, relay: Some(relay), servers }
+        Self { zones: vec![eager_url(relay.url())], network: None, relay: Some(relay), servers }
     }
 
     fn standalone(count: usize) -> Result<Self> {
         let servers: Vec<_> = (0..count).map(|_| Ok(Server::start()?)).collect::<Result<_>>()?;
-        let urls: Vec<_> = servers.iter().map(Server::tcp_url).collect();
+        let urls: Vec<_> = servers.iter().map(Server::tcp_url).map(eager_url).collect();
         Ok(Self { zones: vec![urls.join(" ")], network: None, relay: None, servers })
     }
 }

@@ -35,6 +35,17 @@ pub enum Version {
     Release,
 }
 
+impl Version {
+    /// Returns the space-separated `urls` in a form that this version accepts. The baseline has no
+    /// start-up quarantine by default, and rejects the parameter that turns it off.
+    fn adapt(self, urls: &str) -> String {
+        match self {
+            Self::Release if !is_test() => urls.replace("startup_quarantine=false", ""),
+            _ => urls.into(),
+        }
+    }
+}
+
 /// A generator's totals since its start, and its present backlog.
 pub struct Counters {
     pub seconds: f64,
@@ -66,7 +77,7 @@ impl Generator {
         channel.set_read_timeout(Some(timeout))?;
         let child = Command::new(program)
             .args(["generate", &workload.to_string()])
-            .args(&nodes.zones)
+            .args(nodes.zones.iter().map(|urls| version.adapt(urls)))
             .stdin(OwnedFd::from(remote.try_clone()?))
             .stdout(OwnedFd::from(remote))
             .spawn()?;

@@ -12,6 +12,7 @@ use crate::{
     process::{Generator, Version},
     support::samples::ratio,
     table::{Column, Row},
+    tracking,
 };
 
 /// A load's name, and the function that checks it.
@@ -33,12 +34,14 @@ pub const TARGETS: &[Target] = &[
     ("target-slots-timeouts", |row| rate_with_timeouts(Lock::Slots, 2, row)),
     ("target-plain-timeouts", |row| rate_with_timeouts(Lock::Plain, 1, row)),
     ("target-multi-size", resources),
+    ("target-tracking-cost", tracking::check),
 ];
 
 /// The targets for `--test`, which cannot overload a busy machine.
 pub const TARGETS_TEST: &[Target] = &[
     ("target-permits-zones", |row| use_across_zones(Lock::Permits, row)),
     ("target-multi-size", resources),
+    ("target-tracking-cost", tracking::check),
 ];
 
 const READERS: Workload = Workload {

@@ -125,13 +125,14 @@ impl Node {
 }
 
 fn connect(url: &str) -> io::Result<Box<dyn Stream>> {
-    if let Some(path) = url.strip_prefix("unix:") {
-        let mut stream = UnixStream::connect(path.trim_start_matches("//"))?;
+    let address = test_support::address_in(url);
+    if url.starts_with("unix:") {
+        let mut stream = UnixStream::connect(address)?;
         load_release_script(&mut stream)?;
         stream.set_nonblocking(true)?;
         return Ok(Box::new(mio::net::UnixStream::from_std(stream)));
     }
-    let mut stream = TcpStream::connect(url.trim_start_matches("redis://"))?;
+    let mut stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
     load_release_script(&mut stream)?;
     stream.set_nonblocking(true)?;

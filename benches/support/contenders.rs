@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
     task::{Context, Poll, Wake, Waker},
     thread::{self, Thread},
+    time::Duration,
 };
 
 use quorlock::{LocalGuard, LocalLocker, LockGuard, LockRequest, Locker};
@@ -33,6 +34,9 @@ impl Contender for Baseline {
 /// A function that describes the lock to acquire.
 pub type Request = fn(&LocalLocker) -> LockRequest<'static, LocalLocker>;
 
+/// The default TTL of the other contenders. A `LocalLocker` has none.
+const LOCAL_TTL: Duration = Duration::from_secs(15);
+
 pub struct Local {
     locker: LocalLocker,
     request: Request,
@@ -47,7 +51,7 @@ impl Local {
 
 impl Contender for Local {
     fn acquire(&mut self) -> Result<()> {
-        self.guard = Some((self.request)(&self.locker).try_acquire()?);
+        self.guard = Some((self.request)(&self.locker).ttl(LOCAL_TTL).try_acquire()?);
         Ok(())
     }
 

@@ -44,7 +44,7 @@ impl Pipelined {
         let poll = Poll::new()?;
         let mut nodes = Vec::new();
         for (i, url) in urls.iter().enumerate() {
-            let mut stream = TcpStream::connect(url.trim_start_matches("redis://"))?;
+            let mut stream = TcpStream::connect(test_support::address_in(url))?;
             stream.set_nodelay(true)?;
             super::baseline::load_release_script(&mut stream)?;
             stream.set_nonblocking(true)?;

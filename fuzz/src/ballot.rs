@@ -109,11 +109,16 @@ fn check_batch(reply: Reply<'_>) {
     };
     for len in (implied.saturating_sub(1)..=implied + 1).filter(|len| (2..=LEN_MAX).contains(len)) {
         let claim = KeyAndToken { key: Vec::new(), token: Vec::new() };
-        let members =
-            vec![
-                Command::Extend { claim, ttl_ms: 1, step: ExtendStep::Raise, by_source: false };
-                len
-            ];
+        let members = vec![
+            Command::Extend {
+                claim,
+                ttl_ms: 1,
+                step: ExtendStep::Raise,
+                adopts: false,
+                by_source: false
+            };
+            len
+        ];
         let meanings = Results::parse(reply, len).ok().map(|results| {
             let meaning = |index| match results.outcome(index) {
                 Outcome::Done => Meaning::Granted,

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use quorlock::internal::CertificateReading;
+use quorlock::internal::{CertificateReading, printable};
 
 use super::bytes::Bytes;
 
@@ -104,8 +104,8 @@ impl Name {
     /// Returns the first attribute with `id` as a message should show it.
     fn shown(&self, id: u8) -> Option<String> {
         let (_, text) = self.0.iter().find(|(other, _)| *other == id)?;
-        let text = String::from_utf8_lossy(text);
-        let mut chars = text.chars().map(|it| if it.is_control() { '?' } else { it });
+        let text = printable(text);
+        let mut chars = text.chars();
         let shown: String = chars.by_ref().take(NAME_CHARS_MAX).collect();
         Some(if chars.next().is_some() { shown + "…" } else { shown })
     }

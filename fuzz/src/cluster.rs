@@ -73,6 +73,7 @@ impl Scenario {
             probe_key: None,
             marker: None,
             plain_marker: None,
+            ..HandshakeConfig::default()
         };
         let settings = Settings {
             seeds: vec![Endpoint::new("a", 1)],

@@ -42,6 +42,8 @@ pub struct Ledger {
     /// Whether the client may restore a lock on nodes that lack it.
     repair: bool,
     by_key: HashMap<KeyAndToken, TokenHistory>,
+    /// The keys in which a read has found a value.
+    keys_found: HashSet<Vec<u8>>,
     /// Each round of each offer to the wait queues, in the order in which they were first written.
     pub offers: Vec<OfferRound>,
     /// When a node last refused an acquire.
@@ -152,6 +154,7 @@ impl Ledger {
             repair,
             by_key: HashMap::new(),
             offers: Vec::new(),
+            keys_found: HashSet::new(),
             refused_at: None,
             refused_joins: HashSet::new(),
             fencing_history,
@@ -165,6 +168,7 @@ impl Ledger {
     /// Records that a complete command was written to `node`, and checks that it is allowed.
     pub fn wrote(&mut self, node: usize, sent: &Sent) {
         match sent.as_exclusive() {
+            Command::Set { claim, .. } if is_record(claim) => {}
             Command::Set { claim, .. } => self.record_acquire(node, claim, sent.at),
             Command::SetFenced { claim, counter, .. } => {
                 assert_counter_key(counter, claim);
@@ -194,14 +198,15 @@ impl Ledger {
                     || on.has_earlier_commands;
                 assert!(asked, "a node is asked to extend what it never had");
             }
-            Command::Repair { claim, fence, .. } => {
+            Command::Repair { claim, fence, is_lost, .. } => {
                 assert!(self.repair, "a repair was sent although repair is off");
                 fence.iter().for_each(|(counter, _)| assert_counter_key(counter, claim));
                 let token = self.get(claim).token;
                 assert_eq!(fence.as_ref().map(|(_, count)| *count), token, "{claim:?}");
                 let on = self.active_history(node, claim);
+                // A lost guard repeats an earlier repair, which lacks the mark.
                 assert!(
-                    !on.setting,
+                    !on.setting || *is_lost,
                     "a repair was sent while an acquire or repair was outstanding"
                 );
                 on.setting = true;
@@ -325,10 +330,8 @@ impl Ledger {
             Meaning::Queued(Answer::Notice { notice: Notice::Place(place), .. }) if !place.has_offer
         );
         // Such a call has changed nothing, so the node still has any earlier round.
-        let has_vanished = matches!(
-            meaning,
-            Meaning::Queued(Answer::Notice { notice: Notice::Vanished { .. }, .. })
-        );
+        let has_vanished =
+            matches!(meaning, Meaning::Queued(Answer::Notice { notice: Notice::Vanished(_), .. }));
         let is_new = |call: &QueueCall| call.waiter().is_some_and(|waiter| waiter.is_new);
         match &sent.asked {
             Command::Queue(call) if is_declined || has_vanished && is_new(call) => {
@@ -337,7 +340,7 @@ impl Ledger {
             Command::Queue(call) if meaning == Meaning::NoScript => self.offer_not_run(node, call),
             _ => {}
         }
-        let Some(key) = sent.as_exclusive().claim() else {
+        let Some(key) = sent.as_exclusive().claim().filter(|claim| !is_record(claim)) else {
             return;
         };
         let claim = self.by_key.get_mut(key).expect("what is answered was written");
@@ -463,8 +466,29 @@ impl Ledger {
         }
     }
 
+    /// Records an extension that has kept the validity at `until`. That time does not reveal its
+    /// start, which is no later than the commands that a quorum has granted.
+    pub fn min_hold_written(&mut self, key: &KeyAndToken, until: Time) {
+        let claim = self.get(key);
+        let justified = self.justified(claim);
+        assert!(justified >= Some(until), "{until:?} is more than {justified:?} of {claim:#?}");
+        let mut sent: Vec<_> = claim.on.iter().filter_map(|on| Some(on.grant()?.0)).collect();
+        sent.sort_unstable();
+        let begin = sent.iter().rev().nth(self.quorum() - 1).copied();
+        let claim = self.by_key.get_mut(key).expect("a lock that nodes were asked for");
+        claim.extended_at = claim.extended_at.max(begin);
+    }
+
+    /// Returns `true` if a node has returned the record of a forced release of `claim`.
+    pub fn has_read_force_record(&self, claim: &KeyAndToken) -> bool {
+        self.keys_found.contains(&[&claim.key[..], b":quorlock-forced:", claim.id()].concat())
+    }
+
     /// Records that a read has found `value` in `key` on `node`.
     pub fn value_read(&mut self, node: usize, key: &[u8], value: &[u8]) {
+        if !value.is_empty() {
+            self.keys_found.insert(key.into());
+        }
         for (claim, history) in &mut self.by_key {
             let on = &mut history.on[node];
             if claim.key == key && on.holds_lock() && !value.starts_with(&claim.token) {
@@ -654,6 +678,11 @@ impl NodeHistory {
 fn offer_of(call: &QueueCall) -> Option<(KeyAndToken, Offer)> {
     let offer = call.waiter()?.offer?;
     Some((KeyAndToken { key: call.key.clone(), token: offer.token.as_str().into() }, offer))
+}
+
+/// Returns `true` if a `SET` writes the record of a forced release, whose value is no token.
+pub fn is_record(claim: &KeyAndToken) -> bool {
+    claim.token == b"1"
 }
 
 fn assert_counter_key(counter: &[u8], claim: &KeyAndToken) {

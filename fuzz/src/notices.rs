@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use quorlock::internal::{
-    queue::{Answer, Granted, Message, Notice, Place, State, Ticket},
+    queue::{Absence, Answer, Granted, Message, Notice, Place, State, Ticket},
     resp::decode::{Reply, ReplyKind},
     token::Token,
 };
@@ -52,8 +52,9 @@ pub fn ticket(digits: &[u8]) -> Option<Ticket> {
 fn notice(words: &[&[u8]]) -> Option<Notice> {
     Some(match *words {
         [b"left"] => Notice::Left,
-        [b"vanished"] => Notice::Vanished { is_released: false },
-        [b"released"] => Notice::Vanished { is_released: true },
+        [b"vanished"] => Notice::Vanished(Absence::Unexplained),
+        [b"deserted"] => Notice::Vanished(Absence::Deserted),
+        [b"released"] => Notice::Vanished(Absence::Released),
         [b"yield", digits] => Notice::Yield { token: token(digits)? },
         [b"grant", digits, round, count] | [b"grant", digits, round, count, b"among"] => {
             Notice::Grant(Granted {

@@ -155,6 +155,7 @@ impl Model {
             is_cluster_member: false,
             probe_key: None,
             marker: None,
+            ..HandshakeConfig::default()
         };
         let now = Time::from_nanos(1_000_000_000);
         let mut session = Session::new(greeting, Duration::from_secs(1), now);

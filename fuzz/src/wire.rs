@@ -16,7 +16,10 @@ use quorlock::internal::{
 
 use super::{
     lock_kinds,
-    model::command::{Command, ID_LEN, RawCommand},
+    model::{
+        command::{Command, ID_LEN, RawCommand},
+        flush_marker::MarkerCommand,
+    },
     notices,
 };
 
@@ -306,6 +309,14 @@ fn meaning(asked: &Command, reply: Reply<'_>, checks_token_ids: bool) -> Option<
         | (Command::Info, ReplyKind::Bulk(_) | ReplyKind::Verbatim(_))
         | (Command::Probe, ReplyKind::Integer(1))
         | (Command::Remaining { .. }, ReplyKind::Integer(-2..)) => Some(Meaning::Other),
+        (Command::FlushMarker(command), kind) => match (command, kind) {
+            (MarkerCommand::Read, ReplyKind::Bulk(_) | ReplyKind::Null)
+            | (MarkerCommand::Remaining, ReplyKind::Integer(-2..)) => Some(Meaning::Other),
+            (MarkerCommand::Read | MarkerCommand::Remaining, _) => None,
+            (_, ReplyKind::Simple(b"OK") | ReplyKind::Bulk(b"OK"))
+            | (_, ReplyKind::Null | ReplyKind::Integer(0..=1)) => Some(Meaning::Other),
+            _ => None,
+        },
         _ => None,
     }
 }

@@ -26,6 +26,7 @@ fn main() -> io::Result<()> {
     for name in ["hidden", "mark"] {
         fs::write(out.join(format!("{name}.lua")), compact::compact(&read(name)))?;
     }
+    fs::write(out.join("lost_mark.txt"), constants::text("LOST_MARK", &read("constants")))?;
     write_with_digest("probe", assemble("probe").trim())
 }
 
@@ -49,7 +50,7 @@ fn scripts() -> Vec<(&'static str, String)> {
         ("ReleaseAny", read("release_any")),
         ("ReleaseListed", assemble("release_listed")),
         ("Repair", assemble("repair")),
-        ("RepairListed", join(&["parts/list", "parts/limit", "parts/vacant", "repair_listed"])),
+        ("RepairListed", assemble("repair_listed")),
     ]
 }
 

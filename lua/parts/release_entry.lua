@@ -33,10 +33,19 @@ local function release_entry(value, token, hold, source)
   if not (at or source or is_pattern) then
     return -1
   end
-  -- include parts/list
 
+  -- A forced release leaves stand-ins, so that no waiter gets a place before its holder can write it back. That of an
+  -- exclusive lock has a heading that no acquire knows, and is vacant for a repair.
+  local stand_in = is_pattern and string.gsub(token, '%.', '0')
+  if is_pattern and string.find(value, '^' .. token) then
+    redis.call('PEXPIRE', KEYS[1], hold) -- A full server refuses SET as a script's first write.
+    redis.call('SET', KEYS[1], 'forced:1\nw ' .. stand_in, 'PX', hold)
+    return 1
+  end
+  -- include parts/list
   if is_pattern then
-    local others, count = string.gsub(value, '\nr %d+ %d+ ' .. token .. '[^\n]*', '')
+    local line = string.format('\n%%1 %.0f %.0f %s', now + hold, now, stand_in)
+    local others, count = string.gsub(value, '\n([pr]) %d+ %d+ ' .. token .. '[^\n]*', line)
     if count == 0 then
       return -1
     end

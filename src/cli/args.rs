@@ -18,7 +18,7 @@ use crate::cli::{
     exit::Failure,
     help, manual,
     output::redact_urls,
-    parse, run, status, steps,
+    parse, run, single_dash, status, steps,
 };
 
 /// Distributed locks on one or more independent Redis or Valkey servers.
@@ -99,7 +99,8 @@ impl Cli {
                 run.mut_arg("resource", |resource| resource.long("resource-behind").hide(true))
             });
         }
-        let parsed = definition.try_get_matches_from(args);
+        let parsed = definition.clone().try_get_matches_from(args);
+        single_dash::reject(&definition, args, &parsed)?;
         let run = match &parsed {
             Ok(found) => found.subcommand_matches("run"),
             Err(error) if error.kind() == ErrorKind::MissingRequiredArgument => partial.as_ref(),

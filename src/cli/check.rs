@@ -15,7 +15,7 @@ use crate::{
         config::{Config, NodeArgs, Scope},
         escape::printable,
         exit::{self, Failure},
-        output::print,
+        output::{duration, print},
         parse,
     },
 };
@@ -133,7 +133,7 @@ fn describe_node(node: &NodeReport) -> String {
         node.round_trip.map(|time| format!("{time:.1?}")),
         node.server.as_deref().map(String::from),
         node.role.as_deref().map(String::from),
-        node.uptime.map(|time| format!("up {}", coarse_duration(time))),
+        node.uptime.map(|time| format!("up {}", duration(time))),
         node.memory_bytes.as_ref().map(|used| match &node.memory_bytes_max {
             Some(0) => size(used),
             Some(max) => format!("{} of {} ({policy})", size(used), size(max)),
@@ -150,20 +150,10 @@ fn describe_node(node: &NodeReport) -> String {
             format!("clock {sign}{ahead:.1?} ±{uncertainty:.1?}")
         }),
         node.tls.as_ref().map(|tls| {
-            format!("{} by {}, for another {}", tls.version, tls.issuer, coarse_duration(tls.left))
+            format!("{} by {}, for another {}", tls.version, tls.issuer, duration(tls.left))
         }),
     ];
     facts.into_iter().flatten().collect::<Vec<_>>().join(", ")
-}
-
-/// Formats a duration as whole seconds, minutes, hours or days, depending on its length.
-fn coarse_duration(time: Duration) -> String {
-    match time.as_secs() {
-        secs @ ..120 => format!("{secs} s"),
-        secs @ ..7200 => format!("{} min", secs / 60),
-        secs @ ..172_800 => format!("{} h", secs / 3600),
-        secs => format!("{} days", secs / 86_400),
-    }
 }
 
 /// Escape sequence that clears the screen and moves the cursor to the top, as `watch(1)` does.

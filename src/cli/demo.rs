@@ -20,7 +20,7 @@ use crate::{
     cli::{
         args::Demo,
         exit::{Exit, Failure},
-        output::print,
+        output::{duration, print},
     },
     testing::{Answer, Data, Servers},
 };
@@ -83,7 +83,7 @@ impl Scenario {
         let (healthy, _) = self.measure()?;
         self.line(format_args!(
             "median of {ROUNDS} acquires: {}, one round trip to all nodes in parallel",
-            ms(healthy)
+            duration(healthy)
         ))?;
         Ok(healthy)
     }
@@ -122,7 +122,7 @@ impl Scenario {
             other.join().map_err(|_| unexpected("client B panicked"))?.map_err(unexpected)?;
         self.line(format_args!(
             "client B acquired it {} later, then released it",
-            ms(acquired - released)
+            duration(acquired - released)
         ))
     }
 
@@ -151,9 +151,9 @@ impl Scenario {
         let ratio = typical.as_secs_f64() / healthy.as_secs_f64();
         self.line(format_args!(
             "median of {ROUNDS} acquires: {}, {ratio:.1} times the healthy {} (slowest {})",
-            ms(typical),
-            ms(healthy),
-            ms(slowest)
+            duration(typical),
+            duration(healthy),
+            duration(slowest)
         ))?;
         // Acquires that waited for a paused node would take the whole node timeout.
         if typical > SLOW_THRESHOLD {
@@ -170,7 +170,7 @@ impl Scenario {
         ))?;
         self.servers[stopped].pause().map_err(unexpected)?;
         self.line(format_args!("paused {}", self.name(stopped)))?;
-        match self.locker.lock(RESOURCE).ttl(TTL).try_acquire() {
+        match self.locker.lock(RESOURCE).try_acquire() {
             Err(AcquireError::NoQuorum(attempt)) => {
                 self.attempt("failed without a quorum", &attempt)
             }
@@ -192,7 +192,7 @@ impl Scenario {
         )?;
         self.votes(guard.attempt())?;
         guard.release().map_err(unexpected)?;
-        self.line("a new client did not see the restart, so by default it lets every node vote")?;
+        self.line("by default a new client would wait for that node too; the demo skips the wait")?;
         self.locker.flush(STEP_TIMEOUT);
         self.locker = connect(&self.servers.tcp_urls())?;
         drop(self.settle(|attempt| attempt.failed() == 0)?);
@@ -202,8 +202,8 @@ impl Scenario {
         let (typical, _) = self.measure()?;
         self.line(format_args!(
             "median acquire: {}, compared with {} at the start",
-            ms(typical),
-            ms(healthy)
+            duration(typical),
+            duration(healthy)
         ))?;
         self.locker.flush(STEP_TIMEOUT);
         let left = self.keys_left()?;
@@ -218,7 +218,7 @@ impl Scenario {
 impl Scenario {
     fn acquire(&self) -> Step<LocalGuard> {
         self.check_interrupted()?;
-        self.locker.lock(RESOURCE).ttl(TTL).try_acquire().map_err(unexpected)
+        self.locker.lock(RESOURCE).try_acquire().map_err(unexpected)
     }
 
     /// Acquires and releases the demo's lock repeatedly, to give disconnected nodes time to
@@ -257,10 +257,10 @@ impl Scenario {
     fn keys_left(&self) -> Step<i64> {
         let mut left = 0;
         for server in self.servers.iter() {
-            match server.command(&["DBSIZE"]).map_err(unexpected)? {
+            match server.command(&["EXISTS", RESOURCE]).map_err(unexpected)? {
                 Answer::Integer(keys) => left += keys,
                 reply => {
-                    return Err(unexpected(format_args!("unexpected reply to DBSIZE: {reply:?}")));
+                    return Err(unexpected(format_args!("unexpected reply to EXISTS: {reply:?}")));
                 }
             }
         }
@@ -296,7 +296,7 @@ impl Scenario {
         let nodes = attempt.votes().len();
         self.line(format_args!(
             "{outcome} in {}: {granted} of {nodes} granted (need {})",
-            ms(attempt.elapsed()),
+            duration(attempt.elapsed()),
             attempt.quorum()
         ))?;
         self.votes(attempt)
@@ -315,15 +315,16 @@ impl Scenario {
 }
 
 fn connect(urls: &[String]) -> Step<LocalLocker> {
-    Builder::new().nodes(urls).node_timeout(NODE_TIMEOUT).connect_local().map_err(unexpected)
+    Builder::new()
+        .nodes(urls)
+        .ttl(TTL)
+        .node_timeout(NODE_TIMEOUT)
+        .connect_local()
+        .map_err(unexpected)
 }
 
 fn has_quarantined_node(attempt: &Attempt) -> bool {
     attempt.votes().any(|(_, vote)| matches!(vote, Vote::NotSent(NodeError::Restarted { .. })))
-}
-
-fn ms(duration: Duration) -> String {
-    format!("{:.2} ms", duration.as_secs_f64() * 1000.0)
 }
 
 fn unexpected(what: impl fmt::Display) -> Failure {

@@ -4,21 +4,14 @@
 //!
 //! | Destination | Form |
 //! | --- | --- |
-//! | messages and text output | [`quoted`] or [`printable`] |
+//! | messages and text output | [`quoted`], [`printable`] or [`printable_path`] |
 //! | JSON | [`JsonText`], which the serializer escapes |
 //! | a lock handle | percent-encoded |
 //! | the command's environment | unchanged |
 
-use std::{ffi::OsStr, os::unix::ffi::OsStrExt};
-
 use bstr::ByteVec;
 
-pub(crate) use crate::text::{percent_decoded, printable, truncated};
-
-/// Quotes a name for display. Escapes unprintable bytes, double quotes and backslashes.
-pub(crate) fn quoted(name: &[u8]) -> String {
-    format!("{:?}", OsStr::from_bytes(name))
-}
+pub(crate) use crate::text::{percent_decoded, printable, printable_path, quoted, truncated};
 
 /// Returns the stored bytes of a token, which the library reports in the form of
 /// `escape_ascii`.
@@ -50,33 +43,6 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn quoting_escapes_only_unprintable_bytes_and_quotes() {
-        for (resource, expected) in [
-            (&b"it's"[..], r#""it's""#),
-            ("b\u{fc}cher/4 2".as_bytes(), "\"b\u{fc}cher/4 2\""),
-            (b"a\n\x1b\xff", r#""a\n\u{1b}\xFF""#),
-            // An unescaped quote would end the string.
-            (b"a\"b", r#""a\"b""#),
-        ] {
-            assert_eq!(quoted(resource), expected);
-        }
-    }
-
-    #[test]
-    fn printable_text_is_unchanged_and_escaping_is_idempotent() {
-        for (text, expected) in [
-            (&br#"o'brien CORP\ann "x""#[..], r#"o'brien CORP\ann "x""#),
-            ("b\u{fc}cher e\u{301}".as_bytes(), "b\u{fc}cher e\u{301}"),
-            ("हिन्दी น้ำ".as_bytes(), "हिन्दी น้ำ"),
-            (b"a\n\x1b[2J\x7f\xfe", r"a\n\x1b[2J\x7f\xfe"),
-            ("\u{9b}\u{202e}".as_bytes(), r"\u{9b}\u{202e}"),
-        ] {
-            assert_eq!(printable(text), expected);
-            assert_eq!(printable(expected), expected);
-        }
-    }
 
     #[test]
     fn unescape_restores_every_byte() {

@@ -11,7 +11,7 @@ use crate::ConnectError;
 
 /// Exit code if another client holds the resource and the wait, if any, timed out. `-E` overrides
 /// it. `status` also uses this code if no client holds the lock, and `release --force` if it
-/// released nothing.
+/// did not free the lock.
 pub(crate) const CONFLICT: u8 = 1;
 /// Exit code of `quorlock check` if locking works but there are warnings or faults.
 pub(crate) const FINDINGS: u8 = 1;
@@ -150,7 +150,9 @@ Compatibility with flock(1):
 The job:
   The lock is kept until the command and its descendants have exited, including
   those under su -c. A daemon that has started its own session (setsid) is not
-  part of the job. With -o, the lock is released when the command exits.
+  part of the job, and neither are its descendants. With -o, the lock is
+  released when the command exits. If the command succeeds but a signal then ends
+  the rest of the job, quorlock terminates with that signal.
 
 Nested locks:
   A nested quorlock that requests the same resource needs --no-wait, --wait or
@@ -163,8 +165,7 @@ Signals:
   directly. quorlock forwards other signals as --forward-signals specifies. One
   that was sent to the whole group normally reaches the job once. Ctrl-Z
   suspends the whole job. The lock is not extended while quorlock is suspended
-  or stopped. If it expires meanwhile, quorlock applies --on-lost when the job
-  resumes.
+  or stopped. With --on-lost kill, the job is killed just before it expires.
 
   If quorlock is killed with KILL, so are the command and the descendants that
   would receive a signal. The lock then expires.
@@ -177,9 +178,10 @@ Losing the lock:
   including those under su -c. It spares and names those that started their own
   session (setsid). If extensions fail, the job is killed before the lock
   expires. If it has expired already, as after a freeze, the job is sent KILL at
-  once. If its keys were deleted, the job gets the --kill-after time. quorlock
-  warns if it may not signal the command, for example because the command uses
-  sudo.";
+  once. If its keys were deleted, the job gets the --kill-after time, and
+  quorlock keeps others out until it has ended. After `release --force`, they
+  stay out for at most 5s. quorlock warns if it may not signal the command, for
+  example because the command uses sudo.";
 
 /// Returns the help text on the exit codes of `quorlock acquire`, `extend`, `release` and `hold`.
 pub(crate) fn steps_help() -> String {
@@ -187,7 +189,7 @@ pub(crate) fn steps_help() -> String {
         "\
 Exit codes:
   0    success
-  {CONFLICT:<3}  another client holds the lock (see -E), or --force released nothing
+  {CONFLICT:<3}  another client holds the lock (see -E), or --force did not free it
   {USAGE:<3}  invalid argument, variable or configuration file, or other data in the key
   {NO_QUORUM:<3}  no quorum: too few nodes could vote
   {SYSTEM:<3}  operating system error, such as a failure to write the output

@@ -45,7 +45,7 @@ fn examples(subcommand: &str) -> Option<&'static [&'static str]> {
     Some(match subcommand {
         "run" => &[
             "quorlock run -N redis://10.0.0.1 --wait 2m import -- ./import-data",
-            "quorlock run -n -E 0 --at-least 1h --release-on-failure backup ./backup",
+            "quorlock run -w 2m -E 0 --at-least 1h --release-on-failure backup ./backup",
         ],
         "acquire" => &[
             "lock=$(quorlock acquire -t 5m backup) || exit",
@@ -72,7 +72,7 @@ const COMMON: &[(&str, &str)] = &[
     ("wait", "Limit the wait"),
     ("conflict_exit_code", "Exit code if the lock is held"),
     ("shell", "Run a shell command"),
-    ("ttl", "The lock's time to live (run and hold: 30s by default)"),
+    ("ttl", "The lock's time to live (run and hold: 15s by default)"),
     ("shared", "Take a shared (read) lock"),
     ("permits", "Take one of N semaphore permits"),
     ("resources", "Repeat to lock several resources"),

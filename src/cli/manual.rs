@@ -1,13 +1,13 @@
 //! `quorlock completions` and `quorlock man`: shell completions and man pages, generated from the
 //! clap definition.
 
-use std::{fs, io, iter, os::unix::ffi::OsStrExt, path::PathBuf};
+use std::{fs, io, iter, path::PathBuf};
 
 use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
-use crate::cli::{escape::printable, exit::Failure, output::print};
+use crate::cli::{escape::printable_path, exit::Failure, output::print};
 
 #[derive(Args, Debug)]
 pub(crate) struct Completions {
@@ -38,7 +38,7 @@ pub(crate) fn complete(options: &Completions, mut command: Command) -> Result<u8
 }
 
 pub(crate) fn write_pages(options: &Pages, command: Command) -> Result<u8, Failure> {
-    let directory = printable(options.directory.as_os_str().as_bytes());
+    let directory = printable_path(&options.directory);
     let failed =
         |error| Failure::system(format_args!("cannot write the man pages to {directory}: {error}"));
     write(options, command).map_err(failed)?;

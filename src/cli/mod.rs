@@ -19,6 +19,8 @@ mod output;
 mod parse;
 mod resource;
 mod run;
+mod secret_args;
+mod single_dash;
 mod status;
 mod steps;
 mod system;
@@ -56,7 +58,7 @@ fn dispatch(args: &[OsString]) -> Result<Exit, Failure> {
     if args.get(1).is_some_and(|arg| arg == sweep::SUBCOMMAND) {
         return sweep::main(&args[2..]);
     }
-    let command = match Cli::parse_args(args)? {
+    let command = match Cli::parse_args(&secret_args::conceal(args.into()))? {
         Parsed::Command(command) => command,
         Parsed::Message(text) => return print(text).map(|()| Exit::Code(0)),
     };

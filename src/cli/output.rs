@@ -131,3 +131,46 @@ pub(crate) fn token_prefix(token: &[u8], in_full: bool) -> &[u8] {
     });
     if in_full { token } else { &token[..lengths.take(PREFIX_LEN).sum()] }
 }
+
+/// Formats a time in its two largest units, such as `3d4h` or `30d`. Below a minute, it has a
+/// fraction instead.
+pub(crate) fn duration(time: Duration) -> String {
+    const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)];
+    let secs = time.as_secs();
+    let Some(index) = UNITS[..3].iter().position(|(_, unit)| secs >= *unit) else {
+        return if time.subsec_nanos() == 0 { format!("{secs}s") } else { format!("{time:.1?}") };
+    };
+    let (large_name, large) = UNITS[index];
+    let (small_name, small) = UNITS[index + 1];
+    let rounded = secs.saturating_add(small / 2);
+    match (rounded / large, rounded % large / small) {
+        (whole, 0) => format!("{whole}{large_name}"),
+        (whole, rest) => format!("{whole}{large_name}{rest}{small_name}"),
+    }
+}
+
+/// Drops the fraction of a time that is known only to the second.
+pub(crate) fn whole_seconds(time: Duration) -> Duration {
+    Duration::from_secs(time.as_secs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_times_have_two_units() {
+        for (secs, text) in [
+            (0.25, "250.0ms"),
+            (5.0, "5s"),
+            (25.7, "25.7s"),
+            (60.0, "1m"),
+            (3599.0, "59m59s"),
+            (7195.0, "2h"),
+            (273_600.0, "3d4h"),
+            (2_591_995.5, "30d"),
+        ] {
+            assert_eq!(duration(Duration::from_secs_f64(secs)), text);
+        }
+    }
+}

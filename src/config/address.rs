@@ -44,16 +44,18 @@ impl Address {
     /// matches another address if any of its seed servers matches that address. One seed is enough,
     /// because a server belongs to only one cluster.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Service(one), Self::Service(other)) => {
-                let is_shared =
-                    |sentinel: &Self| other.sentinels.iter().any(|it| it.is_same(sentinel));
-                one.name == other.name && one.sentinels.iter().any(is_shared)
+        let others = other.identities();
+        self.identities().iter().any(|identity| others.contains(identity))
+    }
+
+    /// Returns texts of which two addresses share one if they [are the same](Self::is_same).
+    pub(crate) fn identities(&self) -> Vec<String> {
+        match self {
+            Self::Service(Service { name, sentinels }) => {
+                sentinels.iter().map(|it| format!("{}/{name}", it.canonical())).collect()
             }
-            (Self::Cluster(seeds), other) | (other, Self::Cluster(seeds)) => {
-                seeds.iter().any(|seed| seed.is_same(other))
-            }
-            _ => self.canonical() == other.canonical(),
+            Self::Cluster(seeds) => seeds.iter().flat_map(Self::identities).collect(),
+            Self::Tcp { .. } | Self::Unix(_) => vec![self.canonical().to_string()],
         }
     }
 

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     error::ConfigError,
-    types::{Drift, Fencing},
+    types::{DEFAULT_TTL, Drift, Fencing},
 };
 
 /// A builder that configures a locker's nodes and the defaults for its lock requests.
@@ -93,12 +93,8 @@ pub(crate) struct Options {
     pub(crate) runtime: Option<Runtime>,
 }
 
-/// The default TTL. It covers a reconnection or a retried extension, and is a tolerable wait after
-/// a crash.
-pub(super) const DEFAULT_TTL: Duration = Duration::from_secs(10);
-
-/// The default timeout. It outlasts a dead holder's lock, and a quarantine after a failover.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default timeout. It outlasts a failover of up to two TTLs, and the quarantine that follows.
+const DEFAULT_TIMEOUT: Duration = DEFAULT_TTL.saturating_mul(3);
 
 pub(super) const DEFAULT_COUNTER_TTL: Duration = Duration::from_secs(600);
 
@@ -298,8 +294,8 @@ impl Builder {
     /// A guard [keeps its lock alive](KeepAlive), so the TTL is the longest time for which a crashed
     /// holder blocks others. Each request can override this value.
     ///
-    /// The default is 10 s, or [`ttl_max`](Self::ttl_max) if that is shorter. The valid range is
-    /// 10 ms to 24 h.
+    /// The default is 15 s, or [`ttl_max`](Self::ttl_max) if that is shorter. A
+    /// [`LocalLocker`](crate::LocalLocker) has no default. The valid range is 10 ms to 24 h.
     #[doc(alias("lease", "expiry"))]
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
@@ -336,7 +332,7 @@ impl Builder {
 
     /// Sets how long an acquire waits for a lock that is held by another client.
     ///
-    /// Each request can override this value. The default is 30 s, and any duration is valid.
+    /// Each request can override this value. The default is 45 s, and any duration is valid.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = timeout;
         self
@@ -622,9 +618,9 @@ impl Builder {
     /// [`Locker::ready_async`](crate::Locker::ready_async) is first awaited. Without one, or if the
     /// runtime has no I/O (`enable_io`), the background thread serves all async operations.
     ///
-    /// Tokio reports the lack of I/O only by a panic. The first locker to use a runtime therefore
-    /// wraps the current panic hook, which sees every panic but that one. A program that is built
-    /// with `panic = "abort"` keeps its hook, and must call this method to use a runtime.
+    /// Tokio reports the lack of I/O only by a panic. The locker catches it, but the program's panic
+    /// hook still runs. A program that is built with `panic = "abort"` must call this method to use
+    /// a runtime.
     ///
     /// # Panics
     ///
@@ -666,8 +662,8 @@ impl Builder {
     /// A lock with a label also records its [age](crate::NodeStatus::holder_age), and whether only a
     /// [minimum hold](crate::NodeStatus::is_minimum_hold) keeps it.
     ///
-    /// The label must be at most 64 bytes of printable ASCII without spaces. The default is
-    /// `HOST:PID`, and an empty string stores no label.
+    /// The label must be at most 259 bytes of printable ASCII without spaces, which fits any DNS
+    /// name and port. The default is `HOST:PID`, and an empty string stores no label.
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into().into_boxed_str());
         self

@@ -22,8 +22,9 @@ use crate::{
 /// [`at_most`](Self::at_most) to limit how long the lock is kept. A lock whose future is
 /// [not polled](crate::Acquire#late-polling) has no guard, and is given up after its first TTL.
 ///
-/// The lock can still be lost while the process runs, for example if the nodes are unreachable for
-/// longer than its validity. Watch the [`LostSignal`](crate::LostSignal) to detect this.
+/// If the lock cannot be extended, for example because the nodes are unreachable, its
+/// [`LostSignal`](crate::LostSignal) fires one [stop time](crate::manual::lock_types#time-to-stop)
+/// before it expires.
 ///
 /// Automatic extensions use the TTL that the holder requested last. After a successful
 /// [`LockGuard::extend`](crate::LockGuard::extend), they use the new TTL, whether it is longer or
@@ -50,6 +51,8 @@ use crate::{
 pub struct KeepAlive {
     pub(crate) every: Option<Duration>,
     pub(crate) at_most: Option<Duration>,
+    /// The validity that should still be left when an extension is due. Only the command sets it.
+    pub(crate) reserve: Option<Duration>,
 }
 
 /// The choice of a builder or a request on automatic extensions.
@@ -76,7 +79,8 @@ impl KeepAlive {
     /// Sets the interval between extensions. The default is [usually](Self) a third of the TTL.
     ///
     /// The interval must be greater than zero and shorter than the lock's validity. The default
-    /// leaves time to retry a failed extension several times.
+    /// leaves time to retry a failed extension several times. An interval above half the TTL
+    /// shortens the holder's notice to half of the validity that remains after it.
     ///
     /// An extension can run early by 1/64 of the interval, or 8 ms if that is less, to share a
     /// command with the extensions of other locks.
@@ -88,9 +92,9 @@ impl KeepAlive {
 
     /// Limits how long the lock is kept alive, measured from its acquisition.
     ///
-    /// The lock expires after `hold`. If the requested TTL is longer than `hold`, the lock is
-    /// acquired with a TTL of `hold` instead. An explicit [`extend`](crate::LockGuard::extend) can
-    /// exceed the limit.
+    /// The lock expires after `hold`, and its [signal](crate::LostSignal) fires one stop time
+    /// earlier. If the requested TTL is longer than `hold`, the lock is acquired with a TTL of
+    /// `hold` instead. An explicit [`extend`](crate::LockGuard::extend) can exceed the limit.
     ///
     /// A limit that is set on the [builder](crate::Builder::keep_alive) never shortens a request's
     /// own [`ttl`](crate::LockRequest::ttl), and does not apply to a [`Leader`](crate::Leader).

@@ -11,5 +11,5 @@ pub(super) fn of_process() -> Box<str> {
     format!("{host}:{}", process::id()).into()
 }
 
-/// The longest host name that fits in a label of 64 bytes, beside a colon and any process ID.
+/// The longest host name in the default label, which keeps that label within 64 bytes.
 const HOST_LEN_MAX: usize = 53;

@@ -41,10 +41,15 @@ use super::{
 /// to [`password`](Self::password). TLS URLs also accept `ca`, `pin`, `cert`, `key` and
 /// `server_name`. [Durations](crate::parse_duration) need a unit, as in `200ms` or `3s`.
 ///
+/// `startup_quarantine=false` skips the wait for a new server in tests. It makes the default restart
+/// guard act like [`AfterChange`](crate::RestartGuard::AfterChange) for this node, so an earlier
+/// restart or flush can allow two holders. It does not weaken the other guards.
+///
 /// Unambiguous spellings of other Redis clients also work: surrounding quotes, `redis+unix://`,
 /// `password=`, `username=`, `ssl=true`, `ssl_ca_certs=`, `ssl_cert_reqs=required` and
-/// `protocol=3`. Options that disable certificate verification are errors. So is a bare
-/// `host:port`, because it does not state whether the server expects TLS.
+/// `protocol=3`. Parameters that only tune such a client, like `family` or `pool_size`, are
+/// ignored. Options that disable certificate verification are errors. So is a bare `host:port`,
+/// because it does not state whether the server expects TLS.
 ///
 /// # Sentinel and Cluster
 ///
@@ -99,6 +104,8 @@ pub struct NodeConfig {
     pub(crate) db: u32,
     /// TLS settings, or `None` for plain text.
     pub(crate) tls: Option<Tls>,
+    /// Whether [`RestartGuard::AfterStart`](crate::RestartGuard::AfterStart) waits for a new server.
+    pub(crate) has_startup_quarantine: bool,
     // Per-node overrides. If one is `None`, the builder's setting applies.
     pub(crate) client_name: Option<String>,
     pub(crate) connect_timeout: Option<Duration>,
@@ -125,6 +132,7 @@ impl NodeConfig {
             tenure: Duration::ZERO,
             db: 0,
             tls: None,
+            has_startup_quarantine: true,
             client_name: None,
             connect_timeout: None,
             node_timeout: None,

@@ -26,6 +26,8 @@
 /// run that command, a standalone node is trusted and
 /// [`NodeStats::identified`](crate::NodeStats::identified) is `false`.
 ///
+/// Every policy except `Off` also [pauses a flushed node](crate::manual::lock_types#losing-a-lock).
+///
 /// The default is [`AfterStart`](Self::AfterStart).
 ///
 /// # Examples
@@ -75,12 +77,20 @@ pub enum RestartGuard {
     /// Acts like [`AfterChange`](Self::AfterChange), and also quarantines a server that started or
     /// was promoted shortly before the locker first connected to it.
     ///
-    /// That quarantine lasts for the longest TTL, but at most until 30 s after the start. On
-    /// loopback or a Unix socket, it lasts for up to about 2 s, so that holders can write back.
+    /// That quarantine lasts for the longest TTL, but at most until 30 s after the start. If
+    /// the server shows that [no other machine can use it](crate::manual::defaults#restart-guard),
+    /// it lasts for up to about 2 s, so that holders can write back.
     /// [`connect`](crate::Builder::connect) waits for its end.
     ///
-    /// It does not apply to the servers of the test kit, or to a service whose uptime is missing or
-    /// stands still.
+    /// It does not apply to a node whose URL has `startup_quarantine=false`, or to a service whose
+    /// uptime is missing or stands still.
     #[default]
     AfterStart,
+}
+
+impl RestartGuard {
+    /// Returns this policy for a node whose URL has `startup_quarantine=false`.
+    pub(crate) fn without_startup(self) -> Self {
+        if self == Self::AfterStart { Self::AfterChange } else { self }
+    }
 }

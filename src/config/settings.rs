@@ -7,13 +7,13 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 #[cfg(feature = "tls")]
 use super::tls::Tls;
 use super::{
-    builder::{Builder, DEFAULT_TTL, Options},
+    builder::{Builder, Options},
     keep_alive::{KeepAlive, Upkeep},
     node::NodeConfig,
     restart_guard::RestartGuard,
     retry::RetryPolicy,
 };
-use crate::types::{Drift, Fencing};
+use crate::types::{DEFAULT_TTL, Drift, Fencing};
 
 /// Locker settings that can be loaded from a configuration file with serde.
 ///
@@ -121,13 +121,13 @@ pub struct Settings {
     /// The time to busy-poll for replies. See [`Builder::spin`]. Defaults to zero.
     #[serde(with = "time")]
     pub spin: Option<Duration>,
-    /// The time to wait for a contended lock. See [`Builder::timeout`]. Defaults to 30 s.
+    /// The time to wait for a contended lock. See [`Builder::timeout`]. Defaults to 45 s.
     #[serde(with = "time")]
     pub timeout: Option<Duration>,
     /// Whether callers that wait for a lock are notified by the nodes instead of polling. See
     /// [`Builder::tracking`]. Defaults to `true`.
     pub tracking: Option<bool>,
-    /// The time to live of a lock. See [`Builder::ttl`]. Defaults to 10 s, or `ttl_max` if that is
+    /// The time to live of a lock. See [`Builder::ttl`]. Defaults to 15 s, or `ttl_max` if that is
     /// shorter.
     #[serde(with = "time")]
     pub ttl: Option<Duration>,

@@ -150,7 +150,7 @@ impl ClusterNode {
                 if let Some(delay) = network.tls_delay(link) {
                     self.record_late(now, server, LateHandshake::Tls(delay), engine);
                 }
-                self.router.set_local(server, network.is_local(link));
+                self.router.set_local_address(server, network.local_address(link));
                 self.router.handle_connected(server);
             }
             IoEvent::Input(len) => self.router.handle_input(now, server, network.input(len)),

@@ -112,7 +112,8 @@ impl QuorumWait {
         let is_connected = now >= self.deadline || !engine.sessions().is_connecting();
         let remaining = driver.startup_remaining(now).filter(|_| now < self.startup_deadline);
         if let (Some(remaining), None) = (remaining, self.startup_ends_at) {
-            driver.nodes.await_startup(remaining);
+            let is_promotion = engine.nodes().any(|node| engine.is_newly_promoted(now, node));
+            driver.nodes.await_startup(remaining, is_promotion);
         }
         self.startup_ends_at = remaining.map(|it| now.after(it).min(self.startup_deadline));
         (is_connected && remaining.is_none()).then_some(Ok(()))
@@ -144,6 +145,8 @@ impl Driver {
         loop {
             self.run_once(Some(quorum.due()));
             if let Some(result) = quorum.check(clock::now(), self) {
+                // The read of the flush marker must not wait for the first call.
+                self.flush();
                 return result.map_err(|votes| no_quorum(started, timeout, votes));
             }
         }
@@ -202,6 +205,11 @@ pub(super) fn unobserved_driver(config: &Config, now: Time) -> Result<Driver, Co
     for (id, _) in engine.nodes().zip(&config.nodes).filter(|(_, it)| config.adapts_timeout(it)) {
         engine.sessions_mut().adapt_timeout_to(id);
     }
+    for (id, node) in engine.nodes().zip(&config.nodes) {
+        if !node.has_startup_quarantine {
+            engine.skip_startup(id);
+        }
+    }
     // All addresses of a host name are tried within the shortest connect timeout of any node.
     let shortest = timeouts.min().unwrap_or_default();
     let mut clusters = Clusters::default();
@@ -226,9 +234,16 @@ pub(super) fn handshake_config(
         plain_marker: (!node.fails_over()).then(|| key(PLAIN_MARKER_KEY)),
         tracking: config.tracking,
         persistence: config.restart_guard == RestartGuard::TrustPersisted,
+        exposure_prefix: exposure_prefix(node, config),
         probe_key: Some(probe_key),
         ..HandshakeConfig::for_node(node, config)
     }
+}
+
+/// Returns the key prefix, if the exposure of `node` can affect its quarantine.
+pub(super) fn exposure_prefix(node: &NodeConfig, config: &Config) -> Option<Box<[u8]>> {
+    (config.restart_guard_of(node) == RestartGuard::AfterStart)
+        .then(|| config.key_prefix[..].into())
 }
 
 /// Creates the client for a node that is a Redis Cluster. It routes each command to the master that
@@ -240,7 +255,7 @@ fn router(node: &NodeConfig, config: &Config, seeds: &[Address], probe_key: Box<
             is_cluster_member: true,
             ..handshake_config(node, config, probe_key)
         },
-        restart_guard: config.restart_guard,
+        restart_guard: config.restart_guard_of(node),
         connect_timeout: config.connect_timeout_of(node),
         node_timeout: config.node_timeout_for(config.ttl),
     });

@@ -210,6 +210,7 @@ impl Driver {
                 node.stale_certificates = cluster.stale_certificates(&self.network);
             } else {
                 node.stays_away = self.engine.quarantine_remaining(now, id);
+                node.is_newly_promoted = self.engine.is_newly_promoted(now, id);
                 node.stale_certificates = self.network.stale_certificates(id);
                 node.sentinel_warning = self.network.sentinel_warning(id);
             }
@@ -443,7 +444,9 @@ impl Driver {
                 if let Some(delay) = self.network.tls_delay(node) {
                     self.engine.sessions_mut().record_late(now, node, LateHandshake::Tls(delay));
                 }
-                self.engine.set_local(node, self.network.is_local(node));
+                self.engine
+                    .sessions_mut()
+                    .set_local_address(node, self.network.local_address(node));
                 self.engine.sessions_mut().handle_connected(now, node);
             }
             IoEvent::Input(len) => self.handle_input(now, node, len),

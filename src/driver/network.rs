@@ -167,9 +167,9 @@ impl Network {
         self.links[node.index()].lookup_error.clone()
     }
 
-    /// Returns `true` if `node` is connected over loopback or a Unix socket.
-    pub(super) fn is_local(&self, node: NodeId) -> bool {
-        self.links[node.index()].is_local()
+    /// Returns the [local address](super::socket::Socket::local_address) of the connection to `node`.
+    pub(super) fn local_address(&self, node: NodeId) -> Option<Box<str>> {
+        self.links[node.index()].local_address()
     }
 
     /// Returns how long the TLS handshake with `node` took, if it outlived its connection attempt.

@@ -55,6 +55,8 @@ pub(crate) enum Ending {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum OwnGuard {
     Valid,
+    /// The guard has lost its lock, and keeps others out while it exists.
+    Lost,
     /// The guard was valid during the request, and has expired without a release.
     Expired,
 }
@@ -64,6 +66,7 @@ impl OwnGuard {
     fn describe_pool(self, items: &str, limit: u8) -> String {
         let share = match self {
             Self::Valid => "holds at least one",
+            Self::Lost => "keeps one for a lost guard until that is dropped",
             Self::Expired => "held one until its guard expired",
         };
         format!(
@@ -81,6 +84,8 @@ pub(crate) enum QuarantineCause {
     MinHold,
     /// The server is new to the locker, and has just started.
     Start,
+    /// The server is new to the locker, and may have been promoted a moment ago.
+    Promotion,
     /// A waiter has seen the lock before the restart.
     ForgottenLock,
 }
@@ -99,6 +104,9 @@ impl QuarantineCause {
             Self::Extension => (format!("an extension for {time}"), shorter),
             Self::MinHold => return format!("a minimum hold of {time} on this resource"),
             Self::Start => return "any locks from before the server's start: wait for it".into(),
+            Self::Promotion => {
+                return "any locks from before the server's promotion: wait for it".into();
+            }
             Self::ForgottenLock => {
                 return "the lock that was seen before: wait for its expiry or release".into();
             }
@@ -228,6 +236,9 @@ impl Attempt {
         match self.ending {
             Ending::OwnLock(OwnGuard::Valid) => {
                 format!("{ALREADY_LOCKED} by this locker, and {NOT_REENTRANT}")
+            }
+            Ending::OwnLock(OwnGuard::Lost) => {
+                "a lost guard of this locker still keeps others out; drop it first".into()
             }
             Ending::OwnLock(OwnGuard::Expired) => format!(
                 "the resource was locked by this locker until its guard expired, and \

@@ -33,6 +33,10 @@ pub enum NodeError {
     Timeout,
     /// Too much data was already queued for this node.
     Backlog,
+    /// The node was flushed, and grants no lock until the holders have written theirs back.
+    ///
+    /// That usually takes a tenth of a second. A request that needs the node's vote waits for it.
+    Flushed,
     /// The node holds the lock but does not count towards the quorum yet.
     ///
     /// This happens if the node's grant arrived late, or if the locker later restored the lock on
@@ -77,6 +81,7 @@ impl fmt::Display for NodeError {
                 f.write_str(if f.alternate() { text.trim_end_matches('.') } else { text })
             }
             Self::Backlog => f.write_str("the send buffer for this node is full"),
+            Self::Flushed => f.write_str("paused after a flush, while held locks are written back"),
             Self::Joining => {
                 f.write_str("holds the lock, but does not count towards the quorum yet")
             }

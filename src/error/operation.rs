@@ -50,6 +50,8 @@ pub enum AcquireError {
     /// for example because it has expired or been released. Another client may hold it now, which
     /// [`Builder::status`](crate::Builder::status) can show.
     NotHeld(Box<Attempt>),
+    /// The candidate has [resigned](crate::Leader::resign) from its election.
+    Resigned,
 }
 
 impl AcquireError {
@@ -61,7 +63,7 @@ impl AcquireError {
             | Self::NoQuorum(attempt)
             | Self::NotHeld(attempt) => Some(attempt),
             Self::DeadlineExceeded(attempt) => attempt.as_deref(),
-            Self::Closed | Self::InvalidRequest(_) => None,
+            Self::Closed | Self::InvalidRequest(_) | Self::Resigned => None,
         }
     }
 
@@ -130,6 +132,7 @@ impl fmt::Display for AcquireError {
             Self::InvalidRequest(invalid) => invalid.fmt(f),
             Self::NoQuorum(attempt) => write!(f, "no quorum: {attempt}{}", attempt.timeout_hint()),
             Self::NotHeld(attempt) => write!(f, "no longer held by this token: {attempt}"),
+            Self::Resigned => f.write_str("the candidate has resigned"),
         }
     }
 }
@@ -145,7 +148,7 @@ impl Error for AcquireError {}
 impl From<AcquireError> for io::Error {
     fn from(error: AcquireError) -> Self {
         let kind = match error {
-            AcquireError::Closed => io::ErrorKind::BrokenPipe,
+            AcquireError::Closed | AcquireError::Resigned => io::ErrorKind::BrokenPipe,
             AcquireError::Contended(_) => io::ErrorKind::WouldBlock,
             AcquireError::DeadlineExceeded(_) | AcquireError::Expired(_) => io::ErrorKind::TimedOut,
             AcquireError::InvalidRequest(_) => io::ErrorKind::InvalidInput,
@@ -258,18 +261,28 @@ impl fmt::Display for ReleaseError {
 
 impl Error for ReleaseError {}
 
-/// The reason why a lock is no longer held. Reported by a [`LostSignal`](crate::LostSignal).
+/// The reason why a lock's work must stop. Reported by a [`LostSignal`](crate::LostSignal).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum LostReason {
-    /// The locker was closed, or its event loop failed.
+    /// The locker is [closing](crate::Locker::close), and the lock stays valid while its work stops.
+    /// This is also the reason if the event loop has failed, and in a forked child.
     Closed,
     /// The lock's validity ended.
     Expired,
+    /// An operator ran `quorlock release --force`. The guard keeps others out for the [stop
+    /// time](crate::manual::lock_types#time-to-stop) only.
+    ///
+    /// A reader, a permit holder or a holder without notifications first finds its key gone. Its
+    /// reason is [`Refused`](Self::Refused) for one round trip.
+    Forced,
+    /// The lock could not be extended, or has reached its [limit](crate::KeepAlive::at_most). It
+    /// stays valid for the [stop time](crate::manual::lock_types#time-to-stop).
+    NotExtended,
     /// A quorum of nodes reported that it does not hold the lock.
     Refused,
-    /// This locker released the lock, or the holder gave up its guard with
-    /// [`into_token`](crate::LockGuard::into_token).
+    /// This locker released the lock, the holder gave up its guard with
+    /// [`into_token`](crate::LockGuard::into_token), or its [`Leader`](crate::Leader) resigned.
     Released,
 }
 
@@ -278,6 +291,8 @@ impl fmt::Display for LostReason {
         f.write_str(match self {
             Self::Closed => "the locker was closed",
             Self::Expired => "the TTL ran out before the lock was extended or released",
+            Self::Forced => "the lock was released by force",
+            Self::NotExtended => "the lock could not be extended in time",
             Self::Refused => "the lock's key is gone or was replaced on a quorum of nodes",
             Self::Released => "the lock was released",
         })
@@ -359,7 +374,8 @@ pub enum CloseError {
         /// The number of locks whose release no quorum has confirmed.
         releases: usize,
     },
-    /// Some guards were not dropped in time. Their resources stay locked until their TTL ends.
+    /// Some guards were not dropped in time. Each keeps its lock until it is dropped. If the process
+    /// exits first, the keys expire with their TTL.
     InUse {
         /// The number of those guards.
         guards: usize,
@@ -377,7 +393,7 @@ impl fmt::Display for CloseError {
             ),
             Self::InUse { guards } => write!(
                 f,
-                "{guards} guard{} not dropped in time; the keys expire with their TTL",
+                "{guards} guard{} not dropped in time; after an exit, the keys expire with their TTL",
                 if *guards == 1 { " was" } else { "s were" }
             ),
         }

@@ -19,6 +19,9 @@ pub enum InvalidRequest {
     /// The requested [minimum validity](crate::LockRequest::min_validity) can never be met, because
     /// it exceeds the TTL minus the drift allowance.
     MinValidity(Duration),
+    /// Neither the request nor the builder of its [`LocalLocker`](crate::LocalLocker) sets a TTL.
+    /// Nothing extends such a lock, so only the caller knows how long it must last.
+    NoTtl,
     /// The number of semaphore permits is not between 1 and 100.
     Permits(u32),
     /// The resource cannot be released separately, because it is not part of the lock or is the
@@ -67,6 +70,9 @@ impl fmt::Display for InvalidRequest {
             Self::EmptyResource => f.write_str("the resource name is empty"),
             Self::FencedPermit => f.write_str(
                 "semaphore permits do not support fencing tokens; use a lock or slots",
+            ),
+            Self::NoTtl => f.write_str(
+                "a LocalLocker needs a ttl, because nothing extends its locks; set one that outlasts the work on the request or the builder, or use a Locker",
             ),
             Self::NotOneOfSeveral => f.write_str(
                 "cannot release this resource separately: it is not part of the lock, or is its only resource",

@@ -174,6 +174,7 @@ fn node_errors() -> Vec<NodeError> {
         NodeError::Closed,
         NodeError::Connecting,
         NodeError::Config(text()),
+        NodeError::Flushed,
         NodeError::Io(io_error()),
         NodeError::Joining,
         NodeError::LeftOut,

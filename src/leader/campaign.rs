@@ -18,7 +18,7 @@ use std::{
 
 use super::Term;
 use crate::{
-    error::AcquireError,
+    error::{AcquireError, LostReason},
     lock_request::LockRequest,
     locker::{Acquire, LockGuard, Locker, Lost},
     service::{Completion, Promise},
@@ -33,7 +33,8 @@ pub(super) struct Campaign {
 }
 
 /// The result of one try to become the leader: a term of leadership, or an error. The candidate
-/// keeps running for election after every outcome except [`AcquireError::Closed`].
+/// keeps running for election after every outcome except [`AcquireError::Closed`] and
+/// [`AcquireError::Resigned`].
 pub(super) type Outcome = Result<Term, AcquireError>;
 
 #[derive(Debug)]
@@ -49,12 +50,12 @@ enum Stage {
     /// The candidate is waiting for the lock.
     Acquiring(Acquire),
     /// The candidate is the leader. It holds the lock and watches for the loss of that lock.
-    Leading(Box<LockGuard>, Lost, Term),
+    Leading(Lost, Term),
     /// No acquisition is running. The thread that set this stage is about to start one, after it
     /// has unlocked the state mutex.
     Restarting,
-    /// The candidate has resigned or the locker is closed.
-    Ended,
+    /// The candidate has resigned or the locker is closed. Contains the error that says which.
+    Ended(AcquireError),
 }
 
 impl Campaign {
@@ -66,37 +67,48 @@ impl Campaign {
         campaign
     }
 
-    /// Withdraws the candidate from the election. This releases the lock if it is held, and
-    /// otherwise cancels the pending acquisition.
-    pub(super) fn end(&self) {
+    /// Withdraws the candidate from the election. This signals its term if it has one, and otherwise
+    /// cancels the pending acquisition.
+    pub(super) fn resign(&self) {
+        if self.is_inherited() {
+            return;
+        }
         let mut state = self.state();
-        let stage = mem::replace(&mut state.stage, Stage::Ended);
+        if matches!(state.stage, Stage::Ended(_)) {
+            return;
+        }
+        let stage = mem::replace(&mut state.stage, Stage::Ended(AcquireError::Resigned));
         let waiters = mem::take(&mut state.waiters);
         drop(state);
-        drop(waiters);
-        // The holder of the term can see the loss, and resign, before the campaign has advanced.
-        if let Stage::Leading(guard, _, term) = stage
-            && guard.lost_signal().is_lost()
-        {
-            term.keep(*guard);
+        if let Stage::Leading(_, term) = stage {
+            term.guard.held().signal(LostReason::Released);
         }
+        waiters.into_iter().for_each(|promise| promise.complete(Err(AcquireError::Resigned)));
+    }
+
+    /// Returns `true` in a forked child, where the state's mutex may be locked for good.
+    fn is_inherited(&self) -> bool {
+        self.request.locker.is_inherited()
     }
 
     pub(super) fn term(&self) -> Option<Term> {
-        self.state().stage.term()
+        if self.is_inherited() { None } else { self.state().stage.term() }
     }
 
     /// Returns a handle on which the caller can wait for this candidate to be elected. If the
     /// candidate already leads, the handle yields the current term at once. Otherwise it yields the
-    /// result of the next acquisition that finishes, or no result if the campaign ends first.
+    /// result of the next acquisition that finishes, or the error that has ended the campaign.
     pub(super) fn outcome(&self) -> Arc<Completion<Outcome>> {
         let (promise, completion) = Promise::new();
+        if self.is_inherited() {
+            promise.complete(Err(AcquireError::Closed));
+            return completion;
+        }
         let mut state = self.state();
-        match state.stage.term() {
-            Some(term) => promise.complete(Ok(term)),
-            // Dropping the promise signals to the caller that there will be no outcome.
-            None if matches!(state.stage, Stage::Ended) => {}
-            None => {
+        match (state.stage.term(), &state.stage) {
+            (Some(term), _) => promise.complete(Ok(term)),
+            (None, Stage::Ended(error)) => promise.complete(Err(error.clone())),
+            (None, _) => {
                 let all = mem::take(&mut state.waiters).into_iter().chain([promise]);
                 let (awaited, abandoned): (_, Vec<_>) = all.partition(Promise::is_awaited);
                 state.waiters = awaited;
@@ -132,16 +144,14 @@ impl Campaign {
                 let result = ready!(acquire.poll_unchecked(context));
                 self.handle_result(state, result);
             }
-            Stage::Leading(_, lost, _) => {
+            Stage::Leading(lost, _) => {
                 ready!(Pin::new(lost).poll(context));
-                let lost = mem::replace(&mut state.stage, Stage::Restarting);
+                let ended = mem::replace(&mut state.stage, Stage::Restarting);
                 drop(state);
-                if let Stage::Leading(guard, _, term) = lost {
-                    term.keep(*guard);
-                }
+                drop(ended);
                 self.acquire(Duration::ZERO);
             }
-            Stage::Restarting | Stage::Ended => return Poll::Pending,
+            Stage::Restarting | Stage::Ended(_) => return Poll::Pending,
         }
         Poll::Ready(())
     }
@@ -156,11 +166,12 @@ impl Campaign {
         let watch = result.as_ref().ok().map(LockGuard::deferred_watch);
         let (stage, outcome) = match result {
             Ok(guard) => {
-                let term = Term::from_guard(&guard);
-                let lost = guard.lost_signal().lost();
-                (Stage::Leading(Box::new(guard), lost, term.clone()), Ok(term))
+                let term = Term::new(guard);
+                (Stage::Leading(term.lost_signal().lost(), term.clone()), Ok(term))
             }
-            Err(AcquireError::Closed) => (Stage::Ended, Err(AcquireError::Closed)),
+            Err(AcquireError::Closed) => {
+                (Stage::Ended(AcquireError::Closed), Err(AcquireError::Closed))
+            }
             Err(error) => (Stage::Restarting, Err(error)),
         };
         let should_retry = matches!(stage, Stage::Restarting);
@@ -198,7 +209,9 @@ impl Campaign {
 impl Stage {
     fn term(&self) -> Option<Term> {
         match self {
-            Self::Leading(guard, _, term) if guard.is_valid() => Some(term.clone()),
+            Self::Leading(_, term) if term.guard.held().news().signal.is_none() => {
+                Some(term.clone())
+            }
             _ => None,
         }
     }

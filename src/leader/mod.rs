@@ -1,23 +1,19 @@
 //! Leader election, in which the process that holds a kept-alive lock is the leader.
 
 mod campaign;
+mod run;
+mod term;
 
-use std::{
-    future::poll_fn,
-    panic::AssertUnwindSafe,
-    sync::{Arc, OnceLock},
-    task::Poll,
-    time::Duration,
-};
+use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use self::campaign::Campaign;
+pub use self::term::Term;
 use crate::{
     driver::clock,
-    error::{AcquireError, InvalidRequest, LostReason},
+    error::{AcquireError, InvalidRequest},
     lock_request::LockRequest,
-    locker::{LockGuard, Locker, LostSignal},
+    locker::Locker,
     redlock::kind::LockKind,
-    types::FencingToken,
 };
 
 /// A candidate in a leader election.
@@ -26,9 +22,10 @@ use crate::{
 /// time. The candidate waits for the lock, keeps it alive, and campaigns again whenever it loses
 /// the lock. The locker does this in the background, so you do not have to poll the candidate.
 ///
-/// Dropping the `Leader` resigns, and another candidate normally takes over a few round trips
-/// later. If the process is about to exit, call [`Locker::flush`] to wait until the nodes have
-/// received the release.
+/// [`run`](Self::run) and [`run_blocking`](Self::run_blocking) do the leader's work in each [`Term`].
+///
+/// Dropping the `Leader` [resigns](Self::resign). If the process is about to exit, call
+/// [`Locker::flush`] to wait until the nodes have received the release.
 ///
 /// # Takeover time
 ///
@@ -38,8 +35,9 @@ use crate::{
 /// If the nodes do not send [notifications](crate::Builder::tracking), add one
 /// [`retry`](crate::LockRequest::retry) delay.
 ///
-/// A leader that is cut off from the nodes stops being the leader before another candidate is
-/// elected. If its lock is deleted, its [`Term`] keeps the other candidates out while the work stops.
+/// A leader that is cut off from the nodes stops being the leader one [stop
+/// time](crate::manual::lock_types#time-to-stop) before another candidate can be elected. If its lock
+/// is deleted, its [`Term`] keeps the other candidates out while the work stops.
 ///
 /// # Finding the leader
 ///
@@ -68,37 +66,12 @@ use crate::{
 /// let bob = bob.lock("scheduler").ttl(Duration::from_secs(5)).campaign()?;
 /// assert!(ann.is_leader() && !bob.is_leader());
 ///
-/// drop(ann);
-/// let second = bob.elected(timeout)?;
+/// ann.resign();
 /// assert!(first.lost_signal().is_lost());
-/// assert!(second.fencing_token() > first.fencing_token());
+/// let old_token = first.fencing_token();
+/// drop(first); // The work has stopped.
+/// assert!(bob.elected(timeout)?.fencing_token() > old_token);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-///
-/// A task that does its work only while it is the leader. An error such as a refused login does not
-/// end the campaign, so the task reports it and waits again.
-///
-/// ```
-/// # async fn schedule(_: quorlock::FencingToken) {}
-/// use quorlock::{AcquireError, Locker};
-///
-/// async fn lead(locker: Locker) -> Result<(), Box<dyn std::error::Error>> {
-///     let leader = locker.lock("scheduler").campaign()?;
-///     loop {
-///         let term = match leader.elected_async().await {
-///             Ok(term) => term,
-///             Err(error @ AcquireError::Closed) => return Err(error.into()),
-///             Err(error) => {
-///                 eprintln!("cannot campaign: {error}"); // The candidate retries after a second.
-///                 continue;
-///             }
-///         };
-///         match term.lost_signal().run(schedule(term.fencing_token())).await {
-///             Ok(()) => return Ok(()), // Dropping `leader` resigns.
-///             Err(reason) => eprintln!("lost leadership: {reason}"),
-///         }
-///     }
-/// }
 /// ```
 #[doc(alias("election", "Candidate"))]
 #[derive(Debug)]
@@ -163,6 +136,7 @@ impl Leader {
     ///   rejected credentials, rule out a quorum. The candidate stays in the election, and tries
     ///   again after a second.
     /// - [`AcquireError::Closed`] if the locker is closed, which withdraws the candidate.
+    /// - [`AcquireError::Resigned`] after [`resign`](Self::resign).
     ///
     /// # Blocking
     ///
@@ -179,7 +153,7 @@ impl Leader {
                     Poll::Ready(outcome) => outcome.unwrap_or(Err(AcquireError::Closed)),
                 }
             })?;
-            if !term.lost.is_lost() {
+            if !term.lost_signal().is_lost() {
                 return Ok(term);
             }
         }
@@ -197,59 +171,27 @@ impl Leader {
             let outcome = self.campaign.outcome();
             let polled = poll_fn(|context| outcome.poll(context)).await;
             let term = polled.unwrap_or(Err(AcquireError::Closed))?;
-            if !term.lost.is_lost() {
+            if !term.lost_signal().is_lost() {
                 return Ok(term);
             }
         }
+    }
+
+    /// Withdraws this candidate from the election for good, and returns at once.
+    ///
+    /// If the candidate leads, its term's signal fires with [`LostReason::Released`]. The lock is
+    /// released when the last clone of that [`Term`] is dropped, and another candidate normally takes
+    /// over a few round trips later. To stand again, start a new [campaign](LockRequest::campaign).
+    ///
+    /// [`LostReason::Released`]: crate::LostReason::Released
+    #[doc(alias = "step_down")]
+    pub fn resign(&self) {
+        self.campaign.resign();
     }
 }
 
 impl Drop for Leader {
     fn drop(&mut self) {
-        self.campaign.end();
-    }
-}
-
-/// One uninterrupted period of leadership.
-///
-/// Returned by [`Leader::elected`] and [`Leader::term`]. Like a [`LockGuard`], a term that is lost
-/// early keeps every candidate out until its last validity ends, or it and its clones are dropped.
-/// Keep it until its work has stopped, and drop it before you wait for the next one. Resigning or
-/// dropping the [`Leader`] frees the lock at once, so stop the work first.
-#[derive(Clone, Debug)]
-pub struct Term {
-    fencing_token: FencingToken,
-    lost: LostSignal,
-    /// The lock's guard, once it is lost. It is only ever dropped, so no panic can expose its state.
-    guard: Arc<AssertUnwindSafe<OnceLock<LockGuard>>>,
-}
-
-impl Term {
-    fn from_guard(guard: &LockGuard) -> Self {
-        let fencing_token = guard.fencing_token().expect("campaigns always enable fencing");
-        Self { fencing_token, lost: guard.lost_signal(), guard: Arc::default() }
-    }
-
-    /// Keeps the lost `guard` until the last clone of this term is dropped.
-    fn keep(self, guard: LockGuard) {
-        // An expired lock keeps nobody out, so its remaining keys are released at once.
-        if self.lost.reason() != Some(LostReason::Expired) {
-            self.guard.get_or_init(|| guard);
-        }
-    }
-
-    /// Returns the fencing token of this term of leadership. A store can use the token to reject
-    /// writes from former leaders.
-    ///
-    /// The token is higher than those of all earlier terms, unless the request chose
-    /// [`Fencing::OneRoundTrip`](crate::Fencing::OneRoundTrip). In that mode, if two candidates
-    /// request the lock concurrently, the one that leads first may get the higher token.
-    pub fn fencing_token(&self) -> FencingToken {
-        self.fencing_token
-    }
-
-    /// Returns a signal that fires when this term of leadership ends.
-    pub fn lost_signal(&self) -> LostSignal {
-        self.lost.clone()
+        self.resign();
     }
 }

@@ -13,7 +13,7 @@ use crate::{
         lease::Ownership,
     },
     telemetry::{LockTelemetry, OperationSpan},
-    types::{FencingToken, Time, Token},
+    types::{FencingToken, Time, Token, Ttl},
 };
 
 /// A guard for a lock held through a [`LocalLocker`](crate::LocalLocker). Dropping it releases the
@@ -63,10 +63,19 @@ impl LocalGuard {
 
     /// Returns how much longer the lock can be relied on.
     ///
-    /// The validity is `ttl - elapsed - drift`, or zero if the lock has expired. Each call computes
-    /// it from the local clock, without contacting the nodes.
+    /// The validity is `ttl - elapsed - drift`, or zero if the lock has expired, and in a forked
+    /// child. Each call computes it from the local clock, without contacting the nodes.
     #[doc(alias = "remaining")]
     pub fn validity(&self) -> Duration {
+        if self.is_inherited() { Duration::ZERO } else { self.own_validity() }
+    }
+
+    fn is_inherited(&self) -> bool {
+        self.shared.driver.try_borrow().is_ok_and(|driver| driver.is_inherited())
+    }
+
+    /// Returns the validity for a caller that has ruled out a `fork`, which takes a system call.
+    pub(super) fn own_validity(&self) -> Duration {
         // Another guard with the same token may have released the lock. The driver is borrowed only
         // during a call on the locker.
         if let Ok(mut driver) = self.shared.driver.try_borrow_mut() {
@@ -146,7 +155,7 @@ impl LocalGuard {
     fn run_extension(&self, ttl: Duration, downgrade: bool) -> Result<Duration, ExtendError> {
         let config = &self.shared.config;
         let ttl = config.parse_ttl(ttl).map_err(ExtendError::InvalidRequest)?;
-        if !self.is_valid() {
+        if self.own_validity().is_zero() {
             return Err(ExtendError::Expired);
         }
         let mut driver = self.shared.driver.borrow_mut();
@@ -169,7 +178,7 @@ impl LocalGuard {
         self.valid_until.set(driver.engine().valid_until(self.state.lease));
         match event {
             Event::Extended { result, .. } => {
-                delivery::extension_result(result, self.validity(), || LostReason::Expired)
+                delivery::extension_result(result, self.own_validity(), || LostReason::Expired)
             }
             _ => Err(ExtendError::Closed),
         }
@@ -180,9 +189,10 @@ impl LocalGuard {
     ///
     /// Use this for a scheduled job that must run once per tick on machines whose clocks differ.
     ///
-    /// An early release then sets the keys to expire at the end of `hold` instead of deleting them.
-    /// The release does not wait for the expiry, and the process may exit. This method does not
-    /// extend the lock while it is held, and has no effect on a lock that was lost.
+    /// The call makes the keys last until the end of `hold`, so the minimum also applies if the
+    /// process exits or crashes without a release. An early release sets the keys to expire then
+    /// instead of deleting them, and does not wait for that. This method does not extend the guard's
+    /// validity, and has no effect on a lock that was lost.
     ///
     /// If this locker has two guards with the same token, the first release ends both. Without a
     /// minimum, it deletes the keys. Otherwise the longer minimum applies once both guards are
@@ -195,6 +205,11 @@ impl LocalGuard {
     ///
     /// Returns [`InvalidRequest::AtLeast`] if `hold` exceeds 31 days.
     ///
+    /// # Blocking
+    ///
+    /// Blocks like [`extend`](Self::extend) if the new or the previous minimum outlasts the lock's
+    /// validity.
+    ///
     /// # Examples
     ///
     /// ```
@@ -203,7 +218,7 @@ impl LocalGuard {
     /// use std::time::Duration;
     /// use quorlock::LocalLocker;
     ///
-    /// let locker = LocalLocker::connect(urls)?;
+    /// let locker = LocalLocker::builder().nodes(urls).ttl(Duration::from_mins(1)).connect_local()?;
     /// let mut guard = locker.lock("report").try_acquire()?;
     /// guard.at_least(Duration::from_secs(30))?;
     /// drop(guard);
@@ -212,8 +227,22 @@ impl LocalGuard {
     /// ```
     #[doc(alias("min_hold", "lock_at_least_for"))]
     pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
-        self.state.min_hold = self.shared.config.parse_at_least(hold)?;
+        let min_hold = self.shared.config.parse_at_least(hold)?;
+        self.write_min_hold(min_hold);
         Ok(())
+    }
+
+    /// Replaces the minimum hold, and waits until the nodes have it.
+    fn write_min_hold(&mut self, min_hold: Option<Ttl>) {
+        if mem::replace(&mut self.state.min_hold, min_hold) == min_hold || self.is_inherited() {
+            return;
+        }
+        let own = self.state.lease;
+        let mut driver = self.shared.driver.borrow_mut();
+        driver.resume();
+        if driver.engine().write_min_hold(clock::now(), own, min_hold) {
+            driver.run(|event| matches!(event, Event::Extended { lease, .. } if *lease == own));
+        }
     }
 
     /// Releases the lock and waits for a quorum to confirm it.
@@ -295,6 +324,7 @@ impl LocalGuard {
     /// lost keys back, so it always returns its token.
     #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
+        self.write_min_hold(None);
         self.state.released = true;
         self.report_release();
         let mut driver = self.shared.driver.borrow_mut();
@@ -357,9 +387,10 @@ impl LocalGuard {
     /// already ended. This can be the first time that the expiry is noticed, because a
     /// `LocalLocker` has no background thread that watches its locks.
     fn report_release(&self) {
-        self.report_end(
-            || if self.is_valid() { LostReason::Released } else { LostReason::Expired },
-        );
+        self.report_end(|| match self.own_validity() {
+            Duration::ZERO => LostReason::Expired,
+            _ => LostReason::Released,
+        });
     }
 
     /// Queues the release and writes as much of it as the sockets accept without blocking.

@@ -20,8 +20,9 @@ use crate::{
 /// A single-threaded client whose locks are fixed leases.
 ///
 /// **A `LocalLocker` has no thread, so it neither extends nor watches its locks.** Each expires with
-/// its TTL unless you call [`LocalGuard::extend`], even while its guard exists. Most programs should
-/// use a [`Locker`](crate::Locker).
+/// its TTL unless you call [`LocalGuard::extend`], even while its guard exists. Each request
+/// therefore needs a TTL, [its own](LockRequest::ttl) or the [builder's](Builder::ttl). Most programs
+/// should use a [`Locker`](crate::Locker).
 ///
 /// It performs its I/O on the calling thread, so it has the lowest latency. It uses one connection
 /// per node, or more for a Sentinel or cluster node, and can hold any number of locks. Neither the
@@ -35,8 +36,8 @@ use crate::{
 /// If the network loses the release of a dropped guard, the next call makes TCP resend it. Without
 /// one, that takes about 200 ms. [`LocalGuard::release`] recovers within milliseconds.
 ///
-/// After a `fork`, the child's copy of the locker is closed: acquiring fails, and dropping a guard
-/// does nothing.
+/// After a `fork`, the child's copy of the locker is closed: acquiring fails, its guards are invalid,
+/// and dropping them does nothing.
 ///
 /// # Shutdown
 ///
@@ -53,8 +54,8 @@ use crate::{
 /// # let urls = servers.patient_urls();
 /// use quorlock::LocalLocker;
 ///
-/// let locker = LocalLocker::connect(urls)?;
-/// let guard = locker.lock("orders/42").ttl(Duration::from_secs(10)).try_acquire()?;
+/// let locker = LocalLocker::builder().nodes(urls).ttl(Duration::from_mins(1)).connect_local()?;
+/// let guard = locker.lock("orders/42").try_acquire()?;
 /// assert!(guard.is_valid());
 ///
 /// // A second request fails while the lock is held.
@@ -108,9 +109,10 @@ impl LocalLocker {
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
     /// # let urls = servers.patient_urls();
+    /// use std::time::Duration;
     /// use quorlock::LocalLocker;
     ///
-    /// let locker = LocalLocker::connect(urls)?;
+    /// let locker = LocalLocker::builder().nodes(urls).ttl(Duration::from_mins(1)).connect_local()?;
     /// let both = locker.lock_all(["accounts/1", "accounts/2"]).try_acquire()?;
     /// assert!(locker.lock("accounts/2").try_acquire().unwrap_err().is_contended());
     /// both.release()?;
@@ -133,9 +135,10 @@ impl LocalLocker {
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
     /// # let urls = servers.patient_urls();
+    /// use std::time::Duration;
     /// use quorlock::LocalLocker;
     ///
-    /// let locker = LocalLocker::connect(urls)?;
+    /// let locker = LocalLocker::builder().nodes(urls).ttl(Duration::from_mins(1)).connect_local()?;
     /// let one = locker.semaphore("mailer", 2).try_acquire()?;
     /// let other = locker.semaphore("mailer", 2).try_acquire()?;
     /// assert!(locker.semaphore("mailer", 2).try_acquire().unwrap_err().is_contended());
@@ -160,9 +163,10 @@ impl LocalLocker {
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
     /// # let urls = servers.patient_urls();
+    /// use std::time::Duration;
     /// use quorlock::LocalLocker;
     ///
-    /// let locker = LocalLocker::connect(urls)?;
+    /// let locker = LocalLocker::builder().nodes(urls).ttl(Duration::from_mins(1)).connect_local()?;
     /// let one = locker.slots("gpu", 2).try_acquire()?;
     /// let other = locker.slots("gpu", 2).try_acquire()?;
     /// assert_eq!(one.slot().zip(other.slot()).map(|(one, other)| one + other), Some(1));
@@ -365,6 +369,8 @@ impl Drop for Shared {
         }
         if driver.engine().has_pending_release() {
             driver.resume();
+            // Closing a socket with unread input resets it, and the server would drop the release.
+            driver.run_once(Some(clock::now()));
         }
         let deadline = clock::now().after(self.config.linger);
         driver.expedite_releases(clock::now(), deadline);

@@ -3,7 +3,7 @@
 use super::{LocalLocker, guard::LocalGuard};
 use crate::{
     driver::clock,
-    error::AcquireError,
+    error::{AcquireError, InvalidRequest},
     lock_request::{LockRequest, delivery},
     redlock::{engine::Event, request::Spec},
     telemetry::LockTelemetry,
@@ -33,8 +33,7 @@ impl LockRequest<'_, LocalLocker> {
     /// have a backlog of unanswered commands, the attempt is queued until that backlog shrinks.
     #[doc(alias = "try_lock")]
     pub fn try_acquire(self) -> Result<LocalGuard, AcquireError> {
-        let spec = self.single_attempt_spec(&self.locker.shared.config);
-        self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)
+        self.run(self.single_attempt_spec(&self.locker.shared.config))
     }
 
     /// Acquires the lock, waiting until it is free or the [timeout](Self::timeout) expires.
@@ -62,8 +61,7 @@ impl LockRequest<'_, LocalLocker> {
     ///
     /// Blocks until the lock is acquired or the request fails.
     pub fn acquire(self) -> Result<LocalGuard, AcquireError> {
-        let spec = self.waiting_spec(&self.locker.shared.config, clock::now());
-        self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)
+        self.run(self.waiting_spec(&self.locker.shared.config, clock::now()))
     }
 
     /// Takes over a lock that another process acquired and passed on with
@@ -84,8 +82,16 @@ impl LockRequest<'_, LocalLocker> {
     /// Blocks like [`try_acquire`](Self::try_acquire), normally for one round trip to the fastest
     /// quorum.
     pub fn adopt(self, token: &Token) -> Result<LocalGuard, AcquireError> {
-        let spec = self.adoption_spec(&self.locker.shared.config, token);
-        self.locker.acquire(spec.map_err(AcquireError::InvalidRequest)?)
+        self.run(self.adoption_spec(&self.locker.shared.config, token))
+    }
+
+    /// Runs this request, whose validation has given `spec`.
+    fn run(&self, spec: Result<Spec<'_>, InvalidRequest>) -> Result<LocalGuard, AcquireError> {
+        let spec = spec.map_err(AcquireError::InvalidRequest)?;
+        if self.ttl.is_none() && !self.locker.shared.config.has_explicit_ttl {
+            return Err(AcquireError::InvalidRequest(InvalidRequest::NoTtl));
+        }
+        self.locker.acquire(spec)
     }
 }
 
@@ -95,7 +101,7 @@ impl LocalLocker {
     fn acquire(&self, spec: Spec<'_>) -> Result<LocalGuard, AcquireError> {
         loop {
             let guard = self.run_request(spec)?;
-            if delivery::is_acceptable(&spec, guard.validity()) {
+            if delivery::is_acceptable(&spec, guard.own_validity()) {
                 return Ok(guard);
             }
             let attempt = Box::new(guard.attempt().clone());

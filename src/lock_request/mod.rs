@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) use self::guard_state::GuardState;
 use crate::{
-    config::{Config, NodeConfig, RetryPolicy, Upkeep},
+    config::{Config, KeepAlive, NodeConfig, RetryPolicy, Upkeep},
     error::{InvalidRequest, RESOURCE_LEN_MAX},
     redlock::{
         engine::{Question, Topic},
@@ -60,7 +60,7 @@ pub struct LockRequest<'a, L> {
     /// The total number of permits of a semaphore, or of numbered locks in a `slots` request. Zero
     /// for other kinds of lock.
     permits: u32,
-    ttl: Option<Duration>,
+    pub(crate) ttl: Option<Duration>,
     wait: Option<Wait>,
     /// The delay before the first attempt.
     delay: Duration,
@@ -176,7 +176,8 @@ impl<'a, L> LockRequest<'a, L> {
     /// Sets the TTL, after which the lock's keys expire unless the lock is extended.
     ///
     /// A [`Locker`](crate::Locker) extends the lock while its guard exists, so the TTL only limits
-    /// how long a crashed holder blocks others.
+    /// how long a crashed holder blocks others. A [`LocalLocker`](crate::LocalLocker) does not, and
+    /// needs a TTL from its request or its builder.
     ///
     /// The TTL must be between 10 ms and 24 h and exceed the [drift allowance](crate::Drift). It
     /// must not exceed [`Builder::ttl_max`](crate::Builder::ttl_max), if that is set. It is rounded
@@ -442,20 +443,32 @@ fn keep_alive_params(
         ttl,
         interval,
         allows_for_failover: keep_alive.every.is_none() && config.has_failover_window(),
+        period_max: keep_alive.reserve.map(|reserve| {
+            Ttl::round_up(ttl.validity(config.drift).saturating_sub(reserve).max(PERIOD_MIN))
+        }),
         max_hold: keep_alive.at_most,
         spreads_at_once: upkeep != Upkeep::Default,
     }))
 }
 
-/// Returns the longest outage or failover after which a lock with this `ttl` and the default
-/// keep-alive has a validity of `reserve` left.
-pub(crate) fn tolerated_outage(ttl: Duration, reserve: Duration, config: &Config) -> Duration {
-    match keep_alive_params(Upkeep::Default, Ttl::round_up(ttl), config) {
+/// Returns the longest outage or failover after which a lock with this `ttl` and `keep_alive` has a
+/// validity of `reserve` left.
+pub(crate) fn tolerated_outage(
+    ttl: Duration,
+    keep_alive: KeepAlive,
+    reserve: Duration,
+    config: &Config,
+) -> Duration {
+    match keep_alive_params(Upkeep::Requested(keep_alive), Ttl::round_up(ttl), config) {
         Ok(Some(params)) => params.tolerated_outage(reserve, config.drift),
         // The drift allowance leaves no time for an extension.
         _ => Duration::ZERO,
     }
 }
+
+/// The shortest time between extensions for the sake of a reserve. It bounds the traffic of a lock
+/// whose TTL is too short for that reserve.
+const PERIOD_MIN: Duration = Duration::from_millis(250);
 
 /// Maximum number of entries of a shared lock. Every command on the lock copies or parses all
 /// entries.
@@ -471,7 +484,7 @@ const RESOURCES_MAX: usize = 256;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Builder, KeepAlive, RestartGuard};
+    use crate::config::{Builder, RestartGuard};
 
     #[test]
     fn only_the_default_interval_on_one_node_allows_for_a_failover() {

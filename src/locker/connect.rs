@@ -43,7 +43,7 @@ impl Builder {
     /// quorum.
     ///
     /// If a server has [just started](crate::RestartGuard::AfterStart), this also waits until it may
-    /// grant locks: for at most 2 s on loopback, and otherwise for about one TTL.
+    /// grant locks: for at most 2 s if no other machine can use it, and otherwise for about one TTL.
     pub fn connect(self) -> Result<Locker, ConnectError> {
         let (locker, connecting) = Locker::begin_connect(self.parse()?)?;
         connecting.wait().map(|()| locker)

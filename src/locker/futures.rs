@@ -100,7 +100,7 @@ impl Acquire {
     pub(super) fn wait(mut self) -> Result<LockGuard, AcquireError> {
         loop {
             let guard = self.guard(self.acquisition.answer().wait())?;
-            if delivery::is_acceptable(&self.spec, guard.validity()) {
+            if delivery::is_acceptable(&self.spec, guard.held().validity()) {
                 return Ok(guard);
             }
             self.retry(guard, CallerKind::Blocking)?;
@@ -126,7 +126,7 @@ impl Acquire {
     /// request cannot wait any longer.
     #[cold]
     fn retry(&mut self, late: LockGuard, caller: CallerKind) -> Result<(), AcquireError> {
-        if late.lost_signal().reason() == Some(LostReason::Closed) {
+        if late.held().reason() == Some(LostReason::Closed) {
             return Err(AcquireError::Closed);
         }
         let attempt = Box::new(late.attempt().clone());
@@ -150,7 +150,7 @@ impl Future for Acquire {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         ready!(self.charge.poll_pay(context));
         let guard = ready!(self.poll_unchecked(context))?;
-        if delivery::is_acceptable(&self.spec, guard.validity()) {
+        if delivery::is_acceptable(&self.spec, guard.held().validity()) {
             return Poll::Ready(Ok(guard));
         }
         self.retry(guard, CallerKind::Task)?;

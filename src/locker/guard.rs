@@ -1,6 +1,6 @@
 //! The guard for a lock held through a [`Locker`](crate::Locker).
 
-use std::{fmt, future::Future, sync::Arc, time::Duration};
+use std::{fmt, future::Future, mem, sync::Arc, time::Duration};
 
 use super::{
     futures::{Extend, Release},
@@ -13,16 +13,17 @@ use crate::{
     error::{Attempt, ExtendError, InvalidRequest, LostReason, ReleaseError},
     lock_request::GuardState,
     redlock::kind::LockKind,
-    service::{CallerKind, Granted, Handle, Held, Message, Promise},
+    service::{self, CallerKind, Granted, Handle, Held, Message, MinHoldResult, Promise},
     telemetry::OperationSpan,
-    types::{FencingToken, Token},
+    types::{FencingToken, Token, Ttl},
 };
 
 /// A guard for a lock held through a [`Locker`](crate::Locker). Dropping it releases the lock.
 ///
 /// The locker [extends](crate::KeepAlive) the lock for as long as the guard exists. If the lock is
-/// [lost](Self::lost_signal) early, the guard keeps others out until it is dropped or its last
-/// validity ends, so drop it once the work has stopped. [`run`](Self::run) does all of that.
+/// lost or cannot be extended, its [signal](Self::lost_signal) tells the work to stop. The guard then
+/// keeps others out until it is dropped or its last validity ends, so drop it once the work has
+/// stopped. [`run`](Self::run) and [`run_blocking`](Self::run_blocking) do all of that.
 ///
 /// The guard can be sent and shared between threads and tasks.
 ///
@@ -66,11 +67,11 @@ impl LockGuard {
 
     /// Returns how much longer the lock can be relied on.
     ///
-    /// The validity is `ttl - elapsed - drift`, or zero if the lock has expired or been lost. Each
-    /// call computes it from the local clock, without contacting the nodes.
+    /// The validity is `ttl - elapsed - drift`, or zero if the lock has expired or been lost, and
+    /// in a forked child. Each call computes it from the local clock, without contacting the nodes.
     #[doc(alias = "remaining")]
     pub fn validity(&self) -> Duration {
-        self.held.validity()
+        if self.held.is_inherited() { Duration::ZERO } else { self.held.validity() }
     }
 
     /// Returns `true` if the lock has any [`validity`](Self::validity) left at this moment.
@@ -79,9 +80,13 @@ impl LockGuard {
         !self.validity().is_zero()
     }
 
-    /// Returns a signal that fires when the lock is lost.
+    /// Returns a signal that fires when the lock is lost or about to end.
     pub fn lost_signal(&self) -> LostSignal {
         LostSignal::new(self.held.clone())
+    }
+
+    pub(crate) fn held(&self) -> &Arc<Held> {
+        &self.held
     }
 
     /// Starts to watch for the [deletion](crate::manual::lock_types#losing-a-lock) of the lock now.
@@ -116,7 +121,8 @@ impl LockGuard {
     ///
     /// A long job can use the signal to yield early. It covers the waiters of this locker and those
     /// in the [wait queue](crate::Builder::wait_queue), but not tries or other libraries. A waiter
-    /// that is already there is reported one round trip after the first call.
+    /// that is already there is reported one round trip after the first call. The signal also fires
+    /// when the locker begins to [close](crate::Locker::close).
     ///
     /// Each watching guard sends every node three commands per resource. It repeats them after each
     /// change of the lock, at most 100 times a second. Any holder's acquire, extension or release
@@ -219,7 +225,7 @@ impl LockGuard {
     /// let locker = Locker::connect(urls)?;
     /// let guard = locker.lock("report").try_acquire()?;
     /// // A health check. Keep-alive extends the lock at least three times per TTL.
-    /// assert!(guard.extended_ago().is_none_or(|ago| ago < Duration::from_secs(5)));
+    /// assert!(guard.extended_ago().is_none_or(|ago| ago < Duration::from_secs(8)));
     /// if let Some(attempt) = guard.failed_extension() {
     ///     eprintln!("valid for another {:?}: {attempt}", guard.validity());
     /// }
@@ -234,10 +240,11 @@ impl LockGuard {
     ///
     /// Use this for a scheduled job that must run once per tick on machines whose clocks differ.
     ///
-    /// An early release then sets the keys to expire at the end of `hold` instead of deleting them.
-    /// The release does not wait for the expiry, and the process may exit. This method does not
-    /// extend the lock while it is held, and has no effect on a lock that was lost.
-    /// [`into_token`](Self::into_token) discards the minimum.
+    /// The call makes the keys last until the end of `hold`, so the minimum also applies if the
+    /// process exits or crashes without a release. An early release sets the keys to expire then
+    /// instead of deleting them, and does not wait for that. This method does not extend the guard's
+    /// validity, and has no effect on a lock that was lost. [`into_token`](Self::into_token) discards
+    /// the minimum, and so does a [`run`](Self::run) that has to cancel its work.
     ///
     /// If this locker has two guards with the same token, the first release ends both. Without a
     /// minimum, it deletes the keys. Otherwise the longer minimum applies once both guards are
@@ -254,7 +261,13 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// Returns [`InvalidRequest::AtLeast`] if `hold` exceeds 31 days.
+    /// Returns [`InvalidRequest::AtLeast`] if `hold` exceeds 31 days. It is no error if the nodes do
+    /// not reply, because later extensions and the release send the minimum again.
+    ///
+    /// # Blocking
+    ///
+    /// Blocks until the locker has sent the minimum, which typically takes microseconds. It waits for
+    /// no reply, so it suits async code. [`Locker::flush`](crate::Locker::flush) waits for the nodes.
     ///
     /// # Examples
     ///
@@ -273,6 +286,14 @@ impl LockGuard {
     /// ```
     #[doc(alias("min_hold", "lock_at_least_for"))]
     pub fn at_least(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
+        let min_hold = self.handle.config().parse_at_least(hold)?;
+        self.write_min_hold(min_hold);
+        Ok(())
+    }
+
+    /// Sets the minimum hold for a release that follows at once, and so sends it anyway.
+    #[cfg(feature = "cli")]
+    pub(crate) fn at_least_on_release(&mut self, hold: Duration) -> Result<(), InvalidRequest> {
         self.state.min_hold = self.handle.config().parse_at_least(hold)?;
         Ok(())
     }
@@ -294,7 +315,7 @@ impl LockGuard {
     ///   nodes.
     /// - [`ReleaseError::NoQuorum`] if too few nodes confirmed the release. Queued releases are
     ///   still sent, and any keys that they do not reach expire with their TTL.
-    /// - [`ReleaseError::Closed`] if the locker is closed.
+    /// - [`ReleaseError::Closed`] if the locker's event loop has failed, or in a forked child.
     ///
     /// # Blocking
     ///
@@ -341,6 +362,7 @@ impl LockGuard {
     /// which needs one round trip to get an entry that outlasts this process. It gives up on silent
     /// nodes after about a second or the node timeout, whichever is longer, and does not wait
     /// inside a waker or a tracing subscriber. The locker then writes the entry in the background.
+    /// Discarding a [minimum hold](Self::at_least) that outlasts the validity takes a round trip too.
     ///
     /// # Examples
     ///
@@ -364,9 +386,13 @@ impl LockGuard {
     /// ```
     #[doc(alias("detach", "forget", "leak"))]
     pub fn into_token(mut self) -> Token {
-        // An adoption could overtake the release of the keys that were written back.
-        if self.held.reason() == Some(LostReason::Refused) {
+        // No adopter could take over the keys that were written back, so they are released.
+        if matches!(self.held.news().end, Some(LostReason::Forced | LostReason::Refused)) {
             return Token::NONE;
+        }
+        // Only the lock's holder can lower its expiry, so that must be done before it detaches.
+        if let Some(result) = self.write_min_hold(None) {
+            result.wait();
         }
         if self.state.is_member && !callbacks::is_running() {
             self.separate();
@@ -528,19 +554,23 @@ impl LockGuard {
 
     /// Runs `work` while the lock is held, and then releases the lock.
     ///
-    /// If the lock is lost first, `work` is cancelled. This method waits for the release, but one
-    /// that the nodes do not confirm is no error: the keys then expire.
+    /// This method waits for the release, but one that the nodes do not confirm is no error: the keys
+    /// then expire.
+    ///
+    /// If the [`LostSignal`] fires first, `work` is cancelled and this method returns at once. A step
+    /// that the work has already sent, such as a query, goes on. The locker therefore keeps the key
+    /// for the [stop time](crate::manual::lock_types#time-to-stop), and releases it then.
     ///
     /// # Errors
     ///
-    /// Returns the [`LostReason`] if the lock is lost before the work finishes, or if the release
-    /// finds it gone. The `work` future is dropped, possibly after it has done part of its job. If it
+    /// Returns the [`LostReason`] if the signal fires before the work finishes, or if the release
+    /// finds the lock gone. The `work` future is dropped, possibly after it has done part of its job. If it
     /// has finished, its output is dropped. Use [fencing](crate::LockRequest::fencing) to reject
     /// such late writes.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future drops `work` or its output, and releases the lock.
+    /// Dropping the future drops `work` or its output, and then releases the lock at once.
     ///
     /// # Examples
     ///
@@ -558,20 +588,32 @@ impl LockGuard {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[doc(alias("with_lock", "using"))]
-    pub async fn run<T>(self, work: impl Future<Output = T>) -> Result<T, LostReason> {
-        let output = self.lost_signal().run(work).await;
-        confirm(output, &self.release_async().await)
+    pub fn run<T>(
+        self,
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = Result<T, LostReason>> {
+        // An `async fn` that is never polled would drop the guard before the work.
+        let in_drop_order = (work, self);
+        async move {
+            let (work, guard) = { in_drop_order };
+            let output = guard.lost_signal().run(work).await?;
+            confirm(output, &guard.release_async().await)
+        }
     }
 
     /// Calls `work` while the lock is held, and then releases the lock.
     ///
     /// This is the blocking version of [`run`](Self::run). A closure cannot be cancelled, so `work`
-    /// must check the [`LostSignal`] that it receives and stop if the lock is lost.
+    /// must check the [`LostSignal`] that it receives and stop once that fires. Even a lost lock keeps
+    /// others out until `work` returns, unless it is a fixed lease or was released by force.
+    ///
+    /// The signal can fire while the lock is still valid, and work that returns in that time keeps its
+    /// result. If the work can stop halfway, let its return value say so.
     ///
     /// # Errors
     ///
-    /// Returns the [`LostReason`] if the lock is lost before `work` returns, or if the release finds
-    /// it gone. The closure's return value is then dropped.
+    /// Returns the [`LostReason`] if the lock ends before `work` returns, or if the release finds it
+    /// gone. The closure's return value is then dropped.
     ///
     /// # Blocking
     ///
@@ -591,10 +633,49 @@ impl LockGuard {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn run_blocking<T>(self, work: impl FnOnce(LostSignal) -> T) -> Result<T, LostReason> {
-        let signal = self.lost_signal();
-        let output = work(signal.clone());
-        let output = signal.reason().map_or(Ok(output), Err);
-        confirm(output, &self.release())
+        let output = self.attend(|| work(self.lost_signal()));
+        let end = self.held.news().end;
+        let released = self.release();
+        match end {
+            Some(reason) => Err(reason),
+            None => confirm(output, &released),
+        }
+    }
+
+    /// Calls `work`, and keeps others out until it ends, even if the lock is lost.
+    pub(crate) fn attend<T>(&self, work: impl FnOnce() -> T) -> T {
+        /// Ends the attendance, also after a panic. A term's guard can outlive its work.
+        struct Attendance<'a>(&'a Held);
+
+        impl Drop for Attendance<'_> {
+            fn drop(&mut self) {
+                self.0.set_attended(false);
+            }
+        }
+
+        if self.held.is_inherited() {
+            return work();
+        }
+        let _attendance = Attendance(&self.held);
+        if self.held.set_attended(true) {
+            self.handle.send(Message::Attend { lease: self.state.lease });
+        }
+        work()
+    }
+
+    /// Replaces the minimum hold, and sends it to the nodes. Returns their result, if the caller may
+    /// wait for one.
+    fn write_min_hold(&mut self, min_hold: Option<Ttl>) -> Option<MinHoldResult> {
+        if mem::replace(&mut self.state.min_hold, min_hold) == min_hold {
+            return None;
+        }
+        self.handle.flush_at_exit();
+        let message = |sent| Message::MinHold { lease: self.state.lease, min_hold, sent };
+        if callbacks::is_running() {
+            self.handle.send(message(Promise::new().0));
+            return None;
+        }
+        self.handle.call(message)
     }
 
     /// Makes the token safe to use elsewhere, without waiting for the nodes.
@@ -661,13 +742,24 @@ impl LockGuard {
     fn mark_released(&mut self, is_awaited: bool) -> Message {
         self.handle.flush_at_exit();
         self.state.released = true;
-        self.held.end(LostReason::Released);
+        let stopped_by = self.held.end(LostReason::Released);
         let lease = Some(self.state.lease);
         let answer = is_awaited.then(|| Promise::with_target(&self.held));
         let names = self.remaining.take().unwrap_or_else(|| self.held.clone());
         let GuardState { kind, token, min_hold, .. } = self.state;
+        // A job that was cancelled must be free to run again.
+        let min_hold = min_hold.filter(|_| stopped_by.is_none());
         let is_token_known = self.held.is_token_known();
-        Message::Release { lease, kind, names, token, is_token_known, min_hold, answer }
+        Message::Release(service::Release {
+            lease,
+            kind,
+            names,
+            token,
+            is_token_known,
+            min_hold,
+            stopped_by,
+            answer,
+        })
     }
 }
 
@@ -688,13 +780,10 @@ impl fmt::Debug for LockGuard {
 }
 
 /// Returns the `output` of a guard's work, unless its release has found that the lock was lost.
-fn confirm<T>(
-    output: Result<T, LostReason>,
-    released: &Result<(), ReleaseError>,
-) -> Result<T, LostReason> {
-    match (output, released) {
-        (Ok(_), Err(ReleaseError::NotHeld(_))) => Err(LostReason::Refused),
-        (output, _) => output,
+fn confirm<T>(output: T, released: &Result<(), ReleaseError>) -> Result<T, LostReason> {
+    match released {
+        Err(ReleaseError::NotHeld(_)) => Err(LostReason::Refused),
+        _ => Ok(output),
     }
 }
 

@@ -13,19 +13,20 @@ use crate::{
     service::{Held, WakerId},
 };
 
-/// A signal that fires when a lock is lost.
+/// A signal that tells a lock's work to stop, because the lock is lost or about to end.
 ///
 /// Returned by [`LockGuard::lost_signal`](crate::LockGuard::lost_signal). The signal fires once and
 /// never resets. It fires at the first of these events:
 ///
+/// - A kept-alive lock could not be extended, and has only its [stop
+///   time](crate::manual::lock_types#time-to-stop) left. The guard is still valid.
 /// - The lock's validity ends, according to the local clock.
 /// - A quorum of nodes reports that it does not hold the lock. The guard
 ///   [watches](crate::manual::lock_types#losing-a-lock) for that.
 /// - The lock is released.
-/// - The locker is closed or fails.
+/// - The locker fails, or its time to [close](crate::Locker::close) is running out.
 ///
-/// The signal does not depend on any reply. If every node is unreachable, it fires when the
-/// validity ends.
+/// The signal does not depend on any reply, so it also fires if every node is unreachable.
 ///
 /// Clones observe the same lock and can outlive its guard.
 #[doc(alias("CancellationToken", "on_lost"))]
@@ -34,7 +35,7 @@ pub struct LostSignal {
     held: Arc<Held>,
 }
 
-/// A future that completes when a lock is lost.
+/// A future that completes when a [`LostSignal`] fires.
 ///
 /// Returned by [`LostSignal::lost`].
 #[derive(Debug)]
@@ -50,37 +51,41 @@ impl LostSignal {
         Self { held }
     }
 
-    /// Returns `true` if the lock has been lost.
+    /// Returns `true` if the signal has fired.
     pub fn is_lost(&self) -> bool {
         self.reason().is_some()
     }
 
-    /// Returns the reason why the lock was lost, or `None` if it is still held.
+    /// Returns the reason why the signal has fired, or `None` if the work can go on.
     pub fn reason(&self) -> Option<LostReason> {
-        self.held.reason()
+        self.held.news().signal.map(|reason| self.held.signal(reason))
     }
 
-    /// Waits until the lock is lost, and returns the reason.
+    /// Waits until the signal fires, and returns the reason.
     ///
     /// # Blocking
     ///
     /// Blocks the current thread without a timeout.
     pub fn wait(&self) -> LostReason {
-        self.held.wait(None, |news| news.lost).expect("the wait has no deadline")
+        self.wait_for(None).expect("the wait has no deadline")
     }
 
-    /// Waits until the lock is lost or `deadline` passes.
+    /// Waits until the signal fires or `deadline` passes.
     ///
-    /// Returns the reason for the loss, or `None` if the lock is still held at the deadline.
+    /// Returns the reason, or `None` if the signal has not fired by the deadline.
     ///
     /// # Blocking
     ///
     /// Blocks the current thread until `deadline` at the latest.
     pub fn wait_until(&self, deadline: Instant) -> Option<LostReason> {
-        self.held.wait(Some(deadline), |news| news.lost)
+        self.wait_for(Some(deadline))
     }
 
-    /// Returns a future that completes when the lock is lost.
+    fn wait_for(&self, deadline: Option<Instant>) -> Option<LostReason> {
+        self.held.wait(deadline, |news| news.signal).map(|reason| self.held.signal(reason))
+    }
+
+    /// Returns a future that completes when the signal fires.
     ///
     /// The future works on any executor.
     ///
@@ -91,14 +96,15 @@ impl LostSignal {
         Lost { held: self.held.clone(), waker: None }
     }
 
-    /// Runs `work` until it finishes or the lock is lost.
+    /// Runs `work` until it finishes or the signal fires.
     ///
-    /// Unlike [`LockGuard::run`](crate::LockGuard::run), this does not release the lock.
+    /// Unlike [`LockGuard::run`](crate::LockGuard::run), this does not release the lock. If the
+    /// signal cancels the work, a later release still leaves the key for the rest of the stop time.
     ///
     /// # Errors
     ///
-    /// Returns the [`LostReason`] if the lock is lost before the work finishes. The `work` future
-    /// or its output is then dropped.
+    /// Returns the [`LostReason`] if the signal cancels the work, or the lock has ended when the work
+    /// finishes. The `work` future or its output is then dropped.
     ///
     /// # Cancel safety
     ///
@@ -106,13 +112,25 @@ impl LostSignal {
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, LostReason> {
         let mut lost = self.lost();
         let mut work = pin!(work);
+        let mut has_started = false;
         let output = poll_fn(|context| match Pin::new(&mut lost).poll(context) {
             Poll::Ready(reason) => Poll::Ready(Err(reason)),
-            Poll::Pending => work.as_mut().poll(context).map(Ok),
+            Poll::Pending => {
+                has_started = true;
+                work.as_mut().poll(context).map(Ok)
+            }
         })
-        .await?;
-        // The work may have finished after the lock was lost.
-        self.reason().map_or(Ok(output), Err)
+        .await;
+        match output {
+            // The work may have finished after the lock was lost.
+            Ok(output) => self.held.reason().map_or(Ok(output), Err),
+            Err(reason) => {
+                if has_started {
+                    self.held.record_cancellation();
+                }
+                Err(reason)
+            }
+        }
     }
 }
 
@@ -121,7 +139,7 @@ impl Future for Lost {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<LostReason> {
         let Self { held, waker } = self.get_mut();
-        held.poll(waker, context, |news| news.lost)
+        held.poll(waker, context, |news| news.signal).map(|reason| held.signal(reason))
     }
 }
 
@@ -142,7 +160,7 @@ mod tests {
         time::Duration,
     };
 
-    use crate::{Locker, LostReason, driver::clock::SUSPENDED_SECS, testing::Server};
+    use crate::{Locker, LostReason, driver::clock::SUSPENDED_SECS, testing::Servers};
 
     /// This test reruns itself in a child process, because simulating a system suspend moves the
     /// clock for every test in the process.
@@ -157,8 +175,8 @@ mod tests {
             assert!(output.status.success() && text.contains("1 passed"), "{text}");
             return;
         }
-        let server = Server::start().unwrap();
-        let locker = Locker::connect([server.tcp_url()]).unwrap();
+        let servers = Servers::start(1).unwrap();
+        let locker = Locker::connect(servers.tcp_urls()).unwrap();
         let hour = Duration::from_secs(3600);
         let guard = locker.lock("r").ttl(hour).try_acquire().unwrap();
         let (sender, receiver) = channel();

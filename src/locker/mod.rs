@@ -43,8 +43,8 @@ use crate::{
 /// For more throughput than one group of servers provides, use
 /// [`ShardedLocker`](crate::ShardedLocker).
 ///
-/// After a `fork`, the child's copy of the locker is closed: acquiring fails, and dropping a guard
-/// does nothing.
+/// After a `fork`, the child's copy of the locker is closed: acquiring fails, its guards are invalid,
+/// and dropping them does nothing.
 ///
 /// # Shutdown
 ///
@@ -253,11 +253,13 @@ impl Locker {
         LockRequest::slots(self.clone(), &name.into(), slots)
     }
 
-    /// Closes the locker and all its clones, and waits for its guards and their releases.
+    /// Closes the locker and all its clones, and waits for their work to finish.
     ///
-    /// Every pending request fails, and every guard's [`LostSignal`] fires. The locks are no longer
-    /// extended, but each keeps others out until its guard is dropped or its validity ends. Drop
-    /// your own guards before this call.
+    /// Pending and new requests fail, each [`Leader`](crate::Leader) resigns, and each guard's
+    /// [`WantedSignal`] fires. The locks are still extended. A guard that remains gets its
+    /// [`LostSignal`] one [stop time](crate::manual::lock_types#time-to-stop) before `timeout`, but
+    /// not in the first half of it. Work that finishes keeps its result. Drop your own guards and
+    /// terms before this call, or it waits for the whole timeout.
     ///
     /// A release is confirmed once a quorum of nodes is known not to have the lock, or the lock's
     /// TTL has passed since the release. The other nodes are waited for while they work. One that
@@ -271,8 +273,8 @@ impl Locker {
     ///
     /// # Errors
     ///
-    /// - [`CloseError::InUse`] if guards remain after `timeout` or their validity. Their keys expire
-    ///   with their TTL.
+    /// - [`CloseError::InUse`] if guards remain after `timeout`, or after their locks have expired.
+    ///   Each keeps its lock, and releases it when it is dropped. Call `close` again to wait for that.
     /// - [`CloseError::Unconfirmed`] if some releases are still unconfirmed after `timeout`. They
     ///   may or may not have reached the nodes. Any remaining keys expire with their TTL.
     /// - [`CloseError::Closed`] if the locker was already closed or its event loop has failed.
@@ -313,7 +315,7 @@ impl Locker {
     ///
     /// This covers all releases so far, including those of guards dropped on other threads and of
     /// cancelled acquisitions. It also empties the [lease cache](Builder::lease_cache), and waits
-    /// for slow nodes to apply a shorter TTL to a held lock. The locker stays open.
+    /// for the nodes to apply a minimum hold or a shorter TTL to a held lock. The locker stays open.
     ///
     /// Call this before the process exits if the locker is never dropped, for example because it is
     /// in a `static`. Returns 0 if the locker is closed, because [`close`](Self::close) has already
@@ -444,11 +446,28 @@ impl Locker {
         self.handle.request(Message::Panic, &Completion::<()>::default(), CallerKind::Blocking);
     }
 
-    /// Returns the longest outage or failover after which a lock with this `ttl` and the default
-    /// keep-alive has a validity of `reserve` left. It is for the advice of `quorlock run`.
+    /// Returns the longest outage or failover after which a lock with this `ttl` and `keep_alive` has
+    /// a validity of `reserve` left. It is for the advice of `quorlock run`.
     #[cfg(feature = "cli")]
-    pub(crate) fn tolerated_outage(&self, ttl: Duration, reserve: Duration) -> Duration {
-        crate::lock_request::tolerated_outage(ttl, reserve, self.handle.config())
+    pub(crate) fn tolerated_outage(
+        &self,
+        ttl: Duration,
+        keep_alive: crate::KeepAlive,
+        reserve: Duration,
+    ) -> Duration {
+        crate::lock_request::tolerated_outage(ttl, keep_alive, reserve, self.handle.config())
+    }
+
+    /// Tells the holder with `token` that its lock on `resource` is about to be released by force.
+    /// It has `ttl` to notice.
+    #[cfg(feature = "cli")]
+    pub(crate) fn record_force(&self, resource: &[u8], token: crate::Token, ttl: Duration) {
+        self.handle.send(Message::RecordForce { resource: resource.into(), token, ttl });
+    }
+
+    /// Returns `true` if this locker was inherited across `fork`.
+    pub(crate) fn is_inherited(&self) -> bool {
+        self.handle.is_inherited()
     }
 
     /// Returns the locker's configuration, including any credentials set since it connected.

@@ -12,7 +12,7 @@ use crate::{
     driver::clock,
     error::{AcquireError, ReleaseError},
     lock_request::LockRequest,
-    service::{CallerKind, Held, Message, Promise},
+    service::{self, CallerKind, Held, Message, Promise},
     telemetry::OperationSpan,
     types::Token,
 };
@@ -163,7 +163,8 @@ impl LockRequest<'_, Locker> {
     ///
     /// # Errors
     ///
-    /// - [`AcquireError::NotHeld`] if the token does not hold the lock on a quorum of nodes.
+    /// - [`AcquireError::NotHeld`] if the token does not hold the lock on a quorum of nodes. The
+    ///   keys that a lost guard has written back do not count.
     /// - [`AcquireError::NoQuorum`] if too many nodes did not reply or could not vote.
     /// - [`AcquireError::Expired`] if the lock came too late to leave enough validity.
     /// - [`AcquireError::InvalidRequest`] if the request is invalid. Nothing is sent.
@@ -206,8 +207,8 @@ impl LockRequest<'_, Locker> {
     ///
     /// If a guard of this locker holds that lock, it ends with
     /// [`LostReason::Released`](crate::LostReason::Released) before the release is sent. A guard of
-    /// another locker treats the release as a deletion: it is lost, and keeps others out until it is
-    /// dropped or its validity ends.
+    /// another locker treats the release as a deletion: it is lost, and
+    /// [keeps others out](crate::manual::lock_types#losing-a-lock) while its work stops.
     ///
     /// # Errors
     ///
@@ -265,15 +266,16 @@ impl LockRequest<'_, Locker> {
         let answer = Promise::with_target(&held);
         match self.release_kind(handle.config()) {
             Ok(kind) => {
-                let message = Message::Release {
+                let message = Message::Release(service::Release {
                     lease: None,
                     kind,
                     names: held.clone(),
                     token: *token,
                     is_token_known: true,
                     min_hold: None,
+                    stopped_by: None,
                     answer: Some(answer),
-                };
+                });
                 handle.request(message, held.released(), caller);
             }
             Err(invalid) => answer.complete(Err(ReleaseError::InvalidRequest(invalid.into()))),

@@ -10,7 +10,8 @@ use std::{
 
 use crate::service::{Held, News, WakerId};
 
-/// A signal that fires when another request waits for a lock.
+/// A signal that fires when another request waits for a lock, or its locker begins to
+/// [close](crate::Locker::close).
 ///
 /// Returned by [`LockGuard::wanted`](crate::LockGuard::wanted). The signal fires once, and does not
 /// reset if the waiter gives up. Awaiting it is the async version of [`wait`](Self::wait).
@@ -90,5 +91,5 @@ impl Drop for Wanted {
 }
 
 fn outcome(news: News) -> Option<bool> {
-    (news.is_wanted || news.lost.is_some()).then_some(news.is_wanted)
+    (news.is_wanted || news.signal.is_some()).then_some(news.is_wanted)
 }

@@ -8,9 +8,12 @@ use crate::{
     redlock::{
         kind::Verb,
         request::Request,
-        rules::{ExtendedTtls, FAILOVER_TTL_MIN, KeyTtl, KeyTtls, QuarantinePolicy, Restarts},
+        rules::{
+            CONTACT_INTERVAL, ExtendedTtls, FAILOVER_TTL_MIN, KeyTtl, KeyTtls, QuarantinePolicy,
+            Restarts,
+        },
         settings::Settings,
-        util::{NodeId, Timers},
+        util::{NodeId, NodeSet, Timers},
         wire::handshake::{HandshakeConfig, Identity},
     },
     types::{Time, Ttl, max_lifetime},
@@ -29,8 +32,10 @@ pub(super) struct Quarantines {
     ttl_max: Option<Ttl>,
     nodes: Vec<Restarts>,
     is_enabled: bool,
-    /// When to read the uptime of each new server again, by node index.
-    uptime_checks: Timers,
+    /// The nodes whose servers are declared to have had no locks before their start.
+    without_startup: NodeSet,
+    /// When each [`Check`] of each node is due.
+    checks: Timers,
     /// Whether there is one node, and it is a Sentinel service or a cluster.
     only_node_fails_over: bool,
 }
@@ -59,7 +64,8 @@ impl Quarantines {
             ttl_max,
             nodes,
             is_enabled: settings.restart_guard != RestartGuard::Off,
-            uptime_checks: Timers::default(),
+            without_startup: NodeSet::default(),
+            checks: Timers::default(),
             only_node_fails_over,
         }
     }
@@ -240,8 +246,20 @@ impl Quarantines {
         self.rule.default_ttl = ttl;
     }
 
-    pub(super) fn set_local(&mut self, node: NodeId, is_local: bool) {
-        self.nodes[node.index()].is_local = is_local;
+    /// Turns off the start-up quarantine of `node`.
+    pub(super) fn skip_startup(&mut self, node: NodeId) {
+        self.without_startup.insert(node);
+        self.nodes[node.index()].skip_startup();
+    }
+
+    /// Returns the restart guard that applies to `node`.
+    pub(super) fn guard(&self, node: NodeId) -> RestartGuard {
+        self.nodes[node.index()].guard()
+    }
+
+    /// Returns `true` if the URL of `node` has `startup_quarantine=false`.
+    pub(super) fn skips_startup(&self, node: NodeId) -> bool {
+        self.without_startup.contains(node)
     }
 
     /// Returns `true` if `node` is subject only to a start-up quarantine.
@@ -256,31 +274,68 @@ impl Quarantines {
 
     pub(super) fn end_startup(&mut self, node: NodeId) {
         self.nodes[node.index()].end_startup();
-        self.cancel_uptime_check(node);
+        self.cancel_checks(node);
     }
 
-    pub(super) fn cancel_uptime_check(&mut self, node: NodeId) {
-        self.uptime_checks.clear(slot(node));
+    /// Returns `true` if the time of the first write on `node` could shorten its quarantine.
+    pub(super) fn awaits_writes(&self, node: NodeId) -> bool {
+        self.nodes[node.index()].awaits_writes()
     }
 
-    pub(super) fn plan_uptime_check(&mut self, node: NodeId, at: Time) {
-        self.uptime_checks.set(slot(node), at);
+    pub(super) fn record_writable(&mut self, now: Time, node: NodeId, writable_for: Duration) {
+        self.nodes[node.index()].record_writable(now, writable_for);
+    }
+
+    pub(super) fn cancel_checks(&mut self, node: NodeId) {
+        for check in Check::ALL {
+            self.checks.clear(check.slot(node));
+        }
+    }
+
+    pub(super) fn plan_check(&mut self, node: NodeId, check: Check, at: Time) {
+        self.checks.set(check.slot(node), at);
+    }
+
+    /// Plans the next [`Check::Contact`] of `node`, unless one is planned.
+    #[cold]
+    pub(super) fn plan_contact(&mut self, now: Time, node: NodeId) {
+        if !self.checks.is_set(Check::Contact.slot(node)) {
+            self.plan_check(node, Check::Contact, now.after(CONTACT_INTERVAL));
+        }
     }
 
     #[inline]
-    pub(super) fn next_uptime_check(&self) -> Option<Time> {
-        self.uptime_checks.next()
+    pub(super) fn next_check(&self) -> Option<Time> {
+        self.checks.next()
     }
 
-    /// Takes a check of an uptime that is due, and returns its node.
-    pub(super) fn pop_uptime_check(&mut self, now: Time) -> Option<NodeId> {
-        let due = self.uptime_checks.pop_due(now)?;
-        NodeId::all(u8::MAX).find(|node| slot(*node) == due)
+    /// Takes a check that is due, and returns it with its node.
+    pub(super) fn pop_check(&mut self, now: Time) -> Option<(NodeId, Check)> {
+        let due = self.checks.pop_due(now)?;
+        let mut all = NodeId::all(u8::MAX).flat_map(|node| Check::ALL.map(|check| (node, check)));
+        all.find(|(node, check)| check.slot(*node) == due)
     }
 }
 
-fn slot(node: NodeId) -> u32 {
-    node.index().try_into().expect("there are few nodes")
+/// A timed query to a quarantined node.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Check {
+    /// The second reading of a new server's uptime.
+    Uptime,
+    /// A try to date a new server's first write.
+    FirstWrite,
+    /// A query that keeps the connection in use while a caller waits.
+    Contact,
+}
+
+impl Check {
+    const ALL: [Self; 3] = [Self::Uptime, Self::FirstWrite, Self::Contact];
+
+    /// Returns the timer of this check for `node`.
+    fn slot(self, node: NodeId) -> u32 {
+        let offset = Self::ALL.iter().take_while(|check| **check != self).count();
+        (node.index() * Self::ALL.len() + offset).try_into().expect("there are few nodes")
+    }
 }
 
 /// The keys of a lock, including the key prefix.

@@ -14,7 +14,7 @@ use crate::{
     error::{AcquireError, Attempt, NodeError, Vote},
     redlock::{
         quorum::Verdict,
-        rules::{Supervision, Terms, tie::Retries},
+        rules::{Supervision, Terms, flush::TRY_PATIENCE, tie::Retries},
         util::LeaseId,
     },
     types::{Fencing, Time, Token, Ttl, node_timeout::widen},
@@ -296,6 +296,13 @@ impl Request {
     /// step has been answered.
     pub fn has_time_left(&self, now: Time) -> bool {
         self.spec.deadline.is_some_and(|deadline| deadline.since(now) > EARLY_MAX)
+    }
+
+    /// Returns `true` if the request may still wait for a flushed node. A try has no deadline that
+    /// would end the wait if flushes keep coming. An adoption takes no free lock, so it never waits.
+    pub fn may_await_pause(&self, now: Time) -> bool {
+        self.spec.token.is_none()
+            && now < self.final_deadline.unwrap_or_else(|| self.requested_at.after(TRY_PATIENCE))
     }
 
     /// Returns `true` if the request is a try.

@@ -1,7 +1,10 @@
 //! The state of a held lock that its guard, its loss signals and the event loop share.
 //!
-//! Invariant: validity and loss are computed from this state and the clock alone, so a stalled or
-//! dead event loop cannot make a lock look valid.
+//! A lock's *signal* tells its work to stop, and its *end* makes it invalid. The signal comes with
+//! the end at the latest.
+//!
+//! Invariant: the signal and the end are computed from this state and the clock alone, so a stalled
+//! or dead event loop cannot make a lock look valid.
 
 use std::{
     fmt, mem,
@@ -20,7 +23,11 @@ use crate::{
     callbacks::wake,
     driver::clock,
     error::{Attempt, ExtendError, LostReason, ReleaseError},
-    redlock::util::{Slab, ids::Id},
+    redlock::{
+        engine::StopTerms,
+        rules::ShortTime,
+        util::{Slab, ids::Id},
+    },
     types::Time,
 };
 
@@ -34,6 +41,8 @@ pub(crate) struct Held {
     /// marked as ended. To avoid overstating the validity, it is lowered before a shorter TTL is
     /// sent to the nodes, and raised only after a quorum has confirmed an extension.
     valid_until: AtomicU64,
+    /// ID of the process that holds the lock.
+    process: u32,
     /// Whether the caller or the event loop has [taken](Self::take) the lock.
     is_taken: AtomicBool,
     /// Whether the guard has returned its lock token. Only the guard uses this flag, and its release
@@ -67,23 +76,51 @@ pub(crate) struct Extensions {
 #[derive(Default)]
 struct State {
     /// The reason why the lock ended, if it has.
-    reason: Option<LostReason>,
+    end: Option<LostReason>,
+    /// The reason of a signal that has fired before the end.
+    early_signal: Option<LostReason>,
+    /// The lock's [`StopTerms`].
+    stop_time: ShortTime,
+    notice: ShortTime,
+    kept_until: Time,
+    /// Whether a caller sees that the work still runs, so that even a lost lock must be kept.
+    is_attended: bool,
+    /// Whether the lock is a term of leadership, which is signalled as soon as the locker closes.
+    is_term: bool,
+    is_closing: bool,
     /// Whether the holder has asked to hear of waiters, and whether there has been one.
     is_watched: bool,
     is_wanted: bool,
     /// Number of threads that wait for news.
     sleepers: u32,
-    /// The wakers of the futures that wait for news. A future has an entry from its
-    /// first poll until it is dropped.
-    wakers: Option<Box<Slab<Option<Waker>>>>,
+    /// Allocated by the first future that waits for news.
+    futures: Option<Box<Futures>>,
     /// Allocated by the first extension, and kept when the value is recycled.
     extensions: Option<Box<Extensions>>,
+}
+
+/// The part of [`State`] that only async work needs.
+#[derive(Default)]
+struct Futures {
+    /// A future that waits for news has an entry from its first poll until it is dropped.
+    wakers: Slab<Option<Waker>>,
+    /// The time by which any cancelled work has stopped. The release leaves the keys until then.
+    stopped_by: Option<Time>,
+}
+
+impl State {
+    fn set_terms(&mut self, terms: StopTerms) {
+        self.stop_time = ShortTime::new(terms.stop_time);
+        self.notice = ShortTime::new(terms.notice);
+        self.kept_until = terms.kept_until;
+    }
 }
 
 /// The events of a lock that a signal can wait for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct News {
-    pub(crate) lost: Option<LostReason>,
+    pub(crate) signal: Option<LostReason>,
+    pub(crate) end: Option<LostReason>,
     pub(crate) is_wanted: bool,
 }
 
@@ -98,7 +135,14 @@ impl Held {
     }
 
     /// Reinitializes a recycled `Held` for a new lock. The buffer for the resource name is reused.
-    pub(super) fn reset(&mut self, resource: &[u8], valid_until: Time) {
+    pub(super) fn reset(
+        &mut self,
+        resource: &[u8],
+        valid_until: Time,
+        terms: StopTerms,
+        process: u32,
+    ) {
+        self.process = process;
         self.resource.clear();
         self.resource.extend_from_slice_copy(resource);
         *self.valid_until.get_mut() = valid_until.as_nanos();
@@ -107,6 +151,7 @@ impl Held {
         let state = self.state.get_mut().unwrap_or_else(PoisonError::into_inner);
         state.extensions.as_deref_mut().map(mem::take);
         *state = State { extensions: state.extensions.take(), ..State::default() };
+        state.set_terms(terms);
         self.released.reset();
     }
 
@@ -139,18 +184,25 @@ impl Held {
         &self.released
     }
 
-    /// Returns the remaining validity, which is zero once the lock has ended for any reason.
+    /// Returns the remaining validity, which is zero once the lock has ended for any reason. The
+    /// caller must rule out a `fork`.
     pub(crate) fn validity(&self) -> Duration {
         self.valid_until().since(clock::now())
     }
 
-    /// Returns why the lock ended, or `None` if it is still valid.
+    /// Returns `true` if this value was inherited across `fork`. Only the parent learns of the
+    /// lock's end, so the child must not rely on it. The mutex may also be locked for good there.
+    pub(crate) fn is_inherited(&self) -> bool {
+        std::process::id() != self.process
+    }
+
+    /// Returns why the lock ended, or `None` if it is still valid. The caller must rule out a `fork`.
     pub(crate) fn reason(&self) -> Option<LostReason> {
-        self.news().lost
+        self.check(&mut self.lock()).end
     }
 
     pub(crate) fn news(&self) -> News {
-        self.check(&mut self.lock())
+        if self.is_inherited() { News::INHERITED } else { self.check(&mut self.lock()) }
     }
 
     /// Records that the holder wants to hear of waiters. Returns `true` only for the first call.
@@ -161,25 +213,30 @@ impl Held {
     /// Records that another request waits for the lock, unless it has ended.
     pub(super) fn set_wanted(&self) {
         let mut state = self.lock();
-        state.is_wanted |= state.reason.is_none();
+        state.is_wanted |= state.end.is_none();
         self.notify(state);
     }
 
     /// Records that the lock is valid until `until`. Does nothing if the lock has already ended.
-    pub(crate) fn set_valid_until(&self, until: Time) {
-        let state = self.lock();
-        if state.reason.is_none() {
+    pub(super) fn set_valid_until(&self, until: Time, terms: StopTerms) {
+        let mut state = self.lock();
+        if state.end.is_none() {
+            state.set_terms(terms);
             self.valid_until.store(until.as_nanos(), Ordering::SeqCst);
         }
     }
 
     /// Records the result of an extension, which may move the end of the validity or end the lock.
-    pub(crate) fn extended(&self, result: &Result<Time, ExtendError>) {
+    pub(super) fn extended(&self, result: &Result<Time, ExtendError>, terms: StopTerms) {
         match result {
-            // A reader has only got its own entry.
+            // A reader has only got its own entry, or a minimum hold was written.
             Ok(until) if *until == self.valid_until() => return,
-            Ok(until) => self.set_valid_until(*until),
-            Err(error) => error.lost_reason().into_iter().for_each(|reason| self.end(reason)),
+            Ok(until) => self.set_valid_until(*until, terms),
+            Err(error) => {
+                if let Some(reason) = error.lost_reason() {
+                    self.end(reason);
+                }
+            }
         }
         let mut state = self.lock();
         let extensions = &mut **state.extensions.get_or_insert_default();
@@ -212,21 +269,35 @@ impl Held {
     }
 
     /// Marks the lock as ended, and wakes all threads and tasks that wait for that. If the lock has
-    /// already ended, the first reason is kept.
-    pub(crate) fn end(&self, reason: LostReason) {
+    /// already ended, the first reason is kept, unless this one explains a refusal.
+    ///
+    /// Returns the time by which any cancelled work has stopped.
+    pub(crate) fn end(&self, reason: LostReason) -> Option<Time> {
         let mut state = self.lock();
-        if state.reason.is_none() {
-            state.reason = Some(reason);
+        if matches!(
+            (state.end, reason),
+            (None, _) | (Some(LostReason::Refused), LostReason::Forced)
+        ) {
+            state.end = Some(reason);
             self.valid_until.store(0, Ordering::SeqCst);
         }
+        let stopped_by = state.futures.as_ref().and_then(|it| it.stopped_by);
         self.notify(state);
+        stopped_by
+    }
+
+    /// Wakes all threads and tasks that wait for news, because the clock has brought some.
+    pub(super) fn wake(&self) {
+        self.notify(self.lock());
     }
 
     /// Wakes all threads and tasks that wait for news.
     #[inline(always)] // Every release calls this, usually with nobody to wake.
     fn notify(&self, mut state: MutexGuard<'_, State>) {
-        let wakers =
-            state.wakers.as_mut().map(|it| it.iter_mut().filter_map(Option::take).collect());
+        let wakers = state
+            .futures
+            .as_mut()
+            .map(|it| it.wakers.iter_mut().filter_map(Option::take).collect());
         let has_sleepers = state.sleepers > 0;
         drop(state);
         if has_sleepers {
@@ -242,6 +313,9 @@ impl Held {
         deadline: Option<Instant>,
         select: fn(News) -> Option<T>,
     ) -> Option<T> {
+        if self.is_inherited() {
+            return select(News::INHERITED);
+        }
         let mut state = self.lock();
         loop {
             let selected = select(self.check(&mut state));
@@ -250,8 +324,10 @@ impl Held {
             if selected.is_some() || remaining == Some(Duration::ZERO) {
                 return selected;
             }
-            // Wake at the end of the validity even if the event loop is stalled.
-            let timeout = clock::nap(self.validity().min(remaining.unwrap_or(Duration::MAX)));
+            // Wake for the notice and the end of the validity even if the event loop is stalled.
+            let validity = self.validity();
+            let next = validity.checked_sub(state.notice.duration()).unwrap_or(validity);
+            let timeout = clock::nap(next.min(remaining.unwrap_or(Duration::MAX)));
             state.sleepers += 1;
             let result = self.changed.wait_timeout(state, timeout);
             (state, _) = result.unwrap_or_else(PoisonError::into_inner);
@@ -268,11 +344,14 @@ impl Held {
         context: &mut Context<'_>,
         select: fn(News) -> Option<T>,
     ) -> Poll<T> {
+        if self.is_inherited() {
+            return select(News::INHERITED).map_or(Poll::Pending, Poll::Ready);
+        }
         let mut state = self.lock();
         if let Some(selected) = select(self.check(&mut state)) {
             return Poll::Ready(selected);
         }
-        let wakers = state.wakers.get_or_insert_default();
+        let wakers = &mut state.futures.get_or_insert_default().wakers;
         let waker_id = *waker_id.get_or_insert_with(|| wakers.allocate().0);
         let Some(waker) = wakers.get_mut(waker_id) else {
             return Poll::Pending;
@@ -291,7 +370,7 @@ impl Held {
     /// Unregisters the waker of a dropped future.
     pub(crate) fn remove_waker(&self, waker_id: WakerId) {
         let mut state = self.lock();
-        let wakers = state.wakers.get_or_insert_default();
+        let wakers = &mut state.futures.get_or_insert_default().wakers;
         let waker = wakers.get_mut(waker_id).and_then(Option::take);
         wakers.free(waker_id);
         drop(state);
@@ -300,11 +379,18 @@ impl Held {
 
     /// Returns the news, first marking the lock as expired if its validity has run out.
     fn check(&self, state: &mut State) -> News {
-        if state.reason.is_none() && self.validity().is_zero() {
-            state.reason = Some(LostReason::Expired);
-            self.valid_until.store(0, Ordering::SeqCst);
+        let mut notice = None;
+        if state.end.is_none() {
+            let validity = self.validity();
+            if validity.is_zero() {
+                state.end = Some(LostReason::Expired);
+                self.valid_until.store(0, Ordering::SeqCst);
+            } else if validity <= state.notice.duration() {
+                notice = Some(LostReason::NotExtended);
+            }
         }
-        News { lost: state.reason, is_wanted: state.is_wanted }
+        let signal = state.early_signal.or(state.end).or(notice);
+        News { signal, end: state.end, is_wanted: state.is_wanted }
     }
 
     fn valid_until(&self) -> Time {
@@ -314,6 +400,97 @@ impl Held {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+// Stopping the work.
+impl Held {
+    /// Fires the signal of a lock that is still valid, and returns the signal's first reason.
+    ///
+    /// A notice fires only in this way, when the holder sees it. If an extension succeeds before
+    /// that, the work has no reason to stop.
+    pub(crate) fn signal(&self, reason: LostReason) -> LostReason {
+        if self.is_inherited() {
+            return LostReason::Closed;
+        }
+        let mut state = self.lock();
+        if let Some(first) = state.early_signal.or(state.end) {
+            return first;
+        }
+        state.early_signal = Some(reason);
+        self.notify(state);
+        reason
+    }
+
+    pub(super) fn terms(&self) -> StopTerms {
+        let State { stop_time, notice, kept_until, .. } = *self.lock();
+        StopTerms { stop_time: stop_time.duration(), notice: notice.duration(), kept_until }
+    }
+
+    /// Returns `true` if the holder has seen a notice, and nothing shows that its work goes on.
+    pub(super) fn is_given_up(&self) -> bool {
+        let state = self.lock();
+        state.early_signal == Some(LostReason::NotExtended) && !state.is_attended
+    }
+
+    /// Returns the reason to report in statistics and telemetry. A lock that is released after a
+    /// notice, or because `close` runs out of time, has failed its holder too.
+    pub(super) fn outcome(&self) -> Option<LostReason> {
+        let mut state = self.lock();
+        let News { signal, end, .. } = self.check(&mut state);
+        match (signal, end) {
+            (Some(LostReason::NotExtended), Some(LostReason::Released)) => signal,
+            (Some(LostReason::Closed), Some(LostReason::Released)) if !state.is_term => signal,
+            _ => end,
+        }
+    }
+
+    /// Records that the signal has cancelled the work. A step that it has already sent goes on, so
+    /// the keys must stay for the stop time, unless they have expired.
+    pub(crate) fn record_cancellation(&self) {
+        if !self.is_inherited() && self.reason() != Some(LostReason::Expired) {
+            let mut state = self.lock();
+            let stopped_by = clock::now().after(state.stop_time.duration());
+            state.futures.get_or_insert_default().stopped_by = Some(stopped_by);
+        }
+    }
+
+    /// Records whether a caller sees the work running. Returns `true` if the lock has been signalled,
+    /// so that the event loop may have missed this. The caller must rule out a `fork`.
+    pub(crate) fn set_attended(&self, is_attended: bool) -> bool {
+        let mut state = self.lock();
+        state.is_attended = is_attended;
+        self.check(&mut state).signal.is_some()
+    }
+
+    pub(super) fn is_attended(&self) -> bool {
+        self.lock().is_attended
+    }
+
+    /// Makes the signal fire as soon as the locker closes.
+    pub(crate) fn set_term(&self) {
+        self.change_closing(|state| state.is_term = true);
+    }
+
+    /// Records that the locker is closing, which makes the lock wanted.
+    pub(super) fn set_closing(&self) {
+        self.change_closing(|state| state.is_closing = true);
+        self.set_wanted();
+    }
+
+    fn change_closing(&self, change: fn(&mut State)) {
+        let mut state = self.lock();
+        change(&mut state);
+        if state.is_term && state.is_closing {
+            drop(state);
+            self.signal(LostReason::Closed);
+        }
+    }
+}
+
+impl News {
+    /// What a forked child knows of its parent's lock.
+    const INHERITED: Self =
+        Self { signal: Some(LostReason::Closed), end: Some(LostReason::Closed), is_wanted: false };
 }
 
 impl AsRef<Completion<Released>> for Held {
@@ -326,7 +503,7 @@ impl fmt::Debug for Held {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Held")
             .field("validity", &self.validity())
-            .field("reason", &self.reason())
+            .field("reason", &self.news().signal)
             .finish()
     }
 }

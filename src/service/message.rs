@@ -44,6 +44,10 @@ pub(crate) enum Message {
         question: Question,
         answer: Promise<Answered>,
     },
+    /// Reports that a caller sees the work of a signalled lock running.
+    Attend {
+        lease: LeaseId,
+    },
     /// Withdraws a question if it is still open.
     Withdraw {
         caller: u64,
@@ -86,6 +90,13 @@ pub(crate) enum Message {
         resource: Box<[u8]>,
         answer: Promise<bool>,
     },
+    /// Writes a held lock's minimum hold to the nodes. The promise is completed once it is sent, and
+    /// dropped if it needs no command.
+    MinHold {
+        lease: LeaseId,
+        min_hold: Option<Ttl>,
+        sent: Promise<MinHoldResult>,
+    },
     /// Panics inside the event loop, to test that a panic closes the locker.
     #[cfg(feature = "internals")]
     Panic,
@@ -98,23 +109,14 @@ pub(crate) enum Message {
     Stats {
         answer: Promise<Stats>,
     },
-    /// Releases a lock.
-    Release {
-        /// The engine's ID for the lock, or `None` if the lock is released by its token, without a
-        /// guard.
-        lease: Option<LeaseId>,
-        kind: LockKind,
-        /// The data that the guard shares with the event loop. Only its resource names are used. If
-        /// the lock was lost, the engine may no longer have those names, but needs them to delete
-        /// the keys.
-        names: Arc<Held>,
+    /// Tells the holder with `token` that the release which follows is forced.
+    #[cfg(feature = "cli")]
+    RecordForce {
+        resource: Box<[u8]>,
         token: Token,
-        /// Whether a caller has seen `token`, so that no other guard may get it.
-        is_token_known: bool,
-        /// Minimum time for which the lock stays taken, counted from its acquisition.
-        min_hold: Option<Ttl>,
-        answer: Option<Releaser>,
+        ttl: Duration,
     },
+    Release(Release),
     /// Releases one resource of a multi-resource lock.
     ReleaseOne {
         lease: LeaseId,
@@ -157,17 +159,39 @@ impl Message {
         } else {
             let lease = Some(lease);
             let min_hold = None;
-            Self::Release {
+            Self::Release(Release {
                 lease,
                 kind,
                 names,
                 token,
                 is_token_known: false,
                 min_hold,
+                stopped_by: None,
                 answer: None,
-            }
+            })
         }
     }
+}
+
+/// A request to release a lock.
+#[derive(Debug)]
+pub(crate) struct Release {
+    /// The engine's ID for the lock, or `None` if the lock is released by its token, without a
+    /// guard.
+    pub(crate) lease: Option<LeaseId>,
+    pub(crate) kind: LockKind,
+    /// The data that the guard shares with the event loop. Only its resource names are used. If
+    /// the lock was lost, the engine may no longer have those names, but needs them to delete
+    /// the keys.
+    pub(crate) names: Arc<Held>,
+    pub(crate) token: Token,
+    /// Whether a caller has seen `token`, so that no other guard may get it.
+    pub(crate) is_token_known: bool,
+    /// Minimum time for which the lock stays taken, counted from its acquisition.
+    pub(crate) min_hold: Option<Ttl>,
+    /// The time by which the guard's cancelled work has stopped, if it had any.
+    pub(crate) stopped_by: Option<Time>,
+    pub(crate) answer: Option<Releaser>,
 }
 
 /// The result of a question about a resource.
@@ -175,6 +199,9 @@ pub(crate) type Answered = Result<Occupancy, AcquireError>;
 
 /// The result of an extension: the new end of the lock's validity, or the error.
 pub(crate) type Extended = Result<Time, ExtendError>;
+
+/// The pending result of the extension that writes a minimum hold.
+pub(crate) type MinHoldResult = Arc<Completion<Extended>>;
 
 /// A request to wait until the nodes have confirmed pending lock releases. It covers the releases
 /// that are pending when the event loop handles the request.

@@ -91,5 +91,8 @@ pub(crate) use self::{
     completion::{Completion, Promise},
     handle::{CallerKind, Handle, PendingFlush},
     held::{Held, News, Released, WakerId},
-    message::{Acquired, Acquisition, Answered, Extended, Flushed, Granted, Message, WaitFor},
+    message::{
+        Acquired, Acquisition, Answered, Extended, Flushed, Granted, Message, MinHoldResult,
+        Release, WaitFor,
+    },
 };

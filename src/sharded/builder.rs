@@ -1,8 +1,10 @@
 //! The builder for a [`ShardedLocker`](crate::ShardedLocker), and the validation of its groups.
 
+use std::collections::BTreeMap;
+
 use super::rendezvous::{self, choose};
 use crate::{
-    config::{Address, Builder, Config},
+    config::{Builder, Config},
     error::ConfigError,
     status::NodeStatus,
 };
@@ -180,15 +182,15 @@ fn parse_group(
 
 /// Fails if two groups contain the same address.
 fn reject_shared_nodes(groups: &[ParsedGroup]) -> Result<(), ConfigError> {
-    let mut seen: Vec<(&Address, &ParsedGroup)> = Vec::new();
+    let mut seen = BTreeMap::new();
     for group in groups {
         for node in &group.config.nodes {
-            let address = node.address();
-            if let Some((_, other)) = seen.iter().find(|(known, _)| known.is_same(address)) {
-                let groups = [other.name.clone(), group.name.clone()];
-                return Err(ConfigError::SharedNode { node: node.name().into(), groups });
+            for identity in node.address().identities() {
+                if let Some(other) = seen.insert(identity, group) {
+                    let groups = [other.name.clone(), group.name.clone()];
+                    return Err(ConfigError::SharedNode { node: node.name().into(), groups });
+                }
             }
-            seen.push((address, group));
         }
     }
     Ok(())
@@ -214,6 +216,16 @@ mod tests {
         for ParsedGroup { config, .. } in &parsed {
             assert_eq!((config.ttl, &*config.key_prefix), (Duration::from_secs(7), &b"p/"[..]));
         }
+    }
+
+    /// A comparison of every pair would take minutes.
+    #[test]
+    fn shared_node_is_found_among_many_groups() {
+        let many = (0..20_000).fold(ShardedBuilder::new(), |builder, number| {
+            builder.group(format!("{number:05}"), [format!("redis://host{number}")])
+        });
+        let error = many.group("z", ["redis+cluster://other,host7."]).parse().err().unwrap();
+        assert!(error.to_string().contains(r#"groups "00007" and "z""#), "{error}");
     }
 
     #[test]

@@ -309,15 +309,15 @@ impl ShardedLocker {
     ///
     /// # Errors
     ///
-    /// - [`CloseError::Unconfirmed`], with the total over all groups, if some releases are still
-    ///   unconfirmed after `timeout`.
+    /// - [`CloseError::InUse`] or [`CloseError::Unconfirmed`], with the total over all groups, if
+    ///   guards or unconfirmed releases remain after `timeout`.
     /// - [`CloseError::Closed`] if any group was already closed or its event loop has failed. The
     ///   other groups are still closed.
     ///
     /// # Blocking
     ///
-    /// Blocks until a quorum and every other working node have acknowledged each release, for at
-    /// most `timeout`. A failed minority of the nodes does not use up the timeout.
+    /// Blocks until the guards are dropped and their releases are acknowledged, for at most
+    /// `timeout`. A failed minority of the nodes does not use up the timeout.
     pub fn close(self, timeout: Duration) -> Result<(), CloseError> {
         let closing: Vec<_> =
             self.groups.iter().map(|group| group.locker.begin_close(timeout)).collect();

@@ -44,9 +44,9 @@ impl Builder {
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
     /// # let urls = servers.patient_urls();
-    /// use quorlock::{Builder, KeyState, LocalLocker};
+    /// use quorlock::{Builder, KeyState, Locker};
     ///
-    /// let locker = LocalLocker::connect(&urls)?;
+    /// let locker = Locker::connect(&urls)?;
     /// let guard = locker.lock("orders/42").try_acquire()?;
     ///
     /// let holders = Builder::new().nodes(&urls).status("orders/42")?;
@@ -130,9 +130,9 @@ impl Builder {
     /// ```
     /// # let servers = quorlock::testing::Servers::start(3)?;
     /// # let urls = servers.patient_urls();
-    /// use quorlock::{Builder, LocalLocker};
+    /// use quorlock::{Builder, Locker};
     ///
-    /// let locker = LocalLocker::connect(&urls)?;
+    /// let locker = Locker::connect(&urls)?;
     /// let guards = [locker.lock("jobs/1").try_acquire()?, locker.lock("mail").try_acquire()?];
     ///
     /// let locks = Builder::new().nodes(&urls).status_all("jobs/")?;

@@ -112,7 +112,7 @@ impl NodeStatus {
     /// use quorlock::{Builder, KeyState, NodeStatus};
     ///
     /// let builder = Builder::new().nodes(&urls).label("web-2");
-    /// let guard = builder.clone().connect_local()?.lock("leader").try_acquire()?;
+    /// let guard = builder.clone().connect()?.lock("leader").try_acquire()?;
     ///
     /// let nodes = builder.status("leader")?;
     /// let Some(KeyState::Held { label, .. }) = NodeStatus::holder(&nodes) else {
@@ -150,9 +150,9 @@ impl NodeStatus {
     /// use quorlock::{Builder, NodeStatus};
     ///
     /// let builder = Builder::new().nodes(&urls);
-    /// let ann = builder.clone().label("ann").connect_local()?;
+    /// let ann = builder.clone().label("ann").connect()?;
     /// let ann = ann.lock("config").shared().try_acquire()?;
-    /// let bob = builder.clone().label("bob").connect_local()?;
+    /// let bob = builder.clone().label("bob").connect()?;
     /// let bob = bob.lock("config").shared().try_acquire()?;
     ///
     /// let readers = NodeStatus::holders(&builder.status("config")?);

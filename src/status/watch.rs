@@ -56,7 +56,7 @@ impl Builder {
     /// use std::time::Duration;
     /// use quorlock::{Builder, NodeStatus};
     ///
-    /// let locker = Builder::new().nodes(&urls).connect_local()?;
+    /// let locker = Builder::new().nodes(&urls).connect()?;
     /// let guard = locker.lock("leader").try_acquire()?;
     /// let mut watch = Builder::new().nodes(&urls).watch("leader")?;
     /// assert!(NodeStatus::holder(watch.nodes()).is_some());
@@ -107,7 +107,7 @@ impl Watch {
 
     /// Applies updates from the nodes until `timeout` expires, and then returns `false`. If
     /// `stop_on_change` is set, returns `true` at the first change instead.
-    fn receive(&mut self, timeout: Duration, stop_on_change: bool) -> bool {
+    pub(crate) fn receive(&mut self, timeout: Duration, stop_on_change: bool) -> bool {
         let started = Instant::now();
         loop {
             let remaining = timeout.saturating_sub(started.elapsed());

@@ -20,6 +20,7 @@ impl ErrorLabel for AcquireError {
             Self::InvalidRequest(_) => "invalid",
             Self::NoQuorum(_) => "no_quorum",
             Self::NotHeld(_) => "not_held",
+            Self::Resigned => "resigned",
         }
     }
 }
@@ -53,6 +54,8 @@ impl ErrorLabel for LostReason {
         match self {
             Self::Closed => "closed",
             Self::Expired => "expired",
+            Self::Forced => "forced",
+            Self::NotExtended => "not_extended",
             Self::Refused => "refused",
             Self::Released => "released",
         }
@@ -69,6 +72,7 @@ impl ErrorLabel for NodeError {
             Self::Connecting => "connecting",
             Self::Io(_) => "io",
             Self::Joining => "joining",
+            Self::Flushed => "flushed",
             Self::LeftOut => "left_out",
             Self::Protocol(_) => "protocol",
             Self::Restarted { .. } => "restarted",

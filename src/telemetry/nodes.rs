@@ -77,8 +77,8 @@ impl Nodes {
     }
 
     /// Logs that a caller waits for the `remaining` start-up quarantine of the nodes.
-    pub(crate) fn await_startup(&self, remaining: Duration) {
-        traces::await_startup(remaining);
+    pub(crate) fn await_startup(&self, remaining: Duration, is_promotion: bool) {
+        traces::await_startup(remaining, is_promotion);
     }
 
     /// Records the round-trip time of one command to the node at index `node`.

@@ -71,7 +71,7 @@ pub(super) fn node_down(_: &NodeStats) {}
 
 pub(super) fn node_up(_: &NodeStats) {}
 
-pub(super) fn await_startup(_: Duration) {}
+pub(super) fn await_startup(_: Duration, _: bool) {}
 
 pub(super) fn queue_failed(_: &NodeStats, _: crate::error::NodeError) {}
 

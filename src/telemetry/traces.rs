@@ -225,14 +225,15 @@ pub(super) fn node_down(node: &NodeStats) {
     });
 }
 
-pub(super) fn await_startup(remaining: std::time::Duration) {
+pub(super) fn await_startup(remaining: std::time::Duration, is_promotion: bool) {
+    let event = if is_promotion { "was promoted" } else { "has just started" };
     call_deferred(move || {
         info!(
             name: "quorlock.startup",
             target: "quorlock",
             parent: None,
             { "quorlock.no_vote_seconds" = remaining.as_secs_f64() },
-            "waiting because a server has just started and may have lost locks; \
+            "waiting because a server {event} and may have lost locks; \
              set restart_guard to after-change to skip this"
         );
     });

@@ -147,10 +147,10 @@ impl Cluster {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use quorlock::{ExtendError, LocalLocker, testing::Cluster};
+    /// use quorlock::{ExtendError, Locker, testing::Cluster};
     ///
     /// let cluster = Cluster::new(3);
-    /// let locker = LocalLocker::connect(cluster.urls())?;
+    /// let locker = Locker::connect(cluster.urls())?;
     /// let guard = locker.lock("orders/42").try_acquire()?;
     /// cluster.take_away("orders/42");
     /// assert!(matches!(guard.extend(Duration::from_secs(9)), Err(ExtendError::Lost(_))));

@@ -42,7 +42,7 @@
 //!
 //! let mut servers = Servers::start(3)?;
 //! let builder = Builder::new().nodes(servers.tcp_urls()).connect_timeout(Duration::from_secs(10));
-//! let locker = builder.node_timeout(Duration::from_secs(2)).connect_local()?;
+//! let locker = builder.node_timeout(Duration::from_secs(2)).connect()?;
 //! servers[0].pause()?;
 //! assert!(locker.lock("r").try_acquire().is_ok());
 //! servers[1].pause()?;
@@ -93,6 +93,9 @@ pub use self::{
     network::Network,
     proxy::{Fault, Proxy},
 };
+
+/// The URL parameter that skips the wait for a new server.
+const NO_WAIT: &str = "startup_quarantine=false";
 
 /// Locks `mutex`, even if a thread has panicked while holding it.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -14,8 +14,6 @@ use rustix::{
     process::{Pid, test_kill_process},
 };
 
-use crate::redlock::wire::handshake::TEST_KIT_DIR;
-
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) pid: Pid,
@@ -27,8 +25,7 @@ pub(super) struct Process {
 /// removes `dir` if the test process dies. The caller appends the server's arguments.
 pub(super) fn supervised(server: &Path, dir: &Path) -> Command {
     let mut shell = Command::new("/bin/sh");
-    shell.arg("-c").arg(SUPERVISOR).arg("quorlock-server").arg(dir);
-    shell.arg(dir.join(TEST_KIT_DIR)).arg(server);
+    shell.arg("-c").arg(SUPERVISOR).arg("quorlock-server").arg(dir).arg(server);
     shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     // Use a separate process group, so that Ctrl-C reaches only the test process and the supervisor
     // can clean up afterwards.
@@ -76,8 +73,7 @@ impl Process {
 /// The script takes these steps:
 ///
 /// 1. It starts the server and prints the server's process ID. From then on, only the server keeps
-///    the script's stdout open, as descriptor 9. The server runs through a link in
-///    [`TEST_KIT_DIR`], by which lockers know that it needs no start-up quarantine.
+///    the script's stdout open, as descriptor 9.
 /// 2. It waits for a line or end of file on stdin.
 /// 3. It kills and reaps the server.
 /// 4. If the line was `reap`, it waits for a second line.
@@ -88,12 +84,8 @@ impl Process {
 const SUPERVISOR: &str = "
     trap '' INT TERM HUP
     dir=$1
-    link=$2/${3##*/}
-    server=$(command -v \"$3\")
-    case $server in /*) ;; *) server=$PWD/$server ;; esac
-    mkdir -p \"$2\" && ln -sf \"$server\" \"$link\"
-    shift 3
-    \"$link\" \"$@\" 9>&1 </dev/null >/dev/null 2>&1 &
+    shift
+    \"$@\" 9>&1 </dev/null >/dev/null 2>&1 &
     echo $!
     exec >/dev/null
     read -r word

@@ -139,12 +139,18 @@ impl Server {
     }
 
     /// Returns the server's TCP URL: `redis://127.0.0.1:port`, or `rediss://…` if it uses TLS.
+    ///
+    /// With this URL, a locker [waits for the new server](crate::RestartGuard::AfterStart). To skip
+    /// that, append `?startup_quarantine=false`, as [`Servers::tcp_urls`](super::Servers::tcp_urls)
+    /// does.
     pub fn tcp_url(&self) -> String {
         let scheme = if self.tls { "rediss" } else { "redis" };
         format!("{scheme}://127.0.0.1:{}", self.port)
     }
 
     /// Returns the URL of the server's Unix socket, in the form `unix:/path`.
+    ///
+    /// A locker waits for the new server, as with [`tcp_url`](Self::tcp_url).
     pub fn unix_url(&self) -> String {
         format!("unix:{}", self.socket_path().display())
     }

@@ -5,7 +5,10 @@ use std::{
     ops::{Deref, DerefMut},
 };
 
-use super::server::{Data, Server, ServerBuilder};
+use super::{
+    NO_WAIT,
+    server::{Data, Server, ServerBuilder},
+};
 
 /// A set of `redis-server` or `valkey-server` processes for tests.
 ///
@@ -72,22 +75,27 @@ impl Servers {
     }
 
     /// Returns the TCP URLs of all servers, in order.
+    ///
+    /// Each has the parameter `startup_quarantine=false`, which skips the
+    /// [wait for a new server](crate::RestartGuard::AfterStart). Append other parameters with `&`.
+    /// For another Redis client, use [`Server::tcp_url`].
     pub fn tcp_urls(&self) -> Vec<String> {
-        self.iter().map(Server::tcp_url).collect()
+        self.iter().map(|server| format!("{}?{NO_WAIT}", server.tcp_url())).collect()
     }
 
-    /// Returns the TCP URLs with a node timeout and a connect timeout of 10 s.
+    /// Returns the [TCP URLs](Self::tcp_urls) with a node timeout and a connect timeout of 10 s.
     ///
     /// Use these in tests that are not about timeouts. By default a node has at most 50 ms to reply
     /// to an acquire, which a server on a busy CI machine can exceed.
     pub fn patient_urls(&self) -> Vec<String> {
-        let patient = |url| format!("{url}?connect_timeout=10s&node_timeout=10s");
+        let patient = |url| format!("{url}?connect_timeout=10s&node_timeout=10s&{NO_WAIT}");
         self.iter().map(Server::tcp_url).map(patient).collect()
     }
 
-    /// Returns the Unix socket URLs of all servers, in order.
+    /// Returns the Unix socket URLs of all servers, in order, with the same parameter as
+    /// [`tcp_urls`](Self::tcp_urls).
     pub fn unix_urls(&self) -> Vec<String> {
-        self.iter().map(Server::unix_url).collect()
+        self.iter().map(|server| format!("{}?{NO_WAIT}", server.unix_url())).collect()
     }
 }
 

@@ -9,9 +9,9 @@ use std::fmt;
 /// ```
 /// # let servers = quorlock::testing::Servers::start(3)?;
 /// # let urls = servers.patient_urls();
-/// use quorlock::{Fencing, LocalLocker};
+/// use quorlock::{Fencing, Locker};
 ///
-/// let locker = LocalLocker::connect(urls)?;
+/// let locker = Locker::connect(urls)?;
 /// let first = locker.lock("report").fencing(Fencing::Confirmed).try_acquire()?;
 /// let first_token = first.fencing_token().expect("fencing is enabled");
 /// first.release()?;

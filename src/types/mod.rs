@@ -29,6 +29,6 @@ pub(crate) use self::{
     stats::{NodeStats, Stats},
     time::Time,
     token::Token,
-    ttl::{Ttl, max_lifetime, valid_until},
+    ttl::{DEFAULT_TTL, Ttl, max_lifetime, valid_until},
     waiter::{WaitMode, Waiter},
 };

@@ -52,8 +52,8 @@ pub struct Stats {
     pub extended: u64,
     /// The number of extensions that were started and failed.
     pub not_extended: u64,
-    /// The number of locks that were lost while held, including those still held when the locker
-    /// was closed.
+    /// The number of locks that were lost while held, or were released after a signal with
+    /// [`LostReason::NotExtended`] or [`LostReason::Closed`].
     pub lost: u64,
     /// The number of releases, whether or not the nodes confirmed them. This includes releases of
     /// locks that were already lost, and of single resources of a multi-resource lock.
@@ -168,6 +168,9 @@ pub struct NodeStats {
     /// client arrived a moment ago.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) is_dated_on_arrival: bool,
+    /// `true` if the node is in a start-up quarantine that counts from a promotion.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    pub(crate) is_newly_promoted: bool,
 }
 
 /// A histogram of durations, with bucket bounds that double from one microsecond upwards.

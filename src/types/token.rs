@@ -88,14 +88,19 @@ impl Token {
     /// show another client that the entry can be written later than its readers took the lock.
     const MEMBER_SUFFIX: &[u8] = b"5a7e";
 
+    /// Returns the leading digits, which all tokens of a group have in common.
+    pub(crate) fn group_digits(&self) -> &[u8] {
+        &self.digits[..Self::GROUP_LEN]
+    }
+
     /// Returns this token with the leading digits of `other`.
     pub(crate) fn in_group_of(mut self, other: &Self) -> Self {
-        self.digits[..Self::GROUP_LEN].copy_from_slice(&other.digits[..Self::GROUP_LEN]);
+        self.digits[..Self::GROUP_LEN].copy_from_slice(other.group_digits());
         self
     }
 
     pub(crate) fn is_in_group_of(&self, other: &Self) -> bool {
-        self.digits[..Self::GROUP_LEN] == other.digits[..Self::GROUP_LEN]
+        self.group_digits() == other.group_digits()
     }
 
     /// Turns this token into one for a member of the group of `host`.
@@ -109,11 +114,15 @@ impl Token {
         self.digits.ends_with(Self::MEMBER_SUFFIX)
     }
 
-    /// Returns a pattern with which a reader's release removes every entry of this token's group.
-    /// It is for `quorlock release --force`, and no text parses as one.
+    /// Returns a pattern with which a release replaces every holder of this token's group with a
+    /// stand-in. It is for `quorlock release --force`, and no text parses as one.
     #[cfg(feature = "cli")]
-    pub(crate) fn reader_group_pattern(&self) -> Self {
+    pub(crate) fn group_pattern(&self) -> Self {
         Self { digits: [b'.'; Self::LEN] }.in_group_of(self)
+    }
+
+    pub(crate) fn is_pattern(&self) -> bool {
+        self.digits.ends_with(b".")
     }
 }
 

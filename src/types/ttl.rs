@@ -93,6 +93,11 @@ impl Ttl {
     }
 }
 
+/// The default TTL of the library and the command. It is one value, because a client's quarantine
+/// must outlast the locks of the others. It covers an outage of a few seconds and the stop time,
+/// and is a tolerable wait after a crash.
+pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(15);
+
 /// Returns the time at which a lock's validity ends. `started` must be read before the first byte
 /// of the attempt is sent.
 pub fn valid_until(started: Time, ttl: Ttl, drift: Drift) -> Time {

@@ -6,6 +6,7 @@ use quorlock::testing::ServerBuilder;
 use serde_json::Value;
 use test_support::{
     authority::Authority,
+    eager_url,
     fake::{Act, Fake},
     features::{ACL, HELLO, can, lacks},
     preload::Preload,
@@ -45,6 +46,7 @@ fn good(count: usize) -> Servers {
 }
 
 fn name(url: &str) -> String {
+    let url = url.split('?').next().expect("a URL");
     url.split_once("://").expect("a scheme").1.rsplit('@').next().expect("an address").into()
 }
 
@@ -54,7 +56,7 @@ fn assert_found(url: &str, expected: &str) {
     let others = good(2);
     let urls = [others.tcp_urls(), vec![url.into()]].concat();
     let code = if expected.starts_with("remark") { 0 } else { 1 };
-    let name = name(url.split('?').next().expect("a URL"));
+    let name = name(url);
     assert_eq!(found(&mut check(&urls, &[])), (code, vec![format!("{expected} {name}")]));
 }
 
@@ -378,6 +380,7 @@ fn eviction_is_reported_without_a_limit_or_a_policy() {
     let no_limit = with_info(&server, |name, value| (name != "maxmemory").then(|| value.into()));
     assert_found(&no_limit.url(), "warning eviction");
     for (url, warns) in [(no_limit.url(), true), (server.tcp_url(), false)] {
+        let url = eager_url(url);
         let ran = output(&mut quorlock(&["run", "-N", &url, "--node-timeout=10", "r", "true"]));
         assert_eq!((ran.status.code(), stderr(&ran).contains("evicts keys")), (Some(0), warns));
     }
@@ -421,8 +424,7 @@ fn uptime_that_stands_still_is_reported_and_is_no_restart() {
     let server = start(Server::builder());
     let stuck = with_info(&server, |name, value| match name {
         "uptime_in_seconds" => Some("0".into()),
-        // Without its path, the server is not exempt from the quarantine.
-        "executable" | "server_time_usec" => None,
+        "server_time_usec" => None,
         _ => Some(value.into()),
     });
     let url = stuck.url();

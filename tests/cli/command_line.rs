@@ -23,9 +23,9 @@ fn run_example(script: &str) -> String {
     for (number, url) in (1..).zip(servers.tcp_urls()) {
         script = script.replace(&format!("redis://10.0.0.{number}"), &url);
     }
-    let output = output(
-        shell(&servers, &scratch, &format!("{setup}\n{script}")).env("HOME", scratch.path("")),
-    );
+    fs::write(scratch.path("source"), format!("#!/bin/sh\n{setup}\n{script}")).expect("a file");
+    let run = "cp source example; chmod +x example; ./example";
+    let output = output(shell(&servers, &scratch, run).env("HOME", scratch.path("")));
     assert_code(&output, 0);
     assert_eq!(stderr(&output), "", "{script}");
     stdout(&output).into()
@@ -40,7 +40,7 @@ fn shell_examples_run_each_job_under_a_lock() {
             assert!(printed.lines().any(|line| line == job), "{job} did not run: {printed}");
         }
     }
-    assert_eq!(blocks("sh").len(), 5);
+    assert_eq!(blocks("sh").len(), 6);
 }
 
 #[test]

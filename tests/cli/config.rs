@@ -3,7 +3,7 @@
 use std::{io::Write, os::unix::fs::PermissionsExt};
 
 use quorlock::ShardedLocker;
-use test_support::features::ACL;
+use test_support::{eager_url, features::ACL};
 
 use crate::*;
 
@@ -65,7 +65,7 @@ fn arguments_override_variables_and_variables_override_the_file() {
     assert!(shown(quorlock(&["config"]).env("QUORLOCK_CONFIG", &path), "ttl").contains("60s"));
     // Nodes from an argument get no settings from the file, which may include a password.
     let other = shown(&mut config(&["-N", "redis://x"]), "ttl");
-    assert_eq!(other, r#"ttl = "30s" # default"#);
+    assert_eq!(other, r#"ttl = "15s" # default"#);
     let all = output(config(&[]).env("QUORLOCK_PASSWORD", "hunter2"));
     assert!(!stdout(&all).contains("hunter2") && stdout(&all).contains("QUORLOCK_PASSWORD"));
 }
@@ -94,7 +94,7 @@ fn run_options_can_be_set_by_variables() {
 #[test]
 fn nested_groups_route_like_a_sharded_locker() {
     let (first, second) = (servers(1), servers(1));
-    let (a, b) = (first[0].tcp_url(), second[0].tcp_url());
+    let (a, b) = (eager_url(first[0].tcp_url()), eager_url(second[0].tcp_url()));
     let text = format!("[group.orders.groups]\na = ['{a}']\nb = ['{b}']\n");
     let (_scratch, path) = file("sharded", &text);
     let locker = ShardedLocker::builder().group("a", [a]).group("b", [b]).connect().unwrap();
@@ -124,7 +124,7 @@ fn nodes_and_passwords_are_read_from_files_and_variables() {
     servers[0].command(&["ACL", "SETUSER", "default", "-set"]).unwrap();
     let scratch = Scratch::new("secrets");
     let [nodes, password] = ["nodes", "password"].map(|name| scratch.text(name));
-    fs::write(&nodes, format!("{}\n", servers[0].tcp_url())).unwrap();
+    fs::write(&nodes, format!("{}\n", servers.tcp_urls()[0])).unwrap();
     fs::write(&password, "hun,ter2\n").unwrap();
     fs::set_permissions(&password, fs::Permissions::from_mode(0o600)).unwrap();
     let run = |variable: &str, value: &str| {
@@ -245,7 +245,7 @@ fn files_are_read_in_common_encodings() {
     const PASSWORD: &str = " # p\u{e4}ss ";
     let server = Server::start().unwrap();
     server.command(&["CONFIG", "SET", "requirepass", PASSWORD]).unwrap();
-    let (scratch, url) = (Scratch::new("encodings"), server.tcp_url());
+    let (scratch, url) = (Scratch::new("encodings"), eager_url(server.tcp_url()));
     let password = scratch.text("password");
     let passwords = encodings(&format!("{PASSWORD}\n"));
     for (variable, text) in [
@@ -288,7 +288,7 @@ fn run_waits_for_a_password_file_only_if_it_may_be_unfinished() {
     for (contents, waits) in [(&b""[..], true), (b"\xff\xfep\0\n", false), (&[b'p'; 70_000], false)]
     {
         fs::write(scratch.path("password"), contents).unwrap();
-        let mut run = quorlock(&["run", "-N", &servers[0].tcp_url(), "--wait", "5s", "r", "true"]);
+        let mut run = quorlock(&["run", "-N", &servers.tcp_urls()[0], "--wait", "5s", "r", "true"]);
         let output = output(run.env("QUORLOCK_PASSWORD_FILE", scratch.path("password")));
         assert_code(&output, 69);
         assert!(stderr(&output).contains("cannot read the password file"), "{output:?}");
@@ -410,7 +410,8 @@ fn connection_strings_of_other_clients_work_and_hide_the_password() {
         (format!("{tcp}?password=hunter2&timeout=5"), 64),
         (format!("127.0.0.1:{},password=hunter2", server.port()), 64),
     ] {
-        let run = || quorlock(&["run", "-v", "-n", "--node-timeout", "10s"]);
+        let run =
+            || quorlock(&["run", "-vn", "--node-timeout=10s", "--restart-guard=after-change"]);
         let by_argument = output(run().args(["-N", &url, "r", "true"]));
         let by_variable = output(run().args(["r", "true"]).env("QUORLOCK_NODES", &url));
         assert_code(&by_argument, code);

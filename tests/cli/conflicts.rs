@@ -61,7 +61,7 @@ fn conflict_does_not_wait_for_a_silent_node() {
     hold(&servers, "ann", &["r"]);
     servers[2].pause().unwrap();
     let mut urls = servers.tcp_urls();
-    urls[2] += "?connect_timeout=60s";
+    urls[2] += "&connect_timeout=60s";
     let mut command = quorlock_on(&servers, &["run", "-n", "r", "true"]);
     let started = Instant::now();
     assert_code(&output(command.env("QUORLOCK_NODES", urls.join(","))), 1);

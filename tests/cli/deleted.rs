@@ -28,9 +28,8 @@ fn check(servers: &Servers, args: &str, delete: fn(&Servers)) {
     assert_code(&running.output(), 75);
 }
 
-fn tracks_keys(server: &Server) -> bool {
-    let info = server.command(&["INFO", "stats"]);
-    matches!(info, Ok(Answer::Text(info)) if !info.contains("tracking_total_keys:0"))
+pub(crate) fn tracks_keys(server: &Server) -> bool {
+    test_support::tracked_names(server) > 0
 }
 
 fn check_all(nodes: usize, delete: fn(&Servers)) {
@@ -62,10 +61,7 @@ fn forced_release_ends_the_holder() {
     check_all(3, |servers| {
         let released = output(&mut quorlock_on(servers, &["release", "--force", "--yes", "r"]));
         assert_code(&released, 0);
-        assert!(
-            stderr(&released).contains("can keep others out for up to its TTL"),
-            "{released:?}"
-        );
+        assert!(stderr(&released).contains("keeps others out for up to 5s"), "{released:?}");
     });
 }
 
@@ -79,6 +75,22 @@ fn waiting_job_starts_after_a_holder_that_was_forced_out_has_stopped() {
     check_waiting_job(|servers| {
         assert_code(&output(&mut quorlock_on(servers, &["release", "--force", "--yes", "r"])), 0);
     });
+}
+
+/// Without tracking, the pause lasts for over a second.
+#[test]
+fn wait_that_ends_in_the_pause_after_a_flush_reports_the_conflict() {
+    let servers = servers(1);
+    if features::lacks(&servers[0], features::SUBCOMMAND_RULES) {
+        return;
+    }
+    servers[0].command(&["ACL", "SETUSER", "default", "-client|tracking"]).unwrap();
+    let _first = start(&mut run(&servers, &["--on-lost", "ignore", "r", "sleep", "600"]));
+    test_support::all_have(&servers, "r");
+    let second = start(&mut run(&servers, &["-E", "7", "-w", "1", "r", "true"]));
+    eventually("it waits", || servers.iter().all(is_queued));
+    test_support::on_all(&servers, &["FLUSHALL"]);
+    assert_code(&second.output(), 7);
 }
 
 /// The waiter gives the holder only a moment to write its key back, which a stall can use up.

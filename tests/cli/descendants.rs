@@ -81,13 +81,12 @@ fn lock_is_kept_until_the_descendants_of_a_signalled_command_exit() {
 #[test]
 fn later_signals_reach_the_remaining_descendants() {
     let servers = servers(1);
-    let (scratch, mut running) =
-        start_job(&servers, &["--forward-signals", "command", "r", "-c", JOB]);
-    running.signal(Signal::TERM);
+    let (scratch, mut running) = start_job(&servers, &["r", "-c", JOB]);
+    kill_process(scratch.pid("parent"), Signal::TERM).unwrap();
     wait_until_kept(&scratch, &mut running);
     assert_eq!(received(&scratch), 0);
     running.signal(Signal::TERM);
-    eventually("the second signal", || received(&scratch) == 1);
+    eventually("the signal", || received(&scratch) == 1);
     assert_eq!(keys(&servers), 1);
     // The worker does not handle this one.
     running.signal(Signal::USR2);

@@ -38,7 +38,7 @@ fn at_least_lasts_for_a_month_whatever_ttl_max_is() {
 #[test]
 fn default_ttl_is_lowered_to_ttl_max() {
     let servers = servers(1);
-    for (max, ttl) in [("20s", ":20000ms:"), ("1m", ":30000ms:")] {
+    for (max, ttl) in [("10s", ":10000ms:"), ("1m", ":15000ms:")] {
         let script = format!("true | quorlock hold --ttl-max {max} r");
         let handle = output(&mut shell(&servers, &Scratch::new("default"), &script));
         assert!(stdout(&handle).contains(ttl), "{handle:?}");

@@ -215,7 +215,11 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "run -N redis://a --permits 2 r true",
         "--permits cannot be used with --fencing (or QUORLOCK_FENCING), because semaphore permits have no fencing tokens",
     ),
-    ("", "run -N redis://a --label LONG r true", "label: the value is 300 bytes long (at most 64)"),
+    (
+        "",
+        "run -N redis://a --label LONG r true",
+        "label: the value is 300 bytes long (at most 259)",
+    ),
     (
         "QUORLOCK_LABEL=\u{e9}",
         "run -N redis://a r true",

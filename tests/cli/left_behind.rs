@@ -93,6 +93,63 @@ fn daemon_does_not_keep_the_lock() {
     }
 }
 
+/// `script` gives the process a terminal, as a pane of a detached tmux does.
+#[test]
+fn orphan_on_the_terminal_of_a_daemon_does_not_keep_the_lock() {
+    if Command::new("script").arg("--version").output().is_err() {
+        return println!("skipped: there is no `script` to make a terminal");
+    }
+    let pane = "(sh worker &); while [ -e worker ]; do sleep 0.05; done";
+    let script = format!(
+        "setsid -f script -qec '{pane}' /dev/null >/dev/null 2>&1; until [ -s pid ]; do sleep 0.05; done"
+    );
+    on_both_back_ends("", &script, |servers, scratch, running| {
+        assert_code(&running.output(), 0);
+        assert_eq!(keys(servers), 0);
+        assert!(is_running(scratch.pid("pid")));
+    });
+}
+
+#[test]
+fn job_fails_by_the_signal_that_ends_its_remaining_processes() {
+    let options = "--at-least 1h --release-on-failure";
+    let plain = "sh -c 'echo $$ >pid; exec sleep 600' &";
+    let trapping = "sh -c 'trap \"exit 0\" TERM; echo $$ >pid; while :; do sleep 0.05; done' &";
+    let parent = "sh -c 'trap : HUP; echo $$ >pid; sleep 600' &";
+    let hup = [plain, parent].map(|script| (script, Signal::HUP));
+    for (script, signal) in [(plain, Signal::TERM), (trapping, Signal::TERM)].into_iter().chain(hup)
+    {
+        on_both_back_ends(options, script, |servers, scratch, mut running| {
+            wait_until_kept(scratch, &mut running);
+            running.signal(signal);
+            assert_ended_by(&running.output(), signal);
+            assert_eq!(keys(servers), 0);
+        });
+    }
+}
+
+#[test]
+fn signal_that_the_remaining_processes_survive_fails_no_job() {
+    on_both_back_ends("", "sh worker &", |_, scratch, mut running| {
+        wait_until_kept(scratch, &mut running);
+        running.signal(Signal::HUP);
+        eventually("the signal", || received(scratch) == 1);
+        scratch.end();
+        assert_code(&running.output(), 0);
+    });
+}
+
+#[test]
+fn workers_end_with_a_daemon() {
+    let options = "--forward-signals command --kill-after 0.3";
+    let script = "sh worker & until [ -s pid ]; do sleep 0.05; done; exit 3";
+    on_both_back_ends(options, script, |servers, scratch, running| {
+        assert_code(&running.output(), 3);
+        assert!(!is_running(scratch.pid("pid")));
+        assert_eq!((received(scratch), keys(servers)), (1, 0));
+    });
+}
+
 #[test]
 fn close_releases_the_lock_however_the_command_has_ended() {
     for signal in [Signal::KILL, Signal::TERM] {
@@ -117,17 +174,41 @@ fn lost_lock_ends_the_worker() {
     }
 }
 
-/// The worker would record a `TERM` within its grace period of a second.
 #[test]
-fn job_gets_no_grace_period_after_its_lock_has_expired() {
+fn job_of_a_stopped_quorlock_ends_before_its_lock() {
     for script in ["exec sh worker", "sh worker &"] {
         on_both_back_ends("-t 4", script, |servers, scratch, running| {
             running.signal(Signal::STOP);
             assert_code(&output(&mut run(servers, &["r", "true"])), 0);
+            assert!(!is_running(scratch.pid("pid")));
             running.signal(Signal::CONT);
             assert_code(&running.output(), 75);
-            assert!(!is_running(scratch.pid("pid")));
             assert_eq!(received(scratch), 0);
+            assert!(scratch.told().contains("KILL") || scratch.told().contains("was killed"));
+        });
+    }
+}
+
+/// A scan occupies the thread that follows the job.
+#[test]
+fn slow_scan_does_not_get_a_healthy_job_killed() {
+    let Some(scratch) = prepare_with_ps() else { return };
+    fs::rename(scratch.path("ps"), scratch.path("real-ps")).unwrap();
+    install(&scratch, "ps", r#"sleep 0.9; exec real-ps "$@""#);
+    let line = "exec setsid hidden quorlock run -t 0.8 r sleep 3";
+    assert_code(&output(&mut shell(&servers(1), &scratch, line)), 0);
+}
+
+#[test]
+fn job_survives_a_short_stop_of_quorlock_and_any_with_on_lost_ignore() {
+    for options in ["-t 6", "-t 0.5 --on-lost ignore"] {
+        on_both_back_ends(options, "exec sh worker", |_, scratch, running| {
+            running.signal(Signal::STOP);
+            std::thread::sleep(Duration::from_secs(1));
+            running.signal(Signal::CONT);
+            assert!(is_running(scratch.pid("pid")));
+            scratch.end();
+            assert_code(&running.output(), 0);
         });
     }
 }

@@ -90,7 +90,7 @@ fn extend_and_release_accept_handles_of_every_kind() {
         let shown: Value = serde_json::from_str(&shown).expect("JSON");
         assert!(shown["holders"][0]["remaining_secs"].as_f64() > Some(500.0), "{shown:#}");
         assert_code(&step(&["release", &handle]), 0);
-        assert_eq!(keys(&servers), 0, "{args:?}");
+        assert_eq!(keys_after_force(&servers), 0, "{args:?}");
         let late = step(&["extend", &handle]);
         assert_code(&late, 75);
         assert!(stderr(&late).contains("free on 3 of 3 nodes"), "{late:?}");
@@ -100,13 +100,13 @@ fn extend_and_release_accept_handles_of_every_kind() {
         assert_code(&step(&["acquire", "-t30", "-n", "r"]), 0);
         assert_code(&step(&["release", "--force", "--yes", "r"]), 0);
         step(&["release", "--force", "--yes", "a"]);
-        assert_eq!(keys(&servers), 0, "{args:?}");
+        assert_eq!(keys_after_force(&servers), 0, "{args:?}");
     }
     let readers = [acquire(&["-s", "r"]), acquire(&["-s", "r"])];
     let forced = step(&["release", "--force", "--yes", "r"]);
     assert_code(&forced, 0);
     assert!(readers.iter().all(|reader| stderr(&forced).contains(&reader[..8])), "{forced:?}");
-    assert_eq!(keys(&servers), 0);
+    assert_eq!(keys_after_force(&servers), 0);
 }
 
 #[test]

@@ -13,7 +13,9 @@ mod descendants;
 mod exclusion;
 mod exit_codes;
 mod flock;
+mod forced;
 mod group_signals;
+mod hidden_processes;
 mod hints;
 mod hold_limits;
 mod holder_ages;
@@ -316,13 +318,18 @@ fn listens(pid: Pid) -> bool {
     mask.is_some_and(|mask| mask >> (Signal::TERM.as_raw() - 1) & 1 == 1)
 }
 
+/// Returns the total number of keys on all servers, apart from the records of forced releases.
+fn keys_after_force(servers: &Servers) -> usize {
+    let records = |server: &Server| match server.command(&["KEYS", "*:quorlock-forced:*"]) {
+        Ok(Answer::Array(records)) => records.len(),
+        answer => panic!("KEYS: {answer:?}"),
+    };
+    keys(servers) - servers.iter().map(records).sum::<usize>()
+}
+
 /// Returns the total number of keys on all servers.
 fn keys(servers: &Servers) -> usize {
-    let count = |answer| match answer {
-        Answer::Integer(count) => usize::try_from(count).expect("a count"),
-        answer => panic!("DBSIZE: {answer:?}"),
-    };
-    servers.iter().map(|server| count(server.command(&["DBSIZE"]).expect("an answer"))).sum()
+    servers.iter().map(|server| test_support::keys(server).len()).sum()
 }
 
 /// Waits until there is one key per server. Some servers may be connected later than others.

@@ -4,6 +4,9 @@ use test_support::on_all;
 
 use crate::*;
 
+const KINDS: [&[&str]; 5] =
+    [&["r"], &["-s", "r"], &["--permits=2", "r"], &["--fencing", "r"], &["-rOWN", "-rr"]];
+
 #[track_caller]
 fn assert_names_the_key(refused: &Output) {
     assert_eq!((refused.status.code(), stdout(refused)), (Some(64), ""), "{refused:?}");
@@ -14,17 +17,11 @@ fn assert_names_the_key(refused: &Output) {
 #[test]
 fn other_data_is_an_error_for_every_kind_and_wait() {
     let servers = servers(3);
-    let writes: [&[&[&str]]; 4] = [
-        &[&["HSET", "p/r", "a", "b"]],
-        &[&["RPUSH", "p/r", "a"], &["EXPIRE", "p/r", "3600"]],
-        &[&["SET", "p/r", "data"]],
-        &[&["SET", "p/r", ""]],
-    ];
-    let kinds: [&[&str]; 5] =
-        [&["r"], &["-s", "r"], &["--permits=2", "r"], &["--fencing", "r"], &["-rOWN", "-rr"]];
+    let writes: [&[&[&str]]; 2] =
+        [&[&["HSET", "p/r", "a", "b"]], &[&["RPUSH", "p/r", "a"], &["EXPIRE", "p/r", "3600"]]];
     for commands in writes {
         commands.iter().for_each(|command| on_all(&servers[..2], command));
-        for kind in kinds {
+        for kind in KINDS {
             let jobs = ["-n", "-w0.05", "-w1h", "-t1m"].map(|wait| {
                 let mut job = run(&servers, &["--key-prefix=p/", "-q", "-E0", wait]);
                 // If the jobs shared their free resource, it could be the cause of a conflict.
@@ -44,8 +41,36 @@ fn other_data_that_replaces_a_holder_ends_the_wait() {
     let servers = servers(3);
     on_all(&servers[..2], &["SET", "p/r", "holder", "EX", "600"]);
     let waiter = start_waiting(&servers, &["--key-prefix=p/", "-w1h", "r", "echo", "ran"]);
-    on_all(&servers[..2], &["SET", "p/r", "data"]);
+    on_all(&servers[..2], &["EVAL", "redis.call('DEL', 'p/r') redis.call('SADD', 'p/r', 1)", "0"]);
     assert_names_the_key(&waiter.output());
+}
+
+/// The default locks of redis-py and python-redis-lock are such keys.
+#[test]
+fn key_without_an_expiry_is_awaited_but_is_no_conflict() {
+    const CAUSE: &str = "the key \"r\" never expires on 2 of 3 nodes";
+    let servers = servers(3);
+    for (value, kind) in
+        ["3f1c9a7e5b2d", ""].into_iter().flat_map(|it| KINDS.map(|kind| (it, kind)))
+    {
+        on_all(&servers[..2], &["SET", "r", value]);
+        let job = |wait| {
+            let mut job = run(&servers, &["-E0", wait]);
+            job.args(kind.iter().map(|arg| arg.replace("OWN", &format!("free{wait}"))));
+            job.args(["echo", "ran"]);
+            job
+        };
+        let scratch = Scratch::new("no-expiry");
+        let waiter = start_telling(&mut job("-w1h"), &scratch);
+        for refused in ["-n", "-w0.3"].map(|wait| start(&mut job(wait))).map(Running::output) {
+            assert_eq!((refused.status.code(), stdout(&refused)), (Some(64), ""), "{refused:?}");
+            assert!(stderr(&refused).contains(CAUSE), "{refused:?}");
+        }
+        scratch.wait_until_told(CAUSE);
+        on_all(&servers[..2], &["DEL", "r"]);
+        assert_eq!(stdout(&waiter.output()), "ran\n");
+        assert_eq!(scratch.told().matches("another library's lock or other data").count(), 1);
+    }
 }
 
 #[test]

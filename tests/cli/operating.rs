@@ -3,6 +3,7 @@
 
 use test_support::{
     authority::{Authority, speaking_tls},
+    eager_url,
     features::ACL,
 };
 
@@ -59,7 +60,12 @@ fn follow(code: &str, others: &[(&str, String)]) {
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("exec 2>&1\n{script}")]).env("PATH", path);
     let nodes = "redis://10.0.0.1,redis://10.0.0.2,redis://10.0.0.3";
-    shell.env("QUORLOCK_NODES", with(nodes, others));
+    let mut nodes = with(nodes, others);
+    // `config` prints the URLs, and does not connect.
+    if !code.starts_with("$ quorlock config") {
+        nodes = nodes.split(',').map(eager_url).collect::<Vec<_>>().join(",");
+    }
+    shell.env("QUORLOCK_NODES", nodes);
     shell.env("QUORLOCK_NODE_TIMEOUT", "10s");
     shell.env("XDG_CONFIG_HOME", "/no/such/folder").env("QUORLOCK_CONNECT_TIMEOUT", "3s");
     let said = stdout(&output(&mut shell)).replace('\r', "");
@@ -183,7 +189,8 @@ fn documented_setup_and_certificate_rotation_work() {
     let config = scratch.text("quorlock.toml");
     let run = |args: &[&str]| {
         let args = [&["run", "--config", &config, "--node-timeout", "10s"], args].concat();
-        output(&mut quorlock(&[&args[..], &["try", "true"]].concat()))
+        let mut command = quorlock(&[&args[..], &["try", "true"]].concat());
+        output(command.env("QUORLOCK_RESTART_GUARD", "after-change"))
     };
     assert_code(&run(&["--no-wait"]), 0);
 

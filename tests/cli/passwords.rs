@@ -1,4 +1,4 @@
-//! The passwords in quorlock's environment reach the job only on request.
+//! Passwords stay out of the process list, and reach the job only on request.
 
 use crate::*;
 
@@ -15,11 +15,12 @@ fn protected() -> (Servers, String) {
 /// Returns each way to give the password for the server at `address`, as shell assignments.
 fn logins(address: &str) -> [String; 4] {
     [
-        format!("QUORLOCK_PASSWORD={PASSWORD}"),
+        format!("QUORLOCK_NODES=redis://{address} QUORLOCK_PASSWORD={PASSWORD}"),
         format!("QUORLOCK_NODES=redis://:{PASSWORD}@{address}"),
         format!("QUORLOCK_NODES='redis://{address}?pass={PASSWORD}'"),
         format!("QUORLOCK_NODES='[\"redis://{address}?password={PASSWORD}\"]'"),
     ]
+    .map(|login| format!("QUORLOCK_RESTART_GUARD=after-change {login}"))
 }
 
 #[test]
@@ -43,6 +44,43 @@ fn job_inherits_the_nodes_without_their_passwords() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn password_in_an_argument_leaves_the_process_list() {
+    let (servers, address) = protected();
+    let scratch = Scratch::new("arguments");
+    for node in [
+        format!("--node redis://:{PASSWORD}@{address}"),
+        format!("--node=redis://{address}?pass={PASSWORD}"),
+        format!("-xNredis://default:{PASSWORD}@{address}"),
+    ] {
+        let start = "QUORLOCK_RESTART_GUARD=after-change exec quorlock";
+        let job = "'cat /proc/$PPID/comm /proc/$PPID/cmdline; env'";
+        let ended =
+            output(&mut shell(&servers, &scratch, &format!("{start} run {node} r -c {job}")));
+        assert_code(&ended, 0);
+        assert!(stdout(&ended).starts_with("quorlock\n"), "{ended:?}");
+        assert!(!stdout(&ended).contains(PASSWORD), "{ended:?}");
+
+        let mut hold = shell(&servers, &scratch, &format!("{start} hold {node} r >handle"));
+        let holder = crate::start(hold.stdin(Stdio::piped()));
+        scratch.line("handle");
+        let pid = holder.child.as_ref().unwrap().id();
+        assert!(!fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap().contains(PASSWORD));
+        assert_code(&holder.output(), 0);
+        fs::remove_file(scratch.path("handle")).unwrap();
+    }
+}
+
+#[test]
+fn job_gets_its_own_arguments_with_their_passwords() {
+    let (servers, address) = protected();
+    let url = format!("redis://:{PASSWORD}@{address}");
+    let mut command = run(&servers, &["-N", &url, "r", "echo", &url]);
+    let ended = output(command.env("QUORLOCK_RESTART_GUARD", "after-change"));
+    assert_eq!(stdout(&ended).trim_end(), url, "{ended:?}");
+}
+
 #[test]
 fn list_that_an_argument_overrides_reveals_no_password() {
     let servers = servers(1);
@@ -54,7 +92,7 @@ fn list_that_an_argument_overrides_reveals_no_password() {
         ("a:6379,password=hunter2", ""),
         (unchanged, unchanged),
     ] {
-        let args = ["-N", &servers[0].tcp_url(), "r", "printenv", "QUORLOCK_NODES"];
+        let args = ["-N", &servers.tcp_urls()[0], "r", "printenv", "QUORLOCK_NODES"];
         let ended = output(run(&servers, &args).env("QUORLOCK_NODES", list));
         assert_eq!(stdout(&ended).trim_end(), inherited);
     }
@@ -97,7 +135,8 @@ fn nested_command_of_an_acl_user_names_the_flag() {
     servers[0].command(&["ACL", "SETUSER", "ann", "on", ">hunter2", "~*", "&*", "+@all"]).unwrap();
     servers[0].command(&["ACL", "SETUSER", "default", "resetkeys"]).unwrap();
     let scratch = Scratch::new("nested-user");
-    let in_url = format!("QUORLOCK_NODES={}", servers[0].tcp_url().replace("//", "//ann:hunter2@"));
+    let in_url =
+        format!("QUORLOCK_NODES={}", servers.tcp_urls()[0].replace("//", "//ann:hunter2@"));
     for (login, code) in [("QUORLOCK_USER=ann QUORLOCK_PASSWORD=hunter2", 64), (&in_url, 69)] {
         let line = format!("{login} quorlock run r quorlock run inner true");
         let refused = output(&mut shell(&servers, &scratch, &line));

@@ -79,9 +79,22 @@ fn check_notes_a_ttl_that_is_too_short_for_a_failover() {
     assert!(!check(&servers(1)[0].tcp_url(), "5s").1);
 }
 
+/// An outage can start just before an extension, so only frequent ones leave 9 s for it.
+#[test]
+fn job_with_the_default_ttl_is_extended_several_times_a_second() {
+    let servers = servers(1);
+    let scratch = Scratch::new("period");
+    let script = format!("until [ -e {} ]; do sleep 0.1; done", scratch.text("end"));
+    let job = start(&mut run(&servers, &["r", "-c", &script]));
+    // At a third of the TTL, these would take 200 s.
+    eventually("40 extensions", || test_support::calls(&servers[0], "pexpire") >= 40);
+    fs::write(scratch.path("end"), "").unwrap();
+    assert_code(&job.output(), 0);
+}
+
 #[test]
 fn tolerated_outage_allows_for_the_failover_window() {
-    for (ttl, advice) in [("5s", "to survive a failover"), ("7s", "longer than about 1.2s")] {
+    for (ttl, advice) in [("5s", "to survive a failover"), ("7s", "longer than about 1.6s")] {
         let mut cluster = Cluster::start(1, &[]);
         let scratch = Scratch::new("tolerance");
         let mut command = quorlock(&["run", "-N", &cluster.url_by(&[0]), "-t", ttl, "-v"]);

@@ -42,15 +42,16 @@ fn waiters_are_listed_in_order() {
     let shown = status(&servers, &["--full-token", "r"]);
     assert_code(&shown, 0);
     let expected = [
-        "  waiter 1: exclusive (ann) for 0.0ns on 2 of 3 nodes",
-        "  waiter 2: shared for 0.0ns on 1 of 3 nodes",
-        r#"  waiter 3: permit ("\x1b[2J) for 0.0ns on 2 of 3 nodes"#,
-        "  waiter 4: exclusive (eve) for 0.0ns on 2 of 3 nodes",
+        "  waiter 1: exclusive (ann) for 0s on 2 of 3 nodes",
+        "  waiter 2: shared for 0s on 1 of 3 nodes",
+        r#"  waiter 3: permit ("\x1b[2J) for 0s on 2 of 3 nodes"#,
+        "  waiter 4: exclusive (eve) for 0s on 2 of 3 nodes",
     ];
     assert_eq!(stdout(&shown).lines().skip(4).collect::<Vec<_>>(), expected);
 
     let all = status(&servers, &["--all"]);
-    let summary = r#"; 4 queued: exclusive (ann) for 0.0ns, shared for 0.0ns, permit ("\x1b[2J) for 0.0ns, …"#;
+    let summary =
+        r#"; 4 queued: exclusive (ann) for 0s, shared for 0s, permit ("\x1b[2J) for 0s, …"#;
     let [line] = stdout(&all).lines().collect::<Vec<_>>()[..] else { panic!("{all:?}") };
     assert!(line.starts_with("\"r\": held by") && line.ends_with(summary), "{line}");
 

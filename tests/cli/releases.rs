@@ -6,6 +6,7 @@ use std::{
 };
 
 use test_support::{
+    eager_url,
     fake::{Act, Fake},
     features::{require_replicas, scripts_ignore_min_replicas},
     proxy::{Accept, Plan, Proxy},
@@ -92,7 +93,7 @@ fn release_on_dead_connection(
         if shared.load(Ordering::SeqCst) { act() } else { Act::Forward }
     });
     let fake = fake.expect("a fake starts");
-    let running = start_holder(args, &fake.url(), node_timeout);
+    let running = start_holder(args, &eager_url(fake.url()), node_timeout);
     is_dead.store(true, Ordering::SeqCst);
     meanwhile(&mut server);
     running.output()
@@ -158,4 +159,66 @@ fn node_that_returns_just_after_the_job_shows_whether_the_lock_was_lost() {
         assert!(is_late || !has_warned, "{args:?}: {ended:?}");
         assert_code(&ended, if is_lost && !has_warned { 75 } else { 0 });
     }
+}
+
+/// Starts a job with a minimum hold on a durable server, and ends it while the server is down.
+fn end_job_during_outage(scratch: &Scratch) -> (Servers, Running) {
+    let durable = Server::builder().persistent(true).config("appendfsync", "always");
+    let mut servers = Servers::start_each(1, durable).expect("a server starts");
+    let job = format!("echo >{}; {}", scratch.text("on"), scratch.until_end());
+    let mut command = run(&servers, &["-t", "10m", "--at-least", "1h", "r", "-c", &job]);
+    let running = start_telling(&mut command, scratch);
+    scratch.line("on");
+    servers[0].kill().expect("it stops");
+    scratch.end();
+    std::thread::sleep(Duration::from_secs(3));
+    (servers, running)
+}
+
+#[test]
+fn minimum_hold_is_set_when_the_server_returns() {
+    let scratch = Scratch::new("outage");
+    let (mut servers, running) = end_job_during_outage(&scratch);
+    servers[0].restart(Data::Keep).unwrap();
+    assert_code(&running.output(), 0);
+    assert!(test_support::pttl(&servers[0], "r") > 3_000_000, "{}", scratch.told());
+    assert!(!scratch.told().contains("not confirmed"), "{}", scratch.told());
+}
+
+#[test]
+fn signal_ends_the_wait_to_set_a_minimum_hold() {
+    let scratch = Scratch::new("outage");
+    let (_servers, running) = end_job_during_outage(&scratch);
+    running.signal(Signal::TERM);
+    assert_code(&running.output(), 0);
+    assert!(scratch.told().contains("release not confirmed"), "{}", scratch.told());
+}
+
+#[test]
+fn signal_that_ends_the_job_also_skips_the_wait_to_set_a_minimum_hold() {
+    let (mut servers, scratch) = (servers(1), Scratch::new("outage"));
+    let job = format!("echo >{}; {}", scratch.text("on"), scratch.until_end());
+    let running = start(&mut run(&servers, &["-t", "10m", "--at-least", "1h", "r", "-c", &job]));
+    scratch.line("on");
+    servers[0].kill().unwrap();
+    running.signal(Signal::TERM);
+    assert_ended_by(&running.output(), Signal::TERM);
+}
+
+#[test]
+fn minimum_hold_is_set_when_the_server_accepts_writes_again() {
+    let servers = servers(1);
+    if scripts_ignore_min_replicas(&servers[0]) {
+        return;
+    }
+    let scratch = Scratch::new("rejected");
+    let job = format!("echo >{}; {}", scratch.text("on"), scratch.until_end());
+    let running = start(&mut run(&servers, &["-t", "10m", "--at-least", "1h", "r", "-c", &job]));
+    scratch.line("on");
+    require_replicas(&servers[0], "1");
+    scratch.end();
+    std::thread::sleep(Duration::from_secs(3));
+    require_replicas(&servers[0], "0");
+    assert_code(&running.output(), 0);
+    assert!(test_support::pttl(&servers[0], "r") > 3_000_000);
 }

@@ -1,11 +1,10 @@
 //! The command with default settings on servers that have just started or restarted.
 
-use quorlock::testing::ServerBuilder;
 use test_support::{
     cluster::Cluster,
-    features::reports_clock,
+    features::{CLIENT_INFO, lacks, reports_clock},
     fleet::{monitor, service_url},
-    secs,
+    info, secs,
 };
 
 use crate::*;
@@ -24,7 +23,7 @@ struct NewNode {
 
 impl NewNode {
     fn plain() -> Self {
-        let server = ordinary_server().start().expect("the server starts");
+        let server = Server::builder().start().expect("the server starts");
         Self { url: server.tcp_url(), servers: vec![server], end: QUARANTINE_END }
     }
 
@@ -38,7 +37,7 @@ impl NewNode {
 
     /// A cluster's master rejects writes for two seconds, which its quarantine allows for.
     fn cluster() -> Self {
-        let cluster = Cluster::patient(&ordinary_server(), 1);
+        let cluster = Cluster::patient(&Server::builder(), 1);
         Self { url: cluster.url_by(&[0]), servers: cluster.servers, end: QUARANTINE_END + 2 }
     }
 
@@ -58,12 +57,6 @@ impl NewNode {
     }
 }
 
-/// Returns a builder for a server without the test kit's exemption from the quarantine.
-fn ordinary_server() -> ServerBuilder {
-    Server::builder()
-        .binary(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/overlaps/server.sh"))
-}
-
 /// Runs a job with `run -n` and `flags` on a new node, and returns its stderr. Asserts that it
 /// waits for the quarantine, and that the next job does not.
 ///
@@ -81,7 +74,11 @@ fn run_in_quarantine(start_node: fn() -> NewNode, flags: &[&str]) -> String {
         assert!(node.uptime() >= node.end, "{first:?}");
         assert_eq!((first.status.code(), stdout(&first)), (Some(0), "ran\n"), "{first:?}");
         let next = output(&mut node.quorlock(&args));
-        assert_eq!((next.status.code(), stdout(&next), stderr(&next)), (Some(0), "ran\n", ""));
+        assert_eq!((next.status.code(), stdout(&next)), (Some(0), "ran\n"));
+        // In whole seconds, the full quarantine can end later for the next command.
+        if reports_clock(&node.servers[0]) {
+            assert_eq!(stderr(&next), "");
+        }
         told = stderr(&first).into();
         is_in_time
     });
@@ -118,6 +115,25 @@ fn no_wait_waits_for_a_new_sentinel_service() {
 #[test]
 fn no_wait_waits_for_a_new_cluster() {
     assert_explains_the_wait(&run_in_quarantine(NewNode::cluster, &[]));
+}
+
+#[test]
+fn wait_after_a_promotion_names_the_promotion() {
+    eventually("a command that is still waiting when it explains that", || {
+        let node = NewNode::plain();
+        let master = Server::builder().config("repl-diskless-sync-delay", "0").start();
+        let port = master.as_ref().expect("the server starts").port().to_string();
+        let replica = &node.servers[0];
+        replica.command(&["REPLICAOF", "127.0.0.1", &port]).expect("an answer");
+        eventually("it has synchronized", || info(replica, "replication").contains("status:up"));
+        replica.command(&["REPLICAOF", "NO", "ONE"]).expect("an answer");
+        eventually("its start is too long ago to matter", || node.uptime() > node.end + 2);
+        let job = output(&mut node.quorlock(&["run", "-n", "r", "true"]));
+        assert_code(&job, 0);
+        let told = stderr(&job);
+        assert!(told.is_empty() || told.contains("because a server was promoted and"), "{told}");
+        !told.is_empty()
+    });
 }
 
 #[test]
@@ -223,6 +239,9 @@ fn extend_and_release_name_a_restart_since_the_acquire() {
 
 #[test]
 fn status_names_the_startup_quarantine_while_it_lasts() {
+    if lacks(&NewNode::plain().servers[0], CLIENT_INFO) {
+        return;
+    }
     let status = |node: &NewNode| stdout(&output(&mut node.quorlock(&["status", "r"]))).to_owned();
     eventually("a status in time", || {
         let node = NewNode::plain();
@@ -240,7 +259,7 @@ fn status_names_the_startup_quarantine_while_it_lasts() {
 #[test]
 fn status_follows_the_configured_restart_guard() {
     let servers =
-        Servers::start_each(3, ordinary_server().persistent(true)).expect("servers start");
+        Servers::start_each(3, Server::builder().persistent(true)).expect("servers start");
     for (guard, is_quarantined) in [("always", true), ("trust-persisted", false), ("off", false)] {
         let mut status = quorlock_on(&servers, &["status", "r"]);
         let free =

@@ -182,7 +182,7 @@ fn forced_release_shows_the_holder_and_needs_confirmation() {
     assert!(stderr(&asked).ends_with("without a terminal; pass --yes to release the lock\n"));
     assert_eq!(keys(&servers), 3);
     assert_code(&force(&["--yes"]), 0);
-    assert_eq!(keys(&servers), 0);
+    assert_eq!(keys_after_force(&servers), 0);
 }
 
 #[test]
@@ -232,7 +232,8 @@ fn hold_ends_on_a_signal() {
 fn hold_ends_when_the_lock_is_lost() {
     let servers = servers(3);
     let (_input, holder) = hold(&servers, &["-t", "2", "r"]);
-    assert_code(&output(&mut quorlock_on(&servers, &["release", "--force", "--yes", "r"])), 0);
+    test_support::all_have(&servers, "r");
+    test_support::on_all(&servers, &["DEL", "r"]);
     let lost = holder.output();
     assert_code(&lost, 75);
     assert!(stderr(&lost).contains("the lock was lost: the lock's key is gone"));

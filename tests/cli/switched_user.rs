@@ -134,13 +134,13 @@ const DEPLOY: &str = "nohup ./idle service & setsid ./idle daemon &
     until [ -e return ] || ! [ -e idle ]; do sleep 0.05; done";
 
 /// Runs [`DEPLOY`] under `switch` in a script that continues until the test ends it, and calls
-/// `check` after `switch` has returned.
-fn after_deployment(switch: &str, check: impl Fn(&Servers, &Scratch, Running)) {
+/// `check` after `switch` has returned. `whom` is the value of `--forward-signals`.
+fn after_deployment(whom: &str, switch: &str, check: impl Fn(&Servers, &Scratch, Running)) {
     let script = format!(
         "trap 'echo >trapped' USR1; {switch} '{DEPLOY}' >/dev/null 2>&1; echo >returned
         while [ -e idle ] && ! [ -e end ]; do sleep 0.05; done"
     );
-    let args = format!("--forward-signals command --kill-after 0.3 r -c \"{script}\"");
+    let args = format!("--forward-signals {whom} --kill-after 0.3 r -c \"{script}\"");
     run_on_both_back_ends(&args, |servers, scratch, running| {
         scratch.pid("service");
         scratch.pid("daemon");
@@ -166,7 +166,7 @@ fn assert_service_keeps_lock(servers: &Servers, scratch: &Scratch, mut running: 
 #[test]
 fn background_process_of_a_finished_su_keeps_the_lock() {
     for switch in [SU, "runuser -s /bin/sh nobody -c", "su -s /bin/sh root -c"] {
-        after_deployment(switch, |servers, scratch, running| {
+        after_deployment("all", switch, |servers, scratch, running| {
             scratch.end();
             assert_service_keeps_lock(servers, scratch, running);
         });
@@ -174,15 +174,18 @@ fn background_process_of_a_finished_su_keeps_the_lock() {
 }
 
 #[test]
-fn signal_does_not_change_which_processes_keep_the_lock() {
+fn signal_does_not_change_which_processes_belong_to_the_job() {
     for signal in [Signal::USR1, Signal::TERM] {
-        after_deployment(SU, |servers, scratch, running| {
+        after_deployment("command", SU, |servers, scratch, running| {
             running.signal(signal);
             if signal == Signal::USR1 {
                 scratch.line("trapped");
                 scratch.end();
             }
-            assert_service_keeps_lock(servers, scratch, running);
+            running.output();
+            assert_eq!(keys(servers), 0);
+            let running = ["service", "daemon"].map(|name| is_running(scratch.pid(name)));
+            assert_eq!(running, [false, true]);
         });
     }
 }
@@ -190,7 +193,7 @@ fn signal_does_not_change_which_processes_keep_the_lock() {
 #[test]
 fn background_process_of_a_finished_su_ends_with_the_lock() {
     for is_quorlock_killed in [false, true] {
-        after_deployment(SU, |servers, scratch, running| {
+        after_deployment("all", SU, |servers, scratch, running| {
             if is_quorlock_killed {
                 running.signal(Signal::KILL);
             } else {

@@ -151,7 +151,7 @@ fn forced_release_prompts_for_confirmation() {
         eventually("the question", || terminal.seen().matches("[y/N]").count() == 2 - left);
         terminal.enter(answer);
         terminal.see(&format!("code {code}, {answer}."));
-        assert_eq!(keys(&servers), left);
+        assert_eq!(keys_after_force(&servers), left);
     }
 }
 
@@ -243,6 +243,17 @@ fn wait_for_descendants_can_be_suspended_and_ended() {
     terminal.press("\u{3}");
     terminal.see_status(130);
     assert!(!is_running(worker));
+    assert_eq!(keys(&servers), 0);
+}
+
+#[test]
+fn ctrl_c_fails_a_job_whose_background_process_it_ends() {
+    let servers = servers(1);
+    let Some(mut terminal) = Terminal::start("leftovers", &servers) else { return };
+    terminal.enter("$Q run --at-least 1h --release-on-failure r sh -c 'sleep 600 &'");
+    terminal.see("keeping the lock");
+    terminal.press("\x03");
+    terminal.see_status(130);
     assert_eq!(keys(&servers), 0);
 }
 

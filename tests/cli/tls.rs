@@ -17,7 +17,7 @@ fn url_parameters_configure_mutual_tls() {
     let servers = servers.expect("servers start");
     let run = |more: &str| {
         let url = |url: String| {
-            format!("{url}?cert={}&key={}{more}", ours.cert.display(), ours.key.display())
+            format!("{url}&cert={}&key={}{more}", ours.cert.display(), ours.key.display())
         };
         let urls: Vec<_> = servers.tcp_urls().into_iter().map(url).collect();
         let mut command = quorlock(&["run", "--node-timeout", "10s", "r", "-c", "exit 3"]);
@@ -79,6 +79,7 @@ fn pin_works_in_the_url_the_environment_and_the_file() {
     let patient = |args: &[&str]| {
         let mut command = quorlock(args);
         command.env("QUORLOCK_NODE_TIMEOUT", "10s").env("QUORLOCK_CONNECT_TIMEOUT", "20s");
+        command.env("QUORLOCK_RESTART_GUARD", "after-change");
         command
     };
     assert_code(&output(&mut patient(&run.split(' ').skip(1).collect::<Vec<_>>())), 0);

@@ -50,7 +50,7 @@ fn boolean_variables_accept_common_spellings() {
 #[test]
 fn overridden_variables_are_not_read() {
     let servers = servers(1);
-    let url = servers[0].tcp_url();
+    let url = servers.tcp_urls().remove(0);
     for (variable, flag) in [
         ("CONFLICT_EXIT_CODE", &["-E", "9"][..]),
         ("CONNECT_TIMEOUT", &["--connect-timeout", "60"]),

@@ -11,6 +11,23 @@ fn help_and_version_print_to_stdout() {
     }
 }
 
+/// Each would otherwise be read as a group of short options.
+#[test]
+fn long_option_with_one_dash_is_a_usage_error() {
+    let servers = servers(1);
+    for option in
+        ["-shell=false", "-http-addr=a:8500", "-help", "-sV", "-verbose", "-report=a", "-quiet"]
+    {
+        for rest in [&["r", "echo", "ran"][..], &["r", "df", "-h"]] {
+            let refused = output(run(&servers, &[option]).args(rest));
+            assert_eq!((refused.status.code(), stdout(&refused)), (Some(64), ""), "{option}");
+        }
+    }
+    assert_code(&output(&mut quorlock_on(&servers, &["acquire", "-t1m", "-shell=false", "r"])), 64);
+    let passed = output(&mut run(&servers, &["r", "echo", "-verbose", "-shell=false"]));
+    assert_eq!(stdout(&passed), "-verbose -shell=false\n");
+}
+
 #[test]
 fn help_lists_the_exit_codes() {
     let output = output(&mut quorlock(&["run", "--help"]));
@@ -112,7 +129,7 @@ fn password_with_a_comma_is_not_leaked() {
     }
     let servers = servers(1);
     servers[0].command(&["CONFIG", "SET", "requirepass", "hun,ter2"]).unwrap();
-    let url = servers[0].tcp_url().replace("redis://", "redis://:hun%2Cter2@");
+    let url = servers.tcp_urls()[0].replace("redis://", "redis://:hun%2Cter2@");
     let output = output(quorlock(&["run", "r", "--", "true"]).env("QUORLOCK_NODES", url));
     assert_code(&output, 0);
 }

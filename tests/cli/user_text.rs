@@ -69,8 +69,8 @@ fn resource_names_survive_every_output() {
     for (name, quoted, hex) in [
         (&b"it's \"a\\b\"\n%41"[..], r#""it's \"a\\b\"\n%41""#, None),
         ("a\u{fffd}".as_bytes(), "\"a\u{fffd}\"", None),
-        (b"a\xfe", r#""a\xFE""#, Some("61fe")),
-        (b"a\xff", r#""a\xFF""#, Some("61ff")),
+        (b"a\xfe", r#""a\xfe""#, Some("61fe")),
+        (b"a\xff", r#""a\xff""#, Some("61ff")),
     ] {
         let with_name = |before: &[&str], after: &[&str]| {
             output(quorlock_on(&servers, before).arg(OsStr::from_bytes(name)).args(after))
@@ -102,8 +102,8 @@ fn errors_quote_arguments_once_and_without_control_characters() {
     let servers = servers(1);
     for (args, argument, expected) in [
         (&["release"][..], &b"it's-nightly"[..], r#": "it's-nightly" is not a lock handle"#),
-        (&["extend"], b"a\xfe\n", r#": "a\xFE\n" is not a lock handle"#),
-        (&["run", "r"], b"./it's\xfe", r#"cannot execute "./it's\xFE": "#),
+        (&["extend"], b"a\xfe\n", r#": "a\xfe\n" is not a lock handle"#),
+        (&["run", "r"], b"./it's\xfe", r#"cannot execute "./it's\xfe": "#),
         (
             &["run", "r", "-c", "true", "--report"],
             b"/no/\x1b\n\xfe/x",
@@ -114,6 +114,54 @@ fn errors_quote_arguments_once_and_without_control_characters() {
     ] {
         let failed = output(quorlock_on(&servers, args).arg(OsStr::from_bytes(argument)));
         assert!(stderr(&failed).contains(expected), "{expected}: {failed:?}");
+    }
+}
+
+#[test]
+fn no_path_or_name_forges_a_line() {
+    const NAME: &str = "a\nquorlock: forged";
+    let scratch = Scratch::new("forged");
+    let path = |suffix: &str, text: Option<&str>| {
+        let path = scratch.text(&format!("{NAME}{suffix}"));
+        text.inspect(|text| fs::write(&path, text).unwrap());
+        path
+    };
+    let absent = path("", None);
+    let in_url = absent.replace('\n', "%0A").replace(' ', "%20");
+    let socket = format!("unix:{}", scratch.text("none"));
+    let group = format!("[group.{NAME:?}]\nnodes = [{socket:?}]\nttl = 99999\nspin = \"1h\"");
+    let cases: &[&[(&str, &str)]] = &[
+        &[("CONFIG", &absent)],
+        &[("CONFIG", &absent), ("NODES", &socket)],
+        &[("CONFIG", &path("1", Some("")))],
+        &[("CONFIG", &path("2", Some("=")))],
+        &[("CONFIG", &path("3", Some("[group.a]\n[group.b]")))],
+        &[("CONFIG", &path("4", Some(&group)))],
+        &[("CONFIG", &path("5", Some(&format!("[group.a]\n{NAME:?} = 1"))))],
+        &[("GROUP", NAME)],
+        &[("NODES_FILE", &absent)],
+        &[("NODES_FILE", &path("6", Some("")))],
+        &[("NODES_FILE", &path("7", Some("x")))],
+        &[("NODES", &socket), ("PASSWORD_FILE", &absent)],
+        &[("NODES", &socket), ("PASSWORD_FILE", &path("8", Some("x")))],
+        &[("NODES", &format!("{socket}?password_file={in_url}"))],
+        &[("NODES", &format!("unix:{in_url}"))],
+        &[("NODES", "rediss://127.0.0.1:1"), ("CA", &absent)],
+        &[("NODES", "rediss://127.0.0.1:1"), ("CA", &path("9", Some("x")))],
+        &[("NODES", &format!("rediss://127.0.0.1:1?cert={in_url}&key={in_url}"))],
+        &[("NODES", &socket), ("LABEL", NAME)],
+        &[("NODES", &socket), ("KEY_PREFIX", NAME)],
+    ];
+    for variables in cases {
+        for args in [&["config"][..], &["run", "-n", "r", "true"], &["check"]] {
+            let variables =
+                variables.iter().map(|(name, value)| (format!("QUORLOCK_{name}"), value));
+            let ended = output(quorlock(args).envs(variables));
+            // `config` prints its values as TOML, in which a string can have several lines.
+            let printed = if args == ["config"] { "" } else { stdout(&ended) };
+            let mut lines = stderr(&ended).lines().chain(printed.lines());
+            assert!(!lines.any(|line| line.starts_with("quorlock: forged")), "{ended:?}");
+        }
     }
 }
 

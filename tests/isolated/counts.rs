@@ -25,7 +25,7 @@ use quorlock::{
 };
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 use test_support::{
-    block_on, calls,
+    address_in, block_on, calls,
     child::{again_under, is_child},
     connected_by, eventually,
     features::own_release,
@@ -315,6 +315,7 @@ fn held_lock_takes_less_than_1450_bytes() {
         locker.close(hour).unwrap();
         change.bytes_allocated.saturating_sub(change.bytes_deallocated) / LOCKS
     });
+    println!("bytes per lock: {ordinary}, with a long TTL {long}, without keep-alive {fixed}");
     assert!(ordinary < 1450, "{ordinary} bytes per lock");
     assert!(fixed < 1150, "{fixed} bytes per lock without keep-alive");
     // A TTL above the locker's is also recorded for the quarantine of its key.
@@ -498,9 +499,11 @@ fn local_pairs(urls: &[&str], pairs: usize) {
     let locker = unhurried().nodes(urls).connect_local().unwrap();
     let pair = || locker.lock("x").try_acquire().unwrap().release().unwrap();
     locker.set_nudges(false);
-    let before = locker.io_counts();
+    let before = locker.io_counts().writes;
     pair();
-    if locker.io_counts().writes - before.writes != 2 * u64::try_from(urls.len()).unwrap() {
+    let nodes = u64::try_from(urls.len()).unwrap();
+    // A late node reads the flush marker in the write of its first acquire.
+    if !before.is_multiple_of(nodes) || locker.io_counts().writes - before != 2 * nodes {
         process::exit(NODE_CAME_LATE);
     }
     locker.set_nudges(true);
@@ -524,7 +527,7 @@ fn handoffs(urls: &[&str], count: usize) {
     eventually("all are connected", || test_support::is_ready(&locker));
     // A streak of handoffs lasts 50 times as long as the grant took.
     for url in urls {
-        let mut server = std::net::TcpStream::connect(url.trim_start_matches("redis://")).unwrap();
+        let mut server = std::net::TcpStream::connect(address_in(url)).unwrap();
         std::io::Write::write_all(&mut server, b"CLIENT PAUSE 1000\r\n").unwrap();
         std::io::Read::read_exact(&mut server, &mut [0; 5]).unwrap();
     }
@@ -599,6 +602,7 @@ fn handoff_makes_no_write_system_calls() {
     }
     let servers = Servers::start(5).unwrap();
     let writes = |count| system_calls(&servers.tcp_urls(), count).remove("sendto").unwrap();
+    writes(1); // The first locker also creates the flush marker.
     assert_eq!(writes(200) - writes(30), 0);
 }
 
@@ -628,12 +632,14 @@ fn long_alone_blocking_caller_wakes_no_other_thread() {
     }
     let servers = Servers::start(5).unwrap();
     let calls = |pairs| system_calls(&servers.tcp_urls(), pairs);
+    calls(1); // The first locker also creates the flush marker.
     let mut wakes = (0..20).map(|_| {
         let (few, many) = (calls(100), calls(300));
         let cost = |name: &str| many.get(name).unwrap_or(&0) - few.get(name).unwrap_or(&0);
         assert_eq!(cost("sendto"), 2 * NODES * MORE, "one write a node for each of the two");
         cost("futex") + cost("write")
     });
+    calls(1); // The first locker also creates the flush marker.
     // On a busy machine the background thread occasionally takes over from the caller.
     assert!(wakes.any(|wakes| wakes < MORE / 10), "each pair wakes another thread");
 }
@@ -724,7 +730,8 @@ fn assert_system_calls(urls: &[String]) {
     if cannot_trace() {
         return;
     }
-    // Only the first run sends the release script, which takes several TLS records.
+    // Only the first run sends the release script, which takes several TLS records. It also creates the
+    // flush marker.
     system_calls(urls, 0);
     // The baseline has no further pairs. A busy machine merges replies into fewer reads, and any
     // reads that the baseline saved would be charged to the longer run.

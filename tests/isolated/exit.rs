@@ -14,10 +14,7 @@ use std::{
 };
 
 use libtest_mimic::{Arguments, Trial};
-use quorlock::{
-    Builder, Locker,
-    testing::{Answer, Servers},
-};
+use quorlock::{Builder, Locker, testing::Servers};
 
 const ENDS: [&str; 9] = [
     "a_worker_that_connects",
@@ -54,8 +51,7 @@ fn trial(name: String, end: &'static str, runs: usize) -> Trial {
             again.env(END, end).env(NODES, servers.tcp_urls().join(","));
             assert!(again.status()?.success());
             for server in servers.iter() {
-                let keys = server.command(&["KEYS", "*"])?;
-                assert_eq!(keys, Answer::Array(Vec::new()), "left by run {run}");
+                assert_eq!(test_support::keys(server), [""; 0], "left by run {run}");
             }
         }
         Ok(())

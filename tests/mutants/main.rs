@@ -16,6 +16,7 @@ mod patch;
 mod runner;
 
 use std::{
+    collections::BTreeSet,
     fs,
     sync::{
         Mutex,
@@ -46,11 +47,14 @@ fn every_mutant_is_caught() {
     let sources = Sources::read();
     let workshop = Workshop::open();
     let original = workshop.build("none", &sources).unwrap();
+    // Many mutants fail the first schedule, which takes longest because it includes the scenes.
+    let checked = Mutex::new(BTreeSet::new());
     let hunt = |mutant: &Mutant| {
         let simulation = workshop.build(&mutant.name, &mutant.applied_to(&sources)?)?;
         let found = simulation.hunt(mutant.family, 0..SCHEDULES_MAX)?;
         // The unmodified sources must pass that schedule, or the detection would prove nothing.
         if let Some((count, _)) = found.caught
+            && checked.lock().unwrap().insert((mutant.family, count))
             && let Some((_, by)) = original.hunt(mutant.family, count - 1..count)?.caught
         {
             return Err(format!("schedule {count} fails without {} too: {by}", mutant.name));

@@ -71,6 +71,8 @@ fn engine() {
     assert!(!batches.contains(&0), "the corpus misses a path of batches: {total:?}");
     let offers = [total.offers_won, total.grants_published, total.grants_refreshed];
     assert!(!offers.contains(&0), "the corpus misses a path of offers: {total:?}");
+    let stops = [total.notices, total.prolonged, total.forced];
+    assert!(!stops.contains(&0), "the corpus misses a way to stop: {total:?}");
 }
 
 #[test]

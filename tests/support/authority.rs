@@ -83,11 +83,12 @@ impl Authority {
 
     /// Appends a `ca` parameter to `url`, so that the client trusts this authority.
     pub fn trusted(&self, url: &str) -> String {
-        format!("{url}?ca={}", self.ca().display())
+        let separator = if url.contains('?') { '&' } else { '?' };
+        format!("{url}{separator}ca={}", self.ca().display())
     }
 
     pub fn trusted_urls(&self, servers: &[Server]) -> Vec<String> {
-        servers.iter().map(|server| self.trusted(&server.tcp_url())).collect()
+        servers.iter().map(|server| self.trusted(&crate::eager_url(server.tcp_url()))).collect()
     }
 }
 

@@ -54,7 +54,7 @@ impl Fake {
         decide: impl FnMut(&Command) -> Act + Send + 'static,
     ) -> io::Result<Self> {
         let upstream: SocketAddr =
-            upstream.as_ref().trim_start_matches("redis://").parse().map_err(io::Error::other)?;
+            crate::address_in(upstream.as_ref()).parse().map_err(io::Error::other)?;
         let decide: Decide = Arc::new(Mutex::new(decide));
         let take = move |client, stopped: Arc<AtomicBool>| {
             let decide = decide.clone();

@@ -9,6 +9,8 @@ use quorlock::{
 pub const ACL: &[&str] = &["ACL", "WHOAMI"];
 /// Probe for ACL rules that deny one subcommand. Without them, the ACL log names only the command.
 pub const SUBCOMMAND_RULES: &[&str] = &["ACL", "SETUSER", "probe", "-client|caching"];
+/// Probe for `CLIENT INFO`, without which a new server always has the full quarantine.
+pub const CLIENT_INFO: &[&str] = &["CLIENT", "INFO"];
 /// Probe for `HELLO`, which negotiates RESP3.
 pub const HELLO: &[&str] = &["HELLO", "2"];
 /// Probe for redirection of notifications to another connection.

@@ -75,10 +75,8 @@ const BUILD: &str = r#"
     cat > "$1/server" <<END
 #!/bin/sh
 server=\$(command -v "\${QUORLOCK_SERVER:-redis-server}" || command -v valkey-server)
-# A link beside the test kit's own keeps the server exempt from the start-up quarantine.
-ln -sfr "\$server" "\$0-preloaded"
 export LD_PRELOAD="$1/preload.so" PRELOAD_CLOCK="$1/clock"
-exec "\$0-preloaded" "\$@"
+exec "\$server" "\$@"
 END
     chmod +x "$1/server"
 "#;

@@ -10,8 +10,8 @@ use std::{
 };
 
 use quorlock::{
-    AcquireError, Attempt, Builder, LocalLocker, Locker, Stats,
-    internal::resp::encode::command,
+    AcquireError, Attempt, Builder, LocalLocker, Locker, RestartGuard, Stats,
+    internal::{flush_marker, resp::encode::command},
     testing::{Answer, Network, Server, ServerBuilder, Servers},
 };
 
@@ -22,12 +22,6 @@ use crate::{eventually, files, ms, secs};
 /// With `appendfsync everysec`, a server delays writing its file while a sync is in progress.
 pub fn durable() -> ServerBuilder {
     Server::builder().persistent(true).config("appendfsync", "no")
-}
-
-/// Returns a builder for a server that lockers cannot tell from a real one, so that it has a
-/// start-up quarantine.
-pub fn unexempt() -> ServerBuilder {
-    Server::builder().binary(concat!(env!("CARGO_MANIFEST_DIR"), "/overlaps/server.sh"))
 }
 
 /// Returns the value of `key` on each server.
@@ -71,9 +65,37 @@ pub fn pttl(server: &Server, key: &str) -> i64 {
     integer(server, &["PTTL", key])
 }
 
-/// Returns the number of keys on the server.
+/// Returns the keys on the server, apart from the flush marker that every locker leaves.
+pub fn keys(server: &Server) -> Vec<String> {
+    let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else { panic!("no list") };
+    let text = |key| match key {
+        Answer::Text(key) => key,
+        key => panic!("{key:?}"),
+    };
+    keys.into_iter().map(text).filter(|key| !key.as_bytes().ends_with(flush_marker::NAME)).collect()
+}
+
+/// Returns the number of names that the server tracks for its clients, apart from the flush marker.
+pub fn tracked_names(server: &Server) -> usize {
+    let stats = info(server, "stats");
+    let count = stats.lines().find_map(|line| line.strip_prefix("tracking_total_keys:"));
+    let pattern = format!("*{}", flush_marker::NAME.escape_ascii());
+    let Answer::Array(markers) = server.command(&["KEYS", &pattern]).unwrap() else {
+        panic!("no list")
+    };
+    count.unwrap().parse::<usize>().unwrap().saturating_sub(markers.len())
+}
+
+/// Waits until the locker of `is_locked` has read the flush marker of each node, and created a
+/// missing one.
+pub fn await_marker<T>(is_locked: impl Fn(&str) -> T) {
+    // Each inquiry is answered after the commands that the previous replies have caused.
+    (0..3).for_each(|_| _ = is_locked("nothing"));
+}
+
+/// Returns the number of the server's [`keys`].
 pub fn size(server: &Server) -> i64 {
-    integer(server, &["DBSIZE"])
+    keys(server).len().try_into().unwrap()
 }
 
 fn integer(server: &Server, words: &[&str]) -> i64 {
@@ -131,10 +153,43 @@ impl Drop for Address {
     }
 }
 
+/// Returns a builder that does not wait for new servers.
+pub fn eager() -> Builder {
+    Builder::new().restart_guard(RestartGuard::AfterChange)
+}
+
+/// Returns `url` with the parameter that skips the wait for a new server.
+pub fn eager_url(url: impl AsRef<str>) -> String {
+    let url = url.as_ref();
+    let separator = if url.contains('?') { '&' } else { '?' };
+    format!("{url}{separator}startup_quarantine=false")
+}
+
+/// Returns the URLs of `servers` without any parameter.
+pub fn bare_urls(servers: &[Server]) -> Vec<String> {
+    servers.iter().map(Server::tcp_url).collect()
+}
+
+/// Returns the `host:port` of a `redis://` URL, or the path of a `unix:` URL.
+pub fn address_in(url: &str) -> &str {
+    let url = url.split_once('?').map_or(url, |(bare, _)| bare);
+    url.trim_start_matches("redis://").trim_start_matches("unix:")
+}
+
+/// Returns an [`eager`] builder that states the default TTL, as a `LocalLocker` needs.
+pub fn with_ttl() -> Builder {
+    eager().ttl(secs(15))
+}
+
 /// Returns a builder with long timeouts, for tests that must pass on a busy machine and do not test
 /// timeouts.
 pub fn unhurried() -> Builder {
-    Builder::new().node_timeout(secs(10)).connect_timeout(secs(10))
+    with_ttl().node_timeout(secs(10)).connect_timeout(secs(10))
+}
+
+/// Returns an [`unhurried`] builder with the default restart guard.
+pub fn guarded() -> Builder {
+    unhurried().restart_guard(RestartGuard::default())
 }
 
 /// Returns a locker with long timeouts once every node is connected. `connect_local` alone waits
@@ -178,12 +233,12 @@ pub fn all_vote(locker: LocalLocker, servers: &Servers) -> LocalLocker {
 
 /// Returns a fully connected `LocalLocker` with a node timeout that suits a busy machine.
 pub fn patient(servers: &Servers) -> LocalLocker {
-    connected_by(Builder::new().node_timeout(secs(5)), servers)
+    connected_by(with_ttl().node_timeout(secs(5)), servers)
 }
 
 /// Returns a fully connected `Locker` with a node timeout that suits a busy machine.
 pub fn patient_shared(urls: impl IntoIterator<Item: AsRef<str>>) -> Locker {
-    let locker = Builder::new().nodes(urls).node_timeout(secs(5)).connect().unwrap();
+    let locker = eager().nodes(urls).node_timeout(secs(5)).connect().unwrap();
     eventually("all are connected", || is_ready(&locker));
     locker
 }

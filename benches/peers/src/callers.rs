@@ -16,7 +16,7 @@ pub fn measure(section: &mut Section) -> Result<()> {
          alternating runs of 1 s."
     ));
     let servers = Servers::start(5)?;
-    let mut peers = Peer::start_all(&servers.tcp_urls())?;
+    let mut peers = Peer::start_all(&test_support::bare_urls(&servers))?;
     // A library's total is `None` once it has failed.
     let mut totals = vec![Some(Pairs::default()); peers.len()];
     for _ in 0..rounds {

@@ -60,10 +60,11 @@ pub fn measure(section: &mut Section) -> Result<()> {
 
 fn run(scenario: Scenario) -> Result<Vec<Tally>> {
     let mut servers = Servers::start(5)?;
-    let (mut urls, mut proxies) = (servers.tcp_urls(), Vec::new());
+    let (mut urls, mut proxies) = (test_support::bare_urls(&servers), Vec::new());
     if scenario == Scenario::Distant {
         proxies = urls.iter().map(Proxy::start).collect::<std::io::Result<_>>()?;
-        urls = proxies.iter().map(Proxy::url).collect();
+        // Other libraries reject the parameter in `Proxy::url`.
+        urls = proxies.iter().map(|it| format!("redis://127.0.0.1:{}", it.port())).collect();
     }
     let mut tallies: Vec<_> = Peer::start_all(&urls)?.into_iter().map(Tally::new).collect();
     match scenario {

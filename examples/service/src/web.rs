@@ -46,7 +46,7 @@ pub async fn serve(
         Ok(served) => served??,
         Err(_) => eprintln!("cancelling the orders that outlasted the grace period"),
     }
-    // Closing the locker also cancels any work that still runs under one of its locks.
+    // After half of its timeout, closing cancels any work that still runs under a lock.
     Ok(locker.close_async(Duration::from_secs(2)).await?)
 }
 

@@ -10,13 +10,14 @@ use quorlock::{
         kind::LockKind,
         lease::Ownership,
         request::Spec,
+        time::Time,
         ttl::Ttl,
     },
 };
 
 use super::{
-    super::bytes::Bytes, Cause, Client, EXTENSION_TIMEOUT, NODE_TIMEOUT_MAX, TrackedLock,
-    TrackedRequest, World, ms,
+    super::bytes::Bytes, Cause, Client, EXTENSION_TIMEOUT, NODE_TIMEOUT_MAX, TrackedExtension,
+    TrackedLock, TrackedRequest, World, ms,
 };
 
 impl World {
@@ -45,8 +46,14 @@ impl World {
         // the interval.
         let allows_for_failover = self.clients[c].nodes.len() == 1 && short % 4 != 0;
         let spreads_at_once = short % 3 != 2;
-        let steps =
-            KeepAliveParams { spreads_at_once, ttl, interval, allows_for_failover, max_hold };
+        let steps = KeepAliveParams {
+            spreads_at_once,
+            ttl,
+            interval,
+            allows_for_failover,
+            period_max: None,
+            max_hold,
+        };
         let steps = (flags & 4 != 0).then_some(steps);
         let watched = flags & 8 != 0;
         let spec = Spec {
@@ -116,20 +123,27 @@ impl World {
         let id = self.clients[c].locks[index].id;
         let result = self.clients[c].engine.extend(self.now, id, ttl, EXTENSION_TIMEOUT);
         if result.is_ok() {
-            // Extensions run one at a time, each with its own timeout, and a keep-alive extension
-            // may be ahead of them. That one may wait for half of its interval.
-            let lock = &self.clients[c].locks[index];
-            let ahead = NODE_TIMEOUT_MAX.max(lock.keep_alive_interval.unwrap_or_default() / 2);
-            let time = EXTENSION_TIMEOUT * u32::try_from(lock.extending.len() + 1).expect("few");
-            let settled_by = self.deadline_in(ahead + time);
-            let lock = &mut self.clients[c].locks[index];
-            assert!(!lock.released, "a lock that was released is extended");
-            lock.extending.push_back(settled_by);
-            if let Some(interval) = &mut lock.keep_alive_interval {
+            self.await_extension(c, index, false);
+            if let Some(interval) = &mut self.clients[c].locks[index].keep_alive_interval {
                 *interval = keep_alive_interval(ttl, self.drift).max(*interval);
             }
         }
         self.process_output(c, Cause::Caller);
+    }
+
+    /// Records that the engine has accepted an extension, which may only write a minimum hold.
+    pub(super) fn await_extension(&mut self, c: usize, index: usize, is_min_hold: bool) {
+        // A minimum hold has the lock's own node timeout.
+        let timeout = if is_min_hold { NODE_TIMEOUT_MAX } else { EXTENSION_TIMEOUT };
+        // Extensions run one at a time, each with its own timeout, and a keep-alive extension may
+        // be ahead of them. That one may wait for half of its interval.
+        let lock = &self.clients[c].locks[index];
+        let ahead = NODE_TIMEOUT_MAX.max(lock.keep_alive_interval.unwrap_or_default() / 2);
+        let queued: Duration = lock.extending.iter().map(|it| it.timeout).sum();
+        let settled_by = self.deadline_in(ahead + queued + timeout);
+        let lock = &mut self.clients[c].locks[index];
+        assert!(!lock.released, "a lock that was released is extended");
+        lock.extending.push_back(TrackedExtension { settled_by, timeout, is_min_hold });
     }
 
     pub(super) fn release(&mut self, c: usize, bytes: &mut Bytes<'_>) {
@@ -138,10 +152,17 @@ impl World {
         }
         let index = bytes.index(self.clients[c].locks.len());
         let reported = bytes.chance();
-        self.release_lock(c, index, reported);
+        self.release_lock(c, index, reported, Time::default());
     }
 
-    pub(super) fn release_lock(&mut self, c: usize, index: usize, reported: bool) {
+    /// Releases a lock whose work has `stopped_by` that time.
+    pub(super) fn release_lock(
+        &mut self,
+        c: usize,
+        index: usize,
+        reported: bool,
+        stopped_by: Time,
+    ) {
         let settled_by = self.deadline_in(NODE_TIMEOUT_MAX);
         let Client { engine, locks, .. } = &mut self.clients[c];
         let lock = &mut locks[index];
@@ -158,7 +179,7 @@ impl World {
                 min_hold: None,
             };
             let reporting = if reported { Reporting::Awaited } else { Reporting::Unawaited };
-            lock.id = engine.release_owned(self.now, lock.id, own, reporting);
+            lock.id = engine.release_stopping(self.now, lock.id, own, stopped_by, reporting);
             self.process_output(c, Cause::Caller);
         }
     }

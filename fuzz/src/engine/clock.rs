@@ -61,6 +61,7 @@ impl World {
         for request in requests.iter().filter(|request| !request.finished) {
             let late = match request.deadline {
                 Some(deadline) => deadline <= self.now,
+                None if self.has_paused => false,
                 None if ledger.refused_at >= Some(request.started_at) => {
                     self.has_passed(request.tie_settled_by)
                 }
@@ -73,7 +74,7 @@ impl World {
             assert!(!late, "a release outlives its deadline");
             let first = lock.extending.front().filter(|_| !lock.released);
             assert!(
-                !first.is_some_and(|by| self.has_passed(*by)),
+                !first.is_some_and(|it| self.has_passed(it.settled_by)),
                 "an extension outlives its deadline"
             );
         }

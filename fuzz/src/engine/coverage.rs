@@ -4,7 +4,8 @@ use std::ops::AddAssign;
 
 use super::super::wire::Meaning;
 
-/// How often a run reached batches and offers. The corpus test requires every count to be positive.
+/// How often a run reached batches, offers and the ways to stop. The corpus test requires
+/// every count to be positive.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Coverage {
     /// Batches that were completely written.
@@ -21,6 +22,12 @@ pub struct Coverage {
     pub grants_published: usize,
     /// Grants of an offer that name a round after the first.
     pub grants_refreshed: usize,
+    /// Locks that were told that they are about to expire.
+    pub notices: usize,
+    /// Calls that have prolonged the defence of a lost lock.
+    pub prolonged: usize,
+    /// Locks whose release was reported as forced.
+    pub forced: usize,
 }
 
 impl Coverage {
@@ -42,5 +49,8 @@ impl AddAssign for Coverage {
         self.offers_won += other.offers_won;
         self.grants_published += other.grants_published;
         self.grants_refreshed += other.grants_refreshed;
+        self.notices += other.notices;
+        self.prolonged += other.prolonged;
+        self.forced += other.forced;
     }
 }

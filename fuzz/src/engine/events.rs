@@ -44,6 +44,7 @@ impl World {
         for (node, vote) in client.nodes.iter_mut().zip(votes) {
             node.ready = matches!(vote, Vote::Granted);
             node.wire.is_ready = node.ready;
+            self.has_paused |= client.engine.sessions()[node.id].flushes.distrusts(now);
             node.has_unwritten = !client.engine.sessions().outgoing(node.id).is_empty();
             assert!(!node.ready || node.link == Link::Up, "ready without a connection");
         }
@@ -95,6 +96,9 @@ impl World {
             }
             // The `Lost` event that follows is checked.
             Event::Denied { .. } => {}
+            Event::Closing { lease } => assert!(!self.clients[c].lock(lease).released),
+            Event::Expiring { lease } => self.check_notice(c, lease),
+            Event::Forced { lease } => self.check_force(c, lease),
             Event::Answered { .. } => unreachable!("no question was asked"),
             Event::Attempted { .. } | Event::Queued { .. } | Event::Wanted { .. } => {
                 unreachable!("attempt events are not enabled")
@@ -105,7 +109,12 @@ impl World {
                     holds = Some(lease);
                 }
             }
-            Event::Lost { lease, reason } => self.clients[c].lost(now, lease, reason),
+            Event::Lost { lease, reason } => {
+                self.clients[c].lost(now, lease, reason);
+                if reason == LostReason::Forced {
+                    self.check_force(c, lease);
+                }
+            }
             Event::Shortened { lease, until } => self.clients[c].shortened(lease, until),
             Event::Released { lease, result } => {
                 let Client { ledger, locks, .. } = &mut self.clients[c];
@@ -153,7 +162,8 @@ impl Client {
                 ledger.wrote(node, &sent);
                 if let Command::Release { claim, .. } = sent.as_exclusive() {
                     let lock = locks.iter().find(|lock| lock.key == *claim);
-                    assert!(lock.is_none_or(|lock| lock.released), "a held lock is released");
+                    let has_ended = |lock: &TrackedLock| lock.released || lock.is_forced;
+                    assert!(lock.is_none_or(has_ended), "a held lock is released");
                 }
             }
         }
@@ -161,7 +171,7 @@ impl Client {
         engine.sessions_mut().wrote(now, *id, len);
     }
 
-    fn lock(&mut self, lease: LeaseId) -> &mut TrackedLock {
+    pub(super) fn lock(&mut self, lease: LeaseId) -> &mut TrackedLock {
         self.locks.iter_mut().find(|lock| lock.id == lease).expect("a lock")
     }
 
@@ -174,15 +184,17 @@ impl Client {
         result: Result<Time, ExtendError>,
     ) -> bool {
         let lock = self.lock(lease);
-        if asked_for {
-            lock.extending.pop_front().expect("an extension asked for");
-        }
+        let is_min_hold =
+            asked_for && lock.extending.pop_front().expect("an extension asked for").is_min_hold;
         let (key, ended) = (lock.key.clone(), lock.lost || lock.released);
         match result {
             Ok(until) => {
                 assert!(!ended, "a lock is extended that was lost");
                 assert!(until > now, "an extension that is over");
-                self.ledger.extended(&key, until);
+                match is_min_hold {
+                    true => self.ledger.min_hold_written(&key, until),
+                    false => self.ledger.extended(&key, until),
+                }
                 assert!(self.engine.valid_until(lease) <= until);
                 return true;
             }
@@ -244,7 +256,8 @@ impl Client {
             let ignored = granted.is_none() && claim.is_offer();
             // In a tie, an attempt can outlast a node's timeout. A late grant keeps that vote.
             let is_late = matches!(vote, Vote::Unknown(NodeError::Timeout)) && claim.is_retried();
-            let is_exempt = revoked || ignored || is_late;
+            let is_flushed = matches!(vote, Vote::Failed(NodeError::Flushed));
+            let is_exempt = revoked || ignored || is_late || is_flushed;
             assert!(is_exempt || granted == claim.granted_ms(node), "node {node}: {vote}");
             assert!(claim.has_voted(node, vote), "node {node}: {vote}");
         }
@@ -265,6 +278,7 @@ impl Client {
             watched: tracked.watched,
             keep_alive_interval: tracked.keep_alive_interval,
             lost: false,
+            is_forced: false,
             released: false,
             report_by: None,
             extending: VecDeque::new(),

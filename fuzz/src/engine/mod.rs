@@ -23,6 +23,8 @@
 //!   release.
 //! - Every operation ends in exactly one event, by its deadline. A lost lock stays lost, and only
 //!   its holder can shorten a lock.
+//! - Only a kept-alive lock is told that it is expiring, and only within its stop time. A release
+//!   is reported as forced only if a node has returned its record.
 //! - After an engine has handled its timeouts, nothing else is due at the same time.
 
 mod callers;
@@ -33,6 +35,7 @@ mod events;
 mod nodes;
 mod notices;
 mod recovery;
+mod stopping;
 
 use std::{cell::RefCell, collections::VecDeque, rc::Rc, time::Duration};
 
@@ -87,6 +90,8 @@ struct World {
     keys_lost: bool,
     /// Whether flow control may postpone an operation, so that its `Deadline` does not apply.
     may_congest: bool,
+    /// Whether a flush marker has paused a node, which postpones tries.
+    has_paused: bool,
     /// Whether the clients postpone their writes, so that commands accumulate.
     is_corked: bool,
     coverage: Coverage,
@@ -154,12 +159,21 @@ struct TrackedLock {
     /// The longest interval that the lock's keep-alive may have, if it has one.
     keep_alive_interval: Option<Duration>,
     lost: bool,
+    /// Whether the engine has reported that its release was forced.
+    is_forced: bool,
     /// Whether the lock was released. `report_by` is the deadline for the resulting event, if one
     /// was requested.
     released: bool,
     report_by: Option<Deadline>,
-    /// The deadlines of the caller's extensions that have not completed yet.
-    extending: VecDeque<Deadline>,
+    /// The caller's extensions that have not completed yet.
+    extending: VecDeque<TrackedExtension>,
+}
+
+struct TrackedExtension {
+    settled_by: Deadline,
+    timeout: Duration,
+    /// Whether it writes a minimum hold, and so keeps the validity.
+    is_min_hold: bool,
 }
 
 /// The time by which an operation must finish.
@@ -215,6 +229,7 @@ impl World {
             fencing_history,
             keys_lost,
             may_congest,
+            has_paused: false,
             is_corked: false,
             coverage: Coverage::default(),
         };
@@ -234,6 +249,9 @@ impl World {
         }
         if step / STEPS == COMPOUND {
             return self.compound_step(step % STEPS, bytes);
+        }
+        if step / STEPS == STOPPING {
+            return self.stopping_step(step % STEPS, bytes);
         }
         // The client that the event applies to.
         let c = usize::from(step / STEPS) % self.clients.len();
@@ -360,6 +378,7 @@ fn handshakes(count: usize, flags: u8) -> impl Iterator<Item = HandshakeConfig> 
         probe_key: None,
         marker: None,
         plain_marker: None,
+        ..HandshakeConfig::default()
     })
 }
 
@@ -401,6 +420,8 @@ fn ms(millis: u64) -> Duration {
 
 /// The number of event types.
 const STEPS: u8 = 21;
+/// The value of `step / STEPS` that selects an event that ends a holder's work.
+const STOPPING: u8 = 10;
 /// The value of `step / STEPS` that selects a compound event.
 const COMPOUND: u8 = 11;
 /// The value of `step / STEPS` that selects an event from an unmodelled client. It is the highest

@@ -10,6 +10,7 @@ use quorlock::{
 use super::{
     super::{
         bytes::Bytes,
+        ledger::is_record,
         model::{bulk, command::Command, invalidation},
         wire::{Input, Meaning, Sent},
     },
@@ -71,7 +72,7 @@ impl World {
             _ => proposed,
         };
         let id = match front.and_then(Command::claim) {
-            Some(claim) if choice < 192 => claim.id(),
+            Some(claim) if choice < 192 && !is_record(claim) => claim.id(),
             _ => b"00000000",
         };
         let id = id.escape_ascii();

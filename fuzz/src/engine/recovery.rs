@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use super::{Cause, Client, EXTENSION_TIMEOUT, Node, World, ms};
+use quorlock::internal::time::Time;
+
+use super::{Cause, Client, Node, World, ms};
 
 impl World {
     pub(super) fn heal(&mut self) {
@@ -19,8 +21,8 @@ impl World {
         }
         // Extensions run one at a time, each with its own timeout.
         let locks = self.clients.iter().flat_map(|client| &client.locks);
-        let waiting = locks.map(|lock| lock.extending.len()).max().unwrap_or_default();
-        let extending = ms(400) + EXTENSION_TIMEOUT * u32::try_from(waiting).expect("few");
+        let waiting = locks.map(|lock| lock.extending.iter().map(|it| it.timeout).sum());
+        let extending = ms(400) + waiting.max().unwrap_or(Duration::ZERO);
         let requests = self.clients.iter().flat_map(|client| &client.requests);
         let last = requests.filter(|it| !it.finished).filter_map(|it| it.deadline).max();
         self.run_healthy(extending.max(last.unwrap_or(self.now).since(self.now)));
@@ -40,7 +42,7 @@ impl World {
         }
         for c in 0..self.clients.len() {
             (0..self.clients[c].locks.len())
-                .for_each(|index| self.release_lock(c, index, index % 2 == 0));
+                .for_each(|index| self.release_lock(c, index, index % 2 == 0, Time::default()));
         }
         // A node that rejected the client is retried within 30 seconds.
         self.run_healthy(ms(35_000));

@@ -15,7 +15,7 @@ use clap::{
 use super::{Scope, bare_ttl, explain, unused};
 use crate::{
     Fencing, FileKind, NodeConfig, Settings,
-    cli::{exit::Failure, output::log},
+    cli::{escape::printable, exit::Failure, output::log},
 };
 
 pub(crate) const NODES: &str = "QUORLOCK_NODES";
@@ -209,9 +209,10 @@ fn nodes() -> Result<Option<(String, Settings)>, Failure> {
     if has_list && !file.is_empty() {
         log(format_args!("warning: {NODES_FILE} is ignored, because {NODES} is set"));
     } else if !file.is_empty() {
-        source = format!("{NODES_FILE}, {file}");
+        let path = printable(&file);
+        source = format!("{NODES_FILE}, {path}");
         list = FileKind::Nodes.read_to_string(&file).map_err(|error| {
-            Failure::usage(format_args!("cannot read {file} ({NODES_FILE}): {error}"))
+            Failure::usage(format_args!("cannot read {path} ({NODES_FILE}): {error}"))
         })?;
     }
     let nodes = NodeConfig::parse_list(&list)

@@ -17,7 +17,11 @@ use super::{
 };
 use crate::{
     FileKind, Settings,
-    cli::{exit::Failure, output::log},
+    cli::{
+        escape::{printable, printable_path},
+        exit::Failure,
+        output::log,
+    },
 };
 
 #[derive(Debug, Deserialize)]
@@ -36,7 +40,7 @@ impl File {
             let reason = explain::file_error(text, &error);
             let hint = text.lines().nth(line - 1).and_then(invisible::in_line);
             let hint = hint.map_or_default(|hint| format!("\n  {hint}"));
-            Failure::usage(format_args!("{}:{line}: {reason}{hint}", path.display()))
+            Failure::usage(format_args!("{}:{line}: {reason}{hint}", printable_path(path)))
         })
     }
 
@@ -82,7 +86,7 @@ pub(super) fn settings(
     let name = named.or_else(|| file.default_name().cloned());
     let mut group = file.group;
     let used = &path;
-    let path = path.display();
+    let path = printable_path(&path);
     if group.is_empty() {
         return Err(Failure::usage(format_args!(
             "{path}: the file defines no group; add a [group.NAME] table with nodes = [\"redis://HOST\"]"
@@ -98,7 +102,7 @@ pub(super) fn settings(
         let name = explain::name(&name);
         Failure::usage(format_args!("{path}: group {name} not found; the file defines {names}"))
     })?;
-    let source = format!("{path}, group {name}");
+    let source = format!("{path}, group {}", printable(&name));
     // `Settings` does not show whether a duration had a unit.
     let written: toml::Table = text.parse().map_err(Failure::system)?;
     if let Some(group) = written.get("group").and_then(|groups| groups.get(&name)) {
@@ -131,7 +135,7 @@ fn warn_that_file_is_ignored(path: &Path) {
         Ok(_) => NODES_ARE_SET.into(),
         Err(error) => error.to_string(),
     };
-    log(format_args!("warning: {} is ignored: {reason}", path.display()));
+    log(format_args!("warning: {} is ignored: {reason}", printable_path(path)));
 }
 
 /// Warns about each file in a default location, except the `used` one, that has settings which
@@ -158,7 +162,7 @@ fn warn_about_default_files(used: Option<&Path>, effective: &Settings) {
         if !keys.is_empty() {
             let reason = if is_first { NODES_ARE_SET } else { "the user's file takes precedence" };
             let hint = if keys.contains(&"key_prefix") { NO_PREFIX_HINT } else { "" };
-            let path = path.display();
+            let path = printable_path(&path);
             let keys = keys.join(", ");
             log(format_args!("warning: {path} sets {keys}, but is ignored: {reason}{hint}"));
         }
@@ -179,7 +183,10 @@ fn find(nodes: &NodeArgs) -> Result<Option<(PathBuf, String)>, Failure> {
             Ok(text) => return Ok(Some((path, text))),
             Err(error) if is_named || !is_absent(&error) => return Err(unreadable(&path, &error)),
             Err(_) if path.is_symlink() => {
-                log(format_args!("warning: {} is ignored: it is a broken link", path.display()));
+                log(format_args!(
+                    "warning: {} is ignored: it is a broken link",
+                    printable_path(&path)
+                ));
             }
             Err(_) => {}
         }
@@ -188,7 +195,10 @@ fn find(nodes: &NodeArgs) -> Result<Option<(PathBuf, String)>, Failure> {
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Failure {
-    Failure::usage(format_args!("cannot read the configuration file {}: {error}", path.display()))
+    Failure::usage(format_args!(
+        "cannot read the configuration file {}: {error}",
+        printable_path(path)
+    ))
 }
 
 /// Returns `true` if the error means that the file does not exist. That includes `ENOTDIR`, because

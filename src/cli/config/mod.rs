@@ -32,7 +32,13 @@ pub(crate) use self::{
 use crate::{
     Builder, ConfigError, FileKind, InvalidRequest, KeyState, LockState, NodeStatus, Settings,
     ShardedBuilder,
-    cli::{escape::quoted, exit::Failure, output::log, system::identity},
+    cli::{
+        escape::{printable_path, quoted},
+        exit::Failure,
+        output::log,
+        system::identity,
+    },
+    types::DEFAULT_TTL,
 };
 
 /// The settings from the arguments, the environment, the configuration file and the defaults.
@@ -263,16 +269,12 @@ pub(crate) fn warn_if_password_readable(settings: &Settings) {
     if fs::metadata(path).is_ok_and(is_exposed) {
         log(format_args!(
             "warning: the password file {} is readable by all users; restrict it with chmod o-r",
-            path.display()
+            printable_path(path)
         ));
     }
 }
 
 const OTHERS_READ: u32 = 0o004;
-
-/// The default lock TTL of the `quorlock` command. It is longer than the library's default. If a
-/// holder crashes, others must wait for the TTL, and shell scripts can afford a longer wait.
-const DEFAULT_TTL: Duration = Duration::from_secs(30);
 
 /// The library's lower limit for a TTL. An invalid `ttl_max` must not make the default invalid too.
 const TTL_MIN: Duration = Duration::from_millis(10);

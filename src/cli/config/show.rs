@@ -7,7 +7,7 @@ use crate::{
     ConfigError, ConnectError, Settings,
     cli::{
         args::Cli,
-        escape::{printable, quoted},
+        escape::quoted,
         exit::{Exit, Failure},
         output::{log, print},
     },
@@ -22,8 +22,7 @@ pub(crate) fn main(nodes: &NodeArgs) -> Result<Exit, Failure> {
     let mut text = String::new();
     let settings = toml::Table::try_from(config.settings()).map_err(Failure::system)?;
     for (key, value) in &settings {
-        // A line break in a path or group name would end the comment.
-        let source = printable(config.source(key).unwrap_or_default());
+        let source = config.source(key).unwrap_or_default();
         text += &format!("{key} = {value} # {source}\n");
     }
     if config.password.is_some() {

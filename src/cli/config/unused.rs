@@ -2,7 +2,7 @@
 //!
 //! A client that misses its nodes or key prefix works normally, but does not exclude the others.
 
-use std::env;
+use std::{collections::BTreeSet, env};
 
 use clap::{ArgMatches, Command, parser::ValueSource};
 
@@ -31,7 +31,8 @@ pub(super) fn missed_keys<'a>(
         ];
         Vec::from_iter(keys.into_iter().filter_map(|(key, is_missed)| is_missed.then_some(key)))
     };
-    let shares_node = |group: &&Settings| names(group).any(|a| names(given).any(|b| a == b));
+    let given_names: BTreeSet<_> = names(given).collect();
+    let shares_node = |group: &&Settings| names(group).any(|name| given_names.contains(name));
     if let Some(default) = default.filter(shares_node) {
         return missed(default);
     }

@@ -1,18 +1,27 @@
 //! The description of a job that quorlock sends to its watchdog.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::mark::Mark;
 
 /// The facts from which another process can find a job.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub(super) enum Description {
     Marked(MarkedJob),
     Tracked(TrackedJob),
 }
 
+/// The order to kill a job after a delay.
+#[derive(Debug, Deserialize, Serialize)]
+pub(super) struct Alarm {
+    pub(super) job: Description,
+    pub(super) delay: Duration,
+}
+
 /// A job on a system with `/proc`.
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub(super) struct MarkedJob {
     pub(super) mark: Option<Mark>,
     /// The PID that the command was given, which is also the ID of any session that it starts.
@@ -27,7 +36,7 @@ pub(super) struct MarkedJob {
 }
 
 /// A job on a system without `/proc`.
-#[derive(Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub(super) struct TrackedJob {
     pub(super) command: Option<i32>,
     pub(super) groups: Vec<i32>,

@@ -6,7 +6,8 @@
 //! daemon, unless:
 //!
 //! - The command itself started the session.
-//! - The session has a terminal. `sudo` and `script` create one to run part of the job.
+//! - The session has a terminal, and no daemon has started it. `sudo` and `script` create one to run
+//!   part of the job.
 //! - A user-switching program has started the session, as `su -c` does. Such programs are
 //!   recognized by name, because any other may be the parent of `setsid daemon &`. The session
 //!   belongs to the job until its last process has exited.
@@ -31,11 +32,12 @@ use crate::cli::system::{
 #[derive(Debug)]
 pub(super) struct Membership {
     /// The PID that the command was given, which is also the ID of any session that it starts.
-    command: Option<i32>,
+    pub(super) command: Option<i32>,
     /// The sessions of user-switching programs. They must be remembered, because the program can
     /// exit before the session's processes, and PAM resets their [`Mark`].
     sessions: BTreeSet<i32>,
-    /// The sessions whose leader was an orphan. A user-switching program waits for its own.
+    /// The sessions whose leader descends from a daemon, or was an orphan. A user-switching program
+    /// waits for its own.
     pub(super) daemon_sessions: BTreeSet<i32>,
 }
 
@@ -118,10 +120,10 @@ impl Membership {
         self.sessions.retain(is_in_use);
         self.daemon_sessions.retain(is_in_use);
         loop {
-            let count = self.sessions.len();
+            let counts = [self.sessions.len(), self.daemon_sessions.len()];
             let selection = self.search(all, &is_known);
             // The search may have passed over some processes of a session before it found that.
-            if self.sessions.len() == count {
+            if [self.sessions.len(), self.daemon_sessions.len()] == counts {
                 return selection;
             }
         }
@@ -149,6 +151,7 @@ impl Membership {
             }
             if self.is_daemon(process, this) {
                 selection.daemons.push(process.clone());
+                self.daemon_sessions.extend(sessions_below(process, &mut children));
                 continue;
             }
             let route = self.route(process, ancestry);
@@ -203,7 +206,9 @@ impl Membership {
     fn is_daemon(&self, process: &Process, this: Option<&Process>) -> bool {
         let ours = [this.and_then(|this| this.session), self.command];
         let has_left = process.session.is_some() && !ours.contains(&process.session);
-        has_left && process.terminal.is_none() && !self.is_in_switched_session(process)
+        let is_detached = process.terminal.is_none()
+            || self.daemon_sessions.contains(&process.session_or_group());
+        has_left && is_detached && !self.is_in_switched_session(process)
     }
 }
 
@@ -215,6 +220,17 @@ pub(super) fn awaits_session(parent: &Process, child: &Process) -> bool {
         b"sudo" => child.leads_session() && child.terminal.is_some(),
         _ => false,
     }
+}
+
+/// Removes the descendants of `daemon` from `children`, and returns the sessions that they lead.
+fn sessions_below(daemon: &Process, children: &mut BTreeMap<i32, Vec<&Process>>) -> Vec<i32> {
+    let mut sessions = Vec::new();
+    let mut pending = children.remove(&raw(daemon.pid)).unwrap_or_default();
+    while let Some(process) = pending.pop() {
+        sessions.extend(process.session.filter(|_| process.leads_session()));
+        pending.extend(children.remove(&raw(process.pid)).unwrap_or_default());
+    }
+    sessions
 }
 
 /// Returns the known processes that have no known ancestor.

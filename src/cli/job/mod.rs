@@ -5,8 +5,9 @@
 //! itself, quorlock therefore signals each process individually.
 //!
 //! A [`Tracker`] finds the processes, with `/proc` or with `ps`, and [`membership`] decides which
-//! of them belong to the job. If quorlock dies, a [`Watchdog`] kills those.
+//! of them belong to the job. If quorlock dies or stalls, a [`Watchdog`] kills those.
 
+mod deadline;
 mod description;
 pub(crate) mod exec;
 mod mark;
@@ -21,7 +22,11 @@ mod with_proc;
 mod with_ps;
 mod witness;
 
-use std::{io, task::Waker, time::Duration};
+use std::{
+    io,
+    task::Waker,
+    time::{Duration, Instant},
+};
 
 use rustix::{
     io::Errno,
@@ -32,6 +37,7 @@ use rustix::{
 };
 
 pub(crate) use self::{
+    deadline::Deadline,
     exec::{Invocation, Variable},
     relay::Recipients,
 };
@@ -51,26 +57,32 @@ pub(crate) struct Job {
     /// The exit status, once the command has been reaped. After that, `pid` may be reused by
     /// another process.
     end: Option<Exit>,
+    /// The number of adopted descendants that have not exited with 0.
+    pub(crate) failed_orphans: u64,
     /// Children of this process that do not belong to the command. They are the helpers, and any
     /// that a shell spawned before it executed quorlock (`run … > >(tee log)`).
     unrelated: Vec<Pid>,
     tracker: Box<dyn Tracker>,
-    watchdog: Option<Watchdog>,
+    pub(crate) deadline: Deadline,
     /// The signals on their way to the job.
     pub(crate) relay: Relay,
 }
 
 impl Job {
     /// Spawns the command. No step after the spawn can fail, so an error never leaves the command
-    /// running unwatched.
+    /// running unwatched. The job is killed at `deadline`, unless that is [moved](Deadline::postpone).
     ///
     /// Must be called from the main thread: on Linux the command can be killed when the thread that
     /// spawned it exits.
-    pub(crate) fn start(invocation: &Invocation, waker: &Waker) -> Result<Self, Failure> {
+    pub(crate) fn start(
+        invocation: &Invocation,
+        deadline: Option<Instant>,
+        waker: &Waker,
+    ) -> Result<Self, Failure> {
         let started = if processes::is_proc_usable() {
-            Self::start_with::<ProcTracker>(invocation, waker)
+            Self::start_with::<ProcTracker>(invocation, deadline, waker)
         } else {
-            Self::start_with::<PsTracker>(invocation, waker)
+            Self::start_with::<PsTracker>(invocation, deadline, waker)
         };
         started.map_err(|error| match error.kind() {
             // The command was spawned directly: quorlock's own executable would have been found.
@@ -81,19 +93,25 @@ impl Job {
         })
     }
 
-    fn start_with<T: Tracker>(invocation: &Invocation, waker: &Waker) -> io::Result<Self> {
+    fn start_with<T: Tracker>(
+        invocation: &Invocation,
+        deadline: Option<Instant>,
+        waker: &Waker,
+    ) -> io::Result<Self> {
         let mut unrelated = own_children();
         let witness = if T::needs_our_group() { Witness::start(waker.clone()).ok() } else { None };
         unrelated.extend(witness.as_ref().map(Witness::pid));
-        let mut watchdog = Watchdog::start().ok();
-        unrelated.extend(watchdog.as_ref().and_then(Watchdog::pid));
+        let mut watchdog = Watchdog::start(deadline).ok();
+        unrelated.extend(watchdog.iter().flat_map(Watchdog::pids));
         // If this fails, orphaned descendants cannot be found.
         #[cfg(target_os = "linux")]
         let _ = rustix::process::set_child_subreaper(Some(getpid()));
         let (pid, tracker) = T::spawn(invocation, watchdog.as_mut())?;
         let relay = Relay::new(witness);
+        let tracker = Box::new(tracker);
+        let deadline = Deadline::new(watchdog);
         let mut job =
-            Self { pid, end: None, unrelated, tracker: Box::new(tracker), watchdog, relay };
+            Self { pid, end: None, failed_orphans: 0, unrelated, tracker, deadline, relay };
         job.update();
         Ok(job)
     }
@@ -101,17 +119,15 @@ impl Job {
     /// Reaps all exited children and returns the command's exit status, if it has exited.
     pub(crate) fn try_wait(&mut self) -> Option<Exit> {
         reap(|pid, status| {
-            if pid == self.pid {
+            if pid == self.pid && self.end.is_none() {
                 self.end = Some(exit_of(status));
-            } else {
+            } else if !self.unrelated.contains(&pid) {
                 self.tracker.record_orphan(pid);
+                self.failed_orphans += u64::from(exit_of(status) != Exit::Code(0));
             }
             self.unrelated.retain(|&other| other != pid);
-            if status.signaled() && self.watchdog.as_ref().and_then(Watchdog::pid) == Some(pid) {
-                // The new process could get the old one's PID, which a drop would kill.
-                self.watchdog = None;
-                self.watchdog = Watchdog::start().ok();
-                self.unrelated.extend(self.watchdog.as_ref().and_then(Watchdog::pid));
+            if status.signaled() && self.watchdog_pids().contains(&pid) {
+                self.replace_watchdog();
             }
         });
         self.update();
@@ -206,10 +222,25 @@ impl Job {
         self.aim_watchdog();
     }
 
+    fn watchdog_pids(&self) -> Vec<Pid> {
+        self.deadline.watchdog().iter().flat_map(Watchdog::pids).collect()
+    }
+
+    fn replace_watchdog(&mut self) {
+        let old = self.watchdog_pids();
+        self.unrelated.retain(|pid| !old.contains(pid));
+        // A new process could get an old one's PID, which a later drop would kill.
+        let mut watchdog = self.deadline.watchdog();
+        let deadline = watchdog.take().and_then(|old| old.deadline);
+        *watchdog = Watchdog::start(deadline).ok();
+        self.unrelated.extend(watchdog.iter().flat_map(Watchdog::pids));
+    }
+
     /// Sends the watchdog the current description of the job.
-    fn aim_watchdog(&mut self) {
-        if let Some(watchdog) = &mut self.watchdog {
-            watchdog.aim(&self.tracker.describe());
+    fn aim_watchdog(&self) {
+        let job = self.tracker.describe();
+        if let Some(watchdog) = &mut *self.deadline.watchdog() {
+            watchdog.aim(job);
         }
     }
 }

@@ -1,20 +1,55 @@
-//! The internal subcommand with which the watchdog kills the job of a quorlock that has died.
+//! The internal subcommand with which the watchdog kills the job of a quorlock that has died or
+//! missed its deadline.
 
-use std::{ffi::OsString, os::unix::ffi::OsStrExt};
+use std::{
+    ffi::OsString,
+    fs::File,
+    io::{self, BufRead, BufReader},
+    os::{fd::AsFd, unix::ffi::OsStrExt},
+};
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    io::retry_on_intr,
+};
 
 pub(crate) use super::watchdog::SWEEP as SUBCOMMAND;
-use super::{description::Description, with_proc, with_ps};
+use super::{
+    description::{Alarm, Description},
+    with_proc, with_ps,
+};
 use crate::cli::exit::{Exit, Failure};
 
 pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
-    match args.first().and_then(|job| serde_json::from_slice(job.as_bytes()).ok()) {
+    let job = match args.first() {
+        Some(job) => Some(serde_json::from_slice(job.as_bytes()).map_err(|_| {
+            Failure::usage(format_args!(
+                "{SUBCOMMAND} is an internal subcommand; use `quorlock run`"
+            ))
+        })?),
+        None => await_alarm().map_err(Failure::system)?,
+    };
+    match job {
         Some(Description::Marked(job)) => with_proc::kill(&job),
         Some(Description::Tracked(job)) => with_ps::kill(&job),
-        None => {
-            return Err(Failure::usage(format_args!(
-                "{SUBCOMMAND} is an internal subcommand; use `quorlock run`"
-            )));
-        }
+        None => {}
     }
     Ok(Exit::Code(0))
+}
+
+/// Reads alarms from standard input, each of which replaces the previous one. Returns the job of
+/// the first that comes due, or `None` at any other line and at the end of the input.
+fn await_alarm() -> io::Result<Option<Description>> {
+    let mut input = BufReader::new(File::from(io::stdin().as_fd().try_clone_to_owned()?));
+    loop {
+        let mut line = String::new();
+        input.read_line(&mut line)?;
+        let Ok(Alarm { job, delay }) = serde_json::from_str(&line) else { return Ok(None) };
+        // `poll` reports waiting input even after the delay, as when this process was stopped.
+        let timeout = Timespec::try_from(delay).map_err(io::Error::other)?;
+        let wait = || poll(&mut [PollFd::new(input.get_ref(), PollFlags::IN)], Some(&timeout));
+        if input.buffer().is_empty() && retry_on_intr(wait)? == 0 {
+            return Ok(Some(job));
+        }
+    }
 }

@@ -1,8 +1,11 @@
-//! The helper process that kills the job if quorlock dies.
+//! The helper processes that kill the job if quorlock dies, or cannot act before the lock expires.
 //!
-//! It is a shell, so that `killall -KILL quorlock` misses it. It waits for the end of a pipe, and
-//! then runs the sweep. It has a process group of its own, so it survives a `KILL` for
-//! quorlock's whole group. The witness must be in that group, and therefore cannot do this work.
+//! The *guard* is a shell, so that `killall -KILL quorlock` misses it. It waits for the end of a
+//! pipe, and then runs the sweep. A shell has no timeout for that wait, so the *timer* is a sweep
+//! that starts early and waits for the deadline.
+//!
+//! Each has a process group of its own, so it survives a signal for quorlock's whole group. The
+//! witness must be in that group, and therefore cannot do this work.
 
 use std::{
     env,
@@ -11,34 +14,91 @@ use std::{
     os::unix::process::CommandExt,
     process::{Child, ChildStdin, Command, Stdio},
     thread,
+    time::Instant,
 };
 
-use rustix::process::Pid;
+use rustix::{io::ioctl_fionbio, process::Pid};
 
-use super::{description::Description, exec::SELF_EXE, mark::Mark};
+use super::{
+    description::{Alarm, Description},
+    exec::SELF_EXE,
+    mark::Mark,
+};
 use crate::cli::system::{processes, signals};
 
-/// The name of the internal subcommand: `quorlock __sweep JOB`, with a [`Description`] in JSON.
+/// The name of the internal subcommand: `quorlock __sweep [JOB]`, with a [`Description`] in JSON.
+/// Without one, it reads [`Alarm`]s.
 pub(crate) const SWEEP: &str = "__sweep";
 
-/// A process that kills a job if this process dies or panics. Dropping it spares the job.
+/// The processes that kill a job if this process dies, panics or misses the deadline. Dropping them
+/// spares the job.
 #[derive(Debug)]
 pub(super) struct Watchdog {
+    guard: Helper,
+    timer: Option<Helper>,
+    /// The time at which the timer kills the job.
+    pub(super) deadline: Option<Instant>,
+    job: Option<Description>,
+}
+
+/// A shell script that reads lines from this process.
+#[derive(Debug)]
+struct Helper {
     /// The process, unless it has left the process tree.
     shell: Option<Child>,
     input: ChildStdin,
-    line: String,
 }
 
 impl Watchdog {
     /// Starts the watchdog. Without `/proc`, this process must not be a subreaper yet.
-    pub(super) fn start() -> io::Result<Self> {
-        // An enclosing run must spare the watchdog. Without `/proc` it can read no mark, so the
-        // watchdog leaves the process tree. A container may have no init process to reap it then.
+    pub(super) fn start(deadline: Option<Instant>) -> io::Result<Self> {
+        let guard = Helper::start(GUARD)?;
+        let timer = deadline.and_then(|_| Helper::start(TIMER).ok());
+        if let Some(timer) = &timer {
+            // A timer that is stopped must not block this process.
+            ioctl_fionbio(&timer.input, true)?;
+        }
+        Ok(Self { guard, timer, deadline, job: None })
+    }
+
+    /// Returns the PIDs of the helpers that are children of this process.
+    pub(super) fn pids(&self) -> impl Iterator<Item = Pid> {
+        let helpers = self.timer.iter().chain([&self.guard]);
+        helpers.filter_map(|helper| helper.shell.as_ref().map(Pid::from_child))
+    }
+
+    /// Replaces the description of the job.
+    pub(super) fn aim(&mut self, job: Description) {
+        if self.job.as_ref() != Some(&job) {
+            let mut words = vec![serde_json::to_string(&job).expect("a job has only numbers")];
+            words.extend(job.targets().iter().map(ToString::to_string));
+            self.guard.send(&words.join(" "));
+            self.job = Some(job);
+            self.set_alarm();
+        }
+    }
+
+    /// Sends the timer the current job and deadline.
+    pub(super) fn set_alarm(&mut self) {
+        if let Some(timer) = &mut self.timer
+            && let Some(job) = self.job.clone()
+            && let Some(deadline) = self.deadline
+        {
+            let alarm = Alarm { job, delay: deadline.saturating_duration_since(Instant::now()) };
+            timer.send(&serde_json::to_string(&alarm).expect("an alarm has only numbers"));
+        }
+    }
+}
+
+impl Helper {
+    fn start(script: &str) -> io::Result<Self> {
+        // An enclosing run must spare the helper. Without `/proc` it can read no mark, so the
+        // helper leaves the process tree. A container may have no init process to reap it then.
         let has_proc = processes::is_proc_usable();
-        let call = if has_proc { "guard" } else { "{ guard <&3 & } 3<&0" };
+        let call = if has_proc { "main" } else { "{ main <&3 & } 3<&0" };
         let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", &format!("{SCRIPT}\n{call}"), "sh"]);
+        // A service manager may send these signals to every process.
+        shell.args(["-c", &format!("trap '' \"$@\"\nmain() {{\n{script}\n}}\n{call}"), "sh"]);
         shell.args(signals::relayed().map(|signal| signal.as_raw().to_string()));
         shell.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
         shell.env("SWEEP", SWEEP).process_group(0);
@@ -50,36 +110,21 @@ impl Watchdog {
         } else {
             shell.wait()?;
         }
-        Ok(Self { shell: has_proc.then_some(shell), input, line: String::new() })
+        Ok(Self { shell: has_proc.then_some(shell), input })
     }
 
-    /// Returns the watchdog's PID if it is a child of this process.
-    pub(super) fn pid(&self) -> Option<Pid> {
-        self.shell.as_ref().map(Pid::from_child)
-    }
-
-    /// Replaces the description of the job.
-    pub(super) fn aim(&mut self, job: &Description) {
-        let mut words = vec![serde_json::to_string(job).expect("a job has only numbers")];
-        words.extend(job.targets().iter().map(ToString::to_string));
-        self.send(words.join(" "));
-    }
-
-    fn send(&mut self, line: String) {
-        if line != self.line {
-            // The write fails only if the watchdog is dead.
-            let _ = self.input.write_all(format!("{line}\n").as_bytes());
-            self.line = line;
-        }
+    fn send(&mut self, line: &str) {
+        // The write fails only if the helper is dead, or is a timer that has long been stopped.
+        let _ = self.input.write_all(format!("{line}\n").as_bytes());
     }
 }
 
-impl Drop for Watchdog {
+impl Drop for Helper {
     fn drop(&mut self) {
         if thread::panicking() {
             return;
         }
-        self.send(String::new());
+        self.send("");
         if let Some(shell) = &mut self.shell {
             // If the supervisor has reaped the shell, its PID may have been reused.
             if matches!(shell.try_wait(), Ok(None)) && shell.kill().is_ok() {
@@ -100,10 +145,8 @@ fn pass_program(shell: &mut Command) {
     }
 }
 
-/// Ignores the signals in its arguments, which a service manager may send to every process. `guard`
-/// acts on the last whole line of its input: a job, and the targets to kill if the sweep fails.
-const SCRIPT: &str = r#"trap '' "$@"
-guard() {
-  while read -r first rest; do job=$first targets=$rest; done
-  [ -z "$job" ] || "$PROGRAM" "$SWEEP" "$job" || kill -s KILL -- $targets
-}"#;
+/// Acts on the last whole line of its input: a job, and the targets to kill if the sweep fails.
+const GUARD: &str = r#"while read -r first rest; do job=$first targets=$rest; done
+[ -z "$job" ] || "$PROGRAM" "$SWEEP" "$job" || kill -s KILL -- $targets"#;
+
+const TIMER: &str = r#"exec "$PROGRAM" "$SWEEP""#;

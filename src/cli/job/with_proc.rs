@@ -51,7 +51,7 @@ pub(super) struct ProcTracker {
     straggler: Option<Process>,
 }
 
-/// Kills `job`, whose quorlock has died, including the processes that it starts meanwhile.
+/// Kills `job`, whose quorlock cannot, including the processes that it starts meanwhile.
 pub(super) fn kill(job: &MarkedJob) {
     let mut membership = Membership::new(job.command, &job.sessions);
     membership.daemon_sessions.extend(&job.daemon_sessions);
@@ -63,7 +63,9 @@ pub(super) fn kill(job: &MarkedJob) {
     let mut quiet_scans = 0;
     for _ in 0..SCANS_MAX {
         quiet_scans += 1;
-        for member in membership.select(&processes::all(), is_known).members {
+        let children = job.children.iter().copied().filter_map(Pid::from_raw).collect();
+        let all = processes::all_with_hidden(children);
+        for member in membership.select(&all, is_known).members {
             let pid = member.process.pid;
             if seen.insert(raw(pid)) && kill_process(pid, Signal::KILL).is_ok() {
                 quiet_scans = 0;
@@ -84,7 +86,7 @@ impl Tracker for ProcTracker {
         let mut mark = None;
         if let Some(watchdog) = watchdog {
             mark = Mark::random();
-            watchdog.aim(&Description::Marked(MarkedJob { mark, ..MarkedJob::default() }));
+            watchdog.aim(Description::Marked(MarkedJob { mark, ..MarkedJob::default() }));
         }
         let newcomers = Newcomers::start();
         let command = Pid::from_child(&invocation.prepare(mark).spawn()?);
@@ -135,13 +137,10 @@ impl Tracker for ProcTracker {
     }
 
     fn describe(&self) -> Description {
-        let running = self.is_running.then_some(self.command);
-        let mut children = processes::listed_children().unwrap_or_else(|| Vec::from_iter(running));
-        children.retain(|child| !self.unrelated.contains(child));
         Description::Marked(MarkedJob {
             mark: self.mark,
-            command: Some(raw(self.command)),
-            children: children.into_iter().map(raw).collect(),
+            command: self.membership.command,
+            children: self.children().into_iter().map(raw).collect(),
             sessions: self.membership.sessions().collect(),
             daemon_sessions: self.membership.daemon_sessions.iter().copied().collect(),
         })
@@ -200,7 +199,7 @@ impl Tracker for ProcTracker {
     }
 
     fn remaining(&mut self) -> Selection {
-        self.select(&processes::all())
+        self.select(&self.scan())
     }
 
     fn shares_group(&self) -> bool {
@@ -227,7 +226,7 @@ impl ProcTracker {
 
     fn signal_descendants<'a>(&self, signal: Signal, members: impl Iterator<Item = &'a Member>) {
         let direct = members.filter(|it| it.route(signal) == Route::Direct);
-        for member in direct.filter(|it| it.process.pid != self.command) {
+        for member in direct.filter(|it| !self.is_running || it.process.pid != self.command) {
             // The process may have exited in the meantime.
             let _ = kill_process(member.process.pid, signal);
         }
@@ -242,7 +241,7 @@ impl ProcTracker {
         // Only a full scan can show that a session has ended.
         let scan = match processes::own_tree() {
             Some(tree) if has_sessions(&tree) => tree,
-            _ => processes::all(),
+            _ => self.scan(),
         };
         self.select(&scan);
         self.scan_len = scan.len();
@@ -275,10 +274,26 @@ impl ProcTracker {
     }
 
     fn members(&mut self) -> Vec<Member> {
-        self.select(&processes::all()).members
+        self.select(&self.scan()).members
+    }
+
+    fn scan(&self) -> Vec<Process> {
+        processes::all_with_hidden(self.children())
+    }
+
+    /// Returns the command and the orphans that this process has adopted.
+    fn children(&self) -> Vec<Pid> {
+        let running = self.is_running.then_some(self.command);
+        let mut children = processes::listed_children().unwrap_or_else(|| Vec::from_iter(running));
+        children.retain(|child| !self.unrelated.contains(child));
+        children
     }
 
     fn select(&mut self, scan: &[Process]) -> Selection {
+        // The kernel reuses no PID that still names a session.
+        if !self.is_running && scan.iter().any(|process| process.pid == self.command) {
+            self.membership.command = None;
+        }
         let this = raw(getpid());
         let is_known = |it: &Process| it.parent == this && !self.unrelated.contains(&it.pid);
         self.membership.select(scan, is_known)

@@ -100,7 +100,7 @@ impl Tracker for PsTracker {
         let (group, _leader) = may_separate.then(create_group).and_then(Result::ok).unzip();
         if let (Some(group), Some(watchdog)) = (group, watchdog) {
             let job = TrackedJob { groups: vec![raw(group)], ..TrackedJob::default() };
-            watchdog.aim(&Description::Tracked(job));
+            watchdog.aim(Description::Tracked(job));
             command.process_group(raw(group));
         }
         let pid = Pid::from_child(&command.spawn()?);

@@ -1,6 +1,12 @@
 //! Connecting to the nodes and acquiring the lock, until the wait times out or a signal arrives.
 
-use std::{collections::BTreeSet, future::poll_fn, pin::pin, task::Poll, time::Duration};
+use std::{
+    collections::BTreeSet,
+    future::poll_fn,
+    pin::pin,
+    task::{Poll, ready},
+    time::Duration,
+};
 
 use rustix::process::Signal;
 
@@ -158,6 +164,13 @@ fn try_then_wait(
         result => return Ok(result),
     };
     let result = wait_for_lock(search, request, on_check)?;
+    // A wait that ends in the pause after a flush has not shown whether the lock is held.
+    let is_paused = |(_, vote): (_, &Vote)| matches!(vote.error(), Some(NodeError::Flushed));
+    if let Err(error) = &result
+        && error.attempt().is_some_and(|last| last.votes().any(is_paused))
+    {
+        return wait.block_on(request.clone().try_acquire_async()).map_err(interrupted);
+    }
     Ok(result.map_err(|last| if shows_less(&last, &first) { first } else { last }))
 }
 
@@ -189,12 +202,20 @@ fn wait_for_lock(
     let timeout = wait.remaining().unwrap_or(Duration::MAX);
     let mut acquire = pin!(request.clone().timeout(timeout).acquire_async());
     let mut obstacle = pin!(search.watch());
-    let mut end = pin!(poll_fn(|context| match acquire.as_mut().poll(context) {
-        Poll::Ready(result) => Poll::Ready(Ok(result)),
-        Poll::Pending => obstacle.as_mut().poll(context).map(|obstacle| match obstacle {
+    let mut minimum_hold = pin!(search.await_minimum_hold());
+    let mut end = pin!(poll_fn(|context| {
+        // A grant after a minimum hold means that the nodes have lost the hold.
+        let obstacle = if minimum_hold.as_mut().poll(context).is_ready() {
+            Obstacle::MinimumHold
+        } else if let Poll::Ready(result) = acquire.as_mut().poll(context) {
+            return Poll::Ready(Ok(result));
+        } else {
+            ready!(obstacle.as_mut().poll(context))
+        };
+        Poll::Ready(match obstacle {
             Obstacle::OtherData(failure) => Err(failure),
             Obstacle::MinimumHold => Ok(Err(AcquireError::DeadlineExceeded(None))),
-        }),
+        })
     }));
     let mut failures = FailureTracker::default();
     loop {

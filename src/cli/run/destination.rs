@@ -21,7 +21,7 @@ use std::{
 use tempfile::{Builder, NamedTempFile};
 
 use crate::cli::{
-    escape::{printable, truncated},
+    escape::{printable_path, truncated},
     exit::Failure,
     system::{signals, terminal},
 };
@@ -39,7 +39,7 @@ impl Destination {
     /// Checks that `path` can receive a report, so that a bad path fails before the lock is taken.
     pub(super) fn open(path: &Path) -> Result<Self, Failure> {
         Self::resolve(path).map_err(|error| {
-            let path = printable(path.as_os_str().as_bytes());
+            let path = printable_path(path);
             Failure::usage(format_args!("--report {}: {error}", truncated(&path)))
         })
     }

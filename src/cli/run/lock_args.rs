@@ -44,20 +44,20 @@ pub(crate) struct LockArgs {
 
     /// The lock's time to live, in seconds or with a unit (500ms, 30s, 5m, 1h, 1d). `run` and
     /// `hold` extend the lock at least three times per TTL. If this machine fails, other clients
-    /// wait up to one TTL. `acquire` has no default. Otherwise it is 30s, or a shorter --ttl-max.
+    /// wait up to one TTL. `acquire` has no default. Otherwise it is 15s, or a shorter --ttl-max.
     #[arg(short, long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     ttl: Option<Duration>,
 
     /// Fail if the lock is not acquired within this time. As with --no-wait, the first attempt gets
     /// the full connect and node timeouts; 0 makes only that attempt. That attempt can also wait
-    /// for a quarantine (see --no-wait). The wait ends early if a finished job's minimum hold
-    /// (--at-least) outlasts it. Default: wait indefinitely.
+    /// for a quarantine or a flushed node (see --no-wait). The wait ends early if a finished job's
+    /// minimum hold (--at-least) outlasts it. Default: wait indefinitely.
     #[arg(short, long, visible_alias = "timeout", value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration)]
     wait: Option<Duration>,
 
     /// Make one attempt and fail if the lock is held. Overrides --wait. If a client's arrival has
     /// just started the quarantine after a restart or failover, first wait for its end, for up to
-    /// five minutes.
+    /// five minutes. After a flush, wait up to 2s for the holders to restore their locks.
     #[arg(short, long, visible_aliases = ["nb", "nonblock"], alias = "nonblocking")]
     pub(super) no_wait: bool,
 
@@ -90,7 +90,7 @@ pub(crate) struct LockArgs {
     #[arg(long, env = "QUORLOCK_FENCING", hide_env = true, value_parser = fencing_parser())]
     pub(crate) fencing: bool,
 
-    /// The holder's name in `quorlock status` and in conflict messages: up to 64 printable ASCII
+    /// The holder's name in `quorlock status` and in conflict messages: up to 259 printable ASCII
     /// characters without spaces. Default: USER@HOST:PID.
     #[arg(long, value_name = "TEXT")]
     label: Option<String>,
@@ -126,7 +126,7 @@ pub(crate) enum RestartGuardArg {
     Off,
     /// Quarantine a node after this process has seen it restart.
     AfterChange,
-    /// Also wait for a server that has just started: for the TTL, but at most 30s, or 2s on loopback.
+    /// Also wait for a new server: for the TTL, but at most 30s, or 2s if no other machine can use it.
     AfterStart,
     /// Quarantine every node whose uptime is below --ttl-max.
     Always,

@@ -5,12 +5,13 @@ mod acquire;
 mod conflict;
 mod destination;
 pub(crate) mod flock;
+mod interruption;
 pub(crate) mod lock_args;
 mod notice;
 mod obstacle;
 pub(crate) mod options;
 pub(crate) mod passwords;
-mod policy;
+pub(crate) mod policy;
 mod quarantine;
 mod release;
 pub(crate) mod report;
@@ -18,16 +19,17 @@ mod supervise;
 mod variables;
 pub(crate) mod wait;
 
-use std::{future::Future, pin::pin, sync::mpsc::channel, task::Context, time::Instant};
+use std::{sync::mpsc::channel, time::Instant};
 
 use self::{
     acquire::{acquire, connect},
     conflict::{Conflict, find_deadlock},
     destination::Destination,
     obstacle::Search,
-    policy::{HoldPolicy, OnLost},
+    policy::{HoldPolicy, OnLost, after, time_until},
+    release::release_with_hold,
     report::Loss,
-    supervise::Supervisor,
+    supervise::{Ending, Supervisor},
 };
 pub(crate) use self::{
     lock_args::LockArgs,
@@ -43,6 +45,7 @@ use crate::{
         exit::{self, Exit, Failure},
         job::{Invocation, Job},
         output::{log, set_quiet},
+        secret_args,
         system::signals,
     },
 };
@@ -64,10 +67,19 @@ fn run(options: &Options, record: &mut RunRecord) -> Result<Exit, Failure> {
     let settings = config.settings();
     options.check()?;
     let ttl = settings.ttl.unwrap_or_default();
-    let keep_alive = Some(options.keep_alive(ttl));
-    with_lock(&options.lock_args, &config, keep_alive, record, |locker, guard, wait, record| {
+    let plan =
+        Plan { keep_alive: Some(options.keep_alive(ttl)), runs_once: options.at_least.is_some() };
+    with_lock(&options.lock_args, &config, plan, record, |locker, guard, wait, record| {
         hold(locker, guard, options, options.policy(ttl), wait, record)
     })
+}
+
+/// The way in which a subcommand will hold its lock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Plan {
+    pub(crate) keep_alive: Option<KeepAlive>,
+    /// Whether the lock gets a minimum hold.
+    pub(crate) runs_once: bool,
 }
 
 /// Connects, acquires the lock and calls `work` with the guard.
@@ -77,7 +89,7 @@ fn run(options: &Options, record: &mut RunRecord) -> Result<Exit, Failure> {
 pub(crate) fn with_lock(
     lock_args: &LockArgs,
     config: &Config,
-    keep_alive: Option<KeepAlive>,
+    Plan { keep_alive, runs_once }: Plan,
     record: &mut RunRecord,
     work: impl FnOnce(&Locker, LockGuard, &Wait, &mut RunRecord) -> Result<Exit, Failure>,
 ) -> Result<Exit, Failure> {
@@ -110,8 +122,14 @@ pub(crate) fn with_lock(
         warn_about_even_count(nodes);
     }
     warn_about_nodes(&locker, settings.restart_guard.unwrap_or_default());
-    let search =
-        Search { locker: &locker, builder: &builder, config, target: &target, wait: &wait };
+    let search = Search {
+        locker: &locker,
+        builder: &builder,
+        config,
+        target: &target,
+        wait: &wait,
+        runs_once,
+    };
     let result = match acquire(&search, lock_args, keep_alive, record) {
         Ok(Ok(guard)) => {
             let waited = record.acquired();
@@ -192,17 +210,19 @@ fn hold(
     wait: &Wait,
     record: &mut RunRecord,
 ) -> Result<Exit, Failure> {
-    // While this future is alive, losing the lock sends a wake-up event to the supervisor.
-    let mut lost = pin!(guard.lost_signal().lost());
-    let _ = lost.as_mut().poll(&mut Context::from_waker(&wait.waker));
     let mut variables = variables::describe_lock(&guard, policy);
+    variables.push((secret_args::VARIABLE, None));
     if options.clear_env {
         variables.extend(SECRETS.map(|name| (name, None)));
     } else if !options.inherit_passwords {
         variables.extend(passwords::withhold());
     }
-    let job = Job::start(&Invocation { command: options.command(), variables }, &wait.waker)?;
-    let (end, mut loss) = Supervisor::new(locker, &guard, job, policy, wait).supervise();
+    let hold_end = options.at_least.map(after);
+    let invocation = Invocation { command: options.command(), variables };
+    let deadline = policy.watchdog_deadline(after(guard.validity()));
+    let job = Job::start(&invocation, deadline, &wait.waker)?;
+    let Ending { exit: end, mut loss, is_exit_requested } =
+        guard.attend(|| Supervisor::new(locker, &guard, job, policy, wait).supervise());
     let exit_with = |loss: Option<Loss>| match (loss, options.on_lost) {
         (Some(_), OnLost::Kill) => Exit::Code(exit::LOST),
         _ => end,
@@ -212,9 +232,15 @@ fn hold(
         false => end.was_executed(),
     };
     if is_done && let Some(hold) = options.at_least {
-        guard.at_least(hold).unwrap_or_else(log);
+        guard.at_least_on_release(hold).unwrap_or_else(log);
     }
-    match release(locker, guard) {
+    // The lock outlasts a shorter minimum hold anyway.
+    let outlasts_lock = hold_end.is_some_and(|end| time_until(end) > guard.validity());
+    let released = match is_done && outlasts_lock && !is_exit_requested {
+        true => release_with_hold(locker, guard, wait),
+        false => release(locker, guard),
+    };
+    match released {
         Err(error @ ReleaseError::NotHeld(_)) if loss.is_none() => {
             log(format_args!("the lock was lost while the command ran: {error}"));
             loss = Some(Loss::Refused);

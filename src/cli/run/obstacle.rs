@@ -1,13 +1,15 @@
 //! Obstacles that waiting does not remove: other data in a key, and a long minimum hold.
 //!
 //! A refusal does not show its cause. The locker's own connections show the holders cheaply, so
-//! the full status, which needs new connections, is read only if those holders are suspect.
+//! the full status, which needs new connections, is read only if those holders are suspect. A host
+//! that would repeat a finished job cannot wait for such a poll, and watches the lock as well.
 
 use std::{
     collections::BTreeSet,
-    future::poll_fn,
+    future::{pending, poll_fn},
+    mem,
     os::unix::ffi::OsStrExt,
-    sync::mpsc::{TryRecvError, channel},
+    sync::mpsc::{Receiver, TryRecvError, channel},
     task::Poll,
     thread,
     time::{Duration, Instant},
@@ -20,8 +22,9 @@ use crate::{
         config::Config,
         escape::quoted,
         exit::Failure,
+        output::log,
         resource::{Mode, Target},
-        status::outcome::{Outcome, other_data},
+        status::outcome::{OtherData, Outcome, other_data},
     },
 };
 
@@ -41,6 +44,8 @@ pub(super) struct Search<'a> {
     pub(super) config: &'a Config,
     pub(super) target: &'a Target,
     pub(super) wait: &'a Wait,
+    /// Whether the job sets a minimum hold, so that it must not run after another host's.
+    pub(super) runs_once: bool,
 }
 
 /// A state of a key that may be an obstacle.
@@ -76,9 +81,10 @@ impl Search<'_> {
         }
         for resource in resources {
             if let Some(Suspicion::NoHolder(_)) = self.suspicion(resource).await
-                && let Some(Obstacle::OtherData(failure)) = self.examine(resource).await
+                && let Some(nodes) = read_status(self.builder.clone(), resource, self.wait).await
+                && let Some(data) = other_data(&nodes)
             {
-                return Some(failure);
+                return Some(self.failure(resource, data, nodes.len()));
             }
         }
         None
@@ -90,11 +96,11 @@ impl Search<'_> {
         let resources = &self.target.resources;
         let pause = if self.wait.limit.is_some() { PAUSE_PER_KEY } else { STANDBY_PAUSE_PER_KEY };
         let pause = pause.saturating_mul(resources.len().try_into().unwrap_or(u32::MAX));
-        let is_blocked = || self.locker.stats().is_some_and(|it| it.contended > 0 || it.queued > 0);
         let mut examined: Vec<Option<Suspicion>> = vec![None; resources.len()];
         let mut next_at = Instant::now();
+        let mut has_warned = false;
         loop {
-            let is_due = || next_at <= Instant::now() && is_blocked();
+            let is_due = || next_at <= Instant::now() && self.is_blocked();
             poll_fn(|_| if is_due() { Poll::Ready(()) } else { Poll::Pending }).await;
             for (resource, examined) in resources.iter().zip(&mut examined) {
                 let Some(suspicion) = self.suspicion(resource.as_bytes()).await else {
@@ -104,13 +110,45 @@ impl Search<'_> {
                 if examined.is_some_and(|examined| examined.covers(suspicion)) {
                     continue;
                 }
-                if let Some(obstacle) = self.examine(resource.as_bytes()).await {
+                if let Some(obstacle) = self.examine(resource.as_bytes(), &mut has_warned).await {
                     return obstacle;
                 }
                 *examined = Some(suspicion);
             }
             next_at = Instant::now() + pause;
         }
+    }
+
+    /// Completes as soon as the nodes report a minimum hold that outlasts the wait, if the job
+    /// [`runs_once`](Self::runs_once).
+    pub(super) async fn await_minimum_hold(&self) {
+        if self.runs_once
+            && self.wait.limit.is_some()
+            && let Some(resource) = self.find_held().await
+            && let Some(states) = watch_status(self.builder.clone(), resource, self.wait)
+        {
+            while let Some(nodes) = receive(&states).await {
+                if self.is_blocked_by_minimum_hold(&nodes) {
+                    return;
+                }
+            }
+        }
+        pending().await
+    }
+
+    /// Returns the first resource that has a holder, or else the last one.
+    async fn find_held(&self) -> Option<&[u8]> {
+        let (last, others) = self.target.resources.split_last()?;
+        for resource in others.iter().map(|resource| resource.as_bytes()) {
+            if matches!(self.locker.is_locked_async(resource).await, Ok(true)) {
+                return Some(resource);
+            }
+        }
+        Some(last.as_bytes())
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.locker.stats().is_some_and(|stats| stats.contended > 0 || stats.queued > 0)
     }
 
     /// Reads the holders of `resource` over the locker's connections. A key that seems free is
@@ -126,19 +164,40 @@ impl Search<'_> {
         }
     }
 
-    /// Reads the status of `resource`, and returns the obstacle that it shows.
-    async fn examine(&self, resource: &[u8]) -> Option<Obstacle> {
+    /// Reads the status of `resource`, and returns the obstacle that it shows. A key without an
+    /// expiry is none, but causes a warning unless the wait `has_warned`.
+    async fn examine(&self, resource: &[u8], has_warned: &mut bool) -> Option<Obstacle> {
         let nodes = read_status(self.builder.clone(), resource, self.wait).await?;
-        if let Some(count) = other_data(&nodes) {
-            return Some(Obstacle::OtherData(Failure::usage(format_args!(
-                "cannot lock {}: the key {} is not a lock on {count} of {} nodes, because it has \
-                 another type or never expires; use another name or a --key-prefix",
-                self.target.quoted(),
-                quoted(&self.config.key(resource)),
-                nodes.len()
-            ))));
+        match other_data(&nodes) {
+            Some(data @ OtherData::OtherType(_)) => {
+                return Some(Obstacle::OtherData(self.failure(resource, data, nodes.len())));
+            }
+            Some(data) if !mem::replace(has_warned, true) => {
+                let cause = self.describe(resource, data, nodes.len());
+                log(format_args!("{cause}; waiting until it is deleted"));
+            }
+            _ => {}
         }
         self.is_blocked_by_minimum_hold(&nodes).then_some(Obstacle::MinimumHold)
+    }
+
+    fn failure(&self, resource: &[u8], data: OtherData, nodes: usize) -> Failure {
+        let cause = self.describe(resource, data, nodes);
+        Failure::usage(format_args!("cannot lock {}: {cause}", self.target.quoted()))
+    }
+
+    fn describe(&self, resource: &[u8], data: OtherData, nodes: usize) -> String {
+        let key = quoted(&self.config.key(resource));
+        match data {
+            OtherData::OtherType(count) => format!(
+                "the key {key} is not a lock on {count} of {nodes} nodes, because it holds other \
+                 data; use another name or a --key-prefix"
+            ),
+            OtherData::NoExpiry(count) => format!(
+                "the key {key} never expires on {count} of {nodes} nodes, so it may be another \
+                 library's lock or other data"
+            ),
+        }
     }
 
     fn is_blocked_by_minimum_hold(&self, nodes: &[NodeStatus]) -> bool {
@@ -177,15 +236,40 @@ pub(super) async fn read_status(
         waker.wake();
     };
     thread::Builder::new().name("quorlock-status".into()).spawn(query).ok()?;
-    let reply = poll_fn(|_| match receiver.try_recv() {
-        Err(TryRecvError::Empty) => Poll::Pending,
-        reply => Poll::Ready(reply),
-    });
-    reply.await.ok()?.ok()
+    receive(&receiver).await?.ok()
 }
 
-/// The pause between two reads in a limited wait, for each key. One key is read at every poll, so a
-/// flush can repeat a finished job for only about a second.
+/// Watches `resource` on its own thread, which sends each status and wakes `wait`. The thread ends
+/// at the first change after the receiver is dropped.
+fn watch_status(
+    builder: Builder,
+    resource: &[u8],
+    wait: &Wait,
+) -> Option<Receiver<Vec<NodeStatus>>> {
+    let resource = resource.to_vec();
+    let waker = wait.waker.clone();
+    let (sender, receiver) = channel();
+    let follow = move || {
+        let Ok(mut watch) = builder.watch(resource) else { return };
+        while sender.send(watch.nodes().to_vec()).is_ok() {
+            waker.wake_by_ref();
+            watch.receive(Duration::MAX, true);
+        }
+    };
+    thread::Builder::new().name("quorlock-status".into()).spawn(follow).ok()?;
+    Some(receiver)
+}
+
+/// Returns the next value from a thread that wakes the wait, or `None` if that has ended.
+async fn receive<T>(receiver: &Receiver<T>) -> Option<T> {
+    let value = poll_fn(|_| match receiver.try_recv() {
+        Err(TryRecvError::Empty) => Poll::Pending,
+        value => Poll::Ready(value),
+    });
+    value.await.ok()
+}
+
+/// The pause between two reads in a limited wait, for each key. One key is read at every poll.
 const PAUSE_PER_KEY: Duration = CHECK_INTERVAL.checked_div(2).expect("the divisor is not zero");
 
 /// The same pause in a wait without a limit, which can last for months. Only other data ends it.

@@ -7,7 +7,7 @@ use clap::Args;
 use super::{
     flock::DescriptorArgs,
     lock_args::LockArgs,
-    policy::{ForwardSignals, HoldPolicy, OnLost, after},
+    policy::{ForwardSignals, HoldPolicy, OnLost, after, keep_alive},
     report,
 };
 use crate::{
@@ -18,6 +18,7 @@ use crate::{
         exit::Failure,
         parse,
     },
+    redlock::rules::stop::STOP_TIME_MAX,
 };
 
 #[derive(Args, Debug)]
@@ -26,9 +27,9 @@ pub(crate) struct Options {
     pub(crate) lock_args: LockArgs,
 
     /// Keep the lock for at least this long after acquiring it, even if the command exits sooner.
-    /// Use it to run a job once on machines whose clocks differ. quorlock itself exits without
-    /// waiting. If the command cannot be executed (126, 127), the lock is released at once. At
-    /// most 31d.
+    /// Use it to run a job once on machines whose clocks differ. quorlock sets it as it exits,
+    /// and waits only if the nodes are down. If the command cannot be executed (126, 127), the lock is
+    /// released at once. Keep it above --wait, and at most 31d.
     #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_AT_LEAST", hide_env = true)]
     pub(crate) at_least: Option<Duration>,
 
@@ -45,15 +46,16 @@ pub(crate) struct Options {
     #[arg(long, value_enum, default_value_t = OnLost::Kill, env = "QUORLOCK_ON_LOST", hide_env = true)]
     pub(crate) on_lost: OnLost,
 
-    /// With --on-lost kill, the time between TERM and KILL, limited to a quarter of the TTL. If the
-    /// lock cannot be extended, TERM is sent early enough for KILL to arrive before the lock
-    /// expires. If it has expired already, as after a freeze, KILL is sent at once.
-    #[arg(long, value_name = "DURATION", default_value = "5s", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_KILL_AFTER", hide_env = true)]
-    pub(crate) kill_after: Duration,
+    /// With --on-lost kill, the time between TERM and KILL: 5s by default, and at most a quarter of
+    /// the TTL. If the lock cannot be extended, TERM is sent early enough for KILL to arrive before
+    /// the lock expires. If it has expired already, as after a freeze, KILL is sent at once. After
+    /// `release --force`, the job has less than the default.
+    #[arg(long, value_name = "DURATION", allow_negative_numbers = true, value_parser = parse::duration, env = "QUORLOCK_KILL_AFTER", hide_env = true)]
+    kill_after: Option<Duration>,
 
     /// Which processes receive the signals that are sent to quorlock. Use `command` for a daemon
-    /// that reloads on HUP or stops its own workers. A lost lock and Ctrl-Z affect all of them in
-    /// either case.
+    /// that reloads on HUP or stops its own workers. Workers that outlive such a daemon by a second are
+    /// terminated. A lost lock and Ctrl-Z affect all processes in either case.
     #[arg(long, value_enum, value_name = "WHOM", default_value_t = ForwardSignals::All, env = "QUORLOCK_FORWARD_SIGNALS", hide_env = true)]
     forward_signals: ForwardSignals,
 
@@ -125,7 +127,7 @@ impl Options {
         HoldPolicy {
             ttl,
             on_lost,
-            kill_after,
+            kill_after: kill_after.unwrap_or(STOP_TIME_MAX),
             forward_signals,
             waits_for_descendants: !self.descriptor_args.close,
             hold_until: max_hold.map(after),
@@ -136,7 +138,7 @@ impl Options {
     /// lock is kept for at most that time plus one TTL, so it expires even if the child command
     /// cannot be terminated.
     pub(crate) fn keep_alive(&self, ttl: Duration) -> KeepAlive {
-        let forever = KeepAlive::default();
+        let forever = keep_alive(self.policy(ttl).term_threshold());
         self.max_hold.map_or(forever, |hold| forever.at_most(hold.saturating_add(ttl)))
     }
 

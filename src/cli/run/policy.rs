@@ -4,7 +4,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use clap::ValueEnum;
 
-use crate::Locker;
+use crate::{
+    KeepAlive, Locker,
+    redlock::{
+        connection::URGENT_MAX,
+        rules::stop::{stop_time, stop_time_up_to},
+    },
+};
 
 /// The settings that determine when and how the command is terminated.
 #[derive(Clone, Copy, Debug)]
@@ -31,19 +37,21 @@ pub(crate) enum OnLost {
 pub(crate) enum ForwardSignals {
     /// Signal the command and its descendants.
     All,
-    /// Signal only the command, or its descendants once it has exited.
+    /// Signal only the command, and terminate its descendants once it has exited.
     Command,
 }
 
 impl HoldPolicy {
     /// Returns how long the child command has to exit after `TERM`, before it is sent `KILL`. This
-    /// is `--kill-after`, capped at a quarter of the TTL.
-    ///
-    /// The first extension is due within a third of the TTL. If it fails, the cap leaves time to
-    /// retry it before `TERM` must be sent. If the lock is already lost, the cap limits how long
-    /// the command keeps running while another client may hold the lock.
+    /// is the stop time, with `--kill-after` as its limit.
     pub(crate) fn grace(self) -> Duration {
-        self.kill_after.min(self.ttl / 4)
+        stop_time_up_to(self.ttl, self.kill_after)
+    }
+
+    /// Returns the longest grace after a forced release. The lock then ends with its own stop time,
+    /// a tenth of which is left for `KILL` to take effect.
+    pub(crate) fn forced_grace(self) -> Duration {
+        stop_time(self.ttl) * 9 / 10
     }
 
     /// Returns the safety margin between `KILL` and the lock's expiry. A killed process can take a
@@ -58,9 +66,17 @@ impl HoldPolicy {
         self.grace() + self.margin()
     }
 
+    /// Returns when the watchdog kills a job whose lock is valid `until` then, if it may do that. A
+    /// quorlock that can act does so earlier.
+    pub(crate) fn watchdog_deadline(self, until: Instant) -> Option<Instant> {
+        let deadline = until.checked_sub(self.margin() / 2).unwrap_or(until);
+        (self.on_lost == OnLost::Kill).then_some(deadline)
+    }
+
     /// Describes the shortest outage that can cause the child command to be sent `TERM`.
     pub(crate) fn fatal_outage(self, locker: &Locker) -> String {
-        match locker.tolerated_outage(self.ttl, self.term_threshold()) {
+        let threshold = self.term_threshold();
+        match locker.tolerated_outage(self.ttl, keep_alive(threshold), threshold) {
             Duration::ZERO => "a failover or a longer outage".into(),
             time => format!("an outage or failover longer than about {time:.1?}"),
         }
@@ -79,6 +95,12 @@ impl HoldPolicy {
     }
 }
 
+/// Returns the keep-alive for a job that must be told to stop `threshold` before its lock expires.
+/// It extends often enough to tolerate an [`OUTAGE`], if the TTL allows that.
+pub(crate) fn keep_alive(threshold: Duration) -> KeepAlive {
+    KeepAlive { reserve: Some(threshold + OUTAGE + RECONNECT_TIME), ..KeepAlive::default() }
+}
+
 /// Returns the instant `delay` from now, or one day from now if that would overflow.
 pub(crate) fn after(delay: Duration) -> Instant {
     let now = Instant::now();
@@ -88,6 +110,13 @@ pub(crate) fn after(delay: Duration) -> Instant {
 pub(crate) fn time_until(until: Instant) -> Duration {
     until.saturating_duration_since(Instant::now())
 }
+
+/// The outage that a job should survive. It covers a server's restart or a planned failover. A job is
+/// costly to repeat, and has only one lock to extend.
+const OUTAGE: Duration = Duration::from_secs(9);
+
+/// The time to find a server that has returned, and to extend the lock there.
+const RECONNECT_TIME: Duration = URGENT_MAX.saturating_add(Duration::from_millis(50));
 
 /// The longest safety margin for `KILL`. The margin is how long before the lock's expiry the child
 /// command is killed. A killed process normally exits within this time, unless it is blocked in the

@@ -37,9 +37,11 @@ pub(super) fn connect(
         let is_connected = nodes.iter().filter(|node| node.ready).count() > nodes.len() / 2;
         let remaining = nodes.iter().filter_map(|node| node.stays_away).max();
         if let (true, Some(remaining)) = (is_connected, remaining) {
+            let is_promotion = nodes.iter().any(|node| node.is_newly_promoted);
+            let event = if is_promotion { "was promoted" } else { "has just started" };
             log(format_args!(
-                "waiting up to {remaining:.1?}, because a server has just started and may have \
-                 lost locks; --restart-guard after-change skips this"
+                "waiting up to {remaining:.1?}, because a server {event} and may have lost locks; \
+                 --restart-guard after-change skips this"
             ));
             return wait.block_on(connecting);
         }

@@ -5,9 +5,13 @@
 //! quorlock distrusts a node that was disconnected, or has restarted or failed over. On any other
 //! node, a missing key would show little, because the first release may have run.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
-use crate::{Attempt, LockGuard, Locker, NodeError, ReleaseError, Vote};
+use super::{
+    policy::{after, time_until},
+    wait::Wait,
+};
+use crate::{Attempt, LockGuard, Locker, NodeError, ReleaseError, Vote, cli::output::log};
 
 /// The longest time to wait for outstanding replies when closing the locker before exit.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -24,10 +28,51 @@ pub(crate) fn release(locker: &Locker, guard: LockGuard) -> Result<(), ReleaseEr
     }
 }
 
+/// Releases a lock with a minimum hold, without which another host would repeat the job. Waits for
+/// the nodes until the lock expires or a signal arrives.
+pub(super) fn release_with_hold(
+    locker: &Locker,
+    guard: LockGuard,
+    wait: &Wait,
+) -> Result<(), ReleaseError> {
+    let expiry = after(guard.validity());
+    let mut has_logged = false;
+    let mut explain = || {
+        if !mem::replace(&mut has_logged, true) && !time_until(expiry).is_zero() {
+            log(format_args!("waiting up to {:.1?} to set the minimum hold", time_until(expiry)));
+        }
+    };
+    if locker.ready(RECONNECT_TIMEOUT.min(guard.validity() / 2)).is_err() {
+        explain();
+        // The release must still leave while the lock is valid.
+        let ready = locker.ready_async(time_until(expiry).saturating_sub(RECONNECT_TIMEOUT));
+        if wait.block_on(ready).is_err() {
+            return release(locker, guard);
+        }
+    }
+    match guard.release() {
+        Err(ReleaseError::NoQuorum(attempt)) if is_resent(&attempt) => {
+            let mut pending = locker.flush(CLOSE_TIMEOUT);
+            if pending > 0 {
+                explain();
+                pending = wait.block_on(locker.flush_async(time_until(expiry))).unwrap_or(pending);
+            }
+            let is_repaired = pending == 0 && is_intact(locker, &attempt);
+            if is_repaired { Ok(()) } else { Err(ReleaseError::NoQuorum(attempt)) }
+        }
+        result => result,
+    }
+}
+
+/// Returns `true` if the locker resends the failed release `attempt`.
+fn is_resent(attempt: &Attempt) -> bool {
+    !attempt.votes().any(|(_, vote)| is_final_failure(vote))
+}
+
 /// Waits for the locker to resend the failed release `attempt`. Returns `true` if a quorum has
 /// acknowledged it, and has kept the lock until then.
 fn is_repaired(locker: &Locker, attempt: &Attempt) -> bool {
-    if attempt.votes().any(|(_, vote)| is_final_failure(vote)) || !is_intact(locker, attempt) {
+    if !is_resent(attempt) || !is_intact(locker, attempt) {
         return false;
     }
     let has_timed_out =

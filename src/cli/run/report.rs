@@ -76,6 +76,8 @@ pub(crate) enum Loss {
     /// The lock ended for a reason that no other variant covers, such as a failure of the locker's
     /// event loop.
     Failed,
+    /// An operator ran `quorlock release --force`.
+    Forced,
     /// The `--max-hold` limit was reached.
     MaxHold,
     /// Extensions kept failing, so quorlock began to terminate the command before the lock expired.
@@ -88,6 +90,7 @@ impl From<LostReason> for Loss {
     fn from(reason: LostReason) -> Self {
         match reason {
             LostReason::Expired => Self::Expired,
+            LostReason::Forced => Self::Forced,
             LostReason::Refused => Self::Refused,
             _ => Self::Failed,
         }
@@ -213,7 +216,8 @@ pub(crate) const HELP: &str = r#"Report format (--report), written on one line, 
              no-quorum, interrupted (by a signal while waiting) or failed
   exit_code  quorlock's exit code, or null if `signal` terminated it
   held_secs  null if the lock was not acquired
-  lost       expired, refused (by a quorum), not-extended, max-hold or failed
+  lost       expired, refused (by a quorum), forced (by release --force),
+             not-extended, max-hold or failed
   votes      each node's vote in the last attempt: granted, refused, failed,
              not-sent, unknown (no reply) or pending (not waited for)
 If a name is not UTF-8, `resource_hex` and `resources_hex` give the exact bytes."#;

@@ -7,23 +7,26 @@
 use std::{
     future::Future,
     pin::Pin,
-    task::Context,
+    sync::mpsc::{RecvTimeoutError::Timeout, channel},
+    task::{Context, Poll},
+    thread,
     time::{Duration, Instant},
 };
 
 use rustix::process::Signal;
 
 use super::{
+    interruption::Interruptions,
     policy::{ForwardSignals, HoldPolicy, OnLost, after, time_until},
     report::Loss,
     wait::Wait,
 };
 use crate::{
-    Extend, LockGuard, Locker, LostSignal, Stats,
+    Extend, LockGuard, Locker, LostReason, Stats,
     cli::{
         escape::quoted,
         exit::Exit,
-        job::{Job, Recipients},
+        job::{Deadline, Job, Recipients},
         output::log,
         system::{
             processes::{Process, raw},
@@ -31,6 +34,7 @@ use crate::{
             terminal,
         },
     },
+    service::WakerId,
 };
 
 /// The event loop of `quorlock run`, which watches the child command and its lock until the job
@@ -38,11 +42,15 @@ use crate::{
 pub(crate) struct Supervisor<'a> {
     locker: &'a Locker,
     guard: &'a LockGuard,
-    lost: LostSignal,
+    /// The registration that wakes the event loop when the lock ends.
+    end_waker: Option<WakerId>,
     job: Job,
     policy: HoldPolicy,
     phase: Phase,
     aftermath: Option<Aftermath>,
+    /// The job's failed orphans while its command was running.
+    early_failures: u64,
+    interruptions: Interruptions,
     loss: Option<Loss>,
     /// The end of the last validity that was seen. A lost lock keeps others out only until then.
     valid_until: Instant,
@@ -55,6 +63,17 @@ pub(crate) struct Supervisor<'a> {
     /// once the child command has stopped.
     stop_pending: bool,
     warned_cannot_signal: bool,
+}
+
+/// The way in which a supervised job has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ending {
+    pub(super) exit: Exit,
+    /// The reason if the lock was lost. Reaching `--max-hold` counts as a loss, and so does
+    /// terminating the command because extensions kept failing.
+    pub(super) loss: Option<Loss>,
+    /// Whether a signal has asked quorlock to exit.
+    pub(super) is_exit_requested: bool,
 }
 
 /// The wait for the descendants of a command that has exited.
@@ -96,10 +115,10 @@ struct FinalExtension {
 enum Phase {
     /// The lock is believed to be held.
     Holding,
-    /// The child command was sent `TERM` and gets `KILL` at `kill_at`. `in_time` is `true` if the
-    /// lock was still valid when `TERM` was sent. In that case, losing the lock triggers `KILL` at
+    /// The child command was sent `TERM` at `since`, and gets `KILL` at `kill_at`. `in_time` is
+    /// `true` if the lock was still valid then. In that case, losing the lock triggers `KILL` at
     /// once.
-    Terminating { kill_at: Instant, in_time: bool },
+    Terminating { since: Instant, kill_at: Instant, in_time: bool },
     /// The command was sent `KILL`, because the grace period ended or the lock has expired.
     Killing,
     /// The lock was lost or `--max-hold` was reached, and `--on-lost ignore` lets the command run
@@ -118,11 +137,13 @@ impl<'a> Supervisor<'a> {
         Self {
             locker,
             guard,
-            lost: guard.lost_signal(),
+            end_waker: None,
             job,
             policy,
             phase: Phase::Holding,
             aftermath: None,
+            early_failures: 0,
+            interruptions: Interruptions::default(),
             loss: None,
             valid_until: after(guard.validity()),
             outage: Outage::default(),
@@ -133,21 +154,39 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Runs the event loop until the job has exited.
-    ///
-    /// Returns the exit status, and the reason if the lock was lost. Reaching `--max-hold` counts
-    /// as a loss, and so does terminating the command because extensions kept failing.
-    pub(crate) fn supervise(mut self) -> (Exit, Option<Loss>) {
+    /// Runs the event loop until the job has exited, while another thread moves the watchdog's
+    /// deadline.
+    pub(super) fn supervise(self) -> Ending {
+        let Self { guard, policy, .. } = self;
+        let deadline = self.job.deadline.clone();
+        thread::scope(|scope| {
+            let (_running, stopped) = channel::<()>();
+            let deadline = &deadline;
+            let follow_lock = move || {
+                while stopped.recv_timeout(policy.ttl / CHECKS_PER_TTL) == Err(Timeout) {
+                    postpone(deadline, guard, policy);
+                }
+            };
+            // Without that thread, the event loop still moves the deadline.
+            let _ = thread::Builder::new()
+                .name("quorlock-deadline".into())
+                .spawn_scoped(scope, follow_lock);
+            self.run()
+        })
+    }
+
+    fn run(mut self) -> Ending {
         let end = loop {
             match self.job.try_wait() {
                 Some(end) if !self.must_wait_for_descendants() => break end,
                 Some(_) => self.note_descendants(),
-                None => {}
+                None => self.early_failures = self.job.failed_orphans,
             }
             self.phase = self.advance();
             // An error is a timeout, which means that a timer may be due. The channel cannot
             // disconnect, because the signal thread never exits.
-            match self.wait.events.recv_timeout(self.next_timeout()) {
+            let event = self.wait.events.recv_timeout(self.next_timeout());
+            match event.inspect(|event| self.record_interruption(*event)) {
                 Ok(event @ (Event::Signal(signal) | Event::Terminal(signal)))
                     if signals::is_relayed(signal) =>
                 {
@@ -163,14 +202,37 @@ impl<'a> Supervisor<'a> {
                 self.suspend();
             }
         };
-        if let (None, Some(reason)) = (self.loss, self.lost.reason()) {
-            log(format_args!("the lock was lost before the command exited: {reason}"));
-            self.loss = Some(reason.into());
+        // A signal for the whole group can end the job before its event is read.
+        self.wait.events.try_iter().for_each(|event| self.record_interruption(event));
+        let has_orphan_failed = self.job.failed_orphans > self.early_failures;
+        let may_be_killed = end == Exit::Signal(Signal::KILL.as_raw()) || has_orphan_failed;
+        let was_swept = may_be_killed && !self.is_terminating() && self.job.deadline.has_passed();
+        if was_swept {
+            log(DEADLINE_MISSED);
+            self.loss = Some(self.lock_end().map_or(Loss::NotExtended, Loss::from));
         }
-        if self.is_terminating() {
+        match (self.loss, self.lock_end()) {
+            (None, Some(reason)) => {
+                log(format_args!("the lock was lost before the command exited: {reason}"));
+                self.loss = Some(reason.into());
+            }
+            _ => _ = self.explain_refusal(),
+        }
+        if was_swept || self.is_terminating() {
             self.warn_about_survivors();
         }
-        (end, self.loss)
+        let exit = self.interruptions.apply(end, has_orphan_failed);
+        Ending { exit, loss: self.loss, is_exit_requested: self.interruptions.is_exit_requested }
+    }
+
+    fn record_interruption(&mut self, event: Event) {
+        let (Event::Signal(signal) | Event::Terminal(signal)) = event else { return };
+        let passed_on = match (event, self.aftermath) {
+            _ if self.is_terminating() => None,
+            (Event::Terminal(_), Some(Aftermath::Prolonged)) => Some(Signal::TERM),
+            (_, aftermath) => aftermath.map(|_| signal),
+        };
+        self.interruptions.record(signal, passed_on);
     }
 
     /// Names the descendants of a terminated command that can overlap with the next holder.
@@ -192,8 +254,8 @@ impl<'a> Supervisor<'a> {
         self.policy.waits_for_descendants && self.job.has_processes()
     }
 
-    /// Records that the command has exited before its descendants, and names them once if they take
-    /// long.
+    /// Records that the command has exited before its descendants. If they take long, names them
+    /// once, and terminates them if the command was a daemon.
     fn note_descendants(&mut self) {
         let is_holding = matches!(self.phase, Phase::Holding);
         let aftermath = self.aftermath.get_or_insert_with(|| {
@@ -208,11 +270,15 @@ impl<'a> Supervisor<'a> {
         if self.is_terminating() {
             return;
         }
-        let action = if is_holding { "keeping the lock" } else { "waiting" };
         let names = match &self.job.processes()[..] {
             [] => String::new(),
             processes => format!(": {}", describe_processes(processes)),
         };
+        if self.policy.forward_signals == ForwardSignals::Command {
+            self.phase = self.terminate(self.grace_within_validity(), is_holding);
+            return log(format_args!("the command has exited; terminating its descendants{names}"));
+        }
+        let action = if is_holding { "keeping the lock" } else { "waiting" };
         log(format_args!(
             "the command has exited; {action} until its descendants have exited too{names}; \
              to leave a service running, start it with setsid -f or pass -o"
@@ -248,14 +314,43 @@ impl<'a> Supervisor<'a> {
         due.min(self.job.poll_interval()).min(self.job.relay.timeout()).min(SLEEP_MAX)
     }
 
+    /// Returns why the lock has ended, or else makes its end wake the event loop. The lock's signal
+    /// is of no use here, because `TERM` must also leave time for `KILL`.
+    fn lock_end(&mut self) -> Option<LostReason> {
+        let mut context = Context::from_waker(&self.wait.waker);
+        match self.guard.held().poll(&mut self.end_waker, &mut context, |news| news.end) {
+            Poll::Ready(reason) => Some(reason),
+            Poll::Pending => None,
+        }
+    }
+
+    /// Returns `true`, once, if a loss has turned out to be a forced release. A holder can find its
+    /// key gone before it learns why.
+    fn explain_refusal(&mut self) -> bool {
+        let is_forced =
+            self.loss == Some(Loss::Refused) && self.lock_end() == Some(LostReason::Forced);
+        if is_forced {
+            log(LostReason::Forced);
+            self.loss = Some(Loss::Forced);
+        }
+        is_forced
+    }
+
     /// Acts on expired timers and on a lost lock, and returns the next phase.
     fn advance(&mut self) -> Phase {
         self.valid_until = self.valid_until.max(after(self.guard.validity()));
-        let lost = self.lost.reason();
+        postpone(&self.job.deadline, self.guard, self.policy);
+        let lost = self.lock_end();
+        let is_forced = self.explain_refusal();
         match self.phase {
             Phase::Holding => match lost {
                 Some(reason) => {
                     self.on_lost(reason.into(), &format!("the lock was lost: {reason}"))
+                }
+                None if self.job.deadline.has_passed() => {
+                    log(DEADLINE_MISSED);
+                    self.loss = Some(Loss::NotExtended);
+                    self.kill()
                 }
                 None if self.policy.hold_remaining().is_zero() => {
                     self.on_lost(Loss::MaxHold, MAX_HOLD_REACHED)
@@ -266,7 +361,11 @@ impl<'a> Supervisor<'a> {
                     Phase::Holding
                 }
             },
-            Phase::Terminating { kill_at, in_time }
+            Phase::Terminating { since, kill_at, in_time } if is_forced => {
+                let kill_at = kill_at.min(since + self.policy.forced_grace());
+                Phase::Terminating { since, kill_at, in_time }
+            }
+            Phase::Terminating { kill_at, in_time, .. }
                 if time_until(kill_at).is_zero() || in_time && lost.is_some() =>
             {
                 let is_running = self.job.try_wait().is_none();
@@ -355,13 +454,16 @@ impl<'a> Supervisor<'a> {
         self.outage.not_extended = stats.not_extended;
     }
 
-    /// Starts terminating the child command because lock extensions keep failing. The time between
-    /// `TERM` and `KILL` is capped so that `KILL` is due before the lock expires.
+    /// Returns the time between `TERM` and `KILL`, capped so that `KILL` precedes the lock's expiry.
+    fn grace_within_validity(&self) -> Duration {
+        self.policy.grace().min(self.guard.validity().saturating_sub(self.policy.margin()))
+    }
+
+    /// Starts terminating the child command because lock extensions keep failing.
     fn on_not_extended(&mut self) -> Phase {
         self.loss = Some(Loss::NotExtended);
         let validity = self.guard.validity();
-        let grace = self.policy.grace().min(validity.saturating_sub(self.policy.margin()));
-        let phase = self.terminate(grace, true);
+        let phase = self.terminate(self.grace_within_validity(), true);
         log(format_args!(
             "terminating the command, because the lock cannot be extended and expires in {validity:.1?}; \
              raise --ttl to survive {}",
@@ -377,6 +479,7 @@ impl<'a> Supervisor<'a> {
         // `valid_until` does not count the time for which the machine was suspended.
         let remaining = match loss {
             Loss::Expired => Duration::ZERO,
+            Loss::Forced => self.policy.forced_grace().min(time_until(self.valid_until)),
             _ => time_until(self.valid_until).saturating_sub(self.policy.margin()),
         };
         let grace = self.policy.grace();
@@ -400,6 +503,7 @@ impl<'a> Supervisor<'a> {
     /// Sends `TERM` to the command and schedules `KILL` after `grace`.
     fn terminate(&mut self, grace: Duration, in_time: bool) -> Phase {
         // Finding the processes can take long. That must not keep them running past the lock's end.
+        let since = Instant::now();
         let kill_at = in_time.then(|| after(grace));
         let was_valid = in_time && !self.guard.validity().is_zero();
         if !self.job.signal(Signal::TERM) {
@@ -408,7 +512,7 @@ impl<'a> Supervisor<'a> {
         if !(was_valid && self.guard.validity().is_zero()) {
             self.job.signal(Signal::CONT);
         }
-        Phase::Terminating { kill_at: kill_at.unwrap_or_else(|| after(grace)), in_time }
+        Phase::Terminating { since, kill_at: kill_at.unwrap_or_else(|| after(grace)), in_time }
     }
 
     /// Sends `KILL` to the job without a grace period.
@@ -512,6 +616,13 @@ impl<'a> Supervisor<'a> {
     }
 }
 
+/// Moves the watchdog's `deadline` to the end of the guard's current validity.
+fn postpone(deadline: &Deadline, guard: &LockGuard, policy: HoldPolicy) {
+    if let Some(time) = policy.watchdog_deadline(after(guard.validity())) {
+        deadline.postpone(time);
+    }
+}
+
 /// Formats the PID and name of the first few of `processes`.
 fn describe_processes(processes: &[Process]) -> String {
     let describe = |process: &Process| format!("{} {}", raw(process.pid), quoted(&process.name));
@@ -535,6 +646,9 @@ const QUIET_WAIT: Duration = Duration::from_secs(1);
 
 /// The number of processes that fit in a readable warning.
 const PROCESSES_NAMED_MAX: usize = 20;
+
+const DEADLINE_MISSED: &str =
+    "the job was killed, because quorlock did not run until its lock was about to expire";
 
 const MAX_HOLD_REACHED: &str = "the --max-hold limit was reached";
 

@@ -124,14 +124,29 @@ pub(crate) fn reserved(nodes: &[NodeStatus]) -> usize {
     nodes.iter().filter(|node| node.is_reserved()).count()
 }
 
-/// Returns the number of nodes whose key has another type or no expiry, if they prevent a quorum.
-/// They may do so together with nodes that do not answer, unless a node shows a holder.
-pub(crate) fn other_data(nodes: &[NodeStatus]) -> Option<usize> {
-    let is_other_data = |node: &&NodeStatus| match node.state() {
-        KeyState::NotALock => true,
-        state => state.holders().iter().any(|holder| holder.remaining.is_none()),
-    };
-    let (blocked, others): (Vec<_>, Vec<_>) = nodes.iter().partition(is_other_data);
+/// Keys that no client of quorlock has written, with the number of nodes that have one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum OtherData {
+    /// The keys are no locks.
+    OtherType(usize),
+    /// Some are strings without an expiry, which other libraries use as locks.
+    NoExpiry(usize),
+}
+
+/// Returns the keys that have another type or no expiry, if they prevent a quorum.
+pub(crate) fn other_data(nodes: &[NodeStatus]) -> Option<OtherData> {
+    let has_other_type = |state: &KeyState| matches!(state, KeyState::NotALock);
+    if let Some(count) = blocking(nodes, has_other_type) {
+        return Some(OtherData::OtherType(count));
+    }
+    let lacks_expiry = |state: &KeyState| state.holders().iter().any(|it| it.remaining.is_none());
+    blocking(nodes, |state| has_other_type(state) || lacks_expiry(state)).map(OtherData::NoExpiry)
+}
+
+/// Returns the number of nodes whose key `is_blocked`, if they prevent a quorum. They may do so
+/// together with nodes that do not answer, unless a node shows a holder.
+fn blocking(nodes: &[NodeStatus], is_blocked: impl Fn(&KeyState) -> bool) -> Option<usize> {
+    let (blocked, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|it| is_blocked(it.state()));
     let has_holder = others.iter().any(|node| !node.state().holders().is_empty());
     let answers = |node: &&&NodeStatus| !matches!(node.state(), KeyState::Unknown(_));
     let usable = if has_holder { others.len() } else { others.iter().filter(answers).count() };

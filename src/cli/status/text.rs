@@ -10,7 +10,7 @@ use crate::{
     Holder, KeyState, NodeError, NodeStatus, Waiter,
     cli::{
         escape::{printable, unescape},
-        output::token_prefix,
+        output::{duration, token_prefix, whole_seconds},
     },
 };
 
@@ -210,33 +210,13 @@ impl Renderer {
     /// Describes the age of the holder with `token` and whether it has finished, if either is known.
     fn hold(self, nodes: &[NodeStatus], token: &str) -> Option<String> {
         let age = NodeStatus::holder_age(nodes, token);
-        let age = age.map(|age| in_units(age.saturating_add(self.age).as_secs()));
+        let age = age.map(|age| duration(whole_seconds(age.saturating_add(self.age))));
         match (age, NodeStatus::is_minimum_hold(nodes, token)) {
             (Some(age), true) => Some(format!("taken {age} ago and {FINISHED}")),
             (Some(age), false) => Some(format!("taken {age} ago")),
             (None, true) => Some(FINISHED.into()),
             (None, false) => None,
         }
-    }
-}
-
-/// Formats a time, with a fraction if it is less than a minute.
-fn duration(time: Duration) -> String {
-    if time.as_secs() < 60 { format!("{time:.1?}") } else { in_units(time.as_secs()) }
-}
-
-/// Formats a number of seconds in its two largest units, such as `3d4h` or `30d`.
-pub(crate) fn in_units(secs: u64) -> String {
-    const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3600), ("m", 60), ("s", 1)];
-    let Some(index) = UNITS[..3].iter().position(|(_, unit)| secs >= *unit) else {
-        return format!("{secs}s");
-    };
-    let (large_name, large) = UNITS[index];
-    let (small_name, small) = UNITS[index + 1];
-    let rounded = secs.saturating_add(small / 2);
-    match (rounded / large, rounded % large / small) {
-        (whole, 0) => format!("{whole}{large_name}"),
-        (whole, rest) => format!("{whole}{large_name}{rest}{small_name}"),
     }
 }
 
@@ -294,24 +274,4 @@ fn shared(holders: usize) -> String {
 
 fn permits(holders: usize) -> String {
     format!("{holders} {} taken", if holders == 1 { "permit is" } else { "permits are" })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_times_have_two_units() {
-        for (secs, text) in [
-            (0.25, "250.0ms"),
-            (25.7, "25.7s"),
-            (60.0, "1m"),
-            (3599.0, "59m59s"),
-            (7195.0, "2h"),
-            (273_600.0, "3d4h"),
-            (2_591_995.5, "30d"),
-        ] {
-            assert_eq!(duration(Duration::from_secs_f64(secs)), text);
-        }
-    }
 }

@@ -1,8 +1,7 @@
 //! `quorlock acquire` and `quorlock hold`: acquire a lock and print its handle.
 
 use std::{
-    future::{Future, poll_fn},
-    pin::pin,
+    future::poll_fn,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -17,9 +16,10 @@ use crate::{
         config::Config,
         exit::{self, Exit, Failure},
         output::log,
-        run::{RunRecord, Wait, release, with_lock},
+        run::{Plan, RunRecord, Wait, policy, release, with_lock},
         system::{identity, terminal},
     },
+    redlock::rules::stop_time,
 };
 
 /// Runs `quorlock acquire`: takes the lock, prints the handle by which later commands refer to it,
@@ -39,7 +39,9 @@ pub(crate) fn acquire(options: &AcquireOptions) -> Result<Exit, Failure> {
 /// Runs `quorlock hold`: takes the lock, prints the handle by which other commands refer to it, and
 /// keeps extending the lock until standard input ends, a signal ends the wait or the lock is lost.
 pub(crate) fn hold(options: &AcquireOptions) -> Result<Exit, Failure> {
-    acquire_and_print(options, &options.config()?, Some(KeepAlive::default()), hold_until_eof)
+    let config = options.config()?;
+    let keep_alive = policy::keep_alive(stop_time(config.settings().ttl.unwrap_or_default()));
+    acquire_and_print(options, &config, Some(keep_alive), hold_until_eof)
 }
 
 /// Acquires the lock, prints its handle, and calls `work` with the guard. The handle is a string
@@ -52,15 +54,16 @@ fn acquire_and_print(
 ) -> Result<Exit, Failure> {
     let ttl = config.settings().ttl.unwrap_or_default();
     let target = lock_args.target()?;
-    with_lock(lock_args, config, keep_alive, &mut RunRecord::start(), |locker, guard, wait, _| {
+    let plan = Plan { keep_alive, runs_once: false };
+    with_lock(lock_args, config, plan, &mut RunRecord::start(), |locker, guard, wait, _| {
         // If the handle cannot be printed, the guard is dropped and releases the lock.
         print_handle(&guard, target, ttl, *json)?;
         work(locker, guard, wait)
     })
 }
 
-/// Waits for the end of standard input, a signal or the loss of the lock. Releases the lock unless
-/// it was lost.
+/// Waits for the end of standard input, a signal or the loss of the lock. After a loss, the key
+/// stays for the stop time, because the script learns of it only from this process's exit.
 fn hold_until_eof(locker: &Locker, guard: LockGuard, wait: &Wait) -> Result<Exit, Failure> {
     let has_ended = Arc::new(AtomicBool::new(false));
     let waker = wait.waker.clone();
@@ -71,17 +74,13 @@ fn hold_until_eof(locker: &Locker, guard: LockGuard, wait: &Wait) -> Result<Exit
     };
     terminal::on_stdin_eof(notify)
         .map_err(|error| Failure::system(format_args!("cannot watch standard input: {error}")))?;
-    let mut lost = pin!(guard.lost_signal().lost());
-    let done = poll_fn(|context| match lost.as_mut().poll(context) {
-        Poll::Ready(reason) => Poll::Ready(Some(reason)),
-        Poll::Pending if is_over.load(Ordering::SeqCst) => Poll::Ready(None),
-        Poll::Pending => Poll::Pending,
-    });
-    let end = match wait.block_on(done) {
-        Ok(Some(reason)) => {
+    let eof =
+        poll_fn(|_| if is_over.load(Ordering::SeqCst) { Poll::Ready(()) } else { Poll::Pending });
+    let end = match wait.block_on(guard.lost_signal().run(eof)) {
+        Ok(Err(reason)) => {
             return Err(Failure::new(exit::LOST, format_args!("the lock was lost: {reason}")));
         }
-        Ok(None) => Exit::Code(0),
+        Ok(Ok(())) => Exit::Code(0),
         Err(signal) => Exit::Signal(signal.as_raw()),
     };
     match release(locker, guard) {

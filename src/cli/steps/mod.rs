@@ -3,6 +3,7 @@
 
 pub(crate) mod acquire;
 pub(crate) mod extend;
+mod force;
 mod handle;
 pub(crate) mod release;
 
@@ -18,13 +19,10 @@ use crate::{
         config::{Config, Scope},
         escape::{printable, quoted},
         exit::{self, Failure},
-        output::print,
+        output::{duration, print, whole_seconds},
         resource::Target,
         run::LockArgs,
-        status::{
-            outcome::quorum,
-            text::{Renderer, in_units},
-        },
+        status::{outcome::quorum, text::Renderer},
     },
 };
 
@@ -117,7 +115,7 @@ fn lost_error(config: &Config, target: &Target, token: &Token) -> Result<Failure
 fn describe_restarts(nodes: &[NodeStatus], token: &Token) -> Option<String> {
     let describe = |node: &NodeStatus| {
         let uptime = node.restart_since(token)?;
-        Some(format!("{} ({} ago)", printable(node.name()), in_units(uptime.as_secs())))
+        Some(format!("{} ({} ago)", printable(node.name()), duration(whole_seconds(uptime))))
     };
     let restarts: Vec<_> = nodes.iter().filter_map(describe).collect();
     let is_enough = restarts.len() > nodes.len() - quorum(nodes);
@@ -137,9 +135,11 @@ const STEPS_HELP: &str = r#"A script whose steps are separate processes:
   ./second-step
 
 Nothing extends the lock between these commands, so `acquire` needs a TTL above
-the longest step, and within any ttl_max. If the steps can take any time, run
-the script under `quorlock run`, or keep the lock alive with `hold` (in bash):
-  coproc quorlock hold nightly-report; read -r lock <&"${COPROC[0]}" || exit
+the longest step, and within any ttl_max. `hold` extends its lock, but cannot
+stop a script that has lost it. If the steps can take any time, make the script
+executable, and let it run itself under `quorlock run`:
+  [ "${1-}" = --locked ] || exec quorlock run nightly "$0" --locked "$@"
+  shift
 
 The handle is one word that contains the token, TTL, lock kind and resource
 names. Anyone who has it can extend or release the lock. With --fencing, a space

@@ -12,7 +12,13 @@ use procfs_core::{
     FromRead,
     process::{Stat, Status},
 };
-use rustix::process::{Pid, Signal, getpgrp, getpid, getuid};
+use rustix::{
+    io::Errno,
+    process::{
+        Pid, Signal, getpgid, getpgrp, getpid, getsid, getuid, test_kill_process,
+        test_kill_process_group,
+    },
+};
 
 use super::signals;
 
@@ -47,6 +53,19 @@ pub(crate) fn all() -> Vec<Process> {
     reread_orphans(stats.collect(), find)
 }
 
+/// Returns [`all`] processes, and those of `children` and their descendants that `/proc` hides. With
+/// `hidepid`, it hides even a user's own process if that protects its memory.
+pub(crate) fn all_with_hidden(children: Vec<Pid>) -> Vec<Process> {
+    let mut all = all();
+    let visible: BTreeSet<_> = all.iter().map(|process| raw(process.pid)).collect();
+    for (pid, parent) in descend(children) {
+        if !visible.contains(&raw(pid)) {
+            all.extend(find(pid).or_else(|| Process::hidden(pid, parent)));
+        }
+    }
+    all
+}
+
 /// Updates the stale entries in `all`, a scan of the process table. Calls `reread` for each process
 /// whose parent is missing from the scan. Such a parent has usually exited during the scan, so its
 /// child now has a new parent or has exited too.
@@ -77,18 +96,28 @@ pub(crate) fn listed_children() -> Option<Vec<Pid>> {
 /// kernel does not list children. It can miss a process whose parent or sibling exits meanwhile.
 pub(crate) fn own_tree() -> Option<Vec<Process>> {
     let mut tree = vec![find(getpid())?];
-    let mut pending = listed_children()?;
+    tree.extend(descend(listed_children()?).into_iter().filter_map(|(pid, _)| find(pid)));
+    Some(tree)
+}
+
+/// Returns `children` and the descendants that the kernel lists for them, each with its parent.
+/// This process counts as the parent of `children`.
+fn descend(children: Vec<Pid>) -> Vec<(Pid, Pid)> {
+    let this = getpid();
+    let mut pending: Vec<_> = children.into_iter().map(|child| (child, this)).collect();
     let mut seen = BTreeSet::new();
-    while let Some(pid) = pending.pop() {
+    let mut found = Vec::new();
+    while let Some((pid, parent)) = pending.pop() {
         if seen.insert(raw(pid)) {
-            tree.extend(find(pid));
+            found.push((pid, parent));
             let threads = fs::read_dir(format!("/proc/{}/task", raw(pid)));
             for thread in threads.into_iter().flatten().flatten() {
-                pending.extend(children_of_thread(&thread.path()).unwrap_or_default());
+                let children = children_of_thread(&thread.path()).unwrap_or_default();
+                pending.extend(children.into_iter().map(|child| (child, pid)));
             }
         }
     }
-    Some(tree)
+    found
 }
 
 fn children_of_thread(directory: &Path) -> Option<Vec<Pid>> {
@@ -213,6 +242,30 @@ impl Process {
     /// cannot be stopped, until its `vfork` child calls `exec`.
     pub(crate) fn is_uninterruptible(&self) -> bool {
         self.state == b'D'
+    }
+
+    /// Describes a descendant of this process without its entry. Returns `None` if it has exited.
+    fn hidden(pid: Pid, parent: Pid) -> Option<Self> {
+        let this = find(getpid())?;
+        let mut process = Self {
+            pid,
+            name: b"?".into(),
+            parent: raw(parent),
+            terminal: None,
+            state: b'S',
+            started: None,
+            ..this
+        };
+        // These calls cannot represent an ID from outside the PID namespace, which it may inherit.
+        if process.session != Some(0) {
+            process.group = raw(getpgid(Some(pid)).ok()?);
+            process.session = Some(raw(getsid(Some(pid)).ok()?));
+        } else if test_kill_process_group(pid) != Err(Errno::SRCH) {
+            // It leads a group, and so probably a session too.
+            process.group = raw(pid);
+            process.session = Some(raw(pid));
+        }
+        (test_kill_process(pid) != Err(Errno::SRCH)).then_some(process)
     }
 
     /// Reads `/proc/PID/stat`.

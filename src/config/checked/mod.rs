@@ -10,7 +10,7 @@ use std::{
 };
 
 use super::{
-    builder::{Builder, DEFAULT_COUNTER_TTL, DEFAULT_TTL, Options},
+    builder::{Builder, DEFAULT_COUNTER_TTL, Options},
     credentials::{Credentials, Secret},
     keep_alive::Upkeep,
     label,
@@ -21,7 +21,10 @@ use super::{
 use crate::{
     error::{ConfigError, InvalidRequest, NODES_MAX},
     text::truncated,
-    types::{Drift, Ttl, max_lifetime, node_timeout::default_node_timeout, ttl::exceeds_drift},
+    types::{
+        DEFAULT_TTL, Drift, Ttl, max_lifetime, node_timeout::default_node_timeout,
+        ttl::exceeds_drift,
+    },
 };
 
 /// A validated configuration. It dereferences to its [`Options`], which are read-only.
@@ -31,6 +34,8 @@ pub(crate) struct Config {
     pub(crate) nodes: Vec<NodeConfig>,
     /// The TTL of a request that sets none.
     pub(crate) ttl: Duration,
+    /// Whether the caller has chosen `ttl`.
+    pub(crate) has_explicit_ttl: bool,
     /// The longest TTL that any client uses, if configured. Never less than `ttl`.
     pub(crate) ttl_max: Option<Ttl>,
     /// The label that is stored with each lock to identify its holder. Empty if there is none.
@@ -98,6 +103,15 @@ impl Config {
     pub(crate) fn without_keep_alive(mut self) -> Self {
         self.options.keep_alive = Upkeep::Off;
         self
+    }
+
+    /// Returns the restart guard of `node`.
+    pub(crate) fn restart_guard_of(&self, node: &NodeConfig) -> RestartGuard {
+        if node.has_startup_quarantine {
+            self.restart_guard
+        } else {
+            self.restart_guard.without_startup()
+        }
     }
 
     /// Returns the connect timeout of `node`.
@@ -168,6 +182,7 @@ impl Builder {
         }
 
         ttl_max.map_or(Ok(()), |max| TTL.check("ttl_max", max))?;
+        let has_explicit_ttl = ttl.is_some();
         let ttl = ttl.unwrap_or_else(|| ttl_max.map_or(DEFAULT_TTL, |max| max.min(DEFAULT_TTL)));
         let drift = options.drift;
         TTL.check("ttl", ttl)?;
@@ -183,7 +198,7 @@ impl Builder {
         check_len("key_prefix", options.key_prefix.len(), KEY_PREFIX_LEN_MAX)?;
         check_client_name(&options.client_name)?;
         let label = label.unwrap_or_else(label::of_process);
-        check_word("label", &label)?;
+        check_word("label", &label, LABEL_LEN_MAX)?;
         SPIN.check("spin", options.spin)?;
         let ttl_max = ttl_max.map(|max| parse_ttl_max(max, ttl, drift)).transpose()?;
         let timeouts = || nodes.iter().map(|node| node.node_timeout.or(options.node_timeout));
@@ -192,6 +207,7 @@ impl Builder {
         let config = Config {
             nodes,
             ttl,
+            has_explicit_ttl,
             ttl_max,
             label,
             explicit_node_timeout,
@@ -317,12 +333,12 @@ fn check_client_name(name: &str) -> Result<(), ConfigError> {
     if name.is_empty() {
         return Err(ConfigError::setting("client_name", format!("{name:?} is empty")));
     }
-    check_word("client_name", name)
+    check_word("client_name", name, CLIENT_NAME_LEN_MAX)
 }
 
-/// Validates that `word` is short and consists of printable ASCII without spaces.
-fn check_word(setting: &'static str, word: &str) -> Result<(), ConfigError> {
-    check_len(setting, word.len(), WORD_LEN_MAX)?;
+/// Validates that `word` has at most `len_max` bytes of printable ASCII without spaces.
+fn check_word(setting: &'static str, word: &str, len_max: usize) -> Result<(), ConfigError> {
+    check_len(setting, word.len(), len_max)?;
     if word.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(());
     }
@@ -376,9 +392,12 @@ const MIN_HOLD_MAX: Duration = Duration::from_hours(31 * 24);
 /// Maximum length of the key prefix. With the longest resource name, a key is then 5 KiB.
 const KEY_PREFIX_LEN_MAX: usize = 1024;
 
-/// Maximum length of a client name or label. Servers impose no limit, but this one keeps
-/// `CLIENT LIST` readable and lock values small.
-const WORD_LEN_MAX: usize = 64;
+/// Maximum length of a client name. Servers impose no limit, but this one keeps `CLIENT LIST`
+/// readable.
+const CLIENT_NAME_LEN_MAX: usize = 64;
+
+/// Maximum length of a label: a DNS name of 253 bytes, a colon and a port.
+const LABEL_LEN_MAX: usize = 259;
 
 #[cfg(test)]
 mod tests;

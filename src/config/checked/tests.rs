@@ -31,8 +31,8 @@ fn default_counter_ttl_covers_the_quarantine() {
 fn defaults_are_as_documented() {
     let config = builder().parse().unwrap();
     assert_eq!(config.nodes.len(), 1);
-    assert_eq!(config.ttl, ms(10_000));
-    assert_eq!(config.timeout, ms(30_000));
+    assert_eq!(config.ttl, ms(15_000));
+    assert_eq!(config.timeout, ms(45_000));
     assert_eq!(config.node_timeout, None);
     assert_eq!(config.connect_timeout, ms(1000));
     assert_eq!((config.drift.ppm, config.drift.constant), (10_000, ms(2)));

@@ -68,6 +68,7 @@ impl fmt::Display for NodeConfig {
             ("node_timeout", time(&self.node_timeout)),
             ("password_file", path(&self.password_file)),
             ("sentinel_password_file", path(&self.sentinel_password_file)),
+            ("startup_quarantine", (!self.has_startup_quarantine).then(|| "false".into())),
         ];
         let tls = self.tls.iter().flat_map(Tls::parameters);
         let tls = tls.map(|(name, value)| (name, value.map(escaped)));
@@ -128,7 +129,7 @@ fn parse_tcp(
     }
     let (user_info, hosts) = authority.rsplit_once('@').unzip();
     let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
-    let path = path.strip_prefix('/').unwrap_or_default();
+    let path = path.strip_prefix('/').unwrap_or_default().trim_suffix('/');
     let (address, db) = parse_address(hosts.unwrap_or(authority), path)?;
 
     let mut node = NodeConfig::new(address);

@@ -11,7 +11,12 @@ pub(super) fn find(name: &str) -> Option<(&'static str, Setter)> {
 /// Returns `true` if `name` is a parameter of quorlock or of another client. An error may quote
 /// such a name. Any other name may be part of a password.
 pub(super) fn is_known(name: &str) -> bool {
-    find(name).is_some() || replacement(name).is_some()
+    find(name).is_some() || replacement(name).is_some() || is_irrelevant(name)
+}
+
+/// Returns `true` if `name` only tunes another client, and selects no server, data or security.
+pub(super) fn is_irrelevant(name: &str) -> bool {
+    IRRELEVANT.iter().any(|known| letters(known).eq(letters(name)))
 }
 
 /// Returns the error for the unsupported parameter `name`, without quoting the name.
@@ -44,18 +49,6 @@ fn replacement(name: &str) -> Option<&'static str> {
         }
         "addr" => "list all hosts in the URL, as in redis+cluster://HOST,HOST",
         "keyprefix" | "prefix" => "remove it, and use the key_prefix setting",
-        "maxconnections"
-        | "poolsize"
-        | "pooltimeout"
-        | "minidleconns"
-        | "decoderesponses"
-        | "encoding"
-        | "healthcheckinterval"
-        | "retryontimeout"
-        | "maxretries"
-        | "socketkeepalive"
-        | "abortconnect"
-        | "family" => "remove it, because quorlock manages its own connections",
         _ => return None,
     })
 }
@@ -100,4 +93,26 @@ const ALIASES: &[(&str, &[&str])] = &[
     ("user", &["username"]),
 ];
 
-pub(super) const UNKNOWN: &str = "unknown parameter; remove it, or use db, user, pass, password_file, client_name, connect_timeout, node_timeout, ca, pin, cert, key, server_name, sentinel_user, sentinel_pass or sentinel_password_file";
+const IRRELEVANT: &[&str] = &[
+    "abort_connect",
+    "decode_responses",
+    "enable_offline_queue",
+    "enable_ready_check",
+    "encoding",
+    "family",
+    "health_check_interval",
+    "keep_alive",
+    "lazy_connect",
+    "max_connections",
+    "max_idle_conns",
+    "max_retries",
+    "max_retries_per_request",
+    "min_idle_conns",
+    "no_delay",
+    "pool_size",
+    "pool_timeout",
+    "retry_on_timeout",
+    "socket_keepalive",
+];
+
+pub(super) const UNKNOWN: &str = "unknown parameter; remove it, or use db, user, pass, password_file, client_name, connect_timeout, node_timeout, startup_quarantine, ca, pin, cert, key, server_name, sentinel_user, sentinel_pass or sentinel_password_file";

@@ -30,6 +30,10 @@ pub(super) const PARAMETERS: &[(&str, Setter)] = &[
         Ok(require_sentinel(node)?.sentinel_user(percent_decoded(value)?))
     }),
     ("server_name", |node, value| tls(node, "server_name", value)),
+    ("startup_quarantine", |mut node, value| {
+        node.has_startup_quarantine = boolean(value).ok_or(BAD_QUARANTINE)?;
+        Ok(node)
+    }),
     ("user", |node, value| Ok(node.user(percent_decoded(value)?))),
     // The remaining parameters exist for URLs that were written for other clients.
     ("insecure", |node, value| verification(node, boolean(value) == Some(false))),
@@ -106,7 +110,11 @@ impl Parameters {
         // Apply `ssl` first, because it decides whether the other TLS parameters are allowed.
         pairs.sort_by_cached_key(|(name, _)| names::find(name).is_none_or(|(it, _)| it != "ssl"));
         for (name, value) in pairs {
-            self = self.set(name, value)?;
+            if !names::is_irrelevant(name) {
+                self = self.set(name, value)?;
+            } else if value.contains('=') {
+                return Err(BAD_SEPARATOR.into());
+            }
         }
         let Self { mut node, .. } = self;
         node.credentials.drop_empty_password(node.password_file.as_deref());
@@ -195,6 +203,8 @@ pub(super) const BAD_PAIR: &str =
     "a parameter must have the form name=value; in a value, write & as %26";
 pub(super) const BAD_PROTOCOL: &str =
     "protocol must be 2 or 3; it can be removed, because quorlock negotiates the version";
+pub(super) const BAD_QUARANTINE: &str =
+    "startup_quarantine must be true or false; separate parameters with &";
 const BAD_QUERY_START: &str =
     "start the parameters with ?, separate parameters with &, and write @ as %40";
 const BAD_SEPARATOR: &str = "separate parameters with &; in a value, write = as %3D";

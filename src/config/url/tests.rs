@@ -280,8 +280,8 @@ fn bad_ports_and_databases() {
         ("redis://a/b", BAD_DB),
         ("redis://a/-1", BAD_DB),
         ("redis://a/+1", BAD_DB),
-        ("redis://a/0/", BAD_DB),
-        ("redis://a//", BAD_DB),
+        ("redis://a/0/1", BAD_DB),
+        ("redis://a//1", BAD_DB),
         ("redis://a/4294967296", BAD_DB),
         ("unix:/a?db=", BAD_DB),
         ("unix:/a?db=x", BAD_DB),
@@ -373,6 +373,7 @@ fn bad_parameters() {
         ("redis://a?databse=1", "unknown parameter; did you mean db?"),
         ("redis://a?fencing=true", UNKNOWN),
         ("redis://a?x=1", UNKNOWN),
+        ("redis://a?startup_quarantine=false?db=1", BAD_QUARANTINE),
         ("unix:/a?pass=x&hunter2=y", UNKNOWN),
         ("unix:/a?pass=hunter2&pass=hunter2", "pass is set twice; remove one of the values"),
         ("redis://:hunter2@a?password=hunter2", "pass is set twice; remove one of the values"),
@@ -397,6 +398,27 @@ fn assert_equivalent(table: &[(&str, &str)]) {
     for (foreign, own) in table {
         assert_eq!((shown(foreign), secrets(foreign)), (shown(own), secrets(own)), "{foreign}");
     }
+}
+
+#[test]
+fn harmless_endings_are_ignored() {
+    for url in ["redis://u:p@a:1/2", "rediss://a", "redis+sentinel://a/s", "redis+cluster://a,b"] {
+        for ending in [
+            "/",
+            "?",
+            "/?&",
+            "?family=0",
+            "/?family=6&",
+            "?decode_responses=True&health_check_interval=30",
+            "?maxRetriesPerRequest=null&enableReadyCheck=false&lazyConnect=true",
+            "?pool_size=10&max_retries=3&abortConnect=false",
+        ] {
+            assert_equivalent(&[(&format!("{url}{ending}"), url)]);
+        }
+    }
+    // The value must not hide a parameter that matters.
+    assert!("redis://a?family=0?ssl=true".parse::<NodeConfig>().is_err());
+    assert!("redis://a?family=0;db=2".parse::<NodeConfig>().is_err());
 }
 
 #[test]

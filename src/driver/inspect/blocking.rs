@@ -22,7 +22,7 @@ use crate::{
     driver::{
         clock,
         link::{files::credentials, race::Race, resolve::resolve_within},
-        socket::{Socket, Target},
+        socket::{Socket, Target, local_address},
         system::{BlockingUnixStream, connect_unix},
         tls::{Client, encryption, explained},
     },
@@ -61,8 +61,6 @@ pub(super) struct BlockingConnection {
     notification: Option<Notification>,
     /// The key whose invalidations are reported as [`Notification::Queue`].
     queue_key: Option<Box<[u8]>>,
-    /// Whether the socket stays on this machine.
-    is_local: bool,
 }
 
 /// The subject of a push message. Later variants are more significant.
@@ -86,6 +84,9 @@ impl Notification {
 /// The current deadline. It is shared with the raw socket, which a TLS stream may wrap.
 type Deadline = Rc<Cell<Instant>>;
 
+/// A connected socket, and its [`local_address`].
+type OpenSocket = (Box<dyn Stream>, Option<Box<str>>);
+
 trait Stream: Read + Write {}
 
 impl<S: Read + Write> Stream for S {}
@@ -103,7 +104,7 @@ impl BlockingConnection {
         let connection = Untracked::for_inspection(handshake, NO_TIME);
         let deadline = Deadline::new(Instant::now().into());
         let stream = Box::new(io::empty());
-        Self { connection, stream, deadline, notification: None, queue_key: None, is_local: false }
+        Self { connection, stream, deadline, notification: None, queue_key: None }
     }
 
     /// Connects to `node` and completes a handshake with the given settings.
@@ -172,7 +173,9 @@ impl BlockingConnection {
         self.notification = None;
         self.set_deadline(deadline);
         self.connection.start_connecting(NO_TIME);
-        (self.stream, self.is_local) = socket(node, self.deadline.clone())?;
+        let (stream, local_address) = socket(node, self.deadline.clone())?;
+        self.stream = stream;
+        self.connection.handshake_mut().set_local_address(local_address);
         Ok(())
     }
 
@@ -203,11 +206,6 @@ impl BlockingConnection {
     /// Returns `true` if the handshake has shown that the server runs in cluster mode.
     pub(super) fn is_cluster_mode(&self) -> bool {
         self.handshake().capabilities().identity.is_cluster_mode
-    }
-
-    /// Returns `true` if the connection uses loopback or a Unix socket.
-    pub(super) fn is_local(&self) -> bool {
-        self.is_local
     }
 
     /// Raises the reply size limits, so that a cluster's slot map or a page of keys fits. Call this
@@ -339,16 +337,17 @@ impl<S: AsFd + Write> Write for Timed<S> {
     }
 }
 
-/// Opens a TCP or Unix socket to `node` before `deadline`. Also returns whether it stays on this
-/// machine.
-fn socket(node: &NodeConfig, deadline: Deadline) -> Result<(Box<dyn Stream>, bool), NodeError> {
+/// Opens a TCP or Unix socket to `node` before `deadline`.
+fn socket(node: &NodeConfig, deadline: Deadline) -> Result<OpenSocket, NodeError> {
     let until = deadline.get();
     let socket = match node.address() {
         Address::Unix(path) => {
             // A blocking connect would wait for as long as the server's backlog is full.
-            let socket = BlockingUnixStream::from(connect_unix(path)?);
+            let socket = connect_unix(path)?;
+            let address = local_address::of_unix(&socket);
+            let socket = BlockingUnixStream::from(socket);
             socket.set_nonblocking(false)?;
-            return Ok((Box::new(Timed { socket, deadline }), true));
+            return Ok((Box::new(Timed { socket, deadline }), address));
         }
         Address::Tcp { host: Host::Ip(ip), port } => {
             connect(node.address(), &[(*ip, *port).into()], until)?
@@ -361,8 +360,8 @@ fn socket(node: &NodeConfig, deadline: Deadline) -> Result<(Box<dyn Stream>, boo
         // The caller must resolve a cluster or sentinel service to one server first.
         Address::Cluster(_) | Address::Service(_) => return Err(NodeError::Connecting),
     };
-    let is_local = socket.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
-    Ok((Box::new(Timed { socket, deadline }), is_local))
+    let address = local_address::of_tcp(socket.local_addr(), socket.peer_addr());
+    Ok((Box::new(Timed { socket, deadline }), address))
 }
 
 /// Blocks until one of the `addresses` of `node` has accepted a connection.

@@ -129,7 +129,13 @@ fn read_keys(
 ) -> Result<Vec<KeyStatus>, NodeError> {
     let node = &*master.node;
     let persistence = config.restart_guard == RestartGuard::TrustPersisted;
-    let handshake = HandshakeConfig { probe_key, persistence, ..basic_handshake(node, config)? };
+    let exposure_prefix = super::connect::exposure_prefix(node, config);
+    let handshake = HandshakeConfig {
+        probe_key,
+        persistence,
+        exposure_prefix,
+        ..basic_handshake(node, config)?
+    };
     let mut connection =
         BlockingConnection::open(node, master.adapt_handshake(handshake), deadline)?;
     let read_at = Instant::now();
@@ -149,7 +155,7 @@ fn read_keys(
     // After a failure, the holders are shown without their ages.
     if is_usable
         && holds::read(&mut connection, keys, &mut statuses, read_at).is_ok()
-        && let Some(start) = starts::read(&mut connection, config)
+        && let Some(start) = starts::read(&mut connection, node, config)
     {
         statuses.iter_mut().for_each(|status| status.record_start(start));
     }

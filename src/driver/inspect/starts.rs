@@ -6,10 +6,10 @@ use std::time::{Duration, SystemTime};
 
 use super::blocking::BlockingConnection;
 use crate::{
-    config::Config,
+    config::{Config, NodeConfig},
     driver::clock,
     redlock::{
-        rules::{REMOTE_LIMIT, Restarts},
+        rules::Restarts,
         wire::{notification, uptime},
     },
 };
@@ -25,8 +25,12 @@ pub(crate) struct Start {
 }
 
 /// Returns the start of the connected server, unless its uptime is unknown or stands still.
-pub(super) fn read(connection: &mut BlockingConnection, config: &Config) -> Option<Start> {
-    if has_stuck_uptime(connection, config) {
+pub(super) fn read(
+    connection: &mut BlockingConnection,
+    node: &NodeConfig,
+    config: &Config,
+) -> Option<Start> {
+    if has_stuck_uptime(connection, config)? {
         return None;
     }
     let identity = &connection.handshake().capabilities().identity;
@@ -36,8 +40,7 @@ pub(super) fn read(connection: &mut BlockingConnection, config: &Config) -> Opti
         None => SystemTime::UNIX_EPOCH.elapsed().ok()?,
     };
     let now = clock::now();
-    let mut restarts = Restarts::new(config.restart_guard, now);
-    restarts.is_local = connection.is_local();
+    let mut restarts = Restarts::new(config.restart_guard_of(node), now);
     restarts.record_handshake(now, identity);
     Some(Start {
         second: server_time.as_secs().saturating_sub(reading.secs),
@@ -47,13 +50,17 @@ pub(super) fn read(connection: &mut BlockingConnection, config: &Config) -> Opti
 }
 
 /// Returns `true` if the server seems new, but a locker has recorded that its uptime stands still.
-pub(super) fn has_stuck_uptime(connection: &mut BlockingConnection, config: &Config) -> bool {
+/// Returns `None` if the connection fails.
+pub(super) fn has_stuck_uptime(
+    connection: &mut BlockingConnection,
+    config: &Config,
+) -> Option<bool> {
     let identity = &connection.handshake().capabilities().identity;
-    let is_new = identity.uptime_secs.is_some_and(|secs| secs <= REMOTE_LIMIT.as_secs());
-    if !is_new || identity.is_for_tests {
-        return false;
+    let is_new = identity.uptime_secs.is_some_and(|secs| secs <= uptime::YOUTH.as_secs());
+    if !is_new {
+        return Some(false);
     }
     let record = uptime::record_key(&config.key_prefix);
-    connection.send(|out| notification::encode_pttl(out, &record)).is_ok()
-        && matches!(connection.reply(uptime::has_record), Ok(Ok(true)))
+    connection.send(|out| notification::encode_pttl(out, &record)).ok()?;
+    Some(connection.reply(uptime::has_record).ok()?.unwrap_or(false))
 }

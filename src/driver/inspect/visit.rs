@@ -126,7 +126,12 @@ fn examine(
     identify(report, &connection.handshake().capabilities().identity, config);
     connected?;
     report.reached = Reached::Server;
-    report.has_stuck_uptime = starts::has_stuck_uptime(&mut connection, config);
+    if let Some(is_stuck) = starts::has_stuck_uptime(&mut connection, config) {
+        report.has_stuck_uptime = is_stuck;
+    } else {
+        // A proxy may disconnect at this query and still be usable.
+        connection.connect(node, deadline)?;
+    }
     report.tells =
         config.tracking.then_some(connection.handshake().capabilities().supports_tracking);
     // Without a probe key in the master's slots there is nothing to lock.

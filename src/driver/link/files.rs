@@ -21,6 +21,7 @@ use crate::{
     driver::{system::is_pipe, tls::Client},
     error::{ConfigError, ConnectError, NodeError},
     redlock::util::NodeId,
+    text::printable_path,
 };
 
 /// Reads files on helper threads for an event loop.
@@ -135,7 +136,7 @@ impl Builder {
         let config = self.clone().parse()?;
         let sentinels: Vec<_> = config.nodes.iter().flat_map(NodeConfig::sentinels).collect();
         for file in config.nodes.iter().chain(&sentinels).filter_map(PasswordFile::of) {
-            let late = format!("timed out reading {}{SLOW_FILE}", file.file.display());
+            let late = format!("timed out reading {}{SLOW_FILE}", printable_path(&file.file));
             let check = move || match is_pipe(&file.file) {
                 true => Ok(()),
                 false => file.read().map(drop).map_err(|error| error.to_string()),
@@ -189,7 +190,7 @@ impl PasswordFile {
     fn read(&self) -> io::Result<Vec<u8>> {
         FileKind::Password.read(&self.file).map_err(|error| {
             let is_drained = error.kind() == io::ErrorKind::InvalidData && is_pipe(&self.file);
-            let path = self.file.display();
+            let path = printable_path(&self.file);
             let hint = if is_drained { DRAINED_PIPE } else { "" };
             let message = format!("cannot read the password file {path}: {error}{hint}");
             io::Error::new(error.kind(), message)

@@ -146,15 +146,12 @@ impl Link {
         self.master_state.as_ref().map(MasterState::status)
     }
 
-    /// Returns `true` if the link is open, and its connection stays on this machine.
-    pub(super) fn is_local(&self) -> bool {
+    /// Returns the [local address](Socket::local_address) of the link, if it is open.
+    pub(super) fn local_address(&self) -> Option<Box<str>> {
         let State::Open(transport) = &self.state else {
-            return false;
+            return None;
         };
-        match transport.target {
-            Target::Tcp(address) => address.ip().to_canonical().is_loopback(),
-            Target::Unix(_) => true,
-        }
+        transport.socket.local_address()
     }
 
     /// Sets the address, and the expected TLS server name, for future connections.

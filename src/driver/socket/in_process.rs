@@ -68,7 +68,7 @@ impl ReplyBuffer {
 /// A Unix stream that connects to the in-process test node registered under its path. If no node is
 /// registered there, it connects to the real socket at that path.
 pub(super) struct UnixStream {
-    stream: system::UnixStream,
+    pub(super) stream: system::UnixStream,
     in_process: Option<(Arc<ReplyBuffer>, InputHandler)>,
 }
 

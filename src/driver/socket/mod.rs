@@ -2,6 +2,7 @@
 
 #[cfg(feature = "testing")]
 pub(crate) mod in_process;
+pub(super) mod local_address;
 
 use std::{
     io::{self, Read, Write},
@@ -74,6 +75,17 @@ impl Socket {
 
     pub(crate) fn token(&self) -> Token {
         self.token
+    }
+
+    /// Returns the client's [address](local_address), if the peer is on this machine.
+    pub(crate) fn local_address(&self) -> Option<Box<str>> {
+        match &self.stream {
+            Stream::Tcp(tcp) => local_address::of_tcp(tcp.local_addr(), tcp.peer_addr()),
+            #[cfg(feature = "testing")]
+            Stream::Unix(uds) => local_address::of_unix(&uds.stream),
+            #[cfg(not(feature = "testing"))]
+            Stream::Unix(uds) => local_address::of_unix(uds),
+        }
     }
 
     /// Checks a connecting socket after an event, and configures it if it has connected. Returns

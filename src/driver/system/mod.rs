@@ -6,8 +6,6 @@
 //!
 //! `--cfg quorlock_relay` selects the Windows poller on Unix, so that the server tests can use it.
 
-#[cfg(all(feature = "tokio", not(any(windows, quorlock_relay))))]
-mod expected_panic;
 mod keepalive;
 #[cfg(not(any(windows, quorlock_relay)))]
 mod nested;

@@ -186,9 +186,7 @@ pub(crate) struct RuntimePoller {
 #[cfg(feature = "tokio")]
 impl RuntimePoller {
     /// Registers `selector` with the reactor of `runtime`. Fails if the runtime has shut down, or was
-    /// built without I/O, which tokio reports only by a panic.
-    ///
-    /// This can block while a panic hook runs.
+    /// built without I/O, which tokio reports only by a panic. The program's panic hook then runs.
     pub(crate) fn new(selector: SelectorHandle, runtime: &Handle) -> io::Result<Self> {
         let _inside = runtime.enter();
         // This is deprecated because it assumes that the descriptor stays open and unchanged. That
@@ -196,8 +194,8 @@ impl RuntimePoller {
         // deregistered it.
         #[allow(deprecated)]
         let register = || AsyncFd::with_interest(selector.0, tokio::io::Interest::READABLE);
-        let loop_fd =
-            super::expected_panic::catch(register).ok_or(io::ErrorKind::Unsupported)??;
+        let registered = std::panic::catch_unwind(std::panic::AssertUnwindSafe(register));
+        let loop_fd = registered.map_err(|_| io::ErrorKind::Unsupported)??;
         Ok(Self { loop_fd })
     }
 

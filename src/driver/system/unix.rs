@@ -1,6 +1,10 @@
 //! The clock, sockets and files on Unix.
 
-use std::{fs, io, os::unix::fs::FileTypeExt, path::Path};
+use std::{
+    fs, io,
+    os::unix::fs::FileTypeExt,
+    path::{Path, PathBuf},
+};
 
 use mio::net::TcpStream;
 use rustix::{
@@ -34,6 +38,11 @@ const CLOCK: ClockId = ClockId::Monotonic;
 /// Connects to a Unix socket without blocking.
 pub(crate) fn connect_unix(path: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(path)
+}
+
+/// Returns the path that the peer of `stream` has bound.
+pub(crate) fn listener_path(stream: &UnixStream) -> Option<PathBuf> {
+    Some(stream.peer_addr().ok()?.as_pathname()?.into())
 }
 
 /// Returns two non-blocking sockets that are connected to each other.

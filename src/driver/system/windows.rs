@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::LazyLock,
     time::{Duration, Instant},
 };
@@ -29,6 +29,10 @@ pub(crate) fn now() -> Time {
 pub(crate) fn connect_unix(_: &Path) -> io::Result<UnixStream> {
     let text = "Unix sockets are not supported on Windows; use redis://HOST:PORT";
     Err(io::Error::new(io::ErrorKind::Unsupported, text))
+}
+
+pub(crate) fn listener_path(_: &UnixStream) -> Option<PathBuf> {
+    None
 }
 
 /// Returns the two ends of a loopback connection.

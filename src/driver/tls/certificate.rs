@@ -19,7 +19,10 @@ use rustls::{
     pki_types::{SignatureVerificationAlgorithm, alg_id},
 };
 
-use crate::{text::truncated, types::Encryption};
+use crate::{
+    text::{printable, truncated},
+    types::Encryption,
+};
 
 /// Describes the TLS version and server certificate of a connection whose handshake has finished.
 /// Returns `None` if they cannot be determined, for example because the certificate cannot be
@@ -137,11 +140,6 @@ impl<'a> Certificate<'a> {
     }
 }
 
-/// Prepares text from a certificate for a message: shortens it and replaces control characters.
-pub(super) fn printable(text: &str) -> String {
-    truncated(text).replace(char::is_control, "?")
-}
-
 /// Returns the contents of the first DER value, without its tag and length.
 fn contents(der: &[u8]) -> Option<&[u8]> {
     Some(AnyRef::from_der_partial(der).ok()?.0.value())
@@ -158,7 +156,7 @@ fn name(der: &[u8], oid: &[u8]) -> Option<String> {
     let attributes = elements(der)?.into_iter().filter_map(elements).flatten();
     attributes.filter_map(elements).find_map(|attribute| match *attribute {
         [id, text] if contents(id)? == oid => {
-            Some(printable(&String::from_utf8_lossy(contents(text)?)))
+            Some(truncated(&printable(contents(text)?)).into_owned())
         }
         _ => None,
     })
@@ -211,7 +209,10 @@ mod tests {
             (2049, 2100, [2_498_083_200, 4_107_542_400]),
         ] {
             let (issuer, from, to) = read(&certificate(from, to)).unwrap();
-            assert_eq!((&*issuer, from.as_secs(), to.as_secs()), ("It\u{e9}?", from_secs, to_secs));
+            assert_eq!(
+                (&*issuer, from.as_secs(), to.as_secs()),
+                ("It\u{e9}\\n", from_secs, to_secs)
+            );
         }
     }
 

@@ -5,7 +5,8 @@ use std::{fmt, sync::Arc, time::Duration};
 use der::DateTime;
 use rustls::{CertificateError, Error, OtherError, pki_types::UnixTime};
 
-use super::certificate::{Certificate, printable};
+use super::certificate::Certificate;
+use crate::text::{printable, truncated};
 
 /// The complete error message for a rejected server certificate.
 #[derive(Clone, Debug)]
@@ -189,7 +190,7 @@ impl Presented<'_> {
 fn names(presented: &[String]) -> String {
     let plain = |name: &String| {
         let inner = name.split_once('(').map_or(&**name, |(_, inner)| inner);
-        printable(inner.trim_matches([')', '"']))
+        truncated(&printable(inner.trim_matches([')', '"']))).into_owned()
     };
     let shown = presented.iter().take(NAMES_MAX).map(plain).collect::<Vec<_>>().join(", ");
     match presented.len().saturating_sub(NAMES_MAX) {

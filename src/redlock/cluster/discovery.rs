@@ -352,7 +352,7 @@ impl Cluster {
         };
         let servers = self.servers.iter().filter_map(|server| match server.connection.state() {
             State::Disconnected { retry_at } => server.is_master().then_some(retry_at),
-            _ => self.deadline(server),
+            _ => Time::earliest(self.deadline(server), server.next_contact()),
         });
         self.due = servers.chain(stage).chain(self.next_waiting()).min();
     }
@@ -368,8 +368,8 @@ fn is_due(server: &Server, now: Time) -> bool {
 /// that is still due afterwards runs in the next call.
 const TIMEOUT_PASSES_MAX: usize = 4;
 
-/// The push message that invalidates all tracked keys, as a server sends after `FLUSHALL`.
-const ALL_CHANGED: &[u8] = b">2\r\n$10\r\ninvalidate\r\n_\r\n";
+/// A push message that invalidates all tracked keys, but reports no flush.
+const ALL_CHANGED: &[u8] = b">2\r\n$10\r\ninvalidate\r\n*0\r\n";
 
 /// The longest wait for a slot map before trying the next seed address. It equals the delay between
 /// connection attempts to the different addresses of one host name.

@@ -69,8 +69,6 @@ pub(super) struct History {
     pub(super) startup: Option<Age>,
     /// When the latest handshake read the server's uptime.
     ready_at: Time,
-    /// Whether the latest connection stays on this machine.
-    pub(super) is_local: bool,
     /// The server's `run_id` when its role was last checked.
     process: Box<str>,
     /// The server's `master_replid` when its role was last checked.
@@ -116,7 +114,7 @@ impl History {
         }
         if let Some(marker) = findings.marker {
             self.apply_marker(now, marker, is_strict);
-            self.date_startup(identity, guard);
+            self.date_startup(*during.end(), identity, guard);
         }
         // An unchanged value is not parsed again, so the copy in memory survives a failed write.
         if findings.record != self.stored {
@@ -134,17 +132,21 @@ impl History {
     /// Records a handshake that has read `identity` and ends `now`.
     pub(super) fn record_handshake(&mut self, now: Time, identity: &Identity, guard: RestartGuard) {
         self.ready_at = now;
-        self.date_startup(identity, guard);
+        self.date_startup(now, identity, guard);
     }
 
-    fn date_startup(&mut self, identity: &Identity, guard: RestartGuard) {
+    fn date_startup(&mut self, now: Time, identity: &Identity, guard: RestartGuard) {
         if guard != RestartGuard::AfterStart {
             return;
         }
         let is_current = *self.process == *identity.run_id.as_deref().unwrap_or("-");
         let run = self.run.as_ref().filter(|_| is_current && self.has_marker);
         let marked = run.map(|(_, since)| since.age(self.ready_at));
-        self.startup = Age::at_startup(identity, marked, self.is_local, self.ready_at);
+        self.startup = Age::at_startup(identity, marked, self.ready_at);
+        // Only a server that accepts writes can have created the marker.
+        if let (Some(age), Some((_, since))) = (&mut self.startup, run) {
+            age.record_writable(now, since.age(now));
+        }
     }
 
     /// Updates the failover time and the restart count from `marker`, which was read at `now`.

@@ -426,9 +426,10 @@ impl Cluster {
         }
     }
 
-    /// Records whether the new connection to `server` stays on this machine.
-    pub fn set_local(&mut self, server: ServerId, is_local: bool) {
-        self.servers[server.index()].history.is_local = is_local;
+    /// Passes the client's `address` to the next handshake with `server`. See
+    /// [`Handshake::set_local_address`](crate::redlock::wire::handshake::Handshake::set_local_address).
+    pub fn set_local_address(&mut self, server: ServerId, address: Option<Box<str>>) {
+        self.servers[server.index()].connection.handshake_mut().set_local_address(address);
     }
 
     /// Handles a closed connection or a failed connection attempt.

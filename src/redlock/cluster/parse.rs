@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::redlock::{
     kind::script::Script,
     util::hash_slot::slot_of,
-    wire::{hold_record, queue::Ticket},
+    wire::{flush_marker, hold_record, queue::Ticket},
 };
 
 /// One command, split into its name and arguments.
@@ -126,6 +126,10 @@ impl<'a> ParsedCommand<'a> {
         }
     }
 
+    pub(super) fn is_for_flush_marker(&self) -> bool {
+        self.keys().first().is_some_and(|key| key.ends_with(flush_marker::NAME))
+    }
+
     /// Returns `true` if the command changes a setting of the connection.
     pub(super) fn is_setting(&self) -> bool {
         matches!(self.args[..], [b"AUTH" | b"CLIENT", ..])
@@ -143,6 +147,7 @@ impl<'a> ParsedCommand<'a> {
     /// commands that are known to be harmless skip that check.
     pub(super) fn effect(&self) -> Effect {
         match self.args[..] {
+            _ if self.is_for_flush_marker() => Effect::None,
             [b"EVAL" | b"EVALSHA", script, ..] => match Script::named(script) {
                 // Only the reply to an offer can be a grant to the caller.
                 Some(Script::Queue) if self.script_args().len() > TERMS_ARG => Effect::Acquires,

@@ -2,10 +2,15 @@
 
 use std::{mem, ops::RangeInclusive};
 
-use super::{Cluster, ids::ServerId, server::Purpose};
+use super::{
+    Cluster,
+    ids::ServerId,
+    server::{Purpose, Server},
+};
 use crate::{
     error::NodeError,
     redlock::{
+        rules::CONTACT_INTERVAL,
         util::hash_slot::{slot_of, without},
         wire::{
             cluster::probe::{self, Findings, Keys, MIGRATING_SLOTS_MAX},
@@ -89,6 +94,17 @@ impl Probe {
     }
 }
 
+impl Server {
+    /// Returns when to probe a new master only to keep its connection in use.
+    pub(super) fn next_contact(&self) -> Option<Time> {
+        let age = self.history.startup?;
+        let (probed_at, _) = self.probe.last.as_ref()?;
+        let at = probed_at.after(CONTACT_INTERVAL);
+        let can_probe = self.is_master() && self.is_ready() && self.probe.in_flight.is_none();
+        (can_probe && !age.is_past_limit(at)).then_some(at)
+    }
+}
+
 impl Cluster {
     /// Sends a probe if one is due.
     ///
@@ -96,6 +112,9 @@ impl Cluster {
     /// a probe writes its failover marker.
     pub(super) fn send_probe(&mut self, now: Time, id: ServerId) {
         let server = &mut self.servers[id.index()];
+        if server.next_contact().is_some_and(|at| at <= now) {
+            server.probe.request_since(now);
+        }
         let is_needed = server.has_master_handshake || server.probe.needed_since.is_some();
         if !(server.is_ready() && is_needed && server.probe.is_due()) {
             return;

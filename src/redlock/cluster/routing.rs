@@ -148,7 +148,10 @@ impl Cluster {
         if let Err((until, reason)) = available {
             self.drop_prefix();
             let redirected_by = route.importer.map(|_| route.owner);
-            return match until.filter(|until| now < *until) {
+            // The replies for all other masters would wait behind the marker's.
+            let command = ParsedCommand::read(self.commands.bytes(number));
+            let may_wait = !command.is_some_and(|command| command.is_for_flush_marker());
+            return match until.filter(|until| may_wait && now < *until) {
                 Some(until) => {
                     self.detour(number, Status::Parked { server: to, redirected_by, until })
                 }

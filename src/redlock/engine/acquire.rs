@@ -2,7 +2,7 @@
 
 use super::{Engine, Event, Grant};
 use crate::{
-    error::{AcquireError, Attempt, Vote},
+    error::{AcquireError, Attempt, NodeError, Vote},
     redlock::{
         kind::{LockKind, Sharing, Verb},
         quorum::Verdict,
@@ -219,8 +219,16 @@ impl Engine {
             // All slots of a request count, so that it does not keep choosing a quarantined one.
             let quarantine =
                 self.quarantines.attempt_error(now, node, lease.is_adopted(), request.keys());
+            let session = &self.sessions[node];
+            // No attempt waits for the pause of a node that is down.
+            let obeys_pause = !lease.is_adopted() && !session.is_disconnected();
+            let pause = session.flushes.pause_end(now).filter(|_| obeys_pause);
+            if quarantine.is_some() {
+                self.quarantines.plan_contact(now, node);
+            }
             match quarantine
                 .or_else(|| self.waiters.forgotten_lock_error(now, request, lease.keys(), node))
+                .or_else(|| pause.map(|_| NodeError::Flushed))
             {
                 None => targets.insert(node),
                 Some(error) => lease.record_vote(node, command, Vote::NotSent(error), None),
@@ -438,7 +446,10 @@ impl Engine {
         let has_time = !request.is_over(now)
             && (request.shared_deadline().is_none_or(|it| now < it)
                 || !self.sessions.adaptive.is_empty());
-        if verdict == Verdict::NoQuorum && request.is_interrupted() && has_time {
+        let is_interrupted = verdict == Verdict::NoQuorum && request.is_interrupted() && has_time;
+        let awaits_pause =
+            request.is_try() && is_decided_by_flush(&attempt) && request.may_await_pause(now);
+        if is_interrupted || awaits_pause {
             request.prepare_repeat(attempt);
             return self.attempt_or_defer(now, id);
         }
@@ -478,4 +489,12 @@ impl Engine {
         *self.requests[id].obstacle_mut() = Obstacle::Unknown;
         self.requests.free(id);
     }
+}
+
+/// Returns `true` if the votes of flushed nodes could have completed the quorum of `attempt`.
+fn is_decided_by_flush(attempt: &Attempt) -> bool {
+    let is_flushed = |vote: &&Vote| matches!(vote.error(), Some(NodeError::Flushed));
+    let is_open = |vote: &&Vote| matches!(vote, Vote::Granted | Vote::Pending);
+    let flushed = attempt.votes.iter().filter(is_flushed).count();
+    flushed > 0 && flushed + attempt.votes.iter().filter(is_open).count() >= attempt.quorum()
 }

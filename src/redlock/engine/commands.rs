@@ -4,9 +4,11 @@
 
 use std::time::Duration;
 
-use super::{Engine, Event, Grant};
+#[cfg(doc)]
+use super::Event;
+use super::{Engine, Grant};
 use crate::{
-    error::{AcquireError, Attempt, Ending, ExtendError, LostReason, NodeError, Vote},
+    error::{Attempt, Ending, ExtendError, NodeError, Vote},
     redlock::{
         kind::{Verb, rwlock},
         lease::{Goal, Lease, Ownership, Reporting, Reuse, Share, separation_timeout},
@@ -17,7 +19,7 @@ use crate::{
 };
 
 /// The state of the lock behind a guard's ID.
-enum Lock<'a> {
+pub(super) enum Lock<'a> {
     /// The lock is held, and has its own entry on the nodes.
     Own(&'a Lease),
     /// The lock is a member of a group.
@@ -64,44 +66,12 @@ impl Engine {
             self.release(now, grant.lease, Reporting::Unawaited);
         }
     }
-
-    /// Fails all requests, and tells every guard to stop with an [`Event::Lost`], because the locker
-    /// is closing.
-    ///
-    /// The locks are no longer extended. Each keeps others out until it is released or its validity
-    /// ends, which [`has_locks`](Self::has_locks) reports.
-    pub fn close(&mut self, now: Time) {
-        for id in self.requests.ids().collect::<Vec<_>>() {
-            self.cancel(now, id);
-            self.output.emit(Event::NotAcquired { request: id, error: AcquireError::Closed });
-        }
-        self.inquiring().close();
-        self.clear_cache(now);
-        self.step(now, |engine| {
-            engine.close_groups(now);
-            let has_guard = |lease: &Lease| lease.phase().excludes_others() && !lease.is_in_group();
-            for id in engine.leases.select(has_guard).collect::<Vec<_>>() {
-                engine.leases[id].set_schedule(now, None);
-                engine.leases[id].forbid_reuse();
-                engine.report_closing(id);
-            }
-            engine.resume_all_leases(now);
-        });
-    }
-
-    /// Tells the guard of `id` to stop, because the locker is closing.
-    pub(super) fn report_closing(&mut self, id: LeaseId) {
-        if self.tenure(id).is_some() {
-            self.stats.record_loss(LostReason::Closed);
-        }
-        self.output.emit(Event::Lost { lease: id, reason: LostReason::Closed });
-    }
 }
 
 // Held locks.
 impl Engine {
     #[inline]
-    fn lock(&self, id: LeaseId) -> Lock<'_> {
+    pub(super) fn lock(&self, id: LeaseId) -> Lock<'_> {
         match self.leases.get(id) {
             Some(lease) if !lease.phase().is_held() => Lock::Ended,
             Some(lease) if lease.link().is_some() => Lock::Separating(lease),
@@ -161,6 +131,29 @@ impl Engine {
         }
         let node_timeout = widen(node_timeout, self.sessions.distance(), ttl.duration());
         self.request_extension(now, id, Goal::Ttl(ttl), node_timeout)
+    }
+
+    /// Makes the nodes keep the lock `id` for `min_hold`, counted from the start of its hold, even if
+    /// it is never released. Returns `true` if an [`Event::Extended`] will report the outcome.
+    pub fn write_min_hold(&mut self, now: Time, id: LeaseId, min_hold: Option<Ttl>) -> bool {
+        let Some((since, valid_until)) = self.tenure(id) else {
+            return false;
+        };
+        let until = since.after(min_hold.unwrap_or(Ttl::ZERO).duration());
+        let (previous, node_timeout) = self.step(now, |engine| match engine.lock(id) {
+            Lock::Shared(_) => engine.replace_member_min_hold(id, until),
+            _ => {
+                let lease = &mut engine.leases[id];
+                // The next holder's crash must not leave the keys for that long.
+                if until > valid_until {
+                    lease.forbid_reuse();
+                }
+                (lease.replace_min_hold(until), lease.node_timeout())
+            }
+        });
+        // The keys outlast the validity anyway.
+        until.max(previous) > valid_until
+            && self.request_extension(now, id, Goal::MinHold, node_timeout).is_ok()
     }
 
     /// Records that a caller has read the token of the reader `id`. Returns `true` if an
@@ -272,7 +265,7 @@ impl Engine {
         let has_holder = held.iter().any(|id| !self.leases[*id].is_idle());
         self.step(now, |engine| {
             for id in held {
-                engine.lose(now, id, LostReason::Refused);
+                engine.lose(now, id, crate::LostReason::Refused);
             }
         });
         has_holder
@@ -307,21 +300,37 @@ impl Engine {
         owner: Ownership<'_>,
         reporting: Reporting,
     ) -> LeaseId {
+        self.release_stopping(now, id, owner, Time::default(), reporting)
+    }
+
+    /// Releases a guard's lock like [`release_owned`](Self::release_owned), but leaves its keys on
+    /// the nodes until its cancelled work has `stopped_by`.
+    pub fn release_stopping(
+        &mut self,
+        now: Time,
+        id: LeaseId,
+        owner: Ownership<'_>,
+        stopped_by: Time,
+        reporting: Reporting,
+    ) -> LeaseId {
         self.end_other_guards(now, id, owner);
-        let keep_until = self.begin_min_hold(now, id, owner);
+        if now < stopped_by && self.leases.get(id).is_some() {
+            self.step(now, |engine| engine.leases[id].set_stopping());
+        }
+        let keep_until = self.begin_min_hold(now, id, owner).max(stopped_by);
         let release = if let Some((since, _)) = self.tenure(id) {
             self.end_hold(now, id, since, keep_until, reporting);
             id
-        } else if self.end_defence(now, id, keep_until, reporting) {
-            id
-        } else if self.leases.latest(id).is_some() || self.leases.is_reserved(id) {
-            // The lock is being released already, or its keys have been handed to the next holder.
+        } else if self.end_defence(now, id, keep_until, reporting) || self.is_passed_on(id) {
             id
         } else {
             self.step(now, |engine| {
                 let release = engine.recover(now, owner);
                 engine.leases[release].set_longest_ttl(engine.longest_lost_ttl);
                 engine.leases[release].set_keep_until(keep_until);
+                if now < stopped_by {
+                    engine.leases[release].set_stopping();
+                }
                 engine.skip_longer_holds(now, id, owner, release);
                 engine.release_recovered(now, release, reporting);
                 release
@@ -330,6 +339,15 @@ impl Engine {
         self.share_hold(now, owner, release, keep_until);
         self.ended.remove(id);
         release
+    }
+
+    /// Returns `true` if the guard `id` has already released its lock, or handed it to the next
+    /// holder. The release that ends a forced defence is not the guard's own.
+    fn is_passed_on(&self, id: LeaseId) -> bool {
+        match self.leases.latest(id) {
+            Some(latest) => !self.leases[latest].is_forced(),
+            None => self.leases.is_reserved(id),
+        }
     }
 
     /// Records the minimum hold of the guard `id` for quarantines. Returns until when its release
@@ -410,10 +428,10 @@ impl Engine {
     /// sent that command.
     pub fn detach(&mut self, now: Time, id: LeaseId) {
         self.ended.remove(id);
-        self.end_host_defence(now, id);
+        self.end_host_defence(now, id, now);
         self.step(now, |engine| match engine.lock(id) {
             Lock::Own(_) => engine.detach_lease(now, id),
-            Lock::Shared(_) | Lock::Separating(_) => engine.detach_member(now, id),
+            Lock::Shared(_) | Lock::Separating(_) => engine.detach_member(id),
             // The token was passed on before the loss, and a release could follow its adoption.
             Lock::Ended if engine.is_defending(id) => engine.abandon_defence(now, id),
             Lock::Ended => {}
@@ -437,10 +455,8 @@ impl Engine {
     /// Releases all idle leases.
     pub fn clear_cache(&mut self, now: Time) {
         self.step(now, |engine| {
-            for id in engine.watches.watchers(&engine.leases, None) {
-                if engine.leases[id].is_idle() {
-                    engine.leases[id].forbid_reuse();
-                }
+            for id in engine.leases.select(Lease::is_idle).collect::<Vec<_>>() {
+                engine.leases[id].forbid_reuse();
             }
         });
     }

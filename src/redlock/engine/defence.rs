@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use super::Engine;
+use super::{Engine, nodes::upkeep::Chore};
 use crate::{
     redlock::{
         kind::Verb,
         lease::{Lease, Reporting},
         util::{LeaseId, NodeId, NodeSet},
     },
-    types::Time,
+    types::{DEFAULT_TTL, Time},
 };
 
 impl Engine {
@@ -26,7 +26,6 @@ impl Engine {
 
     pub(super) fn node_restarted(&mut self, now: Time, node: NodeId) {
         self.leases.change_all(|lease| lease.outlive_restart(now, node));
-        self.watches.restarted(now);
         if self.quarantines.is_enabled() {
             self.waiting().node_restarted(now, node);
         }
@@ -49,23 +48,40 @@ impl Engine {
             return;
         }
         let lease = &mut self.leases[id];
-        let missing = lease.missing(lease.defended().filter(|node| self.sessions.is_ready(*node)));
+        let is_available = |node: &NodeId| {
+            self.sessions.is_ready(*node) && !self.upkeep.is_write_back_postponed(id, *node)
+        };
+        let missing = lease.missing(lease.defended().filter(is_available));
         if lease.is_write_back_due(now, missing) {
-            self.broadcast(now, id, Verb::Repair, missing);
+            let is_admitted = |node: &NodeId| {
+                self.upkeep.admit(now, id, (*node, &mut self.sessions[*node]), Chore::WriteBack)
+            };
+            let targets = missing.filter(is_admitted).collect();
+            self.watches.expect_change(id, targets);
+            self.broadcast(now, id, Verb::Repair, targets);
         }
+        self.explain_loss(now, id);
     }
 
     /// Makes the lost lease `id` keep others out until `until`.
     pub(super) fn defend(&mut self, now: Time, id: LeaseId, until: Time) {
         let lease = &mut self.leases[id];
+        let is_prolonged = lease.is_prolonged(now);
         lease.defend(until, lease.is_denied(self.quorum));
         self.backlog.remove_lease(id);
+        if is_prolonged {
+            // The keys cover only the last validity, which may end before the caller's next call.
+            let targets = self.leases[id].begin_defence_round(now);
+            self.send_extension(now, id, targets);
+        }
+        self.add_guard(id);
         self.write_back(now, id);
     }
 
-    /// Ends the defence of the lease `id` with its last validity. No guard could release a host later.
+    /// Ends the defence of the lease `id`, whose time is up. No guard could release a host later, and
+    /// the keys of a forced lock may have been written back for much longer.
     pub(super) fn defence_timeout(&mut self, now: Time, id: LeaseId) {
-        if self.leases[id].is_host() {
+        if self.leases[id].is_host() || self.leases[id].is_forced() {
             self.release_lease(now, id, Reporting::Unawaited);
         } else {
             self.abandon_defence(now, id);
@@ -88,7 +104,7 @@ impl Engine {
         keep_until: Time,
         reporting: Reporting,
     ) -> bool {
-        self.end_host_defence(now, id);
+        self.end_host_defence(now, id, keep_until);
         let is_defending = self.is_defending(id);
         if is_defending {
             self.step(now, |engine| {
@@ -100,13 +116,22 @@ impl Engine {
     }
 
     /// Releases the shared entry that is defended for the lost reader `id`, if that was its last.
+    /// The entry stays on the nodes until `keep_until` in either case.
     #[inline]
-    pub(super) fn end_host_defence(&mut self, now: Time, id: LeaseId) {
-        if let Some(host) = self.groups.remove_lost(id)
-            && self.is_defending(host)
-        {
-            self.step(now, |engine| engine.release_lease(now, host, Reporting::Unawaited));
-        }
+    pub(super) fn end_host_defence(&mut self, now: Time, id: LeaseId, keep_until: Time) {
+        let Some((host, is_last)) = self.groups.remove_lost(id) else {
+            return;
+        };
+        self.step(now, |engine| {
+            if let Some(lease) = engine.leases.get_mut(host)
+                && lease.phase().excludes_others()
+            {
+                lease.set_keep_until(lease.keep_until().max(keep_until));
+                if is_last && lease.is_defending() {
+                    engine.release_lease(now, host, Reporting::Unawaited);
+                }
+            }
+        });
     }
 
     #[inline]
@@ -124,15 +149,16 @@ impl Engine {
         if !is_supplied && lease.restarted().is_empty() || lease.keep_until() > now {
             return;
         }
-        let is_long = lease.excludes_until().since(now) > UNRECORDED_MAX;
+        // A waiter's quarantine outlasts a lock with the default TTL anyway.
+        let is_long = lease.latest_expiry().since(now) > DEFAULT_TTL;
         let age = self.token_age(now, lease.token());
         let has_restarted = |node: &NodeId| match age {
             _ if lease.restarted().contains(*node) => is_long,
             Some(age) if lease.is_recovered() || is_long => {
-                // A lock from the second of the server's start may predate it. Only a server of
-                // the test kit grants locks in that second.
-                let is_for_tests = self.sessions[*node].identity().is_for_tests;
-                let rounding = Duration::from_secs(u64::from(!is_for_tests));
+                // A lock from the second of the server's start may predate it, unless the node's
+                // URL declares that there were no earlier locks.
+                let rounding =
+                    Duration::from_secs(u64::from(!self.quarantines.skips_startup(*node)));
                 self.quarantines.is_younger(now, *node, age + rounding)
             }
             _ => false,
@@ -146,7 +172,3 @@ impl Engine {
         }
     }
 }
-
-/// The longest remaining validity with which a release leaves no record. With the default TTL, a
-/// waiter's quarantine lasts that long anyway.
-const UNRECORDED_MAX: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use crate::{
     error::{AcquireError, Attempt, ExtendError, LostReason, ReleaseError},
     redlock::{
         kind::{LockKind, slots},
-        lease::{Extension, Goal, Reporting},
+        lease::{Extension, Reporting},
         util::{LeaseId, RequestId},
     },
     types::{FencingToken, Stats, Time, Token},
@@ -32,11 +32,20 @@ pub enum Event {
         request: RequestId,
         attempt: Box<Attempt>,
     },
+    /// The locker is closing, and waits for this guard. Its lock is kept as before.
+    Closing {
+        lease: LeaseId,
+    },
     /// A quorum lacks the entry that this reader shares, and an [`Event::Lost`] follows. The
     /// reader's next extension would have got the votes in `attempt`.
     Denied {
         lease: LeaseId,
         attempt: Box<Attempt>,
+    },
+    /// A kept-alive lock has only its [notice](super::StopTerms::notice) left, so its work must
+    /// stop. The engine still tries to extend it.
+    Expiring {
+        lease: LeaseId,
     },
     /// An extension has ended. On success, `result` is the new end of the lock's validity.
     Extended {
@@ -44,6 +53,10 @@ pub enum Event {
         /// `true` if the holder requested the extension, `false` if keep-alive started it.
         is_requested: bool,
         result: Result<Time, ExtendError>,
+    },
+    /// An operator has forced the release of a lock that was already reported as lost.
+    Forced {
+        lease: LeaseId,
     },
     NotAcquired {
         request: RequestId,
@@ -129,7 +142,7 @@ impl Output {
         result: Result<Time, ExtendError>,
     ) {
         match result {
-            _ if ended.goal == Goal::Separate => {}
+            _ if !ended.goal.renews() => {}
             Ok(_) => stats.extended += 1,
             Err(_) => stats.not_extended += 1,
         }
@@ -139,10 +152,9 @@ impl Output {
 
     /// Fails `count` requested extensions of a lost lock. This must follow its [`Event::Lost`],
     /// because only that event says why the lock was lost.
-    pub(super) fn fail_extensions(&mut self, lease: LeaseId, count: usize, reason: LostReason) {
+    pub(super) fn fail_extensions(&mut self, lease: LeaseId, count: usize) {
         for _ in 0..count {
-            let is_closed = reason == LostReason::Closed;
-            let result = Err(if is_closed { ExtendError::Closed } else { ExtendError::Expired });
+            let result = Err(ExtendError::Expired);
             self.emit(Event::Extended { lease, is_requested: true, result });
         }
     }

@@ -57,7 +57,7 @@ impl Engine {
             self.output.emit(Event::Shortened { lease: id, until });
         }
         self.end_downgraded_guards(now, id);
-        self.broadcast(now, id, Verb::Extend, targets);
+        self.send_extension(now, id, targets);
         if is_early {
             return;
         }
@@ -67,6 +67,12 @@ impl Engine {
         } else {
             self.broadcast(now, id, Verb::Repair, missing);
         }
+    }
+
+    /// Sends the extension of lease `id`, whose watch must not take it for another client's change.
+    pub(super) fn send_extension(&mut self, now: Time, id: LeaseId, targets: NodeSet) {
+        self.watches.expect_change(id, targets);
+        self.broadcast(now, id, Verb::Extend, targets);
     }
 
     /// Reports the outcome of an extension. If the outcome means that the lock is lost, marks it as
@@ -122,8 +128,8 @@ impl Engine {
         lease.missing(self.nodes().filter(|node| self.sessions[*node].is_ready()))
     }
 
-    /// Marks a held lock as lost for good. If it had validity left, its keys keep others out until
-    /// that ends or the holder releases the lock.
+    /// Marks a held lock as lost for good. If it had validity left or its defence is prolonged, its
+    /// keys keep others out until that ends or the holder releases the lock.
     pub(super) fn lose(&mut self, now: Time, id: LeaseId, reason: LostReason) {
         let lease = &self.leases[id];
         // A host and its members end each other.
@@ -151,15 +157,16 @@ impl Engine {
             self.record_expiry(now, id);
         }
         let lease = &mut self.leases[id];
-        let valid_until = lease.valid_until();
+        let until = lease.excludes_until();
+        let is_needed = lease.needs_defence(now, reason);
         let failed_extensions = lease.lose(now);
         let is_supervised = lease.is_supervised();
         // A member relies on its host's entry, which the host defends.
-        let is_defended = is_supervised && reason == LostReason::Refused && lease.link().is_none();
+        let is_defended = is_needed && lease.link().is_none();
         self.backlog.remove_lease(id);
         self.stats.holds.add(now.since(lease.held_since()));
         if is_defended {
-            self.defend(now, id, valid_until);
+            self.defend(now, id, until);
         }
         self.leave_queue(now, id);
         if is_supervised {
@@ -169,6 +176,6 @@ impl Engine {
                 self.waiting().hold_ended(now, id, None);
             }
         }
-        self.output.fail_extensions(id, failed_extensions, reason);
+        self.output.fail_extensions(id, failed_extensions);
     }
 }

@@ -49,6 +49,7 @@ mod defence;
 mod dispatch;
 mod event;
 mod extend;
+mod force;
 mod leases;
 mod nodes;
 mod observe;
@@ -56,6 +57,7 @@ mod release;
 mod replies;
 mod reuse;
 mod settle;
+mod stop;
 mod timers;
 mod tokens;
 
@@ -63,7 +65,7 @@ use self::{
     contention::queue::Offers,
     event::Output,
     leases::Leases,
-    nodes::backlog::Backlog,
+    nodes::{backlog::Backlog, upkeep::Upkeep},
     observe::inquiry::Inquiries,
     observe::watch::{Watches, Watching},
     reuse::cache::{Cache, IdleLeases},
@@ -77,6 +79,7 @@ pub use self::{
     nodes::flush::ReleaseWait,
     nodes::sessions::Sessions,
     observe::inquiry::{Inquiring, Occupancy, Question, Topic},
+    stop::StopTerms,
     tokens::shorten::Stamped,
 };
 pub use super::{
@@ -128,6 +131,7 @@ pub struct Engine {
     ended: EndedGuards,
     resent: ResentReleases,
     backlog: Backlog,
+    upkeep: Upkeep,
     /// The source of lock tokens and of all random delays.
     random: TokenSource,
     output: Output,
@@ -151,6 +155,7 @@ impl Engine {
         let waiters = Waiters::new(&mut random);
         Self {
             quorum: sessions.quorum,
+            upkeep: Upkeep::new(sessions.all.len()),
             sessions,
             quarantines,
             requests: Slab::new(),
@@ -292,7 +297,8 @@ impl Engine {
         let Self { watches, inquiries, leases, waiters, sessions, output, settings, .. } = self;
         let sessions = &mut sessions.all;
         let events = &mut output.events;
-        Watching { watches, inquiries, leases, waiters, sessions, events, settings }
+        let upkeep = &mut self.upkeep;
+        Watching { watches, inquiries, leases, waiters, sessions, upkeep, events, settings }
     }
 
     fn waiting(&mut self) -> Waiting<'_> {

@@ -10,6 +10,7 @@ use crate::{
         quorum::Verdict,
         util::{LeaseId, NodeSet},
         wait::Step,
+        wire::queue::SHORT_HOLD,
     },
     types::{Stats, Time, node_timeout::widen},
 };
@@ -199,12 +200,32 @@ impl Engine {
         let lease = &mut self.leases[id];
         let targets = lease.begin_release(now);
         let command = lease.command(id, Verb::Release);
-        if lease.is_host() {
+        let is_host = lease.is_host();
+        if now < lease.keep_until() {
+            self.record_short_hold(now, id, targets);
+        }
+        if is_host {
             self.send_checks(now, id);
         }
         self.send(now, command, targets.without(joined), Serving::Included);
         if !joined.is_empty() {
             self.send(now, command, targets.within(joined), Serving::LeftToJoin);
+        }
+    }
+
+    /// Records the release of `id` on those of `nodes` whose waiters may not see its minimum hold.
+    #[cold]
+    fn record_short_hold(&mut self, now: Time, id: LeaseId, nodes: NodeSet) {
+        let lease = &self.leases[id];
+        if !self.settings.wait_queue || lease.keep_for(now) >= SHORT_HOLD {
+            return;
+        }
+        let overdue = lease.overdue(now, self.settings.connect_timeout);
+        for node in nodes {
+            let session = &mut self.sessions[node];
+            if session.may_queue() && !session.sends_notifications() {
+                lease.keys().for_each(|key| session.write_short_hold_record(now, key, overdue));
+            }
         }
     }
 

@@ -126,8 +126,8 @@ impl Engine {
         now < at
     }
 
-    /// Marks each lease that may watch `name`, or every watched lease if it is `None`.
-    pub(super) fn mark_watchers(&mut self, name: Option<&[u8]>) {
+    /// Marks each lease that may watch `name`.
+    pub(super) fn mark_watchers(&mut self, name: &[u8]) {
         for id in self.watches.watchers(&self.leases, name) {
             self.leases.mark(id);
         }

@@ -1,6 +1,6 @@
 //! Runs the timers of the sessions, leases, watches, requests and inquiries.
 
-use super::Engine;
+use super::{Engine, Event};
 use crate::{
     error::LostReason,
     redlock::{
@@ -19,10 +19,13 @@ impl Engine {
         earliest = earliest.min(self.request_timers.next().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.watches.next_due().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.inquiries.next_due().unwrap_or(Time::NEVER));
-        earliest = earliest.min(self.quarantines.next_uptime_check().unwrap_or(Time::NEVER));
+        earliest = earliest.min(self.quarantines.next_check().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.waiters.resume_at().unwrap_or(Time::NEVER));
+        earliest = earliest.min(self.upkeep.due());
+        let is_holding = !self.watches.is_empty();
         for session in &self.sessions.all {
             earliest = earliest.min(session.timeout()).min(session.nudge_at());
+            earliest = earliest.min(session.marker_due(is_holding).unwrap_or(Time::NEVER));
         }
         (earliest != Time::NEVER).then_some(earliest)
     }
@@ -32,9 +35,8 @@ impl Engine {
         for node in self.nodes() {
             self.session_timeout(now, node);
         }
-        while let Some(node) = self.quarantines.pop_uptime_check(now) {
-            let overdue = now.after(self.settings.connect_timeout);
-            self.sessions[node].query_uptime(now, overdue);
+        while let Some((node, check)) = self.quarantines.pop_check(now) {
+            self.check_quarantined(now, node, check);
         }
         let mut has_extended = false;
         // One timer can make another due, for example by starting an attempt at its deadline.
@@ -52,9 +54,14 @@ impl Engine {
                 self.resume_throttled(now);
             } else if let Some(id) = self.inquiries.pop_due(now) {
                 self.inquiring().advance(now, id);
+            } else if self.upkeep.due() <= now {
+                self.resume_upkeep(now);
             } else if !self.drain_backlog(now) {
                 break;
             }
+        }
+        for session in &mut self.sessions.all {
+            session.poll_flush_marker(now, !self.watches.is_empty());
         }
         // Nudges come last, because a command that a timer has queued makes one unnecessary.
         self.nudge(now);
@@ -62,9 +69,19 @@ impl Engine {
 
     /// Runs the timer of the lease or member `id`. Returns `true` if that is then being extended.
     fn lock_timeout(&mut self, now: Time, id: LeaseId) -> bool {
-        self.step(now, |engine| match engine.leases.is_reserved(id) {
-            true => engine.share_timeout(now, id),
-            false => engine.lease_timeout(now, id),
+        self.step(now, |engine| {
+            if engine.leases.is_reserved(id) {
+                return engine.share_timeout(now, id);
+            }
+            let lease = &mut engine.leases[id];
+            if lease.take_due_notice(now) {
+                engine.output.emit(Event::Expiring { lease: id });
+                // An extension in flight still has time for its replies.
+                if lease.due(engine.quorum).is_none_or(|due| now < due) {
+                    return;
+                }
+            }
+            engine.lease_timeout(now, id);
         });
         // The step may have ended the lock.
         match self.leases.get(id) {

@@ -28,6 +28,7 @@
 //! lease.
 
 pub mod exclusive;
+pub mod lost;
 mod multi;
 pub mod rwlock;
 pub mod script;

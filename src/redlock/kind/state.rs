@@ -52,6 +52,8 @@ pub struct ScriptArgs {
     pub max_holders: u32,
     /// `true` if a new entry in the holder list records `max_holders`.
     pub stores_limit: bool,
+    /// `true` if a repair [marks](super::lost) the lock as that of a lost guard.
+    pub is_lost: bool,
     /// How long the client has been waiting. If semaphore clients compete for the last permit, the
     /// longest waiter keeps trying and the others withdraw.
     pub waited: Duration,
@@ -155,6 +157,7 @@ impl KindState {
             waited: self.details.read(|it| now.since(it.requested_at)),
             round,
             fencing_block_len,
+            is_lost: false,
             lacks_hincrby: false,
             checks_key: false,
             stand_ins: 0,

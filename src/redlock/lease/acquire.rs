@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::{Lease, Phase};
 use crate::{
-    error::{Attempt, Vote},
+    error::{Attempt, NodeError, Vote},
     redlock::{
         kind::{COUNTER_SUFFIX, Verb},
         quorum::{Quorum, Verdict},
@@ -243,6 +243,17 @@ impl Lease {
                 self.acquire.revoke(node, vote.clone());
             }
             self.change.cast(node, vote);
+        }
+    }
+
+    /// Discounts the grant that `node` has given to the attempt in progress, because of `error`.
+    pub fn revoke_grant(&mut self, node: NodeId, error: NodeError) {
+        if matches!(self.phase, Phase::Acquiring { .. } | Phase::Confirming { .. })
+            && self.nodes.holders().contains(node)
+        {
+            self.deny(node);
+            self.acquire.revoke(node, Vote::Failed(error.clone()));
+            self.change.revoke(node, Vote::Failed(error));
         }
     }
 

@@ -11,14 +11,14 @@ use crate::{
         connection::session::{Command, Session},
         kind::{ScriptArgs, Verb, semaphore::Listing, stamp::ExtendStep},
         quorum::{Quorum, Verdict},
-        rules::write_back_time,
+        rules::{forced_write_back_time, write_back_time},
         settings::Settings,
         util::{LeaseId, NodeId, NodeSet, hash_slot::sibling_key, names},
         wire::command::{
             CommandArgs, Invocation, encode, encode_release, encode_serving_release, encode_set,
         },
     },
-    types::{Drift, Time, valid_until},
+    types::{Drift, Time, Ttl, valid_until},
 };
 
 impl Lease {
@@ -101,11 +101,11 @@ impl Lease {
             counter_ttl: settings.counter_ttl,
             token: self.token(),
             label: &settings.label,
-            ttl: match command.verb {
-                Verb::Repair => self.repair_ttl(now, settings.drift),
-                _ => self.ttl,
+            ttl: self.ttl_for(now, command.verb, settings.drift),
+            keep_for: match token.is_pattern() {
+                true => forced_write_back_time(session.sends_notifications()),
+                false => self.keep_for(now),
             },
-            keep_for: self.keep_for(now),
             count: self.fencing.read(|it| it.count(command.verb)),
             run_id: session.run(),
             script_args: ScriptArgs {
@@ -113,6 +113,7 @@ impl Lease {
                 checks_key: session.identity().replaces_other_types,
                 source: self.link().map(|link| link.source),
                 step: *step,
+                is_lost: command.verb == Verb::Repair && self.is_defending(),
                 stand_ins,
                 stand_in_ttl: write_back_time(stand_ins + 1),
                 ..self.kind.script_args(
@@ -123,6 +124,16 @@ impl Lease {
             },
         };
         encode(out, command.verb, by, args);
+    }
+
+    /// Returns the TTL that the command for `verb` sets if it is sent at `now`.
+    fn ttl_for(&self, now: Time, verb: Verb, drift: Drift) -> Ttl {
+        let ttl = match verb {
+            Verb::Extend if !self.is_defending() => self.ttl,
+            Verb::Extend | Verb::Repair => self.repair_ttl(now, drift),
+            _ => return self.ttl,
+        };
+        ttl.max(Ttl::round_up(self.extensions.read(|it| it.min_hold_until).since(now)))
     }
 
     /// Returns names for the fencing counter keys that hash to the same slots as the lock's keys,
@@ -146,11 +157,12 @@ impl Lease {
 
     /// Returns `true` if a release may use a native compare-and-delete command. Such a command
     /// needs the key's exact value, so this engine must have generated the lock token and sent no
-    /// stamp. There must also be no minimum hold time that still requires the key to stay.
+    /// stamp or mark. There must also be no minimum hold time that still requires the key to stay.
     pub fn knows_value(&self, now: Time) -> bool {
         self.owner.origin == Origin::Acquired
             && self.keep_for(now).is_zero()
             && !self.extensions.read(|it| it.shortening.may_be_stamped)
+            && !self.may_be_marked()
     }
 
     /// Returns the reply deadline for a command that is sent at `now`. If a node has not answered
@@ -195,7 +207,15 @@ impl Lease {
             Verb::Repair => {
                 self.phase.excludes_others()
                     && now < self.excludes_until()
-                    && !(self.nodes.holders() | self.nodes.setting()).contains(node)
+                    && !(self.nodes.holders() | self.nodes.setting())
+                        .without(self.unmarked())
+                        .contains(node)
+            }
+            Verb::Extend if self.is_defending() => {
+                // The validity has ended with the loss, so only the defence has begun a round since.
+                command.round == self.round
+                    && self.valid_until <= self.change.started()
+                    && now < self.excludes_until()
             }
             _ if now >= self.valid_until => false,
             // Send it even if the lock was won without this node, so that more than a bare quorum
@@ -231,6 +251,9 @@ impl Lease {
     /// Records that a command was queued on the connections to `nodes`.
     pub fn command_sent(&mut self, nodes: NodeSet, verb: Verb) {
         self.nodes.command_sent(nodes, verb);
+        if verb == Verb::Repair {
+            self.mark_sent(nodes);
+        }
     }
 
     /// Records that `command` was answered, lost or never sent.
@@ -263,9 +286,7 @@ impl Lease {
                 let is_repeat = matches!(vote, Vote::Refused)
                     && self.delays.read(|it| it.maybe_released.contains(node));
                 let vote = match vote {
-                    Vote::Granted if self.defence.read(|it| it.denials.contains(node)) => {
-                        Vote::Refused
-                    }
+                    Vote::Granted if self.was_lost_on(node) => Vote::Refused,
                     _ if is_repeat => Vote::Granted,
                     vote => vote,
                 };
@@ -274,7 +295,8 @@ impl Lease {
             Verb::Repair if matches!(vote, Vote::Granted) => {
                 self.nodes.repair_granted(node, quarantine.is_some());
             }
-            Verb::Repair => {}
+            Verb::Repair if matches!(vote, Vote::Refused) => {}
+            Verb::Repair => self.mark_failed(node),
         }
     }
 

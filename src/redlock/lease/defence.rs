@@ -9,17 +9,26 @@
 //! short-lived *stand-ins* for the others, whose places would otherwise be free meanwhile.
 //!
 //! A guard that a quorum has denied needs time to stop. Its lease is [`Phase::Defending`] until
-//! that guard is dropped or its last validity ends, and goes on writing back.
+//! that guard is dropped or its last validity ends, and goes on writing back. A caller that can see
+//! its work *prolongs* that defence for as long as the work runs, even beyond an expiry. The keys that
+//! a defending lease has written back are [marked](crate::redlock::kind::lost), so that no client
+//! adopts them.
+//!
+//! An operator must still be able to clear the lock. A forced release leaves a record, which a
+//! defending lease reads on each node that has lost its key. If it finds one, the defence ends after
+//! the stop time.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
-use super::{Lease, Phase};
+use super::{Lease, Membership, Phase};
 use crate::{
+    error::LostReason,
     redlock::{
-        rules::RepairTimer,
+        quorum::Quorum,
+        rules::{RepairTimer, stop_time},
         util::{NodeId, NodeSet},
     },
-    types::{Drift, Time, Ttl},
+    types::{Drift, Time, Ttl, valid_until},
 };
 
 /// What a lease knows of the nodes that have lost its key, or may have.
@@ -33,10 +42,15 @@ pub(super) struct Defence {
     /// The nodes that have restarted or failed over during the hold.
     restarted: NodeSet,
     /// The refusals that have ended the lock. Its release reports them, whatever was written back.
-    pub(super) denials: NodeSet,
+    denials: NodeSet,
     /// The number of other holders that the latest read has found beside this one.
-    others: u32,
-    /// The end of the guard's last validity, if the lock was lost before that.
+    others: u16,
+    /// The nodes that were repaired before the loss, and have yet to be sent its mark.
+    unmarked: NodeSet,
+    /// The nodes that have lost the key since they were asked for the record of a forced release.
+    unexplained: NodeSet,
+    is_forced: bool,
+    /// The end of the defence: that of the guard's last validity, unless it is prolonged or forced.
     until: Time,
     timer: RepairTimer,
 }
@@ -52,15 +66,114 @@ impl Lease {
         self.valid_until.max(self.defence.read(|it| it.until))
     }
 
-    /// Enters [`Phase::Defending`] until the end of the lost lock's last validity, `until`.
+    /// Returns `true` if the keys must go on keeping others out after a loss for `reason`.
+    pub fn needs_defence(&self, now: Time, reason: LostReason) -> bool {
+        match reason {
+            LostReason::Forced | LostReason::Refused => self.is_supervised(),
+            LostReason::Expired => self.is_prolonged(now),
+            _ => false,
+        }
+    }
+
+    /// Returns `true` if a caller has prolonged the defence of this held or just lost lock.
+    pub fn is_prolonged(&self, now: Time) -> bool {
+        now < self.defence.read(|it| it.until)
+    }
+
+    /// Enters [`Phase::Defending`] and keeps others out `until` that time.
     pub fn defend(&mut self, until: Time, is_denied: bool) {
         self.phase = Phase::Defending;
         self.set_deferred(None);
         let defence = self.defence.force();
         defence.until = until;
+        let keepers = self.nodes.holders() | self.nodes.repairing();
+        defence.unmarked = keepers.without(self.nodes.with(Membership::Voting));
         if is_denied {
             defence.denials = self.nodes.refused();
         }
+    }
+
+    /// Keeps others out for another TTL, but not beyond `limit`. Returns the nodes whose keys must
+    /// be extended for that. Those of a held lock are extended when its defence begins.
+    pub fn prolong_defence(&mut self, now: Time, limit: Time, drift: Drift) -> NodeSet {
+        let Some(ttl) = self.ttl.capped_at(limit.since(now)) else {
+            return NodeSet::default();
+        };
+        let until = valid_until(now, ttl, drift);
+        if !self.is_defending() {
+            let defence = self.defence.force();
+            defence.until = defence.until.max(until);
+            return NodeSet::default();
+        }
+        // Each reader of a group prolongs the same entry, and one command serves them all. The
+        // last step up to the limit can be short, and no later call would make up for it.
+        let needless = match ttl < self.ttl {
+            true => self.ttl.duration().saturating_sub(self.ttl.validity(drift)),
+            false => ttl.duration() / 6,
+        };
+        if until.since(self.excludes_until()) <= needless {
+            return NodeSet::default();
+        }
+        self.defence.force().until = until;
+        self.begin_defence_round(now)
+    }
+
+    /// Starts the extension that makes the keys last as long as the defence, and returns its
+    /// targets. They include the nodes with an unanswered write-back, which has the earlier end.
+    pub fn begin_defence_round(&mut self, now: Time) -> NodeSet {
+        let candidates = self.nodes.holders() | self.nodes.repairing();
+        self.begin_round(now, self.excludes_until(), candidates)
+    }
+
+    /// Returns `true` if the release must report the lock as gone from `node`, even if it finds a key.
+    #[inline]
+    pub fn was_lost_on(&self, node: NodeId) -> bool {
+        self.defence.read(|it| it.is_forced || (it.denials | it.deleted).contains(node))
+    }
+
+    /// Returns the nodes whose key must be repaired again to get the mark of a lost guard.
+    pub(super) fn unmarked(&self) -> NodeSet {
+        self.defence.read(|it| it.unmarked)
+    }
+
+    /// Returns `true` if a node's value may have the mark of a lost guard.
+    #[inline]
+    pub(super) fn may_be_marked(&self) -> bool {
+        self.defence.read(|it| it.until) != Time::default()
+    }
+
+    /// Records that a repair was sent to `nodes`, which marks their keys if the guard is lost.
+    pub(super) fn mark_sent(&mut self, nodes: NodeSet) {
+        self.defence.update(|defence| defence.unmarked = defence.unmarked.without(nodes));
+    }
+
+    /// Records that a repair may not have run on `node`.
+    pub(super) fn mark_failed(&mut self, node: NodeId) {
+        if self.is_defending() && self.nodes.holders().contains(node) {
+            self.defence.force().unmarked.insert(node);
+        }
+    }
+
+    /// Returns `true` if an operator has released the lock by force.
+    pub fn is_forced(&self) -> bool {
+        self.defence.read(|it| it.is_forced)
+    }
+
+    /// Ends the defence of a lock that was released by force, one stop time from `now`.
+    pub fn limit_defence(&mut self, now: Time) {
+        let until = now.after(stop_time(self.ttl.duration()));
+        let defence = self.defence.force();
+        defence.is_forced = true;
+        defence.until = defence.until.min(until);
+    }
+
+    /// Removes and returns those of `nodes` that must be asked whether the release was forced.
+    pub fn take_unexplained(&mut self, nodes: NodeSet) -> NodeSet {
+        if !self.is_defending() || self.is_forced() {
+            return NodeSet::default();
+        }
+        let unexplained = &mut self.defence.force().unexplained;
+        mem::replace(unexplained, unexplained.without(nodes)).within(nodes)
     }
 
     /// Records that `node` lacks the lock, which it may have had until now.
@@ -68,6 +181,7 @@ impl Lease {
         if self.nodes.holders().contains(node) && self.link.is_none() && self.is_supervised() {
             let defence = self.defence.force();
             defence.vanished.insert(node);
+            defence.unexplained.insert(node);
             defence.timer = RepairTimer::default();
         }
         self.deny(node);
@@ -84,13 +198,13 @@ impl Lease {
     /// Records that a read has found the lock among the key's `holders`.
     pub fn record_presence(&mut self, holders: u32) {
         if let Some(defence) = self.defence.get_mut_if(holders > 1) {
-            defence.others = holders.saturating_sub(1);
+            defence.others = holders.saturating_sub(1).try_into().unwrap_or(u16::MAX);
         }
     }
 
     /// Returns the number of other holders whose places a write-back keeps.
     pub(super) fn stand_ins(&self) -> u32 {
-        if self.defended().is_empty() { 0 } else { self.defence.read(|it| it.others) }
+        if self.defended().is_empty() { 0 } else { self.defence.read(|it| it.others.into()) }
     }
 
     /// Records that the server of `node` was restarted or replaced. It may have loaded the key with
@@ -115,9 +229,20 @@ impl Lease {
     pub fn defended(&self) -> NodeSet {
         match self.phase {
             Phase::Defending => self.nodes.all(),
-            Phase::Held | Phase::Extending { .. } => self.defence.read(|it| it.vanished),
+            Phase::Held | Phase::Extending { .. } => self.defence.read(|defence| {
+                // The defence is about to begin, and its write-back has the mark.
+                let nodes =
+                    self.nodes.all().count().try_into().expect("there are at most 16 nodes");
+                let is_lost = self.phase == Phase::Held && self.is_denied(Quorum::of(nodes));
+                if is_lost { NodeSet::default() } else { defence.vanished }
+            }),
             _ => NodeSet::default(),
         }
+    }
+
+    /// Returns `true` if `node` has lost the lock, and has yet to accept its write-back.
+    pub fn awaits_write_back(&self, node: NodeId) -> bool {
+        self.defended().contains(node) && !self.nodes.holders().contains(node)
     }
 
     /// Returns `true` if the `missing` nodes should be sent the lock now. Repeats back off, because
@@ -138,8 +263,8 @@ impl Lease {
         defence.timer.fire(now, round_trip)
     }
 
-    /// Lets the next write-back go without delay, because a node has connected.
-    pub(super) fn hasten_write_back(&mut self) {
+    /// Lets the next write-back go without delay, because a node has connected or has room for it.
+    pub fn hasten_write_back(&mut self) {
         self.defence.update(|defence| defence.timer = RepairTimer::default());
     }
 

@@ -1,6 +1,6 @@
 //! Extending a held lease, at the holder's request or on a keep-alive schedule.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use super::{
     Lease, Membership, Phase,
@@ -37,13 +37,42 @@ pub struct BegunExtension {
 impl Lease {
     /// Starts the schedule of automatic extensions for a holder that gets the lock at `now`, or
     /// removes the schedule if `steps` is `None`.
-    pub fn set_schedule(&mut self, now: Time, steps: Option<KeepAliveParams>) {
+    pub fn set_schedule(&mut self, now: Time, steps: Option<KeepAliveParams>, drift: Drift) {
         if let Some(extensions) = self.extensions.get_mut_if(steps.is_some()) {
-            extensions.schedule = steps.map(|steps| Schedule::new(steps, now));
+            extensions.schedule = steps.map(|steps| Schedule::new(steps, now, drift));
         }
     }
 
-    pub(super) fn schedule(&self) -> Option<&Schedule> {
+    /// Ends the automatic extensions.
+    pub fn stop_keep_alive(&mut self) {
+        self.extensions.update(|extensions| extensions.schedule = None);
+    }
+
+    /// Returns `true`, once for each validity, if the holder of this lock must be told to stop.
+    pub fn take_due_notice(&mut self, now: Time) -> bool {
+        let valid_until = self.valid_until;
+        self.phase.is_held()
+            && self.schedule_mut().is_some_and(|it| it.take_due_notice(now, valid_until))
+    }
+
+    /// Returns when the holder must be told to stop, unless an extension succeeds first.
+    #[inline]
+    pub(super) fn notice_at(&self) -> Option<Time> {
+        self.schedule()?.notice_at(self.valid_until)
+    }
+
+    /// Makes extensions and repairs keep the keys `until` the end of a minimum hold. Returns the
+    /// previous end.
+    pub fn replace_min_hold(&mut self, until: Time) -> Time {
+        mem::replace(&mut self.extensions.force().min_hold_until, until)
+    }
+
+    /// Returns the latest expiry that a node may have for this lock.
+    pub fn latest_expiry(&self) -> Time {
+        self.excludes_until().max(self.extensions.read(|it| it.latest_expiry.unwrap_or_default()))
+    }
+
+    pub fn schedule(&self) -> Option<&Schedule> {
         self.extensions.get()?.schedule.as_ref()
     }
 

@@ -20,7 +20,10 @@ pub(super) struct Extensions {
     /// The shortest TTL of the acquire and the extensions, or `None` before the first extension.
     pub(super) shortest_ttl: Option<Ttl>,
     /// The latest expiry that any of them has requested, or `None` before the first extension.
-    latest_expiry: Option<Time>,
+    pub(super) latest_expiry: Option<Time>,
+    /// The end of the holder's minimum hold. Every extension and repair keeps the keys that long,
+    /// so that the hold outlasts a process that exits without a release.
+    pub(super) min_hold_until: Time,
     /// `true` if the latest finished extension found no quorum.
     has_failed: bool,
     pub(super) shortening: Shortening,
@@ -41,11 +44,20 @@ pub enum Goal {
     Ttl(Ttl),
     /// Sets the TTL of the keep-alive schedule.
     KeepAlive,
+    /// Writes a changed minimum hold to the nodes, and keeps the validity.
+    MinHold,
     /// Gives a member of a group its own entry, and keeps its expiry.
     Separate,
     /// Sets a host's TTL to the longest of its members. The group replaces this goal with that TTL
     /// just before the extension begins.
     CoverMembers,
+}
+
+impl Goal {
+    /// Returns `true` if success moves the end of the validity.
+    pub fn renews(self) -> bool {
+        !matches!(self, Self::MinHold | Self::Separate)
+    }
 }
 
 /// A lock as it is before an extension.
@@ -72,6 +84,7 @@ impl Extensions {
         self.shortening = Shortening::default();
         self.shortest_ttl = None;
         self.latest_expiry = None;
+        self.min_hold_until = Time::default();
         self.current = None;
         self.has_failed = false;
     }
@@ -139,6 +152,7 @@ impl Extensions {
     ) -> Option<After> {
         let ttl = match due.goal {
             Goal::Ttl(ttl) => ttl,
+            Goal::MinHold => lock.ttl,
             Goal::Separate => lock.ttl.covering(lock.valid_until.since(now), drift),
             Goal::CoverMembers => unreachable!("the group has chosen its host's TTL"),
             Goal::KeepAlive => {
@@ -155,13 +169,16 @@ impl Extensions {
         self.current = Some(due);
         self.shortest_ttl = Some(self.shortest_ttl.unwrap_or(lock.ttl).min(ttl));
         let first_expiry = lock.acquired_at.after(lock.ttl.duration());
-        let expiry = now.after(ttl.duration());
+        let expiry = now.after(ttl.duration()).max(self.min_hold_until);
         let latest = self.latest_expiry.unwrap_or(first_expiry);
         self.latest_expiry = Some(latest.max(expiry));
-        Some(match due.goal {
-            Goal::Separate => After { ttl, until: lock.valid_until, lowers_expiry: false },
-            _ => After { ttl, until: valid_until(now, ttl, drift), lowers_expiry: expiry < latest },
-        })
+        let until = if due.goal.renews() { valid_until(now, ttl, drift) } else { lock.valid_until };
+        if until < lock.valid_until
+            && let Some(schedule) = &mut self.schedule
+        {
+            schedule.limit_notice(until.since(now));
+        }
+        Some(After { ttl, until, lowers_expiry: due.goal != Goal::Separate && expiry < latest })
     }
 
     /// Ends the current extension with `result`, schedules the next automatic one, and returns the
@@ -179,10 +196,13 @@ impl Extensions {
         let ended = self.current.take().expect("an extension is in progress");
         self.has_failed = result.is_err();
         if let Some(schedule) = self.schedule.as_mut()
-            && ended.goal != Goal::Separate
+            && ended.goal.renews()
         {
             if let (Goal::Ttl(ttl), Ok(_)) = (ended.goal, result) {
                 schedule.set_ttl(ttl, drift);
+            }
+            if result.is_ok() {
+                schedule.renew_notice(valid_until, drift);
             }
             match result {
                 // A member may have got less than it asked for, because its host has no more.

@@ -17,7 +17,7 @@ use crate::{
         settings::Settings,
         util::{NodeId, NodeSet},
     },
-    types::{Time, Token, Ttl},
+    types::{Drift, Time, Token, Ttl},
 };
 
 /// The state of a lease whose commands fall back on a host's entry, because no quorum is known to
@@ -39,22 +39,23 @@ impl Lease {
     }
 
     /// Makes this lease, which the nodes have just granted to the request `spec`, a host.
-    pub fn become_host(&mut self, now: Time, spec: &Spec<'_>) {
+    pub fn become_host(&mut self, now: Time, spec: &Spec<'_>, drift: Drift) {
         self.owner.origin = Origin::Host;
         // The members ask for the regular extensions. The schedule only spreads the entry.
         if let Supervision::Engine { keep_alive: Some(steps) } = spec.supervision {
-            self.set_schedule(now, Some(KeepAliveParams { max_hold: None, ..steps }));
+            self.set_schedule(now, Some(KeepAliveParams { max_hold: None, ..steps }), drift);
             self.schedule_mut().expect("the schedule was just set").pause();
         }
     }
 
     /// Returns `true` if the members of the host `old` can move to this one. No writer fits between
-    /// the two, and the members lose neither validity nor a node.
+    /// the two, and the members lose no validity, minimum hold or node.
     pub fn can_replace(&self, now: Time, old: &Self) -> bool {
         let nodes = self.nodes.holders() | self.nodes.setting();
         now < old.valid_until
             && self.token().is_in_group_of(old.token())
             && old.valid_until <= self.valid_until
+            && old.extensions.read(|it| it.min_hold_until) <= self.valid_until
             && old.nodes.holders().without(old.nodes.interrupted() | nodes).is_empty()
     }
 

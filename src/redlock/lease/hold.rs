@@ -57,6 +57,8 @@ pub(super) struct Hold {
     /// The time until which the lock must keep other clients out. A release before this time makes
     /// the keys expire at this time instead of deleting them.
     keep_until: Time,
+    /// Whether the keys stay for work that is still stopping, rather than for a minimum hold.
+    is_stopping: bool,
     /// `true` if the engine notifies the holder when the lock is lost.
     is_supervised: bool,
     /// When to start the watch for the current holder, if that has yet to happen.
@@ -93,7 +95,7 @@ impl Hold {
 
 impl Lease {
     /// Resets the per-holder state for the request `spec`, which gets the lock at `now`.
-    pub(super) fn begin_hold(&mut self, now: Time, spec: &Spec<'_>) {
+    pub(super) fn begin_hold(&mut self, now: Time, spec: &Spec<'_>, drift: Drift) {
         self.hold.retention.begin_hold(spec);
         let (is_supervised, keep_alive) = match spec.supervision {
             Supervision::Engine { keep_alive } => (true, keep_alive),
@@ -102,7 +104,8 @@ impl Lease {
         let since = now;
         let keep_until = now;
         self.hold = Hold { since, keep_until, is_supervised, watch_at: None, ..self.hold };
-        self.set_schedule(now, keep_alive);
+        self.hold.is_stopping = false;
+        self.set_schedule(now, keep_alive, drift);
     }
 
     /// Rebuilds the lease of a lock after the engine has discarded its record, so that the lock can
@@ -161,6 +164,15 @@ impl Lease {
     /// Returns the end of the minimum hold time, or a time in the past if there is none.
     pub fn keep_until(&self) -> Time {
         self.hold.keep_until
+    }
+
+    /// Returns `true` if the release leaves the keys for a job that has finished.
+    pub fn has_min_hold(&self, now: Time) -> bool {
+        now < self.hold.keep_until && !self.hold.is_stopping
+    }
+
+    pub fn set_stopping(&mut self) {
+        self.hold.is_stopping = true;
     }
 
     /// Makes a release before `keep_until` leave the keys on the nodes until then.
@@ -243,7 +255,7 @@ impl Lease {
         self.advance_fencing_token();
         self.node_timeout = spec.node_timeout;
         self.hold.streak = self.hold.streak.next();
-        self.begin_hold(now, spec);
+        self.begin_hold(now, spec, settings.drift);
         // Schedule as if an extension had produced the remaining validity.
         let extended_at = self.valid_until.before(spec.ttl.validity(settings.drift));
         if let Some(schedule) = self.schedule_mut() {
@@ -273,7 +285,8 @@ impl Lease {
         let awaited = self.extensions.read(Extensions::awaited);
         self.phase = Phase::Lost;
         self.valid_until = self.valid_until.min(now);
-        self.set_schedule(now, None);
+        self.stop_keep_alive();
+        self.extensions.update(|extensions| extensions.min_hold_until = Time::default());
         awaited
     }
 

@@ -266,7 +266,7 @@ impl Lease {
         self.offered = None;
         self.link = None;
         self.hold.begin(now);
-        self.begin_hold(now, spec);
+        self.begin_hold(now, spec, settings.drift);
         if self.is_adopted() {
             self.allow_late_entry(request.late_entry_repeats());
         }
@@ -460,7 +460,8 @@ impl Lease {
                 Some(earliest(self.change.deadline(), repeat_at))
             }
             (Phase::Held, Some(send)) => {
-                Some(earliest(earliest(self.valid_until, send.recheck_at), self.next_defence()))
+                let end = self.notice_at().unwrap_or(self.valid_until);
+                Some(earliest(earliest(end, send.recheck_at), self.next_defence()))
             }
             (Phase::Held, None) if self.is_host() && self.has_requested_extension() => {
                 Some(self.held_since())
@@ -470,13 +471,15 @@ impl Lease {
                 let repair = self.repairs.read(Repairs::due).filter(|_| self.can_spread());
                 let next = self.next_scheduled().map(|next| earliest(next, repair));
                 let next = self.next_separation().map(|at| earliest(at, next)).or(next);
-                Some(earliest(earliest(self.valid_until, next), self.next_defence()))
+                let end = self.notice_at().unwrap_or(self.valid_until);
+                Some(earliest(earliest(end, next), self.next_defence()))
             }
             (Phase::Defending, _) => Some(earliest(self.excludes_until(), self.next_defence())),
             (Phase::Releasing(Reporting::Awaited), Some(send)) => send.recheck_at,
-            (Phase::Extending { .. } | Phase::Releasing(Reporting::Awaited), _) => {
-                Some(self.change.deadline())
+            (Phase::Extending { .. }, _) => {
+                Some(earliest(self.change.deadline(), self.notice_at()))
             }
+            (Phase::Releasing(Reporting::Awaited), None) => Some(self.change.deadline()),
             (Phase::Releasing(Reporting::Unawaited), _) => self.delays.get()?.release_retry_at,
             (Phase::Detached, _) => Some(self.valid_until),
             (Phase::Offered { .. } | Phase::Lost, _) => None,

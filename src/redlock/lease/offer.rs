@@ -184,7 +184,7 @@ impl Lease {
         self.valid_until = valid_until(started, self.ttl, settings.drift);
         self.acquire.reschedule(started, request.attempt_deadline(now));
         self.hold.begin(now);
-        self.begin_hold(now, request.spec());
+        self.begin_hold(now, request.spec(), settings.drift);
         self.hold.set_round_trip(round_trip);
         if let Some(schedule) = self.schedule_mut() {
             schedule.extended(started);

@@ -43,13 +43,13 @@ impl Repairs {
 
 impl Lease {
     /// Returns those of `nodes` that lack the lock and are not about to get it from a command in
-    /// flight.
+    /// flight, and those whose key needs the mark of a lost guard.
     pub fn missing(&self, nodes: impl Iterator<Item = NodeId>) -> NodeSet {
         let is_missing = |node: &NodeId| {
             let may_come = self.nodes.setting().contains(*node) || self.awaits_acquire(*node);
             !self.nodes.holders().contains(*node) && !may_come
         };
-        nodes.filter(is_missing).collect()
+        nodes.filter(|node| is_missing(node) || self.unmarked().contains(*node)).collect()
     }
 
     /// Returns `true` if the lock may be repaired. A repaired node can vote only after an extension

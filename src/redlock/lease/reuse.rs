@@ -280,9 +280,9 @@ impl Lease {
         self.nodes.holders()
     }
 
-    /// Returns the nodes whose connection has closed since their latest grant.
-    pub fn interrupted(&self) -> NodeSet {
-        self.nodes.interrupted()
+    /// Returns `true` if `node` has yet to answer the latest extension, a repair or the release.
+    pub fn is_changing(&self, node: NodeId) -> bool {
+        (self.nodes.changing() | self.nodes.repairing()).contains(node)
     }
 
     /// Counts the `absent` nodes, on which a read has not found an idle lease, as refusals if that

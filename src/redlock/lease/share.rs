@@ -1,6 +1,6 @@
 //! A reader's hold on the entry of a host. See `engine/reuse/groups/mod.rs`.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use super::{
     Lease,
@@ -40,7 +40,7 @@ impl Share {
         let mut extensions = Extensions::default();
         if let Supervision::Engine { keep_alive: Some(steps) } = spec.supervision {
             // Schedule as if an extension had produced the remaining validity.
-            let schedule = extensions.schedule.insert(Schedule::new(steps, now));
+            let schedule = extensions.schedule.insert(Schedule::new(steps, now, drift));
             schedule.extended(valid_until.before(spec.ttl.validity(drift)));
         }
         Self {
@@ -74,12 +74,34 @@ impl Share {
         self.extensions.next_goal() == Some(Goal::Separate)
     }
 
-    /// Returns when the share expires or needs a keep-alive extension.
+    pub fn schedule(&self) -> Option<&Schedule> {
+        self.extensions.schedule.as_ref()
+    }
+
+    /// Returns when the share expires, needs a keep-alive extension, or must be told to stop.
     pub fn due(&self) -> Time {
+        let notice_at = self.schedule().and_then(|schedule| schedule.notice_at(self.valid_until));
+        let end = notice_at.unwrap_or(self.valid_until);
         match self.extensions.next_scheduled() {
-            Some(next) if !self.is_extending() => next.min(self.valid_until),
-            _ => self.valid_until,
+            Some(next) if !self.is_extending() => next.min(end),
+            _ => end,
         }
+    }
+
+    /// See [`Lease::take_due_notice`].
+    pub fn take_due_notice(&mut self, now: Time) -> bool {
+        let schedule = self.extensions.schedule.as_mut();
+        schedule.is_some_and(|schedule| schedule.take_due_notice(now, self.valid_until))
+    }
+
+    /// Returns the end of the reader's minimum hold, which its host's extensions must carry.
+    pub fn min_hold_until(&self) -> Time {
+        self.extensions.min_hold_until
+    }
+
+    /// See [`Lease::replace_min_hold`].
+    pub fn replace_min_hold(&mut self, until: Time) -> Time {
+        mem::replace(&mut self.extensions.min_hold_until, until)
     }
 
     /// Ends the validity. Returns the number of extensions that must now be reported as failed.

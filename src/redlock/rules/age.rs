@@ -3,15 +3,19 @@
 //! A locker that first meets a young server cannot tell a restart from a first start. By default
 //! that server gets a *start-up quarantine*, which has a limit:
 //!
-//! - On another machine, a network fault can keep a holder from writing its keys back, so the
-//!   quarantine outlasts ordinary locks.
-//! - On this machine, it only gives the holders time to reconnect and write back.
+//! - If other machines can use it, a network fault can keep a holder from writing its keys back, so
+//!   the quarantine outlasts ordinary locks.
+//! - If only this machine can, it only gives the holders time to reconnect and write back. That
+//!   time counts from when the server accepts writes.
 
 use std::time::Duration;
 
 use super::restart::UPTIME_PRECISION;
 use crate::{
-    redlock::wire::{handshake::Identity, uptime::Uptime},
+    redlock::wire::{
+        handshake::{Exposure, Identity},
+        uptime::{Uptime, YOUTH},
+    },
     types::Time,
 };
 
@@ -29,11 +33,13 @@ pub(crate) struct Age {
     padding: Duration,
     /// The limit of a start-up quarantine.
     limit: Option<Duration>,
+    /// Whether that limit shrinks once the server is known to accept writes.
+    awaits_writes: bool,
 }
 
 impl Age {
     pub(crate) fn new(min: Duration, at: Time) -> Self {
-        Self { min, at, padding: Duration::ZERO, limit: None }
+        Self { min, at, padding: Duration::ZERO, limit: None, awaits_writes: false }
     }
 
     /// Returns the age of a server that has reported `uptime` at `now`.
@@ -58,30 +64,51 @@ impl Age {
     pub(crate) fn at_startup(
         identity: &Identity,
         marked: Option<Duration>,
-        is_local: bool,
         now: Time,
     ) -> Option<Self> {
-        if identity.is_for_tests {
-            return None;
-        }
-        let limit = match is_local {
-            true if identity.is_cluster_mode => LOCAL_LIMIT + CLUSTER_WRITE_DELAY,
-            true => LOCAL_LIMIT,
-            false => REMOTE_LIMIT,
+        let limit = match identity.exposure {
+            Exposure::Local if identity.is_cluster_mode => LOCAL_LIMIT + CLUSTER_WRITE_DELAY,
+            Exposure::Local => LOCAL_LIMIT,
+            Exposure::Network | Exposure::LocalAfterRefusals { .. } => YOUTH,
         };
-        if let Some(age) = identity.promotion_age {
-            return Some(Self { limit: Some(limit), ..Self::new(age, now) });
+        let mut age = match identity.promotion_age {
+            Some(age) => Self { limit: Some(limit), ..Self::new(age, now) },
+            None => {
+                let age = Self::of_marked_process(identity.uptime()?, marked, now);
+                // The age counts from up to a second after the start.
+                Self { limit: Some(limit - UPTIME_PRECISION), ..age }
+            }
+        };
+        if let Exposure::LocalAfterRefusals { writable_for } = identity.exposure {
+            age.awaits_writes = true;
+            if let Some(writable_for) = writable_for {
+                age.record_writable(now, writable_for);
+            }
         }
-        let uptime = identity.uptime()?;
-        let age = match marked {
-            // The uptime is false.
+        Some(age)
+    }
+
+    /// Returns the age of a process, or the time since it was `marked` if its `uptime` is false.
+    fn of_marked_process(uptime: Uptime, marked: Option<Duration>, now: Time) -> Self {
+        match marked {
             Some(marked) if marked > uptime.since_start_second() + UPTIME_PRECISION => {
                 Self::new(marked, now)
             }
             _ => Self::of_process(uptime, now),
-        };
-        // The age counts from up to a second after the start.
-        Some(Self { limit: Some(limit - UPTIME_PRECISION), ..age })
+        }
+    }
+
+    /// Returns `true` if the time of the server's first write could shorten the quarantine.
+    pub(super) fn awaits_writes(&self) -> bool {
+        self.awaits_writes
+    }
+
+    /// Records that the server has accepted writes for the time `writable_for` before `now`.
+    pub(crate) fn record_writable(&mut self, now: Time, writable_for: Duration) {
+        if std::mem::take(&mut self.awaits_writes) {
+            let end = self.at(now).saturating_add(LOCAL_LIMIT);
+            self.limit = self.limit.min(Some(end.saturating_sub(writable_for + self.padding)));
+        }
     }
 
     pub(super) fn is_at_startup(&self) -> bool {
@@ -90,7 +117,7 @@ impl Age {
 
     /// Returns `true` if a start-up quarantine is over at `now`, whatever the TTL.
     #[inline]
-    pub(super) fn is_past_limit(&self, now: Time) -> bool {
+    pub(crate) fn is_past_limit(&self, now: Time) -> bool {
         self.limit.is_some_and(|limit| self.at(now) >= limit + self.padding)
     }
 
@@ -107,12 +134,8 @@ impl Age {
     }
 }
 
-/// The longest start-up quarantine on another machine, so that a long TTL does not block a new
-/// server for long.
-pub(crate) const REMOTE_LIMIT: Duration = Duration::from_secs(30);
-
-/// The longest start-up quarantine on this machine. At least half of it remains for a holder, which
-/// tries to reconnect four times a second.
+/// The longest start-up quarantine of a server that only this machine can use. At least half of it
+/// remains for a holder, which tries to reconnect four times a second.
 const LOCAL_LIMIT: Duration = Duration::from_secs(2);
 
 /// The time after its start for which a cluster's master rejects all writes, including write-backs.
@@ -136,7 +159,8 @@ mod tests {
 
     /// Returns the end of the start-up quarantine for a client that reads `identity` at `now`.
     fn end(identity: &Identity, is_local: bool, now: Time, ttl: Duration) -> Option<Time> {
-        let age = Age::at_startup(identity, None, is_local, now)?;
+        let exposure = if is_local { Exposure::Local } else { Exposure::Network };
+        let age = Age::at_startup(&Identity { exposure, ..identity.clone() }, None, now)?;
         Some(now.after(age.remaining(now, ttl)?))
     }
 
@@ -156,10 +180,27 @@ mod tests {
 
     #[test]
     fn limit_is_passed_when_no_time_remains() {
-        let age = Age::at_startup(&identity(400), None, true, after_start(400)).unwrap();
+        let local = Identity { exposure: Exposure::Local, ..identity(400) };
+        let age = Age::at_startup(&local, None, after_start(400)).unwrap();
         assert!(!age.is_past_limit(after_start(1999)));
         assert!(age.is_past_limit(after_start(2000)));
         assert!(!Age::new(Duration::ZERO, at(0)).is_past_limit(at(1000)));
+    }
+
+    #[test]
+    fn local_limit_counts_from_the_first_write() {
+        let end = |millis, writable_for| {
+            let exposure = Exposure::LocalAfterRefusals { writable_for };
+            let now = after_start(millis);
+            let age = Age::at_startup(&Identity { exposure, ..identity(millis) }, None, now)?;
+            Some(now.after(age.remaining(now, secs(10))?))
+        };
+        assert_eq!(end(400, Some(secs(0))), Some(after_start(2400)));
+        assert_eq!(end(4000, None), Some(at(111)));
+        assert_eq!(end(4000, Some(secs(0))), Some(at(106)));
+        assert_eq!(end(5000, Some(secs(1))), Some(at(106)));
+        assert_eq!(end(6000, Some(secs(2))), None);
+        assert_eq!(end(10_000, Some(secs(0))), Some(at(111)));
     }
 
     #[test]
@@ -191,7 +232,7 @@ mod tests {
     #[test]
     fn older_marker_overrules_the_uptime() {
         let remaining = |marked| {
-            let age = Age::at_startup(&identity(0), Some(secs(marked)), false, at(100));
+            let age = Age::at_startup(&identity(0), Some(secs(marked)), at(100));
             age.unwrap().remaining(at(100), secs(10))
         };
         assert_eq!(
@@ -201,9 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn test_server_and_server_without_uptime_are_exempt() {
-        let for_tests = Identity { is_for_tests: true, ..identity(0) };
-        assert_eq!(end(&for_tests, false, at(100), secs(10)), None);
+    fn server_without_uptime_is_exempt() {
         assert_eq!(end(&Identity::default(), false, at(100), secs(10)), None);
     }
 }

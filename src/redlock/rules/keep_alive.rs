@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use super::STALE_MASTER_WINDOW;
+use super::{STALE_MASTER_WINDOW, ShortTime, stop_time};
 use crate::types::{Drift, Time, Ttl, max_lifetime};
 
 /// Selects who notices that a held lock has expired: the code that holds the lock, or this crate's
@@ -34,6 +34,8 @@ pub struct KeepAliveParams {
     pub interval: Duration,
     /// Whether extensions run often enough for the lock to survive a failover of its only node.
     pub allows_for_failover: bool,
+    /// A further limit on the time between two extensions, which leaves their timeout alone.
+    pub period_max: Option<Ttl>,
     /// The total hold time beyond which the lock is not extended automatically. The holder can
     /// still extend it manually.
     pub max_hold: Option<Duration>,
@@ -46,12 +48,27 @@ pub struct KeepAliveParams {
 impl KeepAliveParams {
     /// Returns the time between two regular extensions.
     pub fn period(&self) -> Duration {
+        let interval = match self.period_max {
+            Some(max) => self.interval.min(max.duration()),
+            None => self.interval,
+        };
         if !self.allows_for_failover {
-            return self.interval;
+            return interval;
         }
         let ttl = self.ttl.duration();
         // The lower limit bounds the traffic of a lock that is too short to survive anyway.
-        (ttl.saturating_sub(STALE_MASTER_WINDOW) / 3).max(ttl / 10).min(self.interval)
+        (ttl.saturating_sub(STALE_MASTER_WINDOW) / 3).max(ttl / 10).min(interval)
+    }
+
+    /// Returns how long before the end of the validity the holder is told to stop.
+    ///
+    /// This is the stop time, unless a long interval would then signal a healthy lock. An extension
+    /// keeps at least half of the validity that is left when it is due.
+    fn notice(&self, drift: Drift) -> Duration {
+        let ttl = self.ttl.duration();
+        let is_extended = self.max_hold.is_none_or(|hold| hold > ttl);
+        let period = if is_extended { self.period() } else { Duration::ZERO };
+        stop_time(ttl).min(self.ttl.validity(drift).saturating_sub(period) / 2)
     }
 
     /// Returns the longest pause of writes that the lock survives with a validity of `reserve`
@@ -76,13 +93,14 @@ const PLANNED_FAILOVER_SECS: u64 = 3;
 /// The timing of the automatic extensions of one lock.
 #[derive(Clone, Copy, Debug)]
 pub struct Schedule {
-    /// The parameters with which the lock was acquired.
-    initial: KeepAliveParams,
+    /// The TTL and the interval with which the lock was acquired.
+    initial_ttl: Ttl,
+    initial_interval_nanos: u64,
     /// The parameters in effect: the TTL that the holder requested most recently, and the interval
     /// between extensions scaled to that TTL.
     current: KeepAliveParams,
     /// End of the maximum hold time. No automatic extension reaches beyond it.
-    end: Option<Time>,
+    end: Time,
     /// Time of the next automatic extension, or `None` if none is planned.
     next: Option<Time>,
     /// Whether the next extension was moved ahead of its regular time. This is done if a node
@@ -91,15 +109,32 @@ pub struct Schedule {
     is_early: bool,
     /// Whether the lease is idle, so that only early extensions run.
     is_paused: bool,
+    /// How long before the end of the current validity the holder is told to stop.
+    notice: ShortTime,
+    /// The end of the validity for which that time has been reported, until it is renewed.
+    expiring_at: Option<Time>,
 }
 
 impl Schedule {
     /// Creates the schedule for a new holder. `at` is when its acquire attempt started, or the time
     /// of the handoff.
-    pub fn new(params: KeepAliveParams, at: Time) -> Self {
-        let end = params.max_hold.map(|hold| at.after(hold));
-        let next = Some(at.after(params.period()));
-        Self { initial: params, current: params, end, next, is_early: false, is_paused: false }
+    pub fn new(params: KeepAliveParams, at: Time, drift: Drift) -> Self {
+        Self {
+            initial_ttl: params.ttl,
+            initial_interval_nanos: params.interval.as_nanos().try_into().unwrap_or(u64::MAX),
+            current: params,
+            end: params.max_hold.map_or(Time::NEVER, |hold| at.after(hold)),
+            next: Some(at.after(params.period())),
+            is_early: false,
+            is_paused: false,
+            notice: ShortTime::new(params.notice(drift)),
+            expiring_at: None,
+        }
+    }
+
+    /// Returns the time beyond which the lock is not kept alive.
+    pub fn end(&self) -> Time {
+        self.end
     }
 
     /// Returns the time of the next automatic extension, or `None` if none is planned. In a
@@ -127,10 +162,7 @@ impl Schedule {
     /// Returns the TTL for an extension at `now`, shortened so that it ends within the maximum hold
     /// time. Returns `None` if too little time is left.
     pub fn ttl(&self, now: Time) -> Option<Ttl> {
-        match self.end {
-            None => Some(self.current.ttl),
-            Some(end) => self.current.ttl.capped_at(end.since(now)),
-        }
+        self.current.ttl.capped_at(self.end.since(now))
     }
 
     /// Makes the next extension due now, if one is planned.
@@ -154,7 +186,7 @@ impl Schedule {
 
     /// See [`KeepAliveParams::spreads_at_once`].
     pub fn spreads_at_once(&self) -> bool {
-        self.initial.spreads_at_once
+        self.current.spreads_at_once
     }
 
     /// Returns `true` if the next extension was moved ahead of its regular time by
@@ -177,10 +209,9 @@ impl Schedule {
     /// Makes later automatic extensions use `ttl`, which the holder has set in a manual extension.
     /// The interval between them is scaled so that it remains the same fraction of the validity.
     pub fn set_ttl(&mut self, ttl: Ttl, drift: Drift) {
-        let KeepAliveParams { ttl: initial, interval, .. } = self.initial;
-        let [interval, validity, initial_validity] =
-            [interval, ttl.validity(drift), initial.validity(drift)].map(|time| time.as_nanos());
-        let nanos = interval * validity / initial_validity.max(1);
+        let validity = ttl.validity(drift).as_nanos();
+        let initial_validity = self.initial_ttl.validity(drift).as_nanos();
+        let nanos = u128::from(self.initial_interval_nanos) * validity / initial_validity.max(1);
         self.current.ttl = ttl;
         self.current.interval = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
     }
@@ -188,7 +219,7 @@ impl Schedule {
     /// Records that the extension that started at `at` has succeeded, and schedules the next. None
     /// is scheduled if the lock now lasts until the end of the maximum hold time.
     pub fn extended(&mut self, at: Time) {
-        let more = self.end.is_none_or(|end| at.after(self.current.ttl.duration()) < end);
+        let more = at.after(self.current.ttl.duration()) < self.end;
         self.next = more.then(|| at.after(self.current.period()));
     }
 
@@ -203,6 +234,52 @@ impl Schedule {
     /// with the default interval, two thirds of that remain for retries.
     pub fn shortened(&mut self, now: Time, left: Duration) {
         self.next = Some(self.next.unwrap_or(Time::NEVER).min(now.after(left / 3)));
+        self.limit_notice(left);
+    }
+}
+
+// The notice that a holder gets before its lock expires.
+impl Schedule {
+    /// Returns the stop time for the TTL that the holder has requested last.
+    pub fn stop_time(&self) -> Duration {
+        stop_time(self.current.ttl.duration())
+    }
+
+    /// Returns how long before the end of the current validity the holder is told to stop.
+    pub fn notice(&self) -> Duration {
+        self.notice.duration()
+    }
+
+    /// Returns `true` if the notice has begun, and no extension has renewed the validity since.
+    pub fn is_expiring(&self) -> bool {
+        self.expiring_at.is_some()
+    }
+
+    /// Returns the start of the notice for a validity that ends at `valid_until`, unless it has been
+    /// reported. A paused schedule has no holder to notify.
+    pub fn notice_at(&self, valid_until: Time) -> Option<Time> {
+        (!self.is_expiring() && !self.is_paused).then(|| valid_until.before(self.notice()))
+    }
+
+    /// Returns `true`, once for each validity, if the notice has begun.
+    pub fn take_due_notice(&mut self, now: Time, valid_until: Time) -> bool {
+        let is_due = self.notice_at(valid_until).is_some_and(|at| at <= now);
+        if is_due {
+            self.expiring_at = Some(valid_until);
+        }
+        is_due
+    }
+
+    /// Plans the notice for the validity that an extension has given. One that shortens the lock
+    /// has had that validity from its start, so the notice may have been given already.
+    pub fn renew_notice(&mut self, valid_until: Time, drift: Drift) {
+        self.notice = ShortTime::new(self.current.notice(drift));
+        self.expiring_at.take_if(|at| *at != valid_until);
+    }
+
+    /// Shortens the notice for a validity that has been cut to `left`, which is no fault.
+    pub fn limit_notice(&mut self, left: Duration) {
+        self.notice = ShortTime::new(self.notice().min(stop_time(left)));
     }
 }
 
@@ -275,9 +352,11 @@ mod tests {
                 ttl,
                 interval: secs(3),
                 allows_for_failover: false,
+                period_max: None,
                 max_hold,
             },
             at(0),
+            Drift::default(),
         )
     }
 
@@ -313,13 +392,14 @@ mod tests {
             ttl: Ttl::round_up(ttl),
             interval,
             allows_for_failover: true,
+            period_max: None,
             max_hold: None,
         }
     }
 
     #[test]
     fn interval_leaves_the_failover_window_out_of_the_latest_ttl() {
-        let mut schedule = Schedule::new(for_failover(secs(65)), at(0));
+        let mut schedule = Schedule::new(for_failover(secs(65)), at(0), Drift::default());
         assert_eq!(schedule.next(), Some(at(20)));
         for (ttl, interval) in [(10, secs(5) / 3), (5, secs(5) / 10), (35, secs(10))] {
             schedule.set_ttl(Ttl::round_up(secs(ttl)), Drift::default());

@@ -5,19 +5,22 @@ mod cache_credit;
 mod cache_pauses;
 pub(crate) mod counter_start;
 pub mod fence;
+pub mod flush;
 pub mod handoff_streak;
 pub mod keep_alive;
 pub mod key_ttls;
 pub mod master;
 pub mod offer;
+mod pace;
 pub mod quarantine;
 pub mod restart;
 mod sharing;
+pub mod stop;
 pub mod tie;
 pub mod watch;
 
 pub(crate) use self::{
-    age::{Age, REMOTE_LIMIT},
+    age::Age,
     cache_credit::CacheCredit,
     cache_pauses::CachePauses,
     fence::{Fence, TokenBlock},
@@ -26,10 +29,12 @@ pub(crate) use self::{
     key_ttls::{KeyTtl, KeyTtls},
     master::MasterReports,
     offer::Offering,
-    quarantine::{ExtendedTtls, QuarantinePolicy},
+    pace::Pace,
+    quarantine::{CONTACT_INTERVAL, ExtendedTtls, QuarantinePolicy},
     restart::{ROLE_VALIDITY, Restarts, STALE_MASTER_WINDOW},
     sharing::{JOIN_WINDOW, Terms, TokenReads},
-    watch::{READ_INTERVAL, Watch, read_interval, write_back_time},
+    stop::{ShortTime, closing_signal_at, stop_time},
+    watch::{READ_INTERVAL, Watch, forced_write_back_time, grace, read_interval, write_back_time},
 };
 
 /// Whole-second durations and timestamps for the tests of the rules.

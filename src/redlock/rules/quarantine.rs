@@ -144,6 +144,10 @@ impl QuarantinePolicy {
     }
 }
 
+/// The interval of the queries to a quarantined server that a caller waits for. A server that stops
+/// when idle would otherwise restart before the end of each quarantine.
+pub(crate) const CONTACT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// One clock tick. It is added in a comparison so that a restart at the same instant as an
 /// extension is treated as happening after the extension.
 const TICK: Duration = Duration::from_nanos(1);

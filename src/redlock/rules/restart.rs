@@ -56,8 +56,6 @@ pub struct Restarts {
     age: Option<Age>,
     /// The age that the latest handshake has reported, whatever the guard.
     reported_age: Option<Age>,
-    /// Whether the latest connection stays on this machine.
-    pub is_local: bool,
 }
 
 impl Restarts {
@@ -198,12 +196,34 @@ impl Restarts {
             return None;
         }
         let marked = identity.marker.as_ref().map(|marker| marker.age);
-        Age::at_startup(identity, marked, self.is_local, now)
+        Age::at_startup(identity, marked, now)
+    }
+
+    /// Returns the restart guard of the node.
+    pub fn guard(&self) -> RestartGuard {
+        self.guard
+    }
+
+    /// Turns off the start-up quarantine, unless the guard is a stricter one.
+    pub fn skip_startup(&mut self) {
+        self.guard = self.guard.without_startup();
     }
 
     /// Returns `true` if the server is subject only to a start-up quarantine.
     pub fn is_starting(&self) -> bool {
         self.age.is_some_and(|age| age.is_at_startup())
+    }
+
+    /// Returns `true` if the time of the server's first write could shorten its quarantine.
+    pub fn awaits_writes(&self) -> bool {
+        self.age.is_some_and(|age| age.awaits_writes())
+    }
+
+    /// Records that the server has accepted writes for the time `writable_for` before `now`.
+    pub fn record_writable(&mut self, now: Time, writable_for: Duration) {
+        if let Some(age) = &mut self.age {
+            age.record_writable(now, writable_for);
+        }
     }
 
     /// Ends the server's start-up quarantine, if it has one.

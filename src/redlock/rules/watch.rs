@@ -7,9 +7,12 @@
 
 use std::time::Duration;
 
-use crate::redlock::{
-    quorum::Quorum,
-    util::{NodeId, NodeSet},
+use crate::{
+    redlock::{
+        quorum::Quorum,
+        util::{NodeId, NodeSet},
+    },
+    types::DEFAULT_TTL,
 };
 
 /// The state of one lock's watch on each node.
@@ -124,6 +127,19 @@ pub fn read_interval(holders: u32) -> Duration {
 /// Returns the time that each of a key's `holders` has to notice a deletion and write back.
 pub fn write_back_time(holders: u32) -> Duration {
     WRITE_BACK_TIME + read_interval(holders) - READ_INTERVAL
+}
+
+/// Returns how long another client leaves a deleted key to its `holders`. Without notifications, they
+/// notice only at their next extension. That is assumed to come as with the default TTL, which bounds
+/// the wait behind a dead holder.
+pub fn grace(holders: u32, has_notifications: bool) -> Duration {
+    let unaware = if has_notifications { Duration::ZERO } else { DEFAULT_TTL / 3 };
+    unaware + write_back_time(holders)
+}
+
+/// Returns how long a stand-in keeps the place of a holder that is forced out.
+pub fn forced_write_back_time(has_notifications: bool) -> Duration {
+    grace(HOLDERS_MAX, has_notifications)
 }
 
 /// The time that a sole holder has to write back. A handoff from another library is that much slower.

@@ -46,6 +46,11 @@ impl Timers {
         }
     }
 
+    /// Returns `true` if `slot` has a deadline.
+    pub fn is_set(&mut self, slot: u32) -> bool {
+        self.slots.at(slot).position.is_some()
+    }
+
     /// Cancels the deadline of `slot`, if it has one.
     #[inline]
     pub fn clear(&mut self, slot: u32) {

@@ -140,6 +140,7 @@ impl Waiting<'_> {
                 self.sessions[node.index()].is_cluster()
                     && !self.requests[id].keys().any(is_forgotten)
             }
+            Vote::NotSent(NodeError::Flushed) | Vote::Failed(NodeError::Flushed) => false,
             Vote::NotSent(_) | Vote::Unknown(_) if !self.sessions[node.index()].is_ready() => false,
             Vote::NotSent(_) | Vote::Failed(_) => true,
             vote => is_timeout(vote) && !is_excused,

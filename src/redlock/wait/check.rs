@@ -175,7 +175,9 @@ impl Waiting<'_> {
         };
         for node in nodes {
             let is_ready = self.sessions[node.index()].is_ready();
-            match self.quarantines.remaining(now, node, request.keys()) {
+            let pause =
+                self.sessions[node.index()].flushes.pause_end(now).map(|end| end.since(now));
+            match self.quarantines.remaining(now, node, request.keys()).max(pause) {
                 _ if granted.contains(node) => {
                     results.set_all(node, Status::Open);
                     results.replies += 1;

@@ -46,6 +46,7 @@ impl Waiting<'_> {
         }
         let is_usable = |node: &NodeId| {
             self.sessions[node.index()].can_queue()
+                && self.sessions[node.index()].flushes.pause_end(now).is_none()
                 && self.quarantines.remaining(now, *node, request.keys()).is_none()
         };
         let usable =

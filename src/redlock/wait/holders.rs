@@ -49,7 +49,9 @@ impl KnownHolders {
     /// Records the `occupants` that `node` has reported for the request's key with the index `key`,
     /// or `None` if it has denied the read.
     pub(super) fn record(&mut self, key: usize, node: NodeId, occupants: Option<&Occupants>) {
-        let known = &mut self.by_key_and_node[key * self.nodes + node.index()];
+        let Some(known) = self.by_key_and_node.get_mut(key * self.nodes + node.index()) else {
+            return;
+        };
         let Some(occupants) = occupants else {
             *known = Holder::Unreadable;
             self.has_changed_hands = true;

@@ -9,6 +9,7 @@ use super::{
     history::RetryHistory,
     presence::{OfferMode, Relay},
     queued::{Queued, needs_tracked_join},
+    sightings::Read,
     timer::Timer,
     waiter::{State, Waiter},
 };
@@ -58,12 +59,21 @@ impl Waiting<'_> {
             waiter.presence.reject(now, node);
             return self.refresh_by(id, now);
         }
-        let holders = &waiter.holders;
-        if is_rejoin
-            && holders.has_seen_vanishing
-            && holders.is_wanted(query.key_index.into(), node)
-        {
-            session.query_occupants(now, Purpose::Holder(query), call.key, overdue);
+        if is_rejoin {
+            let index = query.key_index.into();
+            let due = match session.sends_notifications() {
+                true => None,
+                false => waiter.sightings.due_read(now, index, node),
+            };
+            let holders = &waiter.holders;
+            if due == Some(Read::Holder)
+                || holders.has_seen_vanishing && holders.is_wanted(index, node)
+            {
+                session.query_occupants(now, Purpose::Holder(query), call.key, overdue);
+            }
+            if due == Some(Read::Expiry) {
+                session.query_ttl(now, call.key, false, query, overdue);
+            }
         }
         let can_track =
             ticket.is_some() && session.supports_tracking() && !waiter.distrusts_tracking();
@@ -161,8 +171,8 @@ impl Waiting<'_> {
                 Status::Taken { place, at: now }
             }
             Answer::Notice { notice: Notice::Grant(_), .. } => Status::Open,
-            Answer::Notice { notice: Notice::Vanished { is_released }, .. } => {
-                self.key_vanished(now, node, query, is_released)
+            Answer::Notice { notice: Notice::Vanished(absence), micros } => {
+                self.key_vanished(now, node, query, micros, absence)
             }
             Answer::Notice { .. } => Status::Unknown,
             Answer::NoScript => unreachable!("the engine repeats the call"),
@@ -172,6 +182,11 @@ impl Waiting<'_> {
                 Status::Unknown
             }
         };
+        if let Answer::Notice { micros, .. } = answer
+            && self.waiters.is_queued(id)
+        {
+            self.answer_seen(node, query, micros);
+        }
         let has_quorum = self.record_reply(now, node, query, status);
         let delay = if has_quorum { self.backoff(id) } else { Duration::ZERO };
         let waiter = self.waiters.by_request.at(id.slot());

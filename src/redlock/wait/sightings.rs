@@ -3,8 +3,11 @@
 //! A waiter remembers until when it has seen each key held. Before that time, it *rejoins*: its
 //! join has no effect if the key is absent. A release by this crate leaves a grant or a call in the
 //! queue. Otherwise an absent key was deleted, lost, or released by another library. The waiter gives
-//! the holder [a moment](write_back_time) to write it back. It does not if the lock keeps changing
-//! hands outside the queue, because those clients would then always come first.
+//! the holder a *grace* to write it back. That is [a moment](write_back_time) for any holder, and [as
+//! long as this crate's holders need to notice](grace) if their release would have served the queue.
+//!
+//! There is no grace if the lock keeps changing hands outside the queue, because those clients would
+//! then always come first. Another library's value that returns is a new hold, even if it is the same.
 //!
 //! If the node restarts, the lock is *forgotten*, and the locker's waiters keep away until the
 //! expiry that one of them has seen. The holder may be a script that cannot write back. That wait
@@ -14,16 +17,22 @@ use std::{collections::BTreeMap, time::Duration};
 
 use smallvec::SmallVec;
 
-use super::{Waiters, Waiting, availability::Status, key_set::KeySet};
+use super::{
+    Waiters, Waiting,
+    availability::{Status, is_near},
+    key_set::KeySet,
+};
 use crate::{
     error::NodeError,
     redlock::{
         connection::session::WaitQuery,
-        kind::Sharing,
         request::Request,
-        rules::write_back_time,
+        rules::{grace, write_back_time},
         util::{LeaseId, NodeId, NodeSet, RequestId, names},
-        wire::queue::{Place, State},
+        wire::{
+            occupants::Occupants,
+            queue::{Absence, CALL, Place, SHORT_HOLD, State},
+        },
     },
     types::Time,
 };
@@ -40,8 +49,35 @@ struct Sighting {
     /// Until when an absent key does not show a free lock, because a release would have served this
     /// waiter or an earlier one. It is in the past unless the waiter is queued.
     doubted_until: Time,
-    /// `true` if the holder did not come through the queue.
-    has_bypassed_queue: bool,
+    /// The server's time at its latest answer to a join. The waiter's own clock would hide a pause
+    /// in which that answer lay unread.
+    answered_micros: u64,
+    keeper: Keeper,
+    /// `true` if a rejoin has found the key absent.
+    has_vanished: bool,
+    /// `true` if the key has returned since, with a value that no write-back is known to have.
+    is_taken_anew: bool,
+}
+
+/// Who has a key.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+enum Keeper {
+    #[default]
+    Unknown,
+    /// One holder that came through the queue.
+    Queued,
+    /// One holder that did not. It `is_ours` if the latest read has found a value of this crate, and
+    /// that read `is_current` until the key's expiry changes.
+    Outsider { is_ours: bool, is_current: bool },
+    /// Readers or permits. The list `ends` as it was read at `read_at`, or never if it is unread.
+    List { ends: Time, read_at: Time },
+}
+
+/// What a waiter without notifications must read to know the grace for a key.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Read {
+    Holder,
+    Expiry,
 }
 
 /// The expiry of each forgotten lock, by the hash of its key and the index of the node.
@@ -58,6 +94,30 @@ impl Sightings {
         &mut self.0[index].1
     }
 
+    /// Returns the read that is due for the key with the index `key` on `node`, if that node sends no
+    /// notifications.
+    pub(super) fn due_read(&mut self, now: Time, key: usize, node: NodeId) -> Option<Read> {
+        match self.at(key, node).keeper {
+            Keeper::Outsider { is_current: false, .. } => Some(Read::Holder),
+            Keeper::List { read_at, .. } if now.since(read_at) >= SHORT_HOLD / 2 => {
+                Some(Read::Expiry)
+            }
+            _ => None,
+        }
+    }
+
+    /// Records the `occupants` of the key with the index `key` on `node`, or `None` if that node has
+    /// denied the read.
+    pub(super) fn holder_read(&mut self, key: usize, node: NodeId, occupants: Option<&Occupants>) {
+        let sighting = self.at(key, node);
+        let is_absent = occupants.is_some_and(|it| it.ids.is_empty());
+        if matches!(sighting.keeper, Keeper::Outsider { .. }) && !is_absent {
+            let is_ours = occupants.is_some_and(|it| it.is_signed);
+            sighting.keeper = Keeper::Outsider { is_ours, is_current: true };
+            sighting.is_taken_anew = sighting.has_vanished && !is_ours;
+        }
+    }
+
     /// Records that the waiter is queued for no other keys than `keys`.
     pub(super) fn confine_to(&mut self, keys: &KeySet) {
         for ((key, _), sighting) in &mut self.0 {
@@ -65,6 +125,30 @@ impl Sightings {
                 sighting.doubted_until = Time::default();
             }
         }
+    }
+}
+
+impl Sighting {
+    /// Returns the time that the holders get to write their key back, whose `absence` a node has
+    /// reported at its time `micros`.
+    fn grace(&self, now: Time, micros: u64, absence: Absence, has_notifications: bool) -> Duration {
+        let moment = write_back_time(1);
+        let may_be_released = match absence {
+            Absence::Unexplained => false,
+            // The queue drops a waiter only after it has missed a call.
+            Absence::Deserted => {
+                Duration::from_micros(micros.saturating_sub(self.answered_micros)) >= CALL
+            }
+            Absence::Released => true,
+        };
+        let (holders, ends) = match self.keeper {
+            _ if may_be_released => return moment,
+            Keeper::Unknown | Keeper::Outsider { is_ours: false, .. } => return moment,
+            Keeper::Queued | Keeper::Outsider { .. } => (1, self.expiry),
+            // Each holder paces its reads by the number that it has last seen, which may be any.
+            Keeper::List { ends, .. } => (u32::MAX, ends),
+        };
+        grace(holders, has_notifications).min(ends.since(now)).max(moment)
     }
 }
 
@@ -125,8 +209,9 @@ impl Waiting<'_> {
             return true;
         }
         let sighting = *self.sighting(id, index, node);
-        let has_changed_hands = self.waiter(id).holders.has_changed_hands;
-        now < sighting.doubted_until && !(has_changed_hands && sighting.has_bypassed_queue)
+        let has_changed_hands = self.waiter(id).holders.has_changed_hands || sighting.is_taken_anew;
+        let has_bypassed_queue = matches!(sighting.keeper, Keeper::Outsider { .. });
+        now < sighting.doubted_until && !(has_changed_hands && has_bypassed_queue)
     }
 
     /// Records the `place` that `node` has reported to request `id` for its key `index`.
@@ -139,13 +224,23 @@ impl Waiting<'_> {
         place: Place,
     ) {
         let expiry = place.ttl.map_or_default(|ttl| now.after(ttl));
+        let round_trip = self.waiter(id).history.round_trip;
         let sighting = self.sighting(id, index, node);
-        *sighting = match place.state {
-            State::Held => {
-                Sighting { expiry, doubted_until: expiry, has_bypassed_queue: !place.is_managed }
+        let keeper = match (place.state, sighting.keeper) {
+            (State::Listed, list @ Keeper::List { .. }) => list,
+            (State::Listed, _) => Keeper::List { ends: Time::NEVER, read_at: Time::default() },
+            _ if place.is_managed => Keeper::Queued,
+            (_, Keeper::Outsider { is_ours, is_current }) => {
+                let is_unchanged = is_near(Some(sighting.expiry), Some(expiry), round_trip);
+                Keeper::Outsider { is_ours, is_current: is_current && is_unchanged }
             }
+            _ => Keeper::Outsider { is_ours: false, is_current: false },
+        };
+        let seen = Sighting { keeper, ..*sighting };
+        *sighting = match place.state {
+            State::Held => Sighting { expiry, doubted_until: expiry, ..seen },
             // The place of a waiter for a holder list does not show the list's expiry.
-            State::Listed => Sighting { doubted_until: Time::NEVER, ..*sighting },
+            State::Listed => Sighting { doubted_until: Time::NEVER, ..seen },
             State::Reserved | State::Turn => Sighting::default(),
         };
         match place.state {
@@ -160,6 +255,9 @@ impl Waiting<'_> {
         let index = query.key_index.into();
         let sighting = self.sighting(query.request, index, node);
         sighting.expiry = expiry;
+        if let Keeper::List { .. } = sighting.keeper {
+            sighting.keeper = Keeper::List { ends: expiry, read_at: now };
+        }
         if now < sighting.doubted_until {
             sighting.doubted_until = expiry;
         }
@@ -177,42 +275,42 @@ impl Waiting<'_> {
         }
     }
 
-    /// Records that a rejoin has not found the key of `query` on `node`, and returns the node's
-    /// status.
+    /// Records that `node` has answered the join for `query` at its time `micros`.
+    pub(super) fn answer_seen(&mut self, node: NodeId, query: WaitQuery, micros: u64) {
+        self.sighting(query.request, query.key_index.into(), node).answered_micros = micros;
+    }
+
+    /// Records that a rejoin has not found the key of `query` on `node` at its time `micros`, and
+    /// returns the node's status.
     pub(super) fn key_vanished(
         &mut self,
         now: Time,
         node: NodeId,
         query: WaitQuery,
-        is_released: bool,
+        micros: u64,
+        absence: Absence,
     ) -> Status {
         let id = query.request;
         let index = query.key_index.into();
-        if is_released {
+        if absence == Absence::Released {
             self.clear_forgotten(id, index, node, Time::NEVER);
         }
         self.record_change(id);
         self.waiter(id).holders.has_seen_vanishing = true;
         let request = &self.requests[id];
         let forgotten_until = self.waiters.forgotten.expiry(now, key_at(request, index), node);
-        let grace = self.grace(id);
+        let has_notifications = self.sessions[node.index()].sends_notifications();
         let sighting = self.sighting(id, index, node);
+        let grace = sighting.grace(now, micros, absence, has_notifications);
+        sighting.has_vanished = true;
         sighting.doubted_until = sighting.doubted_until.min(now.after(grace));
         let until = match forgotten_until {
             Some(expiry) => expiry.min(now.after(REJOIN_INTERVAL)),
-            None => sighting.doubted_until.min(now.after(grace / CHECKS_PER_GRACE)),
+            None => sighting.doubted_until.min(now.after((grace / CHECKS_PER_GRACE).min(CALL / 2))),
         };
         // No notification ends this wait, and the other nodes' reports may not prompt a check.
         self.refresh_by(id, until);
         Status::Quarantined { until }
-    }
-
-    /// Returns the time that request `id` gives the holders of a vanished key to write it back.
-    pub(super) fn grace(&self, id: RequestId) -> Duration {
-        let request = &self.requests[id];
-        // The waiter knows how many holders a semaphore has, but not how many readers.
-        let is_permit = request.kind().sharing() == Sharing::Permits;
-        write_back_time(if is_permit { request.spec().max_holders } else { 1 })
     }
 
     /// Records that a server of `node` was restarted or replaced.
@@ -281,7 +379,7 @@ fn key_at(request: &Request, index: usize) -> &[u8] {
 }
 
 /// How often a waiter checks while it gives a holder time. One that missed a write-back would give
-/// no time after a second deletion.
+/// no time after a second deletion. It checks at least twice per [`CALL`], so that it misses none.
 const CHECKS_PER_GRACE: u32 = 4;
 
 /// The interval at which a waiter asks for a forgotten lock, because no notification reports a

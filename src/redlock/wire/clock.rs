@@ -4,6 +4,15 @@ use super::{
     ballot::digits,
     resp::decode::{Reply, ReplyKind},
 };
+use crate::error::ProtocolError;
+
+/// Returns the time in Unix microseconds, or `None` if the server has refused the command.
+pub(crate) fn parse(reply: Reply<'_>) -> Result<Option<u64>, ProtocolError> {
+    match reply.kind() {
+        ReplyKind::Error(_) | ReplyKind::BulkError(_) => Ok(None),
+        _ => parse_micros(reply).map(Some).ok_or(ProtocolError::UnexpectedReply),
+    }
+}
 
 /// Returns the time in Unix microseconds, or `None` for any other reply.
 pub(crate) fn parse_micros(reply: Reply<'_>) -> Option<u64> {

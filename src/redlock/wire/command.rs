@@ -10,6 +10,7 @@ pub use crate::redlock::kind::{ScriptArgs, Verb, stamp::ExtendStep};
 use crate::{
     redlock::kind::{
         LockKind,
+        lost::LOST_MARK,
         script::{SET_ABSENT, Script},
         semaphore::LIMIT_PREFIX,
     },
@@ -82,7 +83,8 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
     let skips_short_path = script_args.lacks_hincrby || checks_key;
     let token = args.token.as_bytes();
     let run = args.run_id.as_bytes();
-    let annotated = (script_args.stores_limit || !args.label.is_empty()).then(|| annotated(args));
+    let is_annotated = script_args.stores_limit || script_args.is_lost || !args.label.is_empty();
+    let annotated = is_annotated.then(|| annotated(args));
     let value = annotated.as_deref().unwrap_or(token);
     let ttl = || number(args.ttl.millis());
     let counter_ttl = || millis(args.counter_ttl);
@@ -128,10 +130,11 @@ pub fn encode(out: &mut impl BufMut, verb: Verb, by: Invocation, args: CommandAr
             run_with(&[value, count().as_bytes(), counter_ttl().as_bytes(), run])
         }
         Script::Extend | Script::ExtendAll | Script::ExtendListed => {
-            with_step(&[token, ttl().as_bytes()], script_args, run_with);
+            with_step(&[token, ttl().as_bytes()], verb, script_args, run_with);
         }
         Script::ExtendPermit => {
-            with_step(&[token, ttl().as_bytes(), number(round).as_bytes()], script_args, run_with);
+            let round = number(round);
+            with_step(&[token, ttl().as_bytes(), round.as_bytes()], verb, script_args, run_with);
         }
         Script::RepairListed => with_stand_ins([value, ttl().as_bytes()], args, run_with),
         Script::ReleaseAny => run_with(&[token]),
@@ -174,15 +177,20 @@ fn with_hold(args: CommandArgs<'_>, mut run: impl FnMut(&[&[u8]])) {
 }
 
 /// Calls `run` with the `leading` arguments of an extension, followed by those of its step.
-fn with_step(leading: &[&[u8]], args: ScriptArgs, mut run: impl FnMut(&[&[u8]])) {
+fn with_step(leading: &[&[u8]], verb: Verb, args: ScriptArgs, mut run: impl FnMut(&[&[u8]])) {
     let mut run_with = |step: &[&[u8]]| {
-        run(&leading.iter().chain(step).copied().collect::<SmallVec<&[u8], 5>>());
+        run(&leading.iter().chain(step).copied().collect::<SmallVec<&[u8], 6>>());
     };
+    let len = 2 + usize::from(verb == Verb::Adopt);
     match (args.source, args.step) {
         (Some(source), _) => run_with(&[b"copy", source.as_bytes()]),
         (None, ExtendStep::Raise) => run_with(&[]),
-        (None, ExtendStep::Prepare(stamp)) => run_with(&[b"prepare", number(stamp).as_bytes()]),
-        (None, ExtendStep::Commit(stamp)) => run_with(&[b"commit", number(stamp).as_bytes()]),
+        (None, ExtendStep::Prepare(stamp)) => {
+            run_with(&[b"prepare", number(stamp).as_bytes(), b"adopts"][..len])
+        }
+        (None, ExtendStep::Commit(stamp)) => {
+            run_with(&[b"commit", number(stamp).as_bytes(), b"adopts"][..len])
+        }
     }
 }
 
@@ -274,13 +282,17 @@ pub(super) const KEY_OFFSET: usize = BEFORE_DIGEST.len() + 40 + BEFORE_KEY.len()
 const BEFORE_DIGEST: &[u8] = b"*5\r\n$7\r\nEVALSHA\r\n$40\r\n";
 const BEFORE_KEY: &[u8] = b"\r\n$1\r\n1\r\n";
 
-/// Returns the value that identifies a holder: the lock token, then a space and the label if there
-/// is one, then ` limit N` if the entry records the number of permits.
+/// Returns the value that identifies a holder: the lock token, the mark of a lost guard if any, a
+/// space and the label if there is one, and ` limit N` if the entry records the number of permits.
 ///
 /// The extend and release scripts compare only the lock token, so a client with another label can
 /// extend and release the lock.
 fn annotated(args: CommandArgs<'_>) -> SmallVec<u8, VALUE_LEN_MAX> {
-    let mut value = labelled(args.token, args.label);
+    let mut value = SmallVec::from(args.token.as_bytes());
+    if args.script_args.is_lost {
+        value.extend_from_slice_copy(LOST_MARK.as_bytes());
+    }
+    push_label(&mut value, args.label);
     if args.script_args.stores_limit {
         value.extend_from_slice_copy(LIMIT_PREFIX.as_bytes());
         value.extend_from_slice_copy(number(args.script_args.max_holders).as_bytes());
@@ -290,11 +302,15 @@ fn annotated(args: CommandArgs<'_>) -> SmallVec<u8, VALUE_LEN_MAX> {
 
 fn labelled(token: &Token, label: &str) -> SmallVec<u8, VALUE_LEN_MAX> {
     let mut value = SmallVec::from(token.as_bytes());
+    push_label(&mut value, label);
+    value
+}
+
+fn push_label(value: &mut SmallVec<u8, VALUE_LEN_MAX>, label: &str) {
     if !label.is_empty() {
         value.push(b' ');
         value.extend_from_slice_copy(label.as_bytes());
     }
-    value
 }
 
 /// Formats a duration as milliseconds, rounded up.
@@ -306,7 +322,7 @@ fn number(number: impl TryInto<u64>) -> Decimal {
     Decimal::new(number.try_into().unwrap_or(u64::MAX))
 }
 
-/// The size of the stack buffer for a lock key's value, which fits a lock token, the longest label
+/// The size of the stack buffer for a lock key's value, which fits a lock token, any default label
 /// and a number of permits.
 const VALUE_LEN_MAX: usize = 128;
 
@@ -484,6 +500,7 @@ mod tests {
             script_args: ScriptArgs {
                 max_holders: 100,
                 stores_limit: false,
+                is_lost: false,
                 waited: Duration::from_millis(5),
                 round: 2,
                 fencing_block_len: 1,

@@ -73,6 +73,11 @@ pub fn parse_pttl(reply: Reply<'_>) -> Result<RemainingTtl, ProtocolError> {
     }
 }
 
+/// Returns `true` if the invalidation `push` reports a flush. It then has a null for its keys.
+pub fn is_flush(push: Reply<'_>) -> bool {
+    push.children().nth(1).is_some_and(|keys| keys.kind() == ReplyKind::Null)
+}
+
 /// Parses a push message as an invalidation.
 ///
 /// Returns `Some(Some(key))` if one key has changed, `Some(None)` if the push does not name exactly

@@ -4,14 +4,18 @@ use bytes::BufMut;
 use smallvec::SmallVec;
 
 use super::{
-    queries::{key_list::HolderList, queue_query},
+    queries::{key_list::HolderList, key_query::is_quorlock_token, queue_query},
     resp::{
         decode::{Reply, ReplyKind},
         encode::command,
     },
     server_error::ServerError,
 };
-use crate::{error::ProtocolError, redlock::kind::Sharing, types::KeyState};
+use crate::{
+    error::ProtocolError,
+    redlock::kind::Sharing,
+    types::{KeyState, Token},
+};
 
 /// The clients in a lock's key on one node.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -22,6 +26,9 @@ pub struct Occupants {
     /// `true` if the key lists permits that may all be withdrawn, even if a quorum lists them.
     pub is_tentative: bool,
     pub reservation: Reservation,
+    /// `true` if the key is an exclusive lock whose token has a label or mark. Other libraries can
+    /// store a bare token too.
+    pub is_signed: bool,
 }
 
 /// Whether a key shows that a waiter is next.
@@ -52,13 +59,19 @@ impl RivalId {
 
 /// Appends the query. It reads enough for the longest holder list, but not all of a foreign value.
 pub fn encode(out: &mut impl BufMut, key: &[u8]) {
-    command(out, &[b"GETRANGE", key, b"0", b"32767"]);
+    command(out, &[b"GETRANGE", key, b"0", b"65535"]);
 }
 
 /// Parses the reply to [`encode`] for the key of a wait queue.
 pub fn parse_queue(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     let reservation = if has_waiter(reply)? { Reservation::Queued } else { Reservation::Absent };
-    Ok(Occupants { sharing: Sharing::None, ids: SmallVec::new(), is_tentative: false, reservation })
+    Ok(Occupants {
+        sharing: Sharing::None,
+        ids: SmallVec::new(),
+        is_tentative: false,
+        reservation,
+        is_signed: false,
+    })
 }
 
 /// Returns `true` if the reply to [`encode`] for the key of a wait queue lists a waiter.
@@ -81,6 +94,14 @@ fn value_of(reply: Reply<'_>) -> Result<&[u8], ProtocolError> {
     }
 }
 
+/// Does the same as [`parse`], but returns `None` if the user may not read the key.
+pub fn parse_unless_denied(reply: Reply<'_>) -> Result<Option<Occupants>, ProtocolError> {
+    match reply.kind() {
+        ReplyKind::Error(text) if text.starts_with(b"NOPERM") => Ok(None),
+        _ => parse(reply).map(Some),
+    }
+}
+
 /// Parses the reply to [`encode`] for the key of a lock.
 pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     let value = value_of(reply)?;
@@ -92,7 +113,15 @@ pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
         Some(KeyState::Permits { holders, .. }) => (Sharing::Permits, holders),
         _ => {
             let ids = value.first().map(|_| RivalId::of(value)).into_iter().collect();
-            return Ok(Occupants { sharing: Sharing::None, ids, is_tentative: false, reservation });
+            let is_signed =
+                value.get(Token::LEN) == Some(&b' ') && is_quorlock_token(&value[..Token::LEN]);
+            return Ok(Occupants {
+                sharing: Sharing::None,
+                ids,
+                is_tentative: false,
+                reservation,
+                is_signed,
+            });
         }
     };
     let ids = holders.iter().map(|holder| RivalId::of(holder.token.as_bytes()));
@@ -103,5 +132,5 @@ pub fn parse(reply: Reply<'_>) -> Result<Occupants, ProtocolError> {
     let is_full = u32::try_from(holders.len()).unwrap_or(u32::MAX) >= limit;
     let is_tentative =
         sharing == Sharing::Permits && !is_full && !value.starts_with(b"permits:1\np 0 ");
-    Ok(Occupants { sharing, ids: ids.collect(), is_tentative, reservation })
+    Ok(Occupants { sharing, ids: ids.collect(), is_tentative, reservation, is_signed: false })
 }

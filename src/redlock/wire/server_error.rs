@@ -257,9 +257,7 @@ pub fn sanitize(text: &[u8]) -> Arc<str> {
     const LEN_MAX: usize = 200;
     let cut = &text[..text.len().min(LEN_MAX)];
     let ellipsis = if cut.len() < text.len() { "…" } else { "" };
-    // `escape_ascii` also escapes quotes, which only makes a message harder to read.
-    let shown = cut.escape_ascii().to_string().replace("\\'", "'").replace("\\\"", "\"");
-    format!("{shown}{ellipsis}").into()
+    format!("{}{ellipsis}", crate::text::printable(cut)).into()
 }
 
 /// Number of bytes at the start of an error that are searched for a quoted command name. This

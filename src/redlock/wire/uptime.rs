@@ -83,6 +83,10 @@ pub(crate) fn has_record(reply: Reply<'_>) -> Result<bool, ProtocolError> {
     Ok(matches!(parse_pttl(reply)?, RemainingTtl::ExpiresIn(_)))
 }
 
+/// The age up to which a server can have a start-up quarantine. It keeps a long TTL from blocking a
+/// new server for long.
+pub(crate) const YOUTH: Duration = Duration::from_secs(30);
+
 /// The lifetime of the record. It covers the interval of a monthly job.
 pub(crate) const RECORD_TTL: Duration = Duration::from_hours(40 * 24);
 

@@ -13,12 +13,12 @@ use std::{io, time::Duration};
 
 use super::finding::{Finding, FindingKind as Kind, Severity, finding};
 use crate::{
-    config::{Config, RestartGuard},
+    config::{Config, KeepAlive, RestartGuard},
     driver::sentinels::Census,
     error::{NodeError, ProtocolError},
     lock_request::tolerated_outage,
     redlock::{
-        rules::FAILOVER_TTL_MIN,
+        rules::{FAILOVER_TTL_MIN, stop_time},
         wire::{
             acl::{
                 FAST_HANDOFF, FEATURES, Feature, LACKS, LOCKS, Permission, SCRIPTS, SLOT_MIGRATION,
@@ -249,7 +249,9 @@ fn short_ttl(config: &Config) -> Option<Finding> {
     if !config.has_failover_window() || config.ttl >= FAILOVER_TTL_MIN {
         return None;
     }
-    let means = match tolerated_outage(config.ttl, Duration::ZERO, config) {
+    let tolerated =
+        tolerated_outage(config.ttl, KeepAlive::default(), stop_time(config.ttl), config);
+    let means = match tolerated {
         Duration::ZERO => "Any failover can end the held locks, even with keep-alive.".into(),
         pause => {
             format!("A failover that pauses writes for over {pause:.1?} can end the held locks.")

@@ -123,7 +123,7 @@ impl EventLoop {
             // A request without a deadline makes a single attempt and never joins a local queue.
             Message::Acquire { spec, .. } => spec.deadline.is_some() || spec.is_cached(),
             // The release of a multi-resource lock must not overtake a queued `ReleaseOne`.
-            Message::Release { kind, .. } => !kind.has_many_keys(),
+            Message::Release(release) => !release.kind.has_many_keys(),
             _ => false,
         };
         if !is_candidate {

@@ -29,7 +29,7 @@ struct RuntimeTask {
 pub(crate) fn spawn(event_loop: &Arc<EventLoop>, runtime: &Handle) {
     let event_loop = Arc::downgrade(event_loop);
     let runtime = runtime.clone();
-    // Registering can wait for a panic hook, which may in turn wait for the caller or the loop.
+    // Registering can run the panic hook, which may wait for the caller or the loop.
     let thread = thread::Builder::new().name("quorlock-tokio".into());
     drop(thread.spawn(move || {
         if register(&event_loop, &runtime).is_some() {

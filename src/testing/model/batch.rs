@@ -17,7 +17,8 @@ pub fn members(keys: &[&[u8]], args: &[&[u8]]) -> Vec<Command> {
         let by_source = false;
         match ttls.get(index) {
             Some(ttl) => {
-                Command::Extend { claim, ttl_ms: number(ttl), step: ExtendStep::Raise, by_source }
+                let step = ExtendStep::Raise;
+                Command::Extend { claim, ttl_ms: number(ttl), step, adopts: false, by_source }
             }
             None => Command::Release { claim, stay_ms: None, serves: true, by_source },
         }

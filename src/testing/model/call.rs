@@ -3,6 +3,8 @@
 //! Most methods mirror the file of the same name in `lua/`. The scripts for an exclusive lock on
 //! one resource are in [`scripts`](super::scripts).
 
+use std::time::Duration;
+
 use super::{
     bulk,
     command::{ID_LEN, KeyAndToken},
@@ -35,6 +37,10 @@ pub struct Call {
     /// The token of the reader's entry that the caller shares.
     pub source: Option<String>,
     pub step: ExtendStep,
+    /// Whether an extension is an adoption.
+    pub adopts: bool,
+    /// Whether a repair has the mark of a lost guard.
+    pub is_lost: bool,
     /// Whether a release is part of `serve.lua`, which also serves the wait queues.
     pub serves: bool,
     /// Whether the script was sent with `EVAL` instead of `EVALSHA`.
@@ -106,7 +112,9 @@ impl Call {
     }
 
     fn extend_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let lost = self.keys.iter().find(|key| !self.holds(now, server, key));
+        let is_refused =
+            |key: &&Vec<u8>| !self.holds(now, server, key) || self.adopts_lost(server, key);
+        let lost = self.keys.iter().find(is_refused);
         if let Some(key) = lost {
             return number(if server.live(now, key).is_some() { -3 } else { -2 });
         }
@@ -121,19 +129,27 @@ impl Call {
     }
 
     fn repair_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
-        let absent: Vec<_> = self.keys.iter().filter(|key| !self.holds(now, server, key)).collect();
-        if !absent.iter().all(|key| server.is_vacant(now, key)) {
-            return number(-4);
-        }
-        for name in &self.counters {
+        let is_taken = |key: &Vec<u8>| !self.holds(now, server, key) && !server.is_vacant(now, key);
+        let is_refused = self.keys.iter().any(is_taken);
+        for name in self.counters.iter().filter(|_| !is_refused) {
             let mut counter = server.counter(name);
             if let Err(error) = counter.raise(signed(self.rest[1])) {
                 return self.reply(error);
             }
             server.counters.insert(name.clone(), counter);
         }
-        absent.iter().for_each(|key| server.hold(now, key, self.token.as_bytes(), self.rest[0]));
-        number(4)
+        let halfway = now.after(Duration::from_millis(self.rest[0]) / 2);
+        for key in &self.keys {
+            let is_ending = server.live(now, key).is_some_and(|(_, until)| *until < halfway);
+            let is_renewed = is_refused && is_ending && self.holds(now, server, key);
+            if is_renewed || server.is_vacant(now, key) {
+                server.hold(now, key, self.token.as_bytes(), self.rest[0]);
+            }
+            if self.is_lost && self.holds(now, server, key) {
+                server.mark_lost(&self.holder(key));
+            }
+        }
+        number(if is_refused { -4 } else { 4 })
     }
 
     fn release_all(&self, now: Time, server: &mut Server) -> Vec<u8> {
@@ -206,7 +222,8 @@ impl Call {
 
     fn extend_permit(&self, now: Time, server: &mut Server) -> Vec<u8> {
         let mut list = self.list(now, server);
-        let Some(own) = list.own.take().filter(|own| own.kind == 'p') else {
+        let is_refused = self.adopts_lost(server, &self.keys[0]);
+        let Some(own) = list.own.take().filter(|own| own.kind == 'p' && !is_refused) else {
             return self.reply(Answer::Gone);
         };
         let limit = own.limit();
@@ -248,8 +265,13 @@ impl Call {
             self.list(now, server)
         } else if server.is_vacant(now, key) {
             List::default()
+        } else if self.holds(now, server, key) {
+            if self.is_lost {
+                server.mark_lost(&self.holder(key));
+            }
+            return number(4);
         } else {
-            return number(if self.holds(now, server, key) { 4 } else { -4 });
+            return number(-4);
         };
         if list.own.as_ref().is_none_or(|own| own.kind != kind) {
             if let (0, &[_, _, others, ttl]) = (list.holders(), &self.rest[..]) {
@@ -262,6 +284,16 @@ impl Call {
             }
             list.add(now, kind, self.rest[0], &self.entry_tail(millis(now)));
             server.write(key, list.written(heading));
+            server.lost.remove(&self.holder(key));
+            if self.is_lost {
+                server.mark_lost(&self.holder(key));
+            }
+        } else if self.is_lost
+            && server.mark_lost(&self.holder(key))
+            && let Some(own) = list.own.take()
+        {
+            list.add(now, kind, own.ends - millis(now), &own.rest);
+            server.write(key, list.written(heading));
         }
         number(4)
     }
@@ -271,6 +303,9 @@ impl Call {
         let Some((value, until)) = server.live(now, key).cloned() else {
             return number(-2);
         };
+        if self.adopts_lost(server, key) {
+            return number(-3);
+        }
         let mut list = self.list(now, server);
         let source = list.others().iter().rfind(|line| Some(&line.token) == self.source.as_ref());
         let (heading, kind, rest) = match list.own.as_ref().or(source) {
@@ -282,6 +317,11 @@ impl Call {
             }
             _ => return number(-3),
         };
+        if let (None, Some(source)) = (&list.own, source)
+            && server.lost.contains(&KeyAndToken::new(key, source.token.as_bytes()))
+        {
+            server.mark_lost(&self.holder(key));
+        }
         let ends = match &list.own {
             Some(own) => own.ends,
             None if value == self.token.as_bytes() => millis(until),
@@ -393,7 +433,12 @@ impl Call {
 
     /// Returns `true` if `key` has the exact value that this call's client acquired it with.
     fn is_unchanged(&self, now: Time, server: &Server, key: &[u8]) -> bool {
-        self.holds(now, server, key) && !server.stamps.contains_key(&self.holder(key))
+        self.holds(now, server, key) && !server.is_annotated(&self.holder(key))
+    }
+
+    /// Returns `true` if this call is an adoption, and its token has the mark of a lost guard.
+    fn adopts_lost(&self, server: &Server, key: &[u8]) -> bool {
+        self.adopts && server.lost.contains(&self.holder(key))
     }
 
     /// Returns `true` if the lock's key is absent or stores a holder list whose first line is

@@ -4,10 +4,10 @@ use std::ops::Deref;
 
 use smallvec::SmallVec;
 
-use super::{batch, call::Call, queue::QueueCall, tracking::Track};
+use super::{batch, call::Call, flush_marker::MarkerCommand, queue::QueueCall, tracking::Track};
 use crate::{
     redlock::{
-        kind::{script::Script, semaphore::split_limit, stamp::ExtendStep},
+        kind::{lost::LOST_MARK, script::Script, semaphore::split_limit, stamp::ExtendStep},
         wire::snapshot::EMPTY_QUEUE,
     },
     types::Token,
@@ -35,6 +35,7 @@ pub enum Command {
         claim: KeyAndToken,
         ttl_ms: u64,
         step: ExtendStep,
+        adopts: bool,
         by_source: bool,
     },
     Hello,
@@ -64,6 +65,8 @@ pub enum Command {
         claim: KeyAndToken,
         ttl_ms: u64,
         fence: Option<(Vec<u8>, u64)>,
+        /// Whether the value has the mark of a lost guard.
+        is_lost: bool,
         by_source: bool,
     },
     /// A script call whose only purpose is to test whether the server lets this client run scripts.
@@ -76,6 +79,12 @@ pub enum Command {
     /// `GET`, or a `GETRANGE` that covers a whole lock.
     Read {
         key: Vec<u8>,
+    },
+    FlushMarker(MarkerCommand),
+    /// The `SET` without `NX` that writes or renews a record.
+    Record {
+        key: Vec<u8>,
+        ttl_ms: u64,
     },
     Select,
     Set {
@@ -132,6 +141,9 @@ impl Command {
     /// Parses a command, or returns `None` if the model does not know it. May panic if a known
     /// command has malformed arguments.
     pub fn try_parse(args: &[&[u8]]) -> Option<Self> {
+        if let Some(command) = MarkerCommand::try_parse(args) {
+            return Some(Self::FlushMarker(command));
+        }
         Some(match *args {
             [b"AUTH", _] | [b"AUTH", _, _] => Self::Auth,
             [b"HELLO", b"3", ..] => Self::Hello,
@@ -147,7 +159,7 @@ impl Command {
             [b"DELEX", key, b"IFEQ", value] | [b"DELIFEQ", key, value] => {
                 Self::DeleteIf(KeyAndToken::new(key, value))
             }
-            [b"GET", key] | [b"GETRANGE", key, b"0", b"32767"] => Self::Read { key: key.into() },
+            [b"GET", key] | [b"GETRANGE", key, b"0", b"65535"] => Self::Read { key: key.into() },
             [b"PEXPIRE", _, b"1"] | [b"DEL", _] => Self::PermissionProbe,
             // Permission probes, whose values the client ignores.
             [b"EXISTS" | b"GETRANGE" | b"HINCRBY" | b"HSET", ..] => Self::PermissionProbe,
@@ -164,6 +176,9 @@ impl Command {
             [b"SET", key, token, b"NX", b"PX", millis] => {
                 Self::Set { claim: KeyAndToken::new(key, token), ttl_ms: number(millis) }
             }
+            [b"SET", key, b"1", b"PX", millis] => {
+                Self::Record { key: key.into(), ttl_ms: number(millis) }
+            }
             // A probe script takes no arguments and at most two keys.
             [b"EVAL" | b"EVALSHA", _, b"0"]
             | [b"EVAL" | b"EVALSHA", _, b"1", _]
@@ -173,6 +188,15 @@ impl Command {
             }
             _ => return None,
         })
+    }
+
+    /// Returns `true` for a repair with the mark of a lost guard.
+    #[cfg(feature = "internals")]
+    pub fn is_marking(&self) -> bool {
+        matches!(
+            self,
+            Self::Repair { is_lost: true, .. } | Self::ScriptCall(Call { is_lost: true, .. })
+        )
     }
 
     /// Parses a call of `serve.lua` with `count` keys.
@@ -221,7 +245,11 @@ impl Command {
         // The last argument of a fenced acquire or confirmation is the server's run ID, which the
         // model takes from `Server::run` instead.
         let has_run_id = is_fenced && !matches!(script, Script::Align | Script::Repair);
-        let (numbers, step, source) = split_step(&rest[1..rest.len() - usize::from(has_run_id)]);
+        let adopts = rest.ends_with(&[b"adopts"]);
+        let is_lost =
+            rest[0].get(Token::LEN..).is_some_and(|it| it.starts_with(LOST_MARK.as_bytes()));
+        let end = rest.len() - usize::from(has_run_id || adopts);
+        let (numbers, step, source) = split_step(&rest[1..end]);
         if !is_one_lock {
             let owned = |keys: &[&[u8]]| keys.iter().map(|key| key.to_vec()).collect();
             return Self::ScriptCall(Call {
@@ -233,6 +261,8 @@ impl Command {
                 rest: numbers,
                 source,
                 step,
+                adopts,
+                is_lost,
                 serves: false,
                 by_source,
             });
@@ -247,15 +277,17 @@ impl Command {
             (Script::Confirm, Some(counter), &[count, _]) => {
                 Self::Confirm { claim, counter, count, by_source }
             }
-            (Script::Extend, None, &[ttl_ms]) => Self::Extend { claim, ttl_ms, step, by_source },
+            (Script::Extend, None, &[ttl_ms]) => {
+                Self::Extend { claim, ttl_ms, step, adopts, by_source }
+            }
             (Script::Release, None, stay_ms @ ([] | [_])) => {
                 Self::Release { claim, stay_ms: stay_ms.first().copied(), serves: false, by_source }
             }
             (Script::Repair, None, &[ttl_ms]) => {
-                Self::Repair { claim, ttl_ms, fence: None, by_source }
+                Self::Repair { claim, ttl_ms, fence: None, is_lost, by_source }
             }
             (Script::Repair, Some(counter), &[ttl_ms, count, _]) => {
-                Self::Repair { claim, ttl_ms, fence: Some((counter, count)), by_source }
+                Self::Repair { claim, ttl_ms, fence: Some((counter, count)), is_lost, by_source }
             }
             _ => panic!("{script:?} with {} numbers", numbers.len()),
         }

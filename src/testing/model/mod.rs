@@ -8,7 +8,9 @@
 pub mod batch;
 pub mod call;
 pub mod command;
+pub mod flush_marker;
 pub mod list;
+mod lost;
 pub mod pubsub;
 pub mod queue;
 pub mod scripts;

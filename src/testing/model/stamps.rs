@@ -61,15 +61,25 @@ impl Server {
         self.stamps.remove(holder);
     }
 
-    /// Drops the stamps of the holders that have expired or were deleted.
+    /// Drops the stamps and marks of the holders that have expired or were deleted.
     pub(super) fn prune_stamps(&mut self, now: Time) {
         let mut stamps = std::mem::take(&mut self.stamps);
-        stamps.retain(|KeyAndToken { key, token }, _| {
-            self.live(now, key).is_some_and(|(value, until)| {
-                let list = List::read(now, (value, *until), &String::from_utf8_lossy(token));
-                value == token || list.own.is_some()
-            })
-        });
+        stamps.retain(|holder, _| self.has_holder(now, holder));
         self.stamps = stamps;
+        let mut lost = std::mem::take(&mut self.lost);
+        lost.retain(|holder| self.has_holder(now, holder));
+        self.lost = lost;
+    }
+
+    fn has_holder(&self, now: Time, KeyAndToken { key, token }: &KeyAndToken) -> bool {
+        self.live(now, key).is_some_and(|(value, until)| {
+            let list = List::read(now, (value, *until), &String::from_utf8_lossy(token));
+            value == token || list.own.is_some()
+        })
+    }
+
+    /// Returns `true` if the value of `holder` has a stamp or mark, and so is not the one acquired.
+    pub(super) fn is_annotated(&self, holder: &KeyAndToken) -> bool {
+        self.stamps.contains_key(holder) || self.lost.contains(holder)
     }
 }

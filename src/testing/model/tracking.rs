@@ -43,6 +43,11 @@ impl Tracking {
         b"+OK\r\n"
     }
 
+    #[cfg(feature = "internals")]
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
     /// Returns `true` if the keys of the next command are tracked. Call this once before each
     /// command, because it consumes a pending `CLIENT CACHING YES`.
     pub fn tracks_next_command(&mut self) -> bool {

@@ -24,7 +24,7 @@ use std::{
 pub use self::plan::{Accept, Plan};
 #[cfg(feature = "internals")]
 pub use self::plan::{Chaos, Cut, Flow};
-use super::lock;
+use super::{NO_WAIT, lock};
 
 /// A TCP proxy in front of one node that injects network faults.
 ///
@@ -84,8 +84,8 @@ struct Connection {
 impl Proxy {
     /// Starts a proxy for the node at `upstream`. No fault is active initially.
     ///
-    /// The URL must have the form `redis://ip:port` or `rediss://ip:port`. TLS traffic is forwarded
-    /// without being decrypted.
+    /// The URL must have the form `redis://ip:port` or `rediss://ip:port`. Its parameters are
+    /// ignored. TLS traffic is forwarded without being decrypted.
     ///
     /// # Errors
     ///
@@ -94,6 +94,7 @@ impl Proxy {
     pub fn start(upstream: impl AsRef<str>) -> io::Result<Self> {
         let (scheme, upstream) =
             upstream.as_ref().split_once("://").ok_or(io::ErrorKind::InvalidInput)?;
+        let upstream = upstream.split_once('?').map_or(upstream, |(address, _)| address);
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let shared = Arc::new(Shared {
             scheme: scheme.into(),
@@ -114,8 +115,11 @@ impl Proxy {
     }
 
     /// Returns the URL that lockers should use instead of the node's own.
+    ///
+    /// It has the parameter `startup_quarantine=false`, which skips the
+    /// [wait for a new server](crate::RestartGuard::AfterStart). Append other parameters with `&`.
     pub fn url(&self) -> String {
-        format!("{}://{}", self.shared.scheme, self.shared.address)
+        format!("{}://{}?{NO_WAIT}", self.shared.scheme, self.shared.address)
     }
 
     /// Injects `fault` into existing and new connections, replacing any previous fault.

@@ -152,48 +152,24 @@ mod passing {
 }
 
 pub(super) mod election {
-    thread_local! {
-        /// Receives the lines that the recipe prints as errors on this thread.
-        static REPORTS: std::cell::OnceCell<std::sync::mpsc::Sender<String>> = const { std::cell::OnceCell::new() };
-    }
-
-    macro_rules! eprintln {
-        ($text:literal) => {
-            REPORTS.with(|reports| drop(reports.get().map(|it| it.send(format!($text)))))
-        };
-    }
-
-    use quorlock::{AcquireError, FencingToken, Locker};
+    use quorlock::{Locker, Term};
 
     async fn lead(locker: Locker) -> Result<(), Box<dyn std::error::Error>> {
         let leader = locker.lock("scheduler").campaign()?;
-        loop {
-            let term = match leader.elected_async().await {
-                Ok(term) => term,
-                Err(error @ AcquireError::Closed) => return Err(error.into()),
-                Err(error) => {
-                    eprintln!("cannot campaign: {error}"); // The candidate retries after a second.
-                    continue;
-                }
-            };
-            match term.lost_signal().run(schedule(term.fencing_token())).await {
-                Ok(()) => return Ok(()), // Dropping `leader` resigns.
-                Err(reason) => eprintln!("lost leadership: {reason}"),
-            }
-        }
+        leader.run(schedule).await?;
+        Ok(())
     }
 
-    async fn schedule(token: FencingToken) {
-        println!("leading with token {token}");
+    async fn schedule(term: Term) {
+        println!("leading with token {}", term.fencing_token());
     }
 
     pub(super) fn run(connect: super::Connect<'_>) {
-        test_support::block_on(lead(connect())).expect("success");
+        run_on(connect()).expect("success");
     }
 
-    /// Runs the recipe and sends its error messages to `reports`. Returns the error that ends it.
-    pub(in super::super) fn run_reporting(locker: Locker, reports: std::sync::mpsc::Sender<String>) -> Result<(), String> {
-        REPORTS.with(|cell| cell.set(reports)).expect("one run on each thread");
+    /// Runs the recipe, and returns the error that ends it.
+    pub(in super::super) fn run_on(locker: Locker) -> Result<(), String> {
         test_support::block_on(lead(locker)).map_err(|error| error.to_string())
     }
 }

@@ -6,6 +6,7 @@ mod configurations;
 mod copies;
 mod drill;
 mod election;
+mod failures;
 mod permits;
 
 use std::sync::Arc;
@@ -77,7 +78,7 @@ fn every_crontab_has_the_same_line() {
 fn run_during_quarantine(recipe: fn(copies::Connect<'_>)) {
     let servers = servers(1);
     let builder = unhurried().nodes(servers.tcp_urls());
-    let builder = builder.restart_guard(RestartGuard::Always).ttl_max(secs(4));
+    let builder = builder.restart_guard(RestartGuard::Always).ttl(secs(4)).ttl_max(secs(4));
     recipe(&|| builder.clone().connect().expect("a locker"));
 }
 

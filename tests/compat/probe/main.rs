@@ -23,7 +23,7 @@ mod signatures;
 
 use std::{env, error::Error, io, time::Duration};
 
-use quorlock::{AcquireError, Builder, Fencing, LockGuard, Locker, ShardedLocker};
+use quorlock::{AcquireError, Builder, Fencing, LockGuard, Locker, RestartGuard, ShardedLocker};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -77,6 +77,7 @@ fn main() -> Result<()> {
 fn configure(args: &[String]) -> (Builder, &[String]) {
     let builder = Builder::new()
         .key_prefix("locks/")
+        .restart_guard(RestartGuard::AfterChange)
         .ttl(TTL)
         .node_timeout(NODE_TIMEOUT)
         .connect_timeout(NODE_TIMEOUT)

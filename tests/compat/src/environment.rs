@@ -14,18 +14,23 @@ fn exported_variables_are_preserved() {
 /// Describes the variables that `run` passes to its command.
 fn exported(build: Build) -> Facts {
     let server = Server::start().unwrap();
-    let cli = Cli::with_nodes(build, &[server.tcp_url()]);
     let itself = build.path("quorlock");
     let nested = ["outer", "--", itself.to_str().unwrap(), "run", "inner"];
-    let cases: [(&str, &[&str]); 5] = [
+    let cases: [(&str, &[&str]); 6] = [
         ("plain", &["job"]),
         ("fenced", &["--fencing", "job"]),
         ("limited", &["--max-hold", "1h", "job"]),
         ("multi", &["-r", "a", "-r", "b"]),
         ("nested", &nested),
+        ("password", &["job"]),
     ];
     let mut facts = Facts::new();
     for (case, args) in cases {
+        let mut cli = Cli::with_nodes(build, &[server.tcp_url()]);
+        if case == "password" {
+            // The default user accepts any password.
+            cli = cli.env("QUORLOCK_USER", "default").env("QUORLOCK_PASSWORD", "any");
+        }
         let output = cli.stdout(&[&["run"], args, &["--", "env", "-0"]].concat());
         for variable in output.split('\0').filter(|it| it.starts_with("QUORLOCK_")) {
             let (name, value) = variable.split_once('=').unwrap();
@@ -115,7 +120,7 @@ fn every_released_variable_is_covered() {
     let settings = crate::fixtures::config::settings();
     covered.extend(settings.keys().map(|key| crate::config::variable(key)));
     covered.extend(exported(Build::Release).iter().flat_map(|fact| names(fact)));
-    let used = names_below(&Build::Release.path("source/src/bin"));
+    let used = names_below(&Build::Release.path("source/src/cli"));
     assert!(used.contains("QUORLOCK_NODES"), "cannot find the variables of the release");
     let missing: Vec<_> = used.difference(&covered).collect();
     assert!(missing.is_empty(), "no test covers {missing:?} of the release");

@@ -34,7 +34,12 @@ fn dropping_an_inherited_locker_closes_only_its_own_descriptors() -> Result<(), 
         sockets() == before
     };
     assert!(holds_in_child(closes_its_sockets), "the child keeps the parent's connection open");
-    local.expect("the parent's locker").lock("r").try_acquire()?.release()?;
+    local
+        .expect("the parent's locker")
+        .lock("r")
+        .ttl(Duration::from_secs(60))
+        .try_acquire()?
+        .release()?;
     Ok(())
 }
 

@@ -1,5 +1,5 @@
-//! A locker is closed in a forked child: it sends nothing and dropping its guards does nothing. A
-//! new locker in the child generates different tokens.
+//! A locker is closed in a forked child: it sends nothing, its guards are invalid, and dropping
+//! them does nothing. A new locker in the child generates different tokens.
 
 use std::{
     error::Error,
@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use quorlock::{AcquireError, Builder, LocalLocker, testing::Servers};
+use quorlock::{AcquireError, Builder, LostReason, testing::Servers};
 
 /// Covers fault P5.
 #[test]
@@ -18,11 +18,13 @@ fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
     let servers = Servers::start(3)?;
     let urls = servers.patient_urls();
     let builder = Builder::new().nodes(&urls).ttl(Duration::from_secs(600));
-    let (local, shared) = (builder.clone().connect_local()?, builder.connect()?);
+    let (local, shared) = (builder.clone().connect_local()?, builder.clone().connect()?);
     let guards = (local.lock("local").try_acquire()?, shared.lock("shared").try_acquire()?);
     let token = guards.0.token().to_string();
     let cached = shared.lock("cached").lease_cache(Duration::MAX);
     cached.clone().try_acquire()?.release()?;
+    let leader = shared.lock("leader").campaign()?;
+    let term = leader.elected(Duration::from_secs(60))?;
 
     // This thread runs the event loop or waits on it during every fork.
     static IS_OVER: AtomicBool = AtomicBool::new(false);
@@ -44,8 +46,13 @@ fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
             check(closed(cached.try_acquire().map(drop)), "the cache serves the child");
             check(guards.0.extend(Duration::from_secs(1)).is_err(), "LocalGuard extends");
             check(guards.1.extend(Duration::from_secs(1)).is_err(), "LockGuard extends");
-            drop(guards);
-            let anew = LocalLocker::connect(&urls).expect("the child connects anew");
+            check(!guards.0.is_valid(), "LocalGuard is valid");
+            check(!guards.1.is_valid(), "LockGuard is valid");
+            check(guards.1.lost_signal().wait() == LostReason::Closed, "the signal is silent");
+            check(!leader.is_leader() && term.lost_signal().is_lost(), "the child leads");
+            check(closed(leader.elected(Duration::MAX).map(drop)), "the child is elected");
+            drop((guards, leader, term));
+            let anew = builder.connect_local().expect("the child connects anew");
             let guard = anew.lock("anew").try_acquire().expect("the child acquires anew");
             check(guard.token().as_str() != token, "tokens differ");
             check(guard.release().is_ok(), "the child releases");
@@ -66,6 +73,7 @@ fn fork_leaves_the_parents_locks_alone() -> Result<(), Box<dyn Error>> {
             check(value.split(' ').next() == Some(token.as_str()), &format!("{key} is held"));
         }
     }
+    check(leader.is_leader(), "the parent leads");
     // The parent's connections are unaffected.
     guards.0.extend(Duration::from_secs(5))?;
     guards.1.extend(Duration::from_secs(5))?;

@@ -5,10 +5,12 @@ use std::time::Duration;
 use quorlock::{
     Locker,
     internal::Nodes,
-    testing::{Data, Servers},
+    testing::{Data, Server, Servers},
 };
 use test_support::{
-    eventually, features::reports_clock, is_ready, ms, patient_shared, secs, unexempt, unhurried,
+    eventually,
+    features::{CLIENT_INFO, can, reports_clock},
+    guarded, is_ready, ms, patient_shared, secs,
     world::World,
 };
 use tracing::Level;
@@ -106,13 +108,14 @@ fn wait_for_a_new_server_logs_one_event_that_says_how_to_skip_it() {
     let mut limit = 2.0;
     // On a busy machine, the quarantine can end before the locker connects.
     let has_waited = (0..5).any(|_| {
-        let server = unexempt().start().unwrap();
-        // Without the server's clock, the wait allows for an uptime that lags.
-        if !reports_clock(&server) {
-            limit = 2.15;
+        let server = Server::start().unwrap();
+        if !can(&server, CLIENT_INFO) {
+            limit = 16.5;
         }
-        for _ in 0..2 {
-            let locker = unhurried().node(server.tcp_url()).connect().unwrap();
+        // In whole seconds, the full quarantine can end later for a second locker.
+        let lockers = if reports_clock(&server) { 2 } else { 1 };
+        for _ in 0..lockers {
+            let locker = guarded().node(server.tcp_url()).connect().unwrap();
             locker.close(secs(60)).unwrap();
         }
         events().count() > 0

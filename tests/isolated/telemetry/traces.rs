@@ -2,11 +2,11 @@
 
 use std::thread;
 
-use quorlock::{CloseError, LocalLocker, Locker, RetryPolicy, testing::Server, testing::Servers};
+use quorlock::{CloseError, Locker, RetryPolicy, testing::Server, testing::Servers};
 use test_support::{
-    block_on, eventually,
+    bare_urls, block_on, eager_url, eventually,
     features::{ACL, lacks},
-    ms, patient_shared, secs, unhurried,
+    ms, patient_shared, secs, unhurried, with_ttl,
 };
 use tracing::{Level, info_span};
 
@@ -97,7 +97,7 @@ fn acquire_span_is_a_child_of_the_caller_and_contains_every_attempt() {
         assert_eq!(attempt.field("quorlock.attempt"), number.to_string());
         let votes = attempt.field("quorlock.votes").split("; ").collect::<Vec<_>>();
         let names = votes.iter().map(|vote| vote.rsplit_once(": ").unwrap().0);
-        let urls = servers.tcp_urls();
+        let urls = bare_urls(&servers);
         assert!(names.eq(urls.iter().map(|url| url.trim_start_matches("redis://"))), "{votes:?}");
     }
     let granted = |attempt: &Entry| attempt.field("quorlock.granted").parse::<u32>().unwrap() > 1;
@@ -185,8 +185,9 @@ fn lost_lock_logs_one_warning_with_the_reason() {
     refused.extend(secs(10)).unwrap_err();
     refused.extend(secs(10)).unwrap_err();
     released.release().unwrap();
-    assert_eq!(locker.close(ms(50)), Err(CloseError::InUse { guards: 2 }));
+    assert_eq!(locker.clone().close(ms(50)), Err(CloseError::InUse { guards: 2 }));
     drop((refused, closed));
+    locker.close(secs(60)).unwrap();
     assert_eq!(losses("lost-expired"), ["expired"]);
     assert_eq!(losses("lost-refused"), ["refused"]);
     assert_eq!(losses("lost-closed"), ["closed"]);
@@ -198,7 +199,7 @@ fn lost_lock_logs_one_warning_with_the_reason() {
 fn local_guard_logs_its_loss_once() {
     told();
     let servers = Servers::start(1).unwrap();
-    let locker = LocalLocker::connect(servers.tcp_urls()).unwrap();
+    let locker = with_ttl().nodes(servers.tcp_urls()).connect_local().unwrap();
     let short = |resource: &str| {
         let guard = locker.lock(resource).ttl(ms(100)).timeout(secs(60)).acquire().unwrap();
         eventually("it is over", || !guard.is_valid());
@@ -227,7 +228,8 @@ fn traces_contain_no_tokens_or_passwords() {
         return;
     }
     server.command(&["CONFIG", "SET", "requirepass", PASSWORD]).unwrap();
-    let url = |password: &str| server.tcp_url().replace("://", &format!("://:{password}@"));
+    let url =
+        |password: &str| eager_url(server.tcp_url()).replace("://", &format!("://:{password}@"));
     Locker::connect([url(WRONG)]).unwrap_err();
     let locker = Locker::connect([url(PASSWORD)]).unwrap();
     locker.set_credentials("", WRONG).unwrap();

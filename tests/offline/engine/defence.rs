@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::{
-    ExtendError, Fencing, LostReason, ReleaseError, Token,
+    AcquireError, ExtendError, Fencing, LostReason, ReleaseError, Token,
     internal::{
         engine::{Event, Grant, Reporting, SendWindow, Settings},
         kind::LockKind,
@@ -16,16 +16,19 @@ use test_support::world::{
     KEY, NODE_TIMEOUT, Rival, TTL, WATCH_DELAY, World, kept, ms, secs, ttl, votes, watched,
 };
 
-use super::fencing::commands;
+use super::{
+    fencing::commands,
+    holders::{Holder, reader},
+};
 
 /// Returns a world with a locker's default settings for repairs and handoffs.
-fn world(nodes: usize) -> World {
+pub fn world(nodes: usize) -> World {
     let change = |it: &mut Settings| (it.max_handoffs, it.repair) = (7, true);
     World::with_settings(World::greetings(nodes), change).connected()
 }
 
 /// Runs `test` with a default request for every kind of lock, on each of the numbers of `nodes`.
-fn for_each_kind(nodes: &[usize], test: impl Fn(usize, Spec<'_>)) {
+pub fn for_each_kind(nodes: &[usize], test: impl Fn(usize, Spec<'_>)) {
     let two = two_names();
     let plain = world(1).kept_by_default("r");
     let several = Spec { kind: LockKind::MultiResource, resource: &two, ..plain };
@@ -43,7 +46,7 @@ fn for_each_kind(nodes: &[usize], test: impl Fn(usize, Spec<'_>)) {
     }
 }
 
-fn two_names() -> Vec<u8> {
+pub fn two_names() -> Vec<u8> {
     let mut two = Vec::new();
     [b"r", b"s"].iter().for_each(|name| names::push(&mut two, &[*name]));
     two
@@ -71,12 +74,12 @@ fn is_free(world: &World) -> bool {
     ["r", "s"].iter().flat_map(|resource| world.holders(resource)).all(|it| it.is_none())
 }
 
-fn flush_all(world: &mut World) {
+pub fn flush_all(world: &mut World) {
     (0..world.nodes.len()).for_each(|node| world.flush(node));
     world.live(ms(20));
 }
 
-fn owner<'a>(spec: Spec<'a>, grant: &Grant) -> Ownership<'a> {
+pub fn owner<'a>(spec: Spec<'a>, grant: &Grant) -> Ownership<'a> {
     Ownership {
         kind: grant.kind,
         resource: grant.resource(spec.resource),
@@ -87,7 +90,7 @@ fn owner<'a>(spec: Spec<'a>, grant: &Grant) -> Ownership<'a> {
 }
 
 /// Discards the pending events, and returns the grant among them.
-fn take_grant(world: &mut World) -> Option<Grant> {
+pub fn take_grant(world: &mut World) -> Option<Grant> {
     world.events.drain(..).find_map(|event| match event {
         Event::Acquired { grant, .. } => Some(grant),
         _ => None,
@@ -95,13 +98,13 @@ fn take_grant(world: &mut World) -> Option<Grant> {
 }
 
 /// Releases a lock as a dropped guard does.
-fn drop_guard(world: &mut World, grant: &Grant) {
+pub fn drop_guard(world: &mut World, grant: &Grant) {
     world.engine.release(world.now, grant.lease, Reporting::Unawaited);
     world.carry();
     world.settle();
 }
 
-fn waiting<'a>(world: &World, spec: Spec<'a>) -> Spec<'a> {
+pub fn waiting<'a>(world: &World, spec: Spec<'a>) -> Spec<'a> {
     Spec { deadline: Some(world.now.after(secs(60))), ..spec }
 }
 
@@ -248,9 +251,24 @@ fn watch_starts_after_its_delay_and_reads_each_key_once() {
         let tracked: Vec<_> = world.nodes.iter().map(|node| node.watched.len()).collect();
         assert_eq!(tracked, stored(&world, grant.token));
         world.live(secs(3));
-        // The first watch of a connection also turns tracking on.
-        assert_eq!(totals(&world), vec![before[0] + 1 + 2 * tracked[0]; nodes]);
+        assert_eq!(totals(&world), vec![before[0] + 2 * tracked[0]; nodes]);
     });
+}
+
+#[test]
+fn written_back_key_does_not_count_towards_a_release() {
+    let check = |mut holder: Holder<'_>| {
+        let world = &mut holder.world;
+        world.live(secs(1));
+        ["r", "s"].iter().for_each(|name| world.delete(0, name));
+        world.live(ms(20));
+        world.nodes[1].keys.clear();
+        assert!(!holder.release());
+    };
+    for_each_kind(&[3], |nodes, spec| check(Holder::new(nodes, spec)));
+    let mut member = Holder::member(3, reader());
+    assert!(member.world.acquired_by(reader()).is_member);
+    check(member);
 }
 
 #[test]
@@ -283,9 +301,10 @@ fn lock_is_checked_after_a_reconnect() {
             world.live(ms(500));
             assert_eq!(world.lost(grant.lease).is_none(), is_kept, "tracking: {tracking}");
             assert_eq!(stored(&world, grant.token), before, "tracking: {tracking}");
-            let settled = totals(&world);
+            let settled = totals(&world)[0];
             world.live(secs(1));
-            assert_eq!(totals(&world), settled, "tracking: {tracking}");
+            let marker_reads = if tracking { 0 } else { 2 };
+            assert_eq!(totals(&world), [settled + marker_reads], "tracking: {tracking}");
         });
     }
 }
@@ -402,8 +421,11 @@ fn lock_is_written_back_once_a_restarted_node_stops_rejecting_reads() {
 }
 
 #[test]
-fn reads_that_keep_failing_after_a_restart_become_rare() {
+fn reads_that_are_denied_become_rare() {
     let (mut world, _) = holding_on_a_rejecting_node(world(1).kept_by_default("r"));
+    world.nodes[0].instead = Some(Box::new(|command| {
+        (command[0] == b"GETRANGE").then(|| b"-NOPERM No permissions to access a key\r\n".into())
+    }));
     world.live(secs(6));
     let before = world.nodes[0].commands;
     world.live(secs(60));
@@ -584,6 +606,64 @@ fn nothing_comes_back_after_a_detach() {
     }
 }
 
+/// On three nodes, the first key is written back before the holder learns of the loss. With the
+/// untouched third one, it would be a quorum.
+#[test]
+fn token_of_a_lost_guard_cannot_be_adopted() {
+    for_each_kind(&[1, 3], |nodes, spec| {
+        let (mut world, grant) = holding(nodes, spec);
+        for node in 0..=nodes / 2 {
+            ["r", "s"].iter().for_each(|resource| world.delete(node, resource));
+            world.live(ms(50));
+        }
+        assert!(matches!(world.events[..], [Event::Lost { .. }]), "{:?}", world.events);
+        world.events.clear();
+        let written = stored(&world, grant.token);
+        assert!(!written.contains(&0));
+
+        world.acquire(adoption(spec, &grant));
+        world.live(secs(1));
+        assert!(matches!(world.not_acquired(), AcquireError::NotHeld(_)));
+        assert_eq!(stored(&world, grant.token), written);
+        drop_guard(&mut world, &grant);
+        assert!(is_free(&world));
+    });
+}
+
+#[test]
+fn lock_that_was_written_back_to_a_minority_can_be_adopted() {
+    for_each_kind(&[3], |nodes, spec| {
+        let (mut world, grant) = holding(nodes, spec);
+        ["r", "s"].iter().for_each(|resource| world.delete(0, resource));
+        world.live(ms(50));
+        world.engine.detach(world.now, grant.lease);
+        world.acquire(adoption(spec, &grant));
+        world.live_on(&[0, 1], ms(1));
+        world.granted();
+    });
+}
+
+fn adoption<'a>(spec: Spec<'a>, grant: &Grant) -> Spec<'a> {
+    let resource = grant.resource(spec.resource);
+    Spec { kind: grant.kind, resource, token: Some(grant.token), fencing: Fencing::Off, ..spec }
+}
+
+#[test]
+fn absent_key_is_written_back_although_another_is_taken() {
+    let two = two_names();
+    for nodes in [1, 3] {
+        let spec = Spec { kind: LockKind::MultiResource, resource: &two, ..watched("r") };
+        let (mut world, grant) = holding(nodes, spec);
+        (0..nodes).for_each(|node| world.flush(node));
+        world.taken_until(world.now.after(TTL));
+        world.live(ms(20));
+        assert_eq!(world.holders("s"), vec![Some(grant.token.to_string()); nodes]);
+        drop_guard(&mut world, &grant);
+        assert_eq!(world.holders("s"), vec![None; nodes]);
+        assert_eq!(world.holders("r"), vec![Some("theirs".into()); nodes]);
+    }
+}
+
 #[test]
 fn released_resource_is_not_written_back_with_the_others() {
     for (nodes, is_lost) in [(1, false), (1, true), (3, false), (3, true)] {
@@ -667,26 +747,26 @@ fn refusal_names_a_lost_guard_of_the_same_locker() {
     flush_all(&mut world);
     world.events.clear();
     world.acquire(watched("r"));
-    world.settle();
+    world.live(ms(200));
     let error = world.not_acquired().to_string();
-    assert!(error.contains("already locked by this locker"), "{error}");
+    assert!(error.contains("a lost guard of this locker"), "{error}");
 }
 
 #[test]
-fn closing_locker_defends_its_locks_but_does_not_extend_them() {
+fn closing_locker_defends_and_extends_its_locks() {
     for_each_kind(&[1, 3], |nodes, spec| {
         let (mut world, grant) = holding(nodes, spec);
         let before = stored(&world, grant.token);
-        let valid_until = world.engine.valid_until(grant.lease);
         world.engine.close(world.now);
         world.carry();
-        assert_eq!(world.lost(grant.lease), Some(LostReason::Closed));
-        world.live(TTL / 2);
+        assert!(world.is_closing(grant.lease));
+        world.live(2 * TTL);
+        assert_eq!(world.lost(grant.lease), None);
         world.flush(0);
-        world.live(valid_until.since(world.now) - ms(1));
+        world.live(TTL / 2);
         assert_eq!(stored(&world, grant.token), before);
         assert!(world.engine.has_locks());
-        world.live(TTL / 50);
+        drop_guard(&mut world, &grant);
         assert!(is_free(&world) && !world.engine.has_locks());
     });
 }
@@ -717,7 +797,7 @@ fn close_returns_while_an_extension_is_postponed() {
     world.engine.close(world.now);
     world.carry();
     for grant in &grants {
-        assert_eq!(world.lost(grant.lease), Some(LostReason::Closed));
+        assert!(world.is_closing(grant.lease));
     }
     world.events.clear();
     world.settle();

@@ -28,11 +28,12 @@ fn greeting(user: Option<&str>, password: Option<&str>, db: u32) -> HandshakeCon
         probe_key,
         marker: None,
         plain_marker: None,
+        ..HandshakeConfig::default()
     }
 }
 
 /// Runs one node's handshake, with `instead` overriding replies. Returns the commands other than
-/// those for the script cache, the connection's state as a vote, and the world.
+/// those for the script cache and the flush marker, the connection's state as a vote, and the world.
 fn handshake(
     greeting: HandshakeConfig,
     mut instead: impl FnMut(&Command) -> Option<Vec<u8>> + 'static,
@@ -42,7 +43,9 @@ fn handshake(
     let mut world = World::with_greetings(vec![greeting]);
     world.nodes[0].instead = Some(Box::new(move |command| {
         let words: Vec<_> = command.iter().map(|word| String::from_utf8_lossy(word)).collect();
-        if command[0] != b"EVALSHA" || Script::named(&command[1]).is_none() {
+        let is_for_marker =
+            command.get(1).is_some_and(|key| key.ends_with(quorlock::internal::flush_marker::NAME));
+        if !is_for_marker && (command[0] != b"EVALSHA" || Script::named(&command[1]).is_none()) {
             log.borrow_mut().push(words.join(" "));
         }
         instead(command)
@@ -96,7 +99,7 @@ fn handshake_is_one_write() {
         [&hello[..], &PROBE, &INTRODUCTION, &REDIRECTION, &ACL, &INCREMENT, &IDENTITY].concat()
     );
     assert_eq!(world.ready(), 1);
-    assert_eq!(world.nodes[0].writes, 1);
+    assert_eq!(world.nodes[0].writes, 2, "the second reads the flush marker");
 
     let (said, ..) = handshake(greeting(None, Some("pw"), 0), |_| None);
     assert_eq!(said[0], "HELLO 3 AUTH default pw SETNAME me");
@@ -132,7 +135,7 @@ fn handshake_falls_back_to_resp2_without_hello() {
         let expected = [&first[..], &second, &INTRODUCTION, &ACL, &IDENTITY].concat();
         assert_eq!(said, expected, "{refusal}");
         assert_eq!(world.ready(), 1);
-        assert_eq!(world.nodes[0].writes, 2);
+        assert_eq!(world.nodes[0].writes, 3, "the third reads the flush marker");
     }
 }
 

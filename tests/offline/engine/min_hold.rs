@@ -1,6 +1,6 @@
 //! Minimum hold time: a lock that is released early keeps its keys until that time has passed.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use quorlock::{
     AcquireError, NodeError, Vote,
@@ -10,10 +10,16 @@ use quorlock::{
         lease::Ownership,
         names,
         request::Spec,
+        time::Time,
         ttl::Ttl,
     },
 };
 use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, spec, ttl, watched};
+
+use super::{
+    defence::drop_guard,
+    holders::{Holder, fixed, for_each_holder, reader, unchanged},
+};
 
 const AT_LEAST: Duration = Duration::from_secs(30);
 
@@ -123,7 +129,7 @@ fn late_grant_from_the_queue_keeps_the_min_hold() {
         let grant = world.granted();
         let_go(&mut world, &grant);
         if is_lease_freed {
-            let notice = std::mem::take(&mut world.nodes[2].outbox);
+            let notice = mem::take(&mut world.nodes[2].outbox);
             world.settle();
             world.feed(2, &notice);
         }
@@ -245,4 +251,127 @@ fn ended_hold_lengthens_a_quarantine_to_at_most_ttl_max_or_a_day() {
         world.live(quarantine / 50);
         assert!(!is_quarantined(&mut world, spec("r")));
     }
+}
+
+/// Sends a minimum hold to the nodes. Returns `true` if that has needed a command.
+fn write(holder: &mut Holder<'_>, min_hold: Option<Duration>) -> bool {
+    let world = &mut holder.world;
+    world.events.clear();
+    let min_hold = min_hold.map(Ttl::round_up);
+    let is_sent = world.engine.write_min_hold(world.now, holder.grant.lease, min_hold);
+    world.carry();
+    world.live(Duration::ZERO);
+    world.live(ms(1));
+    if is_sent {
+        world.extended().unwrap();
+    }
+    is_sent
+}
+
+/// Checks that the keys would last until `end` if the holder's process exited now.
+#[track_caller]
+fn assert_expires_at(holder: &mut Holder<'_>, end: Time) {
+    let now = mem::replace(&mut holder.world.now, end.before(ms(2)));
+    assert!(holder.is_locked(), "the keys expire early");
+    holder.world.now = end.after(ms(2));
+    assert!(holder.is_free(), "the keys expire late");
+    holder.world.now = now;
+}
+
+#[test]
+fn written_hold_needs_no_release_and_keeps_the_validity() {
+    for change in [unchanged, fixed] {
+        for_each_holder(change, |mut holder| {
+            let end = holder.world.now.after(AT_LEAST);
+            holder.world.live(secs(1));
+            let before = holder.world.engine.valid_until(holder.grant.lease);
+            assert!(write(&mut holder, Some(AT_LEAST)));
+            assert_eq!(holder.world.engine.valid_until(holder.grant.lease), before);
+            assert_expires_at(&mut holder, end);
+        });
+    }
+}
+
+#[test]
+fn written_hold_outlasts_extensions_and_write_backs() {
+    for_each_holder(unchanged, |mut holder| {
+        let end = holder.world.now.after(AT_LEAST);
+        write(&mut holder, Some(AT_LEAST));
+        holder.world.live(TTL / 2);
+        assert_expires_at(&mut holder, end);
+        holder.world.extend(holder.grant.lease, TTL / 5).unwrap();
+        holder.world.live(ms(20));
+        assert_expires_at(&mut holder, end);
+        if holder.world.nodes.len() > 1 {
+            holder.world.flush(1);
+            holder.world.live(ms(20));
+            assert_expires_at(&mut holder, end);
+        }
+    });
+}
+
+#[test]
+fn written_hold_reaches_a_node_that_is_repaired_later() {
+    for_each_holder(unchanged, |mut holder| {
+        let end = holder.world.now.after(AT_LEAST);
+        if holder.world.nodes.len() > 1 {
+            holder.world.nodes[2].up = false;
+            holder.world.restart(2);
+            write(&mut holder, Some(AT_LEAST));
+            holder.world.nodes[2].up = true;
+            holder.world.live(secs(2));
+            assert_expires_at(&mut holder, end);
+        }
+    });
+}
+
+#[test]
+fn written_hold_outlasts_a_batch_of_extensions() {
+    let mut holder = Holder::new(3, Spec { kind: LockKind::Exclusive, max_holders: 0, ..reader() });
+    let end = holder.world.now.after(AT_LEAST);
+    holder.world.acquired_by(Spec { resource: b"t", ..holder.spec });
+    write(&mut holder, Some(AT_LEAST));
+    holder.world.live(TTL);
+    assert_expires_at(&mut holder, end);
+}
+
+#[test]
+fn group_with_a_written_hold_keeps_its_entry() {
+    let mut holder = Holder::member(3, reader());
+    let end = holder.world.now.after(AT_LEAST);
+    write(&mut holder, Some(AT_LEAST));
+    holder.world.live(secs(1));
+    let before = holder.world.holders("r");
+    let newcomer = holder.world.acquired_by(reader());
+    holder.world.live(ms(1));
+    drop_guard(&mut holder.world, &newcomer);
+    let token = before[0].as_ref().unwrap().split(' ').next_back().unwrap().trim();
+    assert!(holder.world.holders("r")[0].as_ref().unwrap().contains(token), "the group has moved");
+    assert_expires_at(&mut holder, end);
+}
+
+#[test]
+fn lowered_or_cancelled_hold_lowers_the_expiry() {
+    for_each_holder(unchanged, |mut holder| {
+        let start = holder.world.now;
+        write(&mut holder, Some(AT_LEAST));
+        assert!(write(&mut holder, Some(2 * TTL)));
+        assert_expires_at(&mut holder, start.after(2 * TTL));
+        let end = holder.world.now.after(TTL);
+        assert!(write(&mut holder, None));
+        assert_expires_at(&mut holder, end);
+    });
+}
+
+#[test]
+fn hold_within_the_validity_sends_nothing_but_outlasts_a_shortening() {
+    for_each_holder(unchanged, |mut holder| {
+        let end = holder.world.now.after(TTL / 2);
+        holder.world.take_logs();
+        assert!(!write(&mut holder, Some(TTL / 2)));
+        assert!(holder.world.take_logs().concat().is_empty());
+        holder.world.extend(holder.grant.lease, secs(1)).unwrap();
+        holder.world.live(ms(1));
+        assert_expires_at(&mut holder, end);
+    });
 }

@@ -57,7 +57,8 @@ fn only_prompt_replies_earn_nudges() {
     for _ in 0..100 {
         assert_eq!(exchange(&mut world, ms(4)), 0);
     }
-    for (prompt, earned) in [(7, 0), (1, 1), (16, 2), (1000, 6)] {
+    // The read of the flush marker was the first prompt exchange.
+    for (prompt, earned) in [(6, 0), (1, 1), (16, 2), (1000, 6)] {
         for _ in 0..prompt {
             assert_eq!(exchange(&mut world, ms(0)), 0);
         }

@@ -69,8 +69,17 @@ fn slow_port_gets_no_connection_after_its_first_answer() {
 
 #[test]
 fn refusing_port_is_retried_within_a_second() {
+    check_prompt_retries(Refusing(8400));
+}
+
+#[test]
+fn proxy_without_a_server_is_retried_like_a_refusing_port() {
+    check_prompt_retries(Closing(8400));
+}
+
+fn check_prompt_retries(port: Port) {
     for_each_caller(|transport, caller| {
-        let outage = recover(transport, Refusing(8400), caller);
+        let outage = recover(transport, port, caller);
         let starts = &outage.starts;
         // A locker with a lock is in a hurry. See `Need::is_urgent`.
         let longest = if caller == Holder { ms(250) + SLACK } else { secs(1) };
@@ -138,6 +147,8 @@ enum Port {
     Slow(u64),
     /// Refuses connections until this time.
     Refusing(u64),
+    /// Accepts connections and closes them at once, until this time.
+    Closing(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -291,6 +302,14 @@ impl Outage {
             self.link = Link::Closed;
             let refused = io::Error::from(io::ErrorKind::ConnectionRefused).into();
             self.world.engine.handle_disconnected(now, self.world.id(0), refused);
+        } else if matches!(self.port, Closing(until) if self.elapsed() < ms(until)) {
+            self.link = Link::Closed;
+            let node = self.world.id(0);
+            if self.transport == Plain {
+                self.world.engine.sessions_mut().handle_connected(now, node);
+            }
+            let reset = io::Error::from(io::ErrorKind::ConnectionReset).into();
+            self.world.engine.handle_disconnected(now, node, reset);
         } else if self.transport == Tls {
             self.redial.start_handshake(now, self.answer_time());
             self.link = Link::Handshaking;

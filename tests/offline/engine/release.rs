@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::{
-    AcquireError, Fencing, LostReason, NodeError, ReleaseError, Vote,
+    AcquireError, Fencing, NodeError, ReleaseError, Vote,
     internal::{engine::Event, kind::LockKind, names, request::Spec, script::Script},
 };
 use test_support::world::{
@@ -334,7 +334,7 @@ fn release_after_close_reports_its_outcome() {
     world.carry();
     world.settle();
     for lease in [held.lease, gone.lease] {
-        assert_eq!(world.lost(lease), Some(LostReason::Closed));
+        assert!(world.is_closing(lease));
         world.release(lease);
     }
     world.settle();
@@ -358,7 +358,7 @@ fn close_fails_waiters_and_keeps_a_lock_until_its_release() {
     }
     world.engine.close(world.now);
     world.carry();
-    assert_eq!(world.lost(grant.lease), Some(LostReason::Closed));
+    assert!(world.is_closing(grant.lease));
     let closed =
         |event: &&Event| matches!(event, Event::NotAcquired { error: AcquireError::Closed, .. });
     assert_eq!(world.events.iter().filter(closed).count(), 3);

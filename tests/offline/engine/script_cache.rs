@@ -14,7 +14,7 @@ fn warm_node_is_sent_no_script() {
     world.nodes[0].scripts.extend(Script::ALL.map(|script| script.digest().to_vec()));
     let mut world = world.connected();
     lock_once(&mut world);
-    assert_eq!((&world.nodes[0].sources[..], world.nodes[0].writes), (&[][..], 3));
+    assert_eq!((&world.nodes[0].sources[..], world.nodes[0].writes), (&[][..], 4));
 }
 
 #[test]
@@ -24,7 +24,7 @@ fn cold_node_is_sent_a_script_once_with_its_first_call() {
     let mut world = world.connected();
     lock_once(&mut world);
     lock_once(&mut world);
-    assert_eq!(world.nodes[0].writes, 5);
+    assert_eq!(world.nodes[0].writes, 6);
     world.cut(0);
     world.live(secs(1));
     lock_once(&mut world);

@@ -6,7 +6,7 @@ use quorlock::{
     RestartGuard, Token,
     internal::{request::Spec, time::Time},
 };
-use test_support::world::{KEY, TTL, World, ms, secs, spec, ttl, votes};
+use test_support::world::{Command, KEY, TTL, World, ms, secs, spec, ttl, votes};
 
 use super::model::bulk;
 
@@ -21,6 +21,15 @@ fn true_uptime(now: Time) -> String {
 
 fn clock(now: Time) -> String {
     format!("server_time_usec:{}\r\n", now.since(Time::default()).as_micros())
+}
+
+/// Answers the handshake's questions for a server that listens only on loopback.
+fn answer_as_local(command: &Command) -> Option<Vec<u8>> {
+    match (&*command[0], &**command.get(1)?) {
+        (b"CLIENT", b"INFO") => Some(bulk("id=4 addr=[::1]:5000 user=default")),
+        (b"CONFIG", _) => Some([b"%1\r\n".to_vec(), bulk("bind"), bulk("::1")].concat()),
+        _ => None,
+    }
 }
 
 /// A locker that meets new servers.
@@ -54,7 +63,11 @@ impl Client {
         world.now = self.connects_at;
         world.engine.set_default_ttl(ttl(self.default_ttl));
         for node in 0..self.nodes {
-            world.engine.set_local(world.id(node), self.is_local);
+            if self.is_local {
+                let id = world.id(node);
+                world.engine.sessions_mut().set_local_address(id, Some("[::1]:5000".into()));
+                world.nodes[node].instead = Some(Box::new(answer_as_local));
+            }
             world.nodes[node].info = Some(Box::new(self.info));
         }
         world
@@ -115,7 +128,7 @@ fn older_server_costs_no_wait_and_no_command() {
         world.nodes[0].commands
     };
     let client = Client { connects_at: at(2000), is_local: true, ..Client::default() };
-    assert_eq!(commands(client), commands(Client { guard: RestartGuard::Off, ..client }));
+    assert_eq!(commands(client), commands(Client { guard: RestartGuard::AfterChange, ..client }));
 }
 
 #[test]
@@ -154,12 +167,10 @@ fn lock_is_adopted_during_the_quarantine() {
 
 #[test]
 fn exempt_server_grants_at_once() {
-    let test_kit = |now| true_uptime(now) + "executable:/a/quorlock-test-kit/redis-server\r\n";
     for client in [
         Client { guard: RestartGuard::AfterChange, ..Client::default() },
         Client { guard: RestartGuard::Off, ..Client::default() },
         Client { info: clock, ..Client::default() },
-        Client { info: test_kit, ..Client::default() },
     ] {
         let mut world = client.connected();
         assert_eq!(remaining(&world), None);

@@ -70,6 +70,7 @@ fn every_statistic_is_updated() {
         "cached",
         "evicts",
         "is_dated_on_arrival",
+        "is_newly_promoted",
         "login_error",
         "master",
         "not_locks",

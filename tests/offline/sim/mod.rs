@@ -139,7 +139,9 @@ fn exclusive_locks() {
     assert!(tally.queue_grants > 0 && tally.kept_waiting > 0, "{tally}");
     assert!(tally.starts_accepted > 0 && tally.alignments > 0, "{tally}");
     assert!(tally.counters_expired > 0, "{tally}");
-    assert!(tally.write_backs > 0 && tally.defended > 0, "{tally}");
+    assert!(tally.write_backs > 0 && tally.defended > 0 && tally.flushed > 0, "{tally}");
+    assert!(tally.notices > 0 && tally.prolonged > 0, "{tally}");
+    assert!(tally.stopping_releases > 0 && tally.written_holds > 0, "{tally}");
 }
 
 #[test]

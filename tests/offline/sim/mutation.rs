@@ -7,7 +7,7 @@ use std::{
 
 use crate::sim::{
     Mode,
-    client::scenes,
+    client::{endings, scenes},
     endpoints, mode, number,
     oracle::{Check, Violation},
     progress, slots,
@@ -30,6 +30,9 @@ fn hunt(only: Option<Check>, mut seeds: Range<u64>) -> Option<(u64, String)> {
     };
     seeds.find_map(|seed| {
         let result = catch_unwind(|| {
+            if only.is_none() && seed == 0 {
+                endings::run().map_err(|violation| format!("{:?}", violation.check))?;
+            }
             if only.is_none() && first == 0 && !is_endpoint && seed < PROGRESS_SCHEDULES {
                 progress::run(caching + seed, false)
                     .map_err(|violation| format!("{:?}", violation.check))?;

@@ -304,7 +304,8 @@ impl Plan {
             only_permits: false,
             many_readers: false,
             bursts: false,
-            nodes: rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5]),
+            // Several nodes are rarely divided at the same time.
+            nodes: if mode == Mode::Divided { 1 } else { rng.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5]) },
             clients,
             resources: if contended { rng.pick(&[1, 1, 1, 2]) } else { clients as u8 },
             ttls_ms: [ttl_ms, ttl_ms / 2, ttl_ms * 2],
@@ -418,6 +419,7 @@ impl Plan {
             ttl,
             interval: ttl.duration() / 3,
             allows_for_failover: self.allows_for_failover,
+            period_max: None,
             max_hold: None,
         }
     }

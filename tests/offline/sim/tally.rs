@@ -63,6 +63,18 @@ tally! {
     write_backs,
     /// Locks that were seen to keep rivals out after a quorum had lost their keys.
     defended,
+    flushed,
+    /// Signals to a holder that its lock is about to expire.
+    notices,
+    /// Calls that have prolonged a defence.
+    prolonged,
+    /// Guards that were told of a forced release. `force_reads` counts the reads of its record.
+    forced,
+    force_reads,
+    /// Releases that leave the keys while cancelled work stops.
+    stopping_releases,
+    /// Minimum holds that a quorum has stored before the release.
+    written_holds,
     abandoned_replies,
     cuts,
     partitions,

@@ -2,6 +2,7 @@
 
 use quorlock::internal::time::Time;
 
+use crate::sim::model::flush_marker::{FlushMarker, MarkerCommand};
 use crate::sim::{
     clock::{At, MS},
     link::{Link, Sent},
@@ -95,11 +96,16 @@ impl World {
                 continue;
             }
             let local = self.clients[c].clock.local(self.now);
-            // `AUTH`, a role check and a permission test have the same timeout as a handshake.
+            // `AUTH`, the node's checks and a permission test have the same timeout as a handshake.
             let (connecting, answering) = (self.plan.connect_timeout, self.plan.node_timeout);
             let mut latest = self.links[l].queue.iter().rev().map(|it| it.command);
             let is_setup = match latest.next() {
                 Some(Command::Time) => matches!(latest.next(), Some(Command::Permission(_))),
+                Some(Command::Track(_)) => matches!(
+                    latest.find(|it| !matches!(it, Command::Track(_))),
+                    Some(Command::FlushMarker(MarkerCommand::Remaining))
+                ),
+                Some(Command::FlushMarker(_)) => true,
                 last => {
                     matches!(last, Some(Command::Auth | Command::Info | Command::Permission(_)))
                 }
@@ -115,8 +121,9 @@ impl World {
     /// Queues a command that ends at `end` in the stream, or the members of a batch.
     fn queue_command(&mut self, l: usize, words: &[&[u8]], end: u64) {
         let process = process_of(words);
+        let is_marking = words.iter().any(|it| it.get(40..49) == Some(b" was lost"));
         let queue = |world: &mut Self, command, call, batch_len| {
-            let token = world.asked(l, command, end);
+            let token = world.asked(l, command, end, is_marking);
             let known = world.oracle.known(token);
             let sent = Sent { end, command, token, known, call, process, batch_len };
             world.links[l].queue.push_back(sent);
@@ -134,7 +141,8 @@ impl World {
             let command = Command::of(&self.calls[call], words);
             match command {
                 Command::HoldRecord(record) => self.check_hold_record(l, record),
-                Command::ReleaseRecord => {}
+                Command::ForceRecord(_) | Command::ReleaseRecord => {}
+                Command::FindForceRecord(_) => self.tally.force_reads += 1,
                 Command::UptimeRecord => {
                     self.violated(Check::Exclusion, format!("link {l} distrusts a true uptime"));
                 }
@@ -305,6 +313,7 @@ impl World {
         let is_empty = self.nodes[n].holders(self.now).is_empty();
         assert!(is_empty || self.plan.mode != Mode::Sound, "a key outlived the longest life");
         self.nodes[n].server.wipe(0);
+        self.nodes[n].server.flush_marker = FlushMarker::Absent;
         self.nodes[n].marker = None;
         self.check_all_support();
     }

@@ -13,6 +13,7 @@ use quorlock::internal::{
 use crate::sim::model::{
     call::Call,
     command::{self, Command as Parsed, KeyAndToken, number},
+    flush_marker::MarkerCommand,
     queue::{Operation, QueueCall, Waiter},
     tracking::Track,
 };
@@ -59,11 +60,15 @@ pub enum Command {
         token: u128,
     },
     HoldRecord(HoldRecord),
+    /// The `SET` that records a forced release, and the `GETRANGE` that looks for it.
+    ForceRecord(ForceRecord),
+    FindForceRecord(ForceRecord),
     /// The `SET` that records the release of a lock from before the server's start.
     ReleaseRecord,
     /// The `SET` that marks the server's uptime as false, and the `PTTL` that looks for it.
     UptimeRecord,
     FindUptimeRecord,
+    FlushMarker(MarkerCommand),
     /// The failover marker script, which returns the current master's run and its age.
     Mark,
     /// The call that shows whether the node has a script.
@@ -95,6 +100,22 @@ impl HoldRecord {
         let (rest, digits) = name.split_last_chunk().expect("a token's digits");
         let key = rest.strip_suffix(b":quorlock-hold:").expect("the name of a hold record");
         Self { key: key_of(key), digits: *digits, ttl_ms }
+    }
+}
+
+/// The name of the record of a forced release.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct ForceRecord {
+    key: u8,
+    /// The digits that all tokens of a reader group share.
+    digits: [u8; 8],
+}
+
+impl ForceRecord {
+    fn parse(name: &[u8]) -> Option<Self> {
+        let (rest, digits) = name.split_last_chunk()?;
+        let key = rest.strip_suffix(b":quorlock-forced:")?;
+        Some(Self { key: key_of(key), digits: *digits })
     }
 }
 
@@ -130,8 +151,15 @@ impl Command {
             Parsed::GetRedir | Parsed::SetClientInfo | Parsed::Subscribe { .. } => Self::Connection,
             Parsed::Load => Self::Load(command::script(words[2])),
             Parsed::Time => Self::Time,
+            Parsed::FlushMarker(command) => Self::FlushMarker(*command),
             Parsed::Probe => Self::Probe,
             Parsed::Track(track) => Self::Track(*track),
+            Parsed::Read { key } if let Some(record) = ForceRecord::parse(key) => {
+                Self::FindForceRecord(record)
+            }
+            Parsed::Set { claim, .. } if let Some(record) = ForceRecord::parse(&claim.key) => {
+                Self::ForceRecord(record)
+            }
             Parsed::Read { key } => {
                 Self::Read { key: (key.len() == PREFIX.len() + 1).then(|| key_of(key)) }
             }
@@ -142,6 +170,7 @@ impl Command {
             Parsed::Set { claim, .. } if claim.key.ends_with(RELEASE_RECORD_SUFFIX) => {
                 Self::ReleaseRecord
             }
+            Parsed::Record { .. } => Self::ReleaseRecord,
             Parsed::Remaining { key } => Self::Pttl { key: key_of(key) },
             Parsed::Set { claim, ttl_ms } if claim.token == b"1" => {
                 Self::HoldRecord(HoldRecord::parse(&claim.key, *ttl_ms))
@@ -276,4 +305,5 @@ pub fn token_of(digits: &[u8]) -> u128 {
 
 pub const PREFIX: &[u8] = b"k:";
 pub const PROBE_KEY: &[u8] = b"k:probe";
+pub const FLUSH_MARKER: &[u8] = b"k:quorlock:flush:fencing-counter:somebody-waits";
 const UPTIME_RECORD: &[u8] = b"k:quorlock:false-uptime:fencing-counter:somebody-waits";

@@ -44,6 +44,8 @@ pub enum Event {
     Timer(usize),
     /// One of the client's callers performs an operation.
     Op(usize),
+    /// The client's callers prolong the defence of the locks whose work still runs.
+    Prolong(usize),
     Fault,
     /// A node removes its expired keys.
     Expire(usize),
@@ -58,7 +60,12 @@ impl Event {
     fn is_traffic(self) -> bool {
         !matches!(
             self,
-            Self::Timer(_) | Self::Op(_) | Self::Fault | Self::Expire(_) | Self::Leave(_)
+            Self::Timer(_)
+                | Self::Op(_)
+                | Self::Prolong(_)
+                | Self::Fault
+                | Self::Expire(_)
+                | Self::Leave(_)
         )
     }
 }
@@ -275,6 +282,7 @@ impl World {
             Event::ClientWake(c) => self.client_wakes(c),
             Event::Timer(c) => self.timer(c),
             Event::Op(c) => self.op(c),
+            Event::Prolong(c) => self.prolong_defences(c),
             Event::Fault => self.fault(),
             Event::Expire(n) => self.expire(n),
             Event::Store(job) => self.access_store(job),

@@ -110,6 +110,7 @@ fn run_warns_only_if_asking_is_missing() {
             node.grant_all_except(removed);
             let output = std::process::Command::new(env!("CARGO_BIN_EXE_quorlock"))
                 .args(["run", "--node", &node.url.replace("//", "//q:pw@")])
+                .args(["--restart-guard", "after-change"])
                 .args(["--key-prefix", "locks/", "--node-timeout", "5", "r", "true"])
                 .output()
                 .unwrap();

@@ -9,7 +9,7 @@ use quorlock::{
 use test_support::{
     eventually,
     features::{ACL, SUBCOMMAND_RULES, can, lacks},
-    ms, secs, unhurried,
+    guarded, ms, secs,
 };
 
 use crate::nodes::access::{PLAIN_RULE, documented_user};
@@ -21,12 +21,13 @@ fn start(rules: &str) -> Server {
     let name = rules.replace([' ', '/'], "_");
     let file = format!("{}/users{name}.acl", env!("CARGO_TARGET_TMPDIR"));
     fs::write(&file, format!("user {user} {rules}").trim_end()).unwrap();
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/overlaps/server.sh");
-    Server::builder().binary(script).config("aclfile", &file).start().unwrap()
+    Server::builder().config("aclfile", &file).start().unwrap()
 }
 
 fn builder(server: &Server) -> Builder {
-    unhurried().node(server.tcp_url()).user("quorlock").password("PASSWORD").key_prefix("locks/")
+    // This user cannot see that the server is private, so each start costs a whole TTL.
+    let builder = guarded().ttl(secs(1)).node(server.tcp_url());
+    builder.user("quorlock").password("PASSWORD").key_prefix("locks/")
 }
 
 /// Returns the commands, keys and channels that the server has denied, and how often.
@@ -54,9 +55,10 @@ fn documented_user_defends_a_lock_and_records_its_release() {
     let setinfo = if can(&probed, SUBCOMMAND_RULES) { "client|setinfo" } else { "client" };
     let mut server = start("");
     let holder = builder(&server).connect().unwrap();
-    let other = builder(&server).ttl(secs(1)).connect().unwrap();
-    // The documented user lacks only the permissions for newer servers.
-    let is_expected = |it: &str| [setinfo, "delex", "delifeq"].contains(&it);
+    let other = builder(&server).connect().unwrap();
+    // The documented user lacks only the permissions for newer servers and the short quarantine.
+    let optional = [setinfo, "delex", "delifeq", "client|info", "config|get", "config"];
+    let is_expected = |it: &str| optional.contains(&it);
     let assert_allowed = |server: &Server| {
         let denied = denials(server);
         assert!(denied.iter().all(|(object, _)| is_expected(object)), "{denied:?}");

@@ -7,7 +7,7 @@ use quorlock::{
     internal::acl::{FEATURES, Permission, Scope},
     testing::{Answer, Server},
 };
-use test_support::{eventually, on_all, secs, unhurried};
+use test_support::{eventually, keys, on_all, secs, unhurried};
 
 /// The rules that the first release documented.
 pub(crate) const FIRST_RELEASE: &str = "+set +get +del +pexpire +eval +evalsha +script|load +info +hello \
@@ -205,13 +205,4 @@ fn request(locker: &Locker, (kind, is_fenced): (Kind, bool)) -> LockRequest<'_, 
 fn names(error: &str, rule: &str) -> bool {
     let command = rule[1..].split('|').next().unwrap();
     error.contains(rule) || error.contains(&format!("'{command}"))
-}
-
-fn keys(server: &Server) -> Vec<String> {
-    let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else { panic!() };
-    let text = |key| match key {
-        Answer::Text(key) => key,
-        other => panic!("{other:?}"),
-    };
-    keys.into_iter().map(text).collect()
 }

@@ -116,9 +116,10 @@ fn missing_permission_on_a_minority_costs_only_its_vote() {
     }
     on_all(&servers[..1], &["ACL", "SETUSER", "default", "-pttl"]);
     let locker = patient_shared(servers.tcp_urls());
+    eventually("the flush marker is created", || calls(&servers[0], "set") == 1);
     let guard = locker.semaphore("s", 2).ttl(secs(600)).try_acquire().unwrap();
     guard.extend(secs(600)).unwrap();
     guard.release().unwrap();
     assert_eq!(locker.flush(secs(60)), 0);
-    assert_eq!(calls(&servers[0], "set"), 0);
+    assert_eq!(calls(&servers[0], "set"), 1);
 }

@@ -159,6 +159,8 @@ fn fenced_locks_use_hincrby_only_if_the_user_may() {
         let rules = format!("+exists +hget +hmget +hset +time +pttl +@sortedset {rule}");
         let locker = connect_as_user(&server, &rules);
         assert_eq!(locker.stats().unwrap().nodes[0].missing_rights, Vec::<Box<str>>::new());
+        // This follows the read of the flush marker, which the user's key pattern does not cover.
+        locker.lock("locks/r").try_acquire().unwrap().release().unwrap();
         on_all(std::slice::from_ref(&server), &["ACL", "LOG", "RESET"]);
         reset_calls(std::slice::from_ref(&server));
         for _ in 0..3 {

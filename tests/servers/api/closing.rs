@@ -18,7 +18,7 @@ fn connect(servers: &Servers) -> Locker {
 }
 
 #[test]
-fn close_ends_held_locks_and_waiters() {
+fn close_ends_waiters_and_signals_held_locks() {
     let servers = Servers::start(3).unwrap();
     let locker = connect(&servers);
     let guard = locker.lock("r").try_acquire().unwrap();
@@ -28,10 +28,10 @@ fn close_ends_held_locks_and_waiters() {
     assert_eq!(copy.close(ms(50)), Err(CloseError::InUse { guards: 1 }));
     assert!(matches!(block_on(waiter), Err(AcquireError::Closed)));
     assert_eq!(guard.lost_signal().reason(), Some(LostReason::Closed));
-    assert!(matches!(guard.extend(secs(1)), Err(ExtendError::Closed)));
-    assert!(matches!(guard.release(), Err(ReleaseError::Closed)));
     assert!(matches!(locker.lock("r").try_acquire(), Err(AcquireError::Closed)));
-    assert!(values(&servers, "r").iter().all(Option::is_some), "the keys are left to expire");
+    guard.release().unwrap();
+    assert_eq!(locker.clone().close(secs(60)), Ok(()));
+    assert_eq!(values(&servers, "r"), [None, None, None]);
     assert_eq!(locker.close(secs(1)), Err(CloseError::Closed));
 }
 
@@ -71,7 +71,7 @@ fn flush_waits_for_releases_and_keeps_held_locks() {
 fn closing(locker: &Locker, guard: &LockGuard) -> JoinHandle<Result<(), CloseError>> {
     let locker = locker.clone();
     let closing = thread::spawn(move || locker.close(secs(60)));
-    assert_eq!(guard.lost_signal().wait(), LostReason::Closed);
+    assert!(guard.wanted().wait());
     closing
 }
 
@@ -96,20 +96,20 @@ fn release_during_close_returns_the_result_from_the_nodes() {
 }
 
 #[test]
-fn extensions_fail_immediately_on_close() {
+fn extensions_go_on_during_close() {
     let servers = Servers::start(3).unwrap();
     let locker = unhurried().nodes(servers.tcp_urls()).connect().unwrap();
     let guard = locker.lock("r").ttl(secs(60)).try_acquire().unwrap();
     servers.iter().for_each(|server| server.pause().unwrap());
     let extensions = [(); 2].map(|()| guard.extend_async(secs(60)));
     let closing = closing(&locker, &guard);
-    for extension in extensions {
-        assert!(matches!(block_on(extension), Err(ExtendError::Closed)));
-    }
-    assert!(matches!(guard.extend(secs(60)), Err(ExtendError::Closed)));
-    drop(guard);
-    assert!(!closing.is_finished());
     servers.iter().for_each(|server| server.resume().unwrap());
+    for extension in extensions {
+        block_on(extension).unwrap();
+    }
+    guard.extend(secs(60)).unwrap();
+    assert!(!closing.is_finished());
+    drop(guard);
     assert_eq!(closing.join().unwrap(), Ok(()));
 }
 

@@ -75,6 +75,7 @@ fn acquire_sends_one_set_and_release_one_evalsha() {
     for (wait_queue, script) in [(false, Script::Release), (true, Script::Batch)] {
         let proxy = Proxy::start(server.url()).unwrap();
         let locker = unhurried().node(proxy.url()).wait_queue(wait_queue).connect_local().unwrap();
+        test_support::await_marker(|key| locker.is_locked(key));
         let mut load = Vec::new();
         command(&mut load, &[b"SCRIPT", b"LOAD", script.source().as_bytes()]);
         for load in [std::str::from_utf8(&load).unwrap(), ""] {

@@ -6,8 +6,8 @@ use std::{
 };
 
 use quorlock::{
-    AcquireError, Builder, CloseError, Fencing, LockGuard, LockRequest, Locker, LostReason,
-    LostSignal, ReleaseError, ShardedLocker,
+    AcquireError, Builder, Fencing, LockGuard, LockRequest, Locker, LostReason, LostSignal,
+    ReleaseError, ShardedLocker,
     testing::{Server, Servers},
 };
 use test_support::{
@@ -15,30 +15,30 @@ use test_support::{
     features::{REDIRECTION, lacks},
     info, is_ready, labelled, ms, on_all, proxies,
     proxy::{Plan, Proxy},
-    pttl, secs, size,
+    secs,
     stalls::{assert_order, repeat_if_stalled},
     values,
 };
 
 /// The time that a holder needs to stop. It is several times what a waiter grants a write-back.
-const STOP_TIME: Duration = ms(500);
+pub(super) const STOP_TIME: Duration = ms(500);
 
 /// A TTL that a test can outlast, and that keep-alive can maintain on a busy machine.
-const SHORT_TTL: Duration = secs(3);
+pub(super) const SHORT_TTL: Duration = secs(3);
 
 /// Returns a builder that differs from the defaults only in the timeouts of its nodes.
-fn builder(servers: &Servers) -> Builder {
+pub(super) fn builder(servers: &Servers) -> Builder {
     Builder::new().nodes(servers.patient_urls())
 }
 
-fn connect(servers: &Servers) -> Locker {
+pub(super) fn connect(servers: &Servers) -> Locker {
     let locker = builder(servers).connect().unwrap();
     eventually("all are connected", || is_ready(&locker));
     locker
 }
 
 /// Starts two groups of one server, and returns their locker and one resource of each group.
-fn sharded() -> ([Servers; 2], ShardedLocker, [String; 2]) {
+pub(super) fn sharded() -> ([Servers; 2], ShardedLocker, [String; 2]) {
     let groups = [(); 2].map(|()| Servers::start(1).unwrap());
     let builder = ShardedLocker::builder().group("a", groups[0].patient_urls());
     let locker = builder.group("b", groups[1].patient_urls()).connect().unwrap();
@@ -49,18 +49,15 @@ fn sharded() -> ([Servers; 2], ShardedLocker, [String; 2]) {
     (groups, locker, names)
 }
 
-fn is_kept_out(request: LockRequest<'_, Locker>) -> bool {
+pub(super) fn is_kept_out(request: LockRequest<'_, Locker>) -> bool {
     request.try_acquire().is_err_and(|error| error.is_contended())
 }
 
 /// Waits until every server reports the changes of `keys` keys to a watch.
-fn await_watches(servers: &Servers, keys: usize) {
-    let tracked = |server: &Server| {
-        let stats = info(server, "stats");
-        let count = stats.lines().find_map(|line| line.strip_prefix("tracking_total_keys:"));
-        count.unwrap().parse::<usize>().unwrap()
-    };
-    eventually("all are watched", || servers.iter().all(|server| tracked(server) >= keys));
+pub(super) fn await_watches(servers: &Servers, keys: usize) {
+    eventually("all are watched", || {
+        servers.iter().all(|server| test_support::tracked_names(server) >= keys)
+    });
 }
 
 #[test]
@@ -129,7 +126,8 @@ fn locks_name_their_host_and_process_unless_the_label_is_empty() {
     assert_eq!(value(&names[0]), format!("{} {}", guard.token(), default_label()));
     let guard = connect(servers).lock("shared").acquire().unwrap();
     assert_eq!(value("shared"), labelled(guard.token()));
-    let guard = builder(servers).connect_local().unwrap().lock("local").acquire().unwrap();
+    let guard =
+        builder(servers).ttl(SHORT_TTL).connect_local().unwrap().lock("local").acquire().unwrap();
     assert_eq!(value("local"), labelled(guard.token()));
     let guard = builder(servers).label("").connect().unwrap().lock("bare").acquire().unwrap();
     assert_eq!(value("bare"), guard.token().as_str());
@@ -139,19 +137,19 @@ fn locks_name_their_host_and_process_unless_the_label_is_empty() {
 fn default_wait_outlasts_the_lock_of_a_crashed_holder() {
     let servers = Servers::start(1).unwrap();
     // The key outlives the default TTL, as a quarantine after a failover does.
-    on_all(&servers, &["SET", "r", "crashed", "PX", "12000"]);
+    on_all(&servers, &["SET", "r", "crashed", "PX", "17000"]);
     connect(&servers).lock("r").acquire().unwrap().release().unwrap();
 }
 
 #[test]
 #[ignore = "long: `make test-all`"]
-fn long_default_wait_ends_after_30_seconds() {
+fn long_default_wait_ends_after_45_seconds() {
     let servers = Servers::start(1).unwrap();
     let _guard = connect(&servers).lock("r").acquire().unwrap();
     let rival = connect(&servers);
     let started = Instant::now();
     assert!(rival.lock("r").acquire().unwrap_err().is_contended());
-    assert!((secs(29)..secs(60)).contains(&started.elapsed()), "{:?}", started.elapsed());
+    assert!((secs(44)..secs(75)).contains(&started.elapsed()), "{:?}", started.elapsed());
 }
 
 /// The keys of [`hold_every_kind`], besides those of its slots.
@@ -160,7 +158,7 @@ const KEYS: [&str; 9] =
 
 /// Acquires locks of every kind, so that none of [`rival_requests`] can succeed. Returns the guards
 /// and their keys.
-fn hold_every_kind(locker: &Locker) -> (Vec<LockGuard>, Vec<String>) {
+pub(super) fn hold_every_kind(locker: &Locker) -> (Vec<LockGuard>, Vec<String>) {
     let requests = [
         locker.lock("plain"),
         locker.lock("confirmed").fencing(Fencing::Confirmed),
@@ -185,7 +183,7 @@ fn hold_every_kind(locker: &Locker) -> (Vec<LockGuard>, Vec<String>) {
     (guards, keys)
 }
 
-fn rival_requests(locker: &Locker) -> [LockRequest<'static, Locker>; 9] {
+pub(super) fn rival_requests(locker: &Locker) -> [LockRequest<'static, Locker>; 9] {
     [
         locker.lock("plain"),
         locker.lock("confirmed").fencing(Fencing::Confirmed),
@@ -287,7 +285,8 @@ fn term_keeps_other_candidates_out_after_a_flush() {
         thread::sleep(STOP_TIME);
         let leaders = [leader.is_leader(), rival.is_leader()];
         assert_order(leaders == [false, false], leaders);
-        assert_eq!(servers[0].get("r").unwrap(), written);
+        let marked = written.map(|value| value.replacen(' ', " was lost ", 1));
+        assert_eq!(servers[0].get("r").unwrap(), marked);
 
         drop((clone, leader));
         rival.elected(secs(60)).unwrap();
@@ -341,103 +340,6 @@ fn run_succeeds_if_the_release_is_unconfirmed() {
     }
 }
 
-#[test]
-fn close_waits_for_work_that_stops_in_time() {
-    let servers = Servers::start(3).unwrap();
-    let [locker, rival] = [(); 2].map(|()| connect(&servers));
-    let (guards, _) = hold_every_kind(&locker);
-    let closing = thread::spawn(move || locker.close(secs(60)));
-    for guard in &guards {
-        assert_eq!(guard.lost_signal().wait(), LostReason::Closed);
-    }
-    thread::sleep(STOP_TIME);
-    assert_eq!(rival_requests(&rival).map(is_kept_out), [true; 9]);
-    assert!(!closing.is_finished());
-    drop(guards);
-    assert_eq!(closing.join().unwrap(), Ok(()));
-    for request in rival_requests(&rival) {
-        request.try_acquire().unwrap().release().unwrap();
-    }
-}
-
-#[test]
-fn close_leaves_the_keys_of_work_that_does_not_stop() {
-    let servers = Servers::start(3).unwrap();
-    let [locker, rival] = [(); 2].map(|()| connect(&servers));
-    let (guards, keys) = hold_every_kind(&locker);
-    assert_eq!(locker.close(STOP_TIME), Err(CloseError::InUse { guards: guards.len() }));
-    drop(guards);
-    assert_eq!(rival_requests(&rival).map(is_kept_out), [true; 9]);
-    for key in &keys {
-        assert!(servers.iter().all(|server| (1..=10_000).contains(&pttl(server, key))), "{key}");
-    }
-}
-
-#[test]
-fn close_waits_for_a_guard_only_while_it_has_validity() {
-    let servers = Servers::start(1).unwrap();
-    let locker = connect(&servers);
-    let _guard = locker.lock("r").ttl(SHORT_TTL).acquire().unwrap();
-    assert_eq!(locker.close(Duration::MAX), Err(CloseError::InUse { guards: 1 }));
-    eventually("it expires", || size(&servers[0]) == 0);
-}
-
-#[test]
-fn close_keeps_a_minimum_hold() {
-    let servers = Servers::start(1).unwrap();
-    let locker = connect(&servers);
-    let mut guard = locker.lock("r").ttl(secs(600)).acquire().unwrap();
-    guard.at_least(secs(300)).unwrap();
-    let closing = thread::spawn(move || locker.close(secs(60)));
-    assert_eq!(guard.run_blocking(|lost| lost.wait()), Err(LostReason::Closed));
-    assert_eq!(closing.join().unwrap(), Ok(()));
-    let left = pttl(&servers[0], "r");
-    assert!((200_000..400_000).contains(&left), "{left}");
-}
-
-#[test]
-fn close_releases_a_grant_that_no_caller_has_taken() {
-    let servers = Servers::start(1).unwrap();
-    let locker = connect(&servers);
-    let acquire = locker.lock("r").acquire_async();
-    eventually("it is granted", || locker.stats().unwrap().acquired == 1);
-    assert_eq!(locker.close(secs(60)), Ok(()));
-    assert_eq!(size(&servers[0]), 0);
-    assert!(matches!(block_on(acquire), Err(AcquireError::Closed)));
-}
-
-#[test]
-fn close_waits_for_a_term() {
-    let servers = Servers::start(1).unwrap();
-    let locker = connect(&servers);
-    let leader = locker.lock("r").campaign().unwrap();
-    let term = leader.elected(secs(60)).unwrap();
-    let copy = locker.clone();
-    let closing = thread::spawn(move || copy.close(secs(60)));
-    assert_eq!(term.lost_signal().wait(), LostReason::Closed);
-    assert_eq!(locker.close(STOP_TIME), Err(CloseError::InUse { guards: 1 }));
-    assert!(is_kept_out(connect(&servers).lock("r")));
-    drop(term);
-    assert_eq!(closing.join().unwrap(), Ok(()));
-    assert_eq!(values(&servers, "r"), [None]);
-}
-
-#[test]
-fn sharded_close_waits_for_the_guards_of_every_group() {
-    let (groups, locker, names) = sharded();
-    let guards = names.each_ref().map(|name| locker.lock(name).acquire().unwrap());
-    let copy = locker.clone();
-    let closing = thread::spawn(move || copy.close(secs(60)));
-    for guard in &guards {
-        assert_eq!(guard.lost_signal().wait(), LostReason::Closed);
-    }
-    assert_eq!(locker.close(STOP_TIME), Err(CloseError::InUse { guards: 2 }));
-    assert_eq!(groups.each_ref().map(|servers| size(&servers[0])), [1, 1]);
-    drop(guards);
-    assert_eq!(closing.join().unwrap(), Ok(()));
-    assert_eq!(groups.each_ref().map(|servers| size(&servers[0])), [0, 0]);
-}
-
 /// The holder's link is slow, so an adoption would overtake the release of the written-back keys.
 #[test]
 fn lost_lock_cannot_be_passed_on() {
@@ -463,5 +365,64 @@ fn lost_lock_cannot_be_passed_on() {
         let adoption = heir.lock("r").adopt(&guard.into_token());
         assert!(matches!(adoption, Err(AcquireError::NotHeld(_))), "{adoption:?}");
         eventually("the keys are released", || keys() == 0);
+    }
+}
+
+#[test]
+fn token_of_a_lost_guard_cannot_be_adopted() {
+    let kinds: [fn(&Locker) -> LockRequest<'static, Locker>; 5] = [
+        |locker| locker.lock("r"),
+        |locker| locker.lock("r").fencing(Fencing::Confirmed),
+        |locker| locker.lock_all(["r", "s"]),
+        |locker| locker.lock("r").shared(),
+        |locker| locker.semaphore("r", 2),
+    ];
+    for count in [1, 3] {
+        let servers = Servers::start(count).unwrap();
+        if lacks(&servers[0], REDIRECTION) {
+            return;
+        }
+        let [holder, heir] = [(); 2].map(|()| connect(&servers));
+        for request in kinds {
+            let guard = request(&holder).acquire().unwrap();
+            let token = *guard.token();
+            all_have(&servers, "r");
+            // On three nodes, the first key is written back before the lock is lost.
+            for server in servers.iter().take(count / 2 + 1) {
+                server.take_away("r").unwrap();
+                all_have(&servers, "r");
+            }
+            assert_eq!(guard.lost_signal().wait(), LostReason::Refused);
+            for locker in [&holder, &heir] {
+                let adoption = request(locker).adopt(&token);
+                assert!(matches!(adoption, Err(AcquireError::NotHeld(_))), "{adoption:?}");
+            }
+            assert!(is_kept_out(heir.lock("r")));
+            drop(guard);
+            eventually("it is released", || values(&servers, "r").iter().all(Option::is_none));
+        }
+    }
+}
+
+#[test]
+fn multi_resource_lock_keeps_the_keys_that_no_other_client_has_taken() {
+    for take in [["SET", "a", "theirs"], ["LPUSH", "a", "theirs"]] {
+        let servers = Servers::start(1).unwrap();
+        if lacks(&servers[0], REDIRECTION) {
+            return;
+        }
+        let locker = builder(&servers).ttl(SHORT_TTL).connect().unwrap();
+        let guard = locker.lock_all(["a", "b"]).acquire().unwrap();
+        let script = "redis.call('DEL', unpack(KEYS)) redis.call(unpack(ARGV))";
+        on_all(&servers, &[&["EVAL", script, "2", "a", "b"][..], &take].concat());
+        let result = guard.run_blocking(|lost| {
+            lost.wait();
+            all_have(&servers, "b");
+            let is_kept = || info(&servers[0], "stats").contains("expired_keys:0");
+            thread::sleep(SHORT_TTL + STOP_TIME);
+            assert!(is_kept(), "the key should last as long as the work");
+        });
+        assert_eq!(result, Err(LostReason::Refused));
+        eventually("it is released", || values(&servers, "b") == [None]);
     }
 }

@@ -39,7 +39,7 @@ fn connect_is_no_outage_if_rejections_rule_out_a_quorum() {
     on_all(&servers, &["CONFIG", "SET", "requirepass", "right"]);
     let urls = servers.tcp_urls();
     let with = |queries: [&str; 3]| -> Vec<_> {
-        urls.iter().zip(queries).map(|(url, query)| format!("{url}?{query}")).collect()
+        urls.iter().zip(queries).map(|(url, query)| format!("{url}&{query}")).collect()
     };
     for bad in ["pass=wrong", "db=0", "pass=right&db=99"] {
         let urls = with([bad, bad, "pass=right"]);

@@ -158,7 +158,7 @@ fn lost_signal_completes_a_select() {
         }
         servers.iter().for_each(|server| server.pause().unwrap());
         tokio::select! {
-            reason = lost.lost() => assert_eq!(reason, LostReason::Expired),
+            reason = lost.lost() => assert_eq!(reason, LostReason::NotExtended),
             () = sleep(secs(60)) => panic!("not told"),
         }
         servers.iter().for_each(|server| server.resume().unwrap());
@@ -166,7 +166,7 @@ fn lost_signal_completes_a_select() {
 }
 
 #[test]
-fn close_fails_every_future() {
+fn close_fails_the_futures_of_requests_but_not_those_of_guards() {
     on_each_runtime(|| async {
         let servers = Servers::start(3).unwrap();
         let locker = patient_shared(servers.tcp_urls());
@@ -175,8 +175,9 @@ fn close_fails_every_future() {
         let token = guard.token().to_string();
         assert_eq!(locker.clone().close(ms(50)), Err(CloseError::InUse { guards: 1 }));
         assert!(matches!(waiting.await, Err(AcquireError::Closed)));
-        assert!(guard.extend_async(secs(5)).await.is_err());
-        assert!(guard.release_async().await.is_err());
+        guard.extend_async(secs(600)).await.unwrap();
         eventually("the keys remain", || values(&servers, "r") == vec![Some(labelled(&token)); 3]);
+        guard.release_async().await.unwrap();
+        eventually("the keys are gone", || values(&servers, "r") == [None, None, None]);
     });
 }

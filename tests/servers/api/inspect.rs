@@ -14,7 +14,7 @@ use test_support::{
     block_on, eventually,
     fake::{Act, Fake},
     features::{ACL, HELLO, findings, lacks},
-    ms, on_all, patient_shared, secs, size, unhurried,
+    guarded, ms, on_all, patient_shared, secs, size, unhurried,
 };
 
 fn kinds(report: &Report) -> Vec<(Severity, FindingKind)> {
@@ -80,7 +80,7 @@ fn inspect_reports_a_quarantined_node() {
     assert!(report.nodes[2].stays_away.is_some_and(|left| left <= secs(3700)), "{report:?}");
     assert_eq!(report.votes, 2);
     // A new client has not observed the restart.
-    let others = unhurried().nodes(servers.tcp_urls()).inspect().unwrap();
+    let others = guarded().nodes(servers.tcp_urls()).inspect().unwrap();
     assert_eq!((others.votes, kinds(&others)), (3, vec![]));
 }
 
@@ -95,7 +95,7 @@ fn inspect_detects_several_servers_behind_one_address() {
         _ => Act::Forward,
     });
     // The fake `INFO` has no version, so `kinds` could not omit the remark about Redis 5.
-    let report = unhurried().node(fake.unwrap().url()).wait_queue(false).inspect().unwrap();
+    let report = guarded().node(fake.unwrap().url()).wait_queue(false).inspect().unwrap();
     assert_eq!(kinds(&report), [(Severity::Fault, FindingKind::SeveralServers)]);
 }
 
@@ -117,7 +117,7 @@ fn unix_socket_with_a_full_backlog_is_reported_as_unreachable() {
     let listener = UnixListener::bind(&path).unwrap();
     rustix::net::listen(&listener, 0).unwrap();
     let _first = UnixStream::connect(&path).unwrap();
-    let report = unhurried().node(format!("unix:{}", path.display())).inspect().unwrap();
+    let report = guarded().node(format!("unix:{}", path.display())).inspect().unwrap();
     fs::remove_file(path).unwrap();
     assert_eq!(kinds(&report), [(Severity::Fault, FindingKind::Unreachable)]);
 }
@@ -130,7 +130,7 @@ fn unanswered_queries_leave_fields_unknown() {
         b"CONFIG" | b"PTTL" => Act::Close,
         _ => Act::Forward,
     });
-    let report = unhurried().node(fake.unwrap().url()).inspect().unwrap();
+    let report = guarded().node(fake.unwrap().url()).inspect().unwrap();
     assert_eq!(kinds(&report), []);
     let node = &report.nodes[0];
     assert!(node.has_vote && node.round_trip.is_none() && node.appendfsync.is_none(), "{node:?}");
@@ -172,7 +172,7 @@ fn probe_key_expires_if_del_is_denied() {
     let user = ["ACL", "SETUSER", "ann", "on", ">pw", "~*", "&*", "+@all", "-del"];
     assert_eq!(server[0].command(&user).unwrap(), Answer::Text("OK".into()));
     let url = server[0].tcp_url().replace("//", "//ann:pw@");
-    let report = unhurried().node(url).inspect().unwrap();
+    let report = guarded().node(url).inspect().unwrap();
     assert_eq!(*report.nodes[0].missing_rights, ["+del".into()]);
     eventually("it has ended", || size(&server[0]) == 0);
 }

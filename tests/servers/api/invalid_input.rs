@@ -156,7 +156,7 @@ fn invalid_setting_errors_state_the_allowed_values() {
         (one().node("rediss://b?key=k"), "b:6379: tls: `cert` and `key` must be given together"),
         (
             one().drift(Drift::new(1_000_000, ms(2))),
-            "drift: 1000000 ppm plus 2ms uses up the whole ttl of 10s",
+            "drift: 1000000 ppm plus 2ms uses up the whole ttl of 15s",
         ),
         (
             one().retry(RetryPolicy::jittered(ms(2), ms(1))),
@@ -168,7 +168,7 @@ fn invalid_setting_errors_state_the_allowed_values() {
         (one().key_prefix([b'x'; 1025]), "key_prefix: the value is 1025 bytes long (at most 1024)"),
         (one().client_name(""), "client_name: \"\" is empty"),
         (one().label("a b"), "label: \"a b\" must be printable ASCII without spaces"),
-        (one().label("x".repeat(65)), "label: the value is 65 bytes long (at most 64)"),
+        (one().label("x".repeat(260)), "label: the value is 260 bytes long (at most 259)"),
     ] {
         assert_eq!(builder.connect_local().unwrap_err().to_string(), said);
     }
@@ -239,13 +239,13 @@ fn invalid_request_errors_state_the_allowed_values() {
         ),
         (
             "r",
-            |it| it.min_validity(secs(10)),
-            "the minimum validity 10s exceeds the ttl minus the drift allowance; lower it or raise the ttl",
+            |it| it.min_validity(secs(15)),
+            "the minimum validity 15s exceeds the ttl minus the drift allowance; lower it or raise the ttl",
         ),
         (
             "r",
-            |it| it.keep_alive(KeepAlive::default().every(secs(10))),
-            "the keep-alive interval 10s must be above zero and shorter than the lock's validity; use a third of the ttl",
+            |it| it.keep_alive(KeepAlive::default().every(secs(15))),
+            "the keep-alive interval 15s must be above zero and shorter than the lock's validity; use a third of the ttl",
         ),
         (
             "r",

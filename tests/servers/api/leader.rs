@@ -44,10 +44,12 @@ fn resigned_leader_is_replaced() {
     assert!(matches!(next.elected(ms(20)), Err(AcquireError::DeadlineExceeded(_))));
     drop(leader);
     assert_eq!(term.lost_signal().reason(), Some(LostReason::Released));
+    let earlier = number(&term);
+    drop(term);
     let election = thread::spawn(move || (block_on(next.elected_async()).unwrap(), next));
     eventually("the other candidate is elected", || election.is_finished());
     let (later, next) = election.join().unwrap();
-    assert!(number(&later) > number(&term));
+    assert!(number(&later) > earlier);
     assert_eq!(next.term().map(|term| number(&term)), Some(number(&later)));
 }
 

@@ -7,12 +7,12 @@ use std::{
 };
 
 use quorlock::{
-    AcquireError, Fencing, InvalidRequest, KeepAlive, LocalLocker, LockGuard, Locker,
-    testing::{Answer, Server, Servers},
+    AcquireError, Fencing, InvalidRequest, KeepAlive, LockGuard, Locker,
+    testing::{Server, Servers},
 };
 use test_support::{
     block_on, calls, labelled, ms, occupancy::Occupancy, on_all, patient_shared, reset_calls,
-    unhurried, values,
+    unhurried, values, with_ttl,
 };
 
 const TTL: Duration = Duration::from_secs(10);
@@ -37,10 +37,7 @@ fn assert_nothing_is_left(servers: &Servers, lockers: [&Locker; 2]) {
     for locker in lockers {
         assert_eq!(locker.flush(TTL), 0);
     }
-    let is_left = |server: &Server| {
-        let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else { panic!() };
-        !keys.is_empty()
-    };
+    let is_left = |server: &Server| !test_support::keys(server).is_empty();
     // Reservations of former waiters also expire, after a short delay.
     let begun = Instant::now();
     while servers.iter().any(is_left) {
@@ -425,7 +422,7 @@ fn invalid_requests_are_rejected() {
 #[test]
 fn local_locker_supports_multi_resource_shared_and_semaphore_locks() {
     let servers = Servers::start(3).unwrap();
-    let connect = || LocalLocker::connect(servers.tcp_urls()).unwrap();
+    let connect = || with_ttl().nodes(servers.tcp_urls()).connect_local().unwrap();
     let (one, other) = (connect(), connect());
     let mut both = one.lock_all(["a", "b"]).try_acquire().unwrap();
     both.release_one("a").unwrap();

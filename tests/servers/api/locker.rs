@@ -126,7 +126,7 @@ fn keep_alive_extends_up_to_the_maximum_hold() {
         assert!(validity.is_zero() || held + validity <= at_most, "{held:?} and {validity:?}");
         thread::sleep(ms(5));
     }
-    assert_eq!(signal.reason(), Some(LostReason::Expired));
+    assert_eq!(signal.reason(), Some(LostReason::NotExtended));
     assert!(extended() > 4, "not with its first ttl");
     let short = KeepAlive::default().at_most(secs(1));
     let guard = locker.lock("cut").ttl(secs(60)).keep_alive(short).try_acquire().unwrap();
@@ -170,9 +170,9 @@ fn lost_signal_fires_when_nodes_are_silent() {
     for server in servers.iter() {
         server.pause().unwrap();
     }
-    assert_eq!(signal.wait(), LostReason::Expired);
-    assert!(!guard.is_valid());
-    assert_eq!(block_on(signal.lost()), LostReason::Expired);
+    assert_eq!(signal.wait(), LostReason::NotExtended);
+    eventually("it expires", || !guard.is_valid());
+    assert_eq!(block_on(signal.lost()), LostReason::NotExtended);
     assert!(matches!(guard.extend(secs(1)), Err(ExtendError::Expired)));
     for server in servers.iter() {
         server.resume().unwrap();
@@ -236,7 +236,7 @@ fn stalled_extension_does_not_delay_the_lost_signal() {
         proxy.set_live(Plan::silent());
     }
     let started = Instant::now();
-    assert_eq!(guard.lost_signal().wait(), LostReason::Expired);
+    assert_eq!(guard.lost_signal().wait(), LostReason::NotExtended);
     assert!(started.elapsed() < secs(30), "half of what the extension is given");
     for proxy in proxies.iter() {
         proxy.set_live(Plan::default());

@@ -2,7 +2,9 @@
 
 use quorlock::{InvalidRequest, LockGuard, testing::Servers};
 use test_support::{
-    connected, connected_by, eventually, ms, patient_shared, pttl, secs, unhurried, values,
+    block_on, connected, connected_by, eventually,
+    kinds::{hold_every_kind, key_of},
+    ms, patient_shared, pttl, secs, unhurried, values,
 };
 
 /// The next local waiter must also wait for the hold to end, and gets no notification.
@@ -34,6 +36,79 @@ fn zero_minimum_hold_cancels_an_earlier_one() {
     drop(guard);
     locker.flush(secs(60));
     assert_eq!(values(&servers, "r"), [None, None, None]);
+}
+
+/// The guards are never released, as after `process::exit`.
+#[test]
+fn minimum_hold_reaches_the_nodes_at_the_call_and_leaves_when_it_is_cancelled() {
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let readers = [(); 3].map(|()| locker.lock("readers").shared().acquire_async());
+    let mut guards = Vec::from(readers.map(|reader| block_on(reader).unwrap()));
+    guards.extend(hold_every_kind(&locker));
+    guards.push(locker.lock("fixed").without_keep_alive().acquire().unwrap());
+    for guard in &mut guards {
+        let left = |guard: &LockGuard| pttl(&servers[0], key_of(guard));
+        guard.at_least(secs(3600)).unwrap();
+        locker.flush(secs(60));
+        assert!(left(guard) > 3_000_000 && guard.validity() < secs(15), "{}", key_of(guard));
+        guard.extend(secs(10)).unwrap();
+        assert!(left(guard) > 3_000_000, "{}", key_of(guard));
+        guard.at_least(ms(0)).unwrap();
+        locker.flush(secs(60));
+        assert!(left(guard) <= 15_001, "{}", key_of(guard));
+    }
+}
+
+#[test]
+fn local_guard_sends_its_minimum_hold_and_into_token_discards_it() {
+    let servers = Servers::start(1).unwrap();
+    let mut local = connected(&servers).lock("local").acquire().unwrap();
+    let mut shared = patient_shared(servers.tcp_urls()).lock("shared").acquire().unwrap();
+    local.at_least(secs(3600)).unwrap();
+    shared.at_least(secs(3600)).unwrap();
+    let left = || ["local", "shared"].map(|key| pttl(&servers[0], key));
+    eventually("the holds", || left().iter().all(|left| *left > 3_000_000));
+    let _tokens = (local.into_token(), shared.into_token());
+    assert!(left().iter().all(|left| (1..=15_000).contains(left)), "{:?}", left());
+}
+
+#[test]
+fn minimum_hold_waits_for_no_reply_but_a_flush_does() {
+    let servers = Servers::start(1).unwrap();
+    let builder = unhurried().nodes(servers.tcp_urls()).node_timeout(secs(60)).ttl(secs(1800));
+    let locker = builder.connect().unwrap();
+    let mut guard = locker.lock("r").acquire().unwrap();
+    servers[0].pause().unwrap();
+    // The hold waits behind this extension, so an exit now would lose it.
+    let _extension = guard.extend_async(secs(1800));
+    guard.at_least(secs(3600)).unwrap();
+    std::thread::scope(|scope| {
+        let flush = scope.spawn(|| locker.flush(secs(60)));
+        std::thread::sleep(ms(200));
+        assert!(!flush.is_finished());
+        servers[0].resume().unwrap();
+    });
+    assert!(pttl(&servers[0], "r") > 3_000_000);
+}
+
+#[test]
+fn cancelled_run_leaves_its_stop_time_but_no_minimum_hold() {
+    let servers = Servers::start(1).unwrap();
+    let locker = patient_shared(servers.tcp_urls());
+    let mut guard = locker.lock("r").ttl(secs(600)).acquire().unwrap();
+    guard.at_least(secs(3600)).unwrap();
+    let closing = std::cell::Cell::new(None);
+    let work = async {
+        closing.set(Some(locker.close_async(secs(4))));
+        std::future::pending::<()>().await;
+    };
+    assert_eq!(block_on(guard.run(work)), Err(quorlock::LostReason::Closed));
+    block_on(closing.take().unwrap()).unwrap();
+    assert!((1..=5000).contains(&pttl(&servers[0], "r")));
+    let error =
+        patient_shared(servers.tcp_urls()).lock("r").timeout(ms(200)).acquire().unwrap_err();
+    assert!(error.is_contended() && !error.to_string().contains("finished"), "{error}");
 }
 
 #[test]

@@ -3,11 +3,10 @@
 use std::{thread, time::Duration};
 
 use quorlock::{
-    AcquireError, ExtendError, Fencing, KeepAlive, LocalLocker, LockRequest, Locker, LostReason,
-    ReleaseError,
+    AcquireError, ExtendError, Fencing, KeepAlive, LockRequest, Locker, LostReason, ReleaseError,
     testing::{Cluster, Outcome},
 };
-use test_support::{eventually, ms, secs};
+use test_support::{eventually, ms, secs, with_ttl};
 
 /// Connects a locker to a new cluster, then sets the cluster's outcome.
 fn with(outcome: Outcome) -> (Cluster, Locker) {
@@ -21,7 +20,7 @@ fn with(outcome: Outcome) -> (Cluster, Locker) {
 #[ignore = "long: `make test-all`"]
 fn long_ten_thousand_acquires_never_sleep() {
     let cluster = Cluster::new(3);
-    let locker = LocalLocker::connect(cluster.urls()).unwrap();
+    let locker = with_ttl().nodes(cluster.urls()).connect_local().unwrap();
     let before = locker.io_counts();
     for _ in 0..10_000 {
         drop(locker.lock("r").try_acquire().unwrap());

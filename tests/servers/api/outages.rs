@@ -3,11 +3,11 @@
 use std::time::Instant;
 
 use quorlock::{
-    AcquireError, Builder, ConnectError, LocalLocker, NodeError, RestartGuard, Vote,
+    AcquireError, ConnectError, LocalLocker, NodeError, RestartGuard, Vote,
     testing::{Data, Servers},
 };
 use test_support::{
-    connected_by, eventually, labelled, ms, no_quorum,
+    connected_by, eager, eventually, labelled, ms, no_quorum,
     proxy::{Plan, Proxy},
     said, secs, unhurried, values,
 };
@@ -98,7 +98,7 @@ fn connect_error_gives_a_reason_for_each_node() {
     proxy.set(Plan::silent());
     let closed = Proxy::start(servers[0].tcp_url()).unwrap();
     closed.refuse();
-    let builder = Builder::new().nodes([servers[0].tcp_url(), proxy.url(), closed.url()]);
+    let builder = eager().nodes([servers[0].tcp_url(), proxy.url(), closed.url()]);
     let error = builder.connect_timeout(secs(2)).connect_local().unwrap_err();
     let ConnectError::NoQuorum(attempt) = &error else { panic!("{error:?}") };
     let votes: Vec<_> = attempt.votes().map(|(_, vote)| vote).collect();
@@ -125,7 +125,7 @@ fn first_acquire_succeeds_after_idle_restarts() {
 #[test]
 fn timeouts_fire_promptly_without_replies() {
     let servers = Servers::start(3).unwrap();
-    let patient = Builder::new().node_timeout(ms(500)).connect_timeout(secs(60));
+    let patient = test_support::with_ttl().node_timeout(ms(500)).connect_timeout(secs(60));
     let locker = connected_by(patient, &servers);
     for server in servers.iter() {
         server.pause().unwrap();

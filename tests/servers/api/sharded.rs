@@ -7,7 +7,9 @@ use quorlock::{
     ShardedBuilder, ShardedLocker, Vote,
     testing::{Server, Servers},
 };
-use test_support::{eventually, labelled, ms, occupancy::Occupancy, secs, size, unhurried, values};
+use test_support::{
+    bare_urls, eventually, labelled, ms, occupancy::Occupancy, secs, size, unhurried, values,
+};
 
 /// Starts two groups of three servers and returns them with a builder for both.
 fn two_groups() -> ([Servers; 2], ShardedBuilder) {
@@ -80,7 +82,7 @@ fn keys_are_stored_only_in_their_group() {
     }
     assert!(locker.group_stats("c").is_none());
     let nodes: Vec<_> = stats.nodes.iter().map(|node| format!("redis://{}", node.name)).collect();
-    assert_eq!(nodes, [a.tcp_urls(), b.tcp_urls()].concat());
+    assert_eq!(nodes, [bare_urls(&a), bare_urls(&b)].concat());
     assert!(format!("{locker:?}").contains(&format!("127.0.0.1:{}", b[2].port())));
 
     drop(guards);
@@ -141,7 +143,7 @@ fn group_outage_affects_only_its_own_resources() {
         // The attempt settles after two failures. The third node may still be reconnecting.
         assert!(attempt.failed() >= 2, "{error}");
         let names: Vec<_> = attempt.votes().map(|(name, _)| format!("redis://{name}")).collect();
-        assert_eq!(names, b.tcp_urls());
+        assert_eq!(names, bare_urls(&b));
         for (name, vote) in attempt.votes() {
             assert_eq!(error.to_string().contains(name), vote.error().is_some(), "{error}");
         }
@@ -185,7 +187,7 @@ fn status_queries_the_group_of_the_resource() {
         let guard = locker.lock(&resource).try_acquire().unwrap();
         let status = builder.clone().status(&resource).unwrap();
         let names: Vec<_> = status.iter().map(|node| format!("redis://{}", node.name())).collect();
-        assert_eq!(names, servers.tcp_urls());
+        assert_eq!(names, bare_urls(servers));
         let ours = |state: &KeyState| match state {
             KeyState::Held { token, .. } => **token == *guard.token().as_str(),
             _ => false,
@@ -214,7 +216,7 @@ fn keep_alive_and_close_cover_every_group() {
     let waiter = locker.lock(&names[1]).timeout(secs(60)).acquire_async();
 
     let copy = locker.clone();
-    let closing = copy.close_async(secs(60));
+    let closing = copy.close_async(secs(20));
     for guard in guards {
         assert_eq!(guard.lost_signal().wait(), LostReason::Closed);
     }

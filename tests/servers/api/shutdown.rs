@@ -6,13 +6,15 @@ use quorlock::{
     Builder, CloseError, Locker, RestartGuard, ShardedLocker,
     testing::{Proxy, Servers},
 };
-use test_support::{all_have, connected_by, eventually, is_ready, ms, secs, unhurried, values};
+use test_support::{
+    all_have, connected_by, eager, eventually, is_ready, ms, secs, unhurried, values,
+};
 
 /// A wait for a failed node would last this long. No test measures anything shorter.
 const TIMEOUT: std::time::Duration = secs(40);
 
 fn builder() -> Builder {
-    Builder::new().node_timeout(secs(1)).ttl(secs(600))
+    eager().node_timeout(secs(1)).ttl(secs(600))
 }
 
 fn connect(builder: Builder) -> Locker {

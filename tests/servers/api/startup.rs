@@ -1,7 +1,6 @@
 //! Lazy and async startup of a `Locker`, its wait for a new server, and async shutdown.
 
 use std::{
-    env, fs,
     sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
@@ -12,13 +11,12 @@ use quorlock::{
     testing::{Answer, Data, Server, ServerBuilder, Servers},
 };
 use test_support::{
-    block_on,
-    child::{again, succeeds},
-    eventually,
+    block_on, eager, eventually,
     fake::{Act, Command, Fake},
-    info, ms, no_quorum,
+    features::reports_clock,
+    guarded, info, ms, no_quorum,
     proxy::{Plan, Proxy},
-    said, secs, size, unexempt, unhurried, values,
+    said, secs, size, unhurried, values,
 };
 
 fn lazily(builder: Builder, servers: &Servers) -> Locker {
@@ -62,7 +60,7 @@ fn acquire_while_connecting_reports_the_state_of_each_node() {
     let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
     proxy.set(Plan::silent());
     let urls = [servers[0].tcp_url(), proxy.url(), "redis://no-such-host.invalid".into()];
-    let builder = Builder::new().nodes(urls).connect_timeout(secs(60)).node_timeout(secs(1));
+    let builder = eager().nodes(urls).connect_timeout(secs(60)).node_timeout(secs(1));
     let locker = builder.connect_lazily().unwrap();
     eventually("the name was looked up", || locker.stats().unwrap().nodes[2].last_error.is_some());
     let said = said(&no_quorum(locker.lock("r").try_acquire().unwrap_err()));
@@ -92,7 +90,7 @@ fn connect_flush_and_close_have_async_variants() {
 
 #[test]
 fn close_fails_callers_that_wait_for_nodes() {
-    let locker = Builder::new().node("unix:/no/such/socket").connect_lazily().unwrap();
+    let locker = eager().node("unix:/no/such/socket").connect_lazily().unwrap();
     let (ready, waiter) =
         (locker.ready_async(secs(600)), locker.lock("r").timeout(secs(600)).acquire_async());
     locker.close(secs(60)).unwrap();
@@ -146,8 +144,8 @@ fn with_young_server(builder: &ServerBuilder, mut test: impl FnMut(&Server) -> b
 
 /// Asserts that `connect` waits for a new server, and that it leaves the server usable and empty.
 fn assert_waits_once(connect: impl Fn(Builder)) {
-    with_young_server(&unexempt(), |server| {
-        let builder = unhurried().node(server.tcp_url());
+    with_young_server(&Server::builder(), |server| {
+        let builder = guarded().node(server.tcp_url());
         let early = builder.clone().connect_lazily().unwrap();
         let Err(error) = early.lock("r").try_acquire() else {
             return false;
@@ -159,6 +157,10 @@ fn assert_waits_once(connect: impl Fn(Builder)) {
         connect(builder.clone());
         assert!(is_of_age(server));
         let later = builder.connect_lazily().unwrap();
+        // In whole seconds, the full quarantine can end later for the next locker.
+        if !reports_clock(server) {
+            later.ready(secs(60)).unwrap();
+        }
         later.lock("r").try_acquire().unwrap().release().unwrap();
         assert_eq!(size(server), 0);
         true
@@ -175,7 +177,8 @@ fn connect_waits_once_for_a_new_server() {
 #[test]
 fn connect_local_waits_once_for_a_new_server() {
     assert_waits_once(|builder| {
-        builder.connect_local().unwrap().lock("r").try_acquire().unwrap().release().unwrap();
+        let locker = builder.connect_local().unwrap();
+        locker.lock("r").ttl(secs(15)).try_acquire().unwrap().release().unwrap();
     });
 }
 
@@ -200,37 +203,13 @@ fn assert_no_wait(server: &ServerBuilder, settings: &Builder) {
 
 #[test]
 fn after_change_does_not_wait_for_a_new_server() {
-    assert_no_wait(&unexempt(), &unhurried().restart_guard(RestartGuard::AfterChange));
+    assert_no_wait(&Server::builder(), &unhurried().restart_guard(RestartGuard::AfterChange));
 }
 
-#[test]
-fn servers_of_the_test_kit_cause_no_wait() {
-    assert_no_wait(&Server::builder(), &unhurried());
-}
-
-#[test]
-fn servers_of_the_test_kit_cause_no_wait_with_a_relative_or_bare_name() {
-    const NAME: &str = "QUORLOCK_TEST_SERVER_NAME";
-    if let Ok(name) = env::var(NAME) {
-        return assert_no_wait(&Server::builder().binary(name), &unhurried());
-    }
-    let server = Server::start().unwrap();
-    let info = info(&server, "server");
-    let link = info.lines().find_map(|line| line.strip_prefix("executable:")).unwrap();
-    let binary = fs::read_link(link).unwrap();
-    let dir = binary.parent().unwrap();
-    let name = binary.file_name().unwrap().to_str().unwrap();
-    let path = env::var("PATH").unwrap();
-    succeeds(again().env(NAME, format!("./{name}")).current_dir(dir));
-    succeeds(again().env(NAME, name).env("PATH", format!("{}:{path}", dir.display())));
-    succeeds(again().env(NAME, name).env("PATH", format!(".:{path}")).current_dir(dir));
-}
-
-/// Starts a proxy that reports a constant `uptime`, or none, and hides the test kit.
+/// Starts a proxy that reports a constant `uptime`, or none.
 fn with_uptime(server: &Arc<Server>, uptime: Option<u64>) -> Fake {
     let upstream = server.clone();
     let rewrite = move |line: &str| match line.split_once(':') {
-        Some(("executable", _)) => None,
         Some(("uptime_in_seconds", _)) => Some(format!("uptime_in_seconds:{}\r\n", uptime?)),
         _ => Some(format!("{line}\r\n")),
     };
@@ -253,7 +232,7 @@ fn with_uptime(server: &Arc<Server>, uptime: Option<u64>) -> Fake {
 fn locks_within_one_second(proxy: &Fake) -> bool {
     let second = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let started = second();
-    let locker = unhurried().node(proxy.url()).connect().unwrap();
+    let locker = guarded().node(proxy.url()).connect().unwrap();
     locker.lock("r").try_acquire().unwrap().release().unwrap();
     second() == started
 }

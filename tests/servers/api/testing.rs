@@ -10,11 +10,11 @@ use std::{
 };
 
 use quorlock::{
-    KeepAlive, Locker, LostReason,
+    KeepAlive, LostReason,
     testing::{Answer, Data, Fault, Network, Server, Servers},
 };
 use rustix::process::{Pid, test_kill_process};
-use test_support::{child::again, eventually};
+use test_support::{child::again, eager, eventually};
 
 /// Returns `true` if the process exists, even as a zombie.
 fn is_alive(pid: u32) -> bool {
@@ -143,7 +143,7 @@ fn servers_do_not_outlive_a_process_that_is_killed() {
 fn network_faults_affect_existing_and_new_connections() {
     let servers = Servers::start(1).unwrap();
     let network = Network::before(servers.tcp_urls()).unwrap();
-    let address = network[0].url().trim_start_matches("redis://").to_owned();
+    let address = format!("127.0.0.1:{}", network[0].port());
     let connect = || TcpStream::connect(&address);
     let ping = |stream: &mut TcpStream| {
         stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
@@ -196,7 +196,7 @@ fn is_end(read: &io::Result<usize>) -> bool {
 #[test]
 fn lose_ends_only_the_named_lock() {
     let servers = Servers::start(3).unwrap();
-    let locker = Locker::builder().nodes(servers.tcp_urls()).key_prefix("a/").connect().unwrap();
+    let locker = eager().nodes(servers.tcp_urls()).key_prefix("a/").connect().unwrap();
     let guards = ["r", "s"].map(|name| {
         let request = locker.lock(name).keep_alive(KeepAlive::default());
         request.ttl(Duration::from_secs(600)).try_acquire().unwrap()

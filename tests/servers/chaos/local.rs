@@ -21,6 +21,7 @@ use test_support::{
     proxy::{Chaos, Flow, Plan, Proxy},
     pttl,
     random::Random,
+    with_ttl,
 };
 
 const CLIENTS: u64 = 3;
@@ -66,14 +67,14 @@ fn count(counter: &AtomicU64) {
 
 #[test]
 fn random_faults_cause_no_false_grants_or_leaked_keys() {
-    hold(300, Rounds::AtLeast, Servers::start(5).unwrap(), &Builder::new());
+    hold(300, Rounds::AtLeast, Servers::start(5).unwrap(), &with_ttl());
 }
 
 /// The share of each outcome depends on the machine's load, so this test must run alone.
 #[test]
 #[ignore = "long: `make test-all`"]
 fn long_alone_fixed_number_of_rounds_reaches_every_outcome_share() {
-    hold(10_200, Rounds::Exactly, Servers::start(5).unwrap(), &Builder::new());
+    hold(10_200, Rounds::Exactly, Servers::start(5).unwrap(), &with_ttl());
 }
 
 /// The proxies cut TLS records instead of commands.
@@ -82,7 +83,7 @@ fn long_alone_fixed_number_of_rounds_reaches_every_outcome_share() {
 #[ignore = "long: `make test-all`"]
 fn long_random_faults_over_tls_cause_no_false_grants_or_leaked_keys() {
     let authority = Authority::new();
-    let builder = Builder::new().tls(quorlock::Tls::new().ca(authority.ca()));
+    let builder = with_ttl().tls(quorlock::Tls::new().ca(authority.ca()));
     hold(3_000, Rounds::AtLeast, authority.servers(5), &builder);
 }
 

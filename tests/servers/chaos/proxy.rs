@@ -30,7 +30,7 @@ impl Rig {
     }
 
     fn connect(&self) -> TcpStream {
-        let stream = TcpStream::connect(self.proxy.url().trim_start_matches("redis://")).unwrap();
+        let stream = TcpStream::connect(("127.0.0.1", self.proxy.port())).unwrap();
         stream.set_read_timeout(Some(secs(1))).unwrap();
         stream
     }
@@ -155,7 +155,7 @@ fn accepted_connections_can_be_silent_or_reset() {
 #[test]
 fn refuse_and_admit_keep_the_same_port() {
     let rig = Rig::with(Plan::default());
-    let address = rig.proxy.url().trim_start_matches("redis://").to_owned();
+    let address = format!("127.0.0.1:{}", rig.proxy.port());
     rig.proxy.refuse();
     eventually("it refuses", || {
         TcpStream::connect(&address)

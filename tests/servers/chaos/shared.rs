@@ -11,10 +11,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use quorlock::{
-    Builder, Locker, RetryPolicy,
-    testing::{Answer, Server, Servers},
-};
+use quorlock::{Builder, Locker, RetryPolicy, testing::Servers};
 
 use super::{
     caller::{Caller, NODES, Over, Run},
@@ -23,7 +20,7 @@ use super::{
 #[cfg(feature = "tls-ring")]
 use test_support::authority::Authority;
 use test_support::{
-    eventually, is_ready, ms, proxies,
+    eventually, is_ready, keys, ms, proxies,
     proxy::{Chaos, Flow, Plan, Proxy},
     random::Random,
     secs,
@@ -113,21 +110,9 @@ fn hold_with(seed: u64, injected: u64, servers: Servers, builder: &Builder) {
         locker.close(secs(30)).expect("every release is answered by every node");
     }
     for server in run.servers.iter() {
-        assert_eq!(locks(server), Vec::<String>::new(), "nothing is left");
+        assert_eq!(keys(server), Vec::<String>::new(), "nothing is left");
     }
     assert!(counted.late_replies > injected / 2, "{counted}");
-}
-
-/// Returns all keys.
-fn locks(server: &Server) -> Vec<String> {
-    let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else {
-        panic!("keys are an array");
-    };
-    let keys = keys.into_iter().map(|key| match key {
-        Answer::Text(key) => key,
-        other => panic!("{other:?}"),
-    });
-    keys.collect()
 }
 
 /// Connects a locker and waits for every node.

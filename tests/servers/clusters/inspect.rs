@@ -5,7 +5,7 @@ use test_support::{
     cluster::Cluster,
     eventually,
     features::{SHARD_CHANNELS, can},
-    secs, unhurried,
+    guarded, secs, unhurried,
 };
 
 fn place(server: &Server) -> String {
@@ -163,7 +163,7 @@ fn two_masters_are_a_warning_because_they_fail_together() {
     cluster.configure("cluster-require-full-coverage", "no");
     // The server keeps serving, so any refusal comes from the client.
     cluster.configure("cluster-node-timeout", "600000");
-    let report = unhurried().node(cluster.url()).inspect().unwrap();
+    let report = guarded().node(cluster.url()).inspect().unwrap();
 
     let name = cluster.name_at(1);
     let locker = unhurried().node_timeout(secs(1)).node(cluster.url()).connect().unwrap();

@@ -12,13 +12,13 @@ use quorlock::{
 };
 use test_support::{
     features::{ACL, lacks},
-    unhurried,
+    guarded, unhurried,
 };
 
 use crate::failover::fleet::{Pair, monitor, service_url};
 
 fn finding(url: &str) -> Option<(Severity, String)> {
-    let mut findings = unhurried().node(url).inspect().unwrap().findings.into_iter();
+    let mut findings = guarded().node(url).inspect().unwrap().findings.into_iter();
     let finding = findings.find(|finding| finding.kind == FindingKind::SentinelAddresses)?;
     Some((finding.severity, finding.what.into()))
 }
@@ -32,6 +32,7 @@ fn assert_warning(url: &str, expected: Option<&str>) {
     #[cfg(feature = "cli")]
     {
         let mut run = std::process::Command::new(env!("CARGO_BIN_EXE_quorlock"));
+        run.env("QUORLOCK_RESTART_GUARD", "after-change");
         let output =
             run.args(["run", "-N", url, "--node-timeout", "10s", "r", "true"]).output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);

@@ -4,7 +4,9 @@ use quorlock::{
     Builder, FindingKind,
     testing::{Proxy, Server},
 };
-use test_support::{cluster::Cluster, eventually, kinds::hold_every_kind, ms, proxy::Plan, secs};
+use test_support::{
+    cluster::Cluster, eventually, kinds::hold_every_kind, ms, proxy::Plan, secs, with_ttl,
+};
 
 use crate::failover::fleet::{sentinel, service_url};
 
@@ -15,7 +17,7 @@ fn far_from(server: &Server) -> Proxy {
 }
 
 fn builder(url: &str) -> Builder {
-    Builder::new().node(url).connect_timeout(secs(20))
+    with_ttl().node(url).connect_timeout(secs(20))
 }
 
 fn assert_locks_work(url: &str) {

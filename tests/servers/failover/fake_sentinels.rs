@@ -10,7 +10,7 @@ use quorlock::{
     testing::{Data, Server, Servers},
 };
 use test_support::{
-    calls, durable, eventually,
+    calls, durable, eager, eventually,
     fake::{Act, Command, Fake},
     features::{ACL, lacks},
     info, secs,
@@ -71,7 +71,7 @@ fn answer(word: Word, command: &Command) -> Act {
 }
 
 fn builder(sentinels: &Sentinels) -> Builder {
-    Builder::new().node(sentinels.url()).ttl(secs(1)).ttl_max(secs(1)).node_timeout(secs(1))
+    eager().node(sentinels.url()).ttl(secs(1)).ttl_max(secs(1)).node_timeout(secs(1))
 }
 
 fn locker(sentinels: &Sentinels) -> LocalLocker {

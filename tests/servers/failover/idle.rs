@@ -6,7 +6,7 @@ use quorlock::{
     Builder, Locker,
     testing::{Proxy, Server, proxy::Plan},
 };
-use test_support::{cluster::Cluster, eventually, ms, secs};
+use test_support::{cluster::Cluster, eager, eventually, ms, secs};
 
 use crate::failover::fleet::{sentinel, service_url};
 
@@ -45,7 +45,7 @@ impl Node {
 
     /// Returns a builder with which a silent connection does not time out during a test.
     fn builder(&self) -> Builder {
-        let builder = Builder::new().node(&self.url).ttl(secs(600)).timeout(secs(60));
+        let builder = eager().node(&self.url).ttl(secs(600)).timeout(secs(60));
         builder.connect_timeout(secs(60)).node_timeout(secs(1)).linger(secs(4))
     }
 
@@ -162,6 +162,7 @@ fn run_and_hold_reconnect() {
             command.args(args).stdin(Stdio::piped()).stdout(Stdio::null());
             command.envs([
                 ("QUORLOCK_NODES", &*node.url),
+                ("QUORLOCK_RESTART_GUARD", "after-change"),
                 ("QUORLOCK_TTL", "10m"),
                 ("QUORLOCK_CONNECT_TIMEOUT", "1m"),
                 ("QUORLOCK_NODE_TIMEOUT", "1s"),

@@ -1,13 +1,10 @@
 //! A sentinel and a master with TLS and separate passwords.
 
-use quorlock::{
-    Builder,
-    testing::{Answer, Server},
-};
+use quorlock::testing::{Answer, Server};
 use test_support::{
     authority::{Authority, has_tls},
     features::{ACL, lacks},
-    secs,
+    secs, with_ttl,
 };
 
 use crate::failover::fleet::sentinel;
@@ -43,7 +40,7 @@ fn sentinel_and_master_use_tls_and_separate_credentials() {
         format!("rediss+sentinel://{login}127.0.0.1:{port}/svc?ca={}{hush}", ca.display())
     };
     let connect = |login, hush| {
-        let builder = Builder::new().node(url(login, hush)).connect_timeout(secs(10));
+        let builder = with_ttl().node(url(login, hush)).connect_timeout(secs(10));
         builder.node_timeout(secs(1)).connect_local()
     };
     let locker = connect(":secret@", "&sentinel_pass=hush").unwrap();

@@ -10,8 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{Builder, KeepAlive, Locker, LostSignal, NodeStats, Vote};
-use test_support::{calls, eventually, is_ready, ms, secs};
+use quorlock::{KeepAlive, Locker, LostSignal, NodeStats, Vote};
+use test_support::{calls, eager, eventually, is_ready, ms, secs};
 
 use crate::failover::fleet::{DOWN_AFTER, Pair};
 
@@ -22,7 +22,7 @@ const TTL: Duration = secs(10);
 const AWAY: Duration = ms(15_200);
 
 fn locker(pairs: &[Pair]) -> Locker {
-    let builder = Builder::new().nodes(pairs.iter().map(Pair::url)).ttl(TTL).ttl_max(TTL);
+    let builder = eager().nodes(pairs.iter().map(Pair::url)).ttl(TTL).ttl_max(TTL);
     let locker = builder.node_timeout(secs(5)).connect_timeout(secs(5)).connect().unwrap();
     eventually("all are connected", || is_ready(&locker));
     locker

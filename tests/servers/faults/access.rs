@@ -4,17 +4,16 @@
 use std::{thread, time::Instant};
 
 use quorlock::{
-    Attempt, Builder, ConnectError, ExtendError, Fencing, LocalLocker, NodeError, ReleaseError,
-    Vote,
+    Attempt, ConnectError, ExtendError, Fencing, LocalLocker, NodeError, ReleaseError, Vote,
     testing::{Answer, Server, Servers},
 };
 use test_support::{
-    all_vote, eventually,
+    all_vote, eager, eventually,
     fake::{Act, Fake, with_scripts},
     features::{ACL, can, lacks},
     ms, no_quorum, on_all, patient,
     proxy::Proxy,
-    said, secs, unhurried, values,
+    said, secs, unhurried, values, with_ttl,
 };
 
 use super::server::{assert_two_say, held, started};
@@ -56,7 +55,7 @@ fn s8_missing_permission_fails_only_the_commands_that_need_it() {
         return;
     }
     let fakes = with_scripts(&servers);
-    let builder = Builder::new().nodes(fakes.iter().map(Fake::url)).node_timeout(secs(5));
+    let builder = with_ttl().nodes(fakes.iter().map(Fake::url)).node_timeout(secs(5));
     let locker = all_vote(builder.connect_local().unwrap(), &servers);
     // A permission that only fenced locks need fails the acquire, even one that may wait. The loop
     // below lists whether each rule fails an acquire, an extension and a release.
@@ -138,7 +137,7 @@ fn s9_first_acquire_succeeds_after_idle_connections_close() {
 fn s9_max_clients_error_is_reported() {
     let server = Server::builder().config("maxclients", "1").start().unwrap();
     let first = unhurried().node(server.tcp_url()).connect_local().unwrap();
-    let builder = Builder::new().node(server.tcp_url()).connect_timeout(secs(1));
+    let builder = eager().node(server.tcp_url()).connect_timeout(secs(1));
     let error = builder.connect_local().unwrap_err();
     assert!(error.to_string().contains("ERR max number of clients reached"), "{error}");
     first.lock("r").try_acquire().unwrap().release().unwrap();
@@ -158,7 +157,7 @@ fn s12_cluster_server_without_slots_is_rejected() {
     }
     // If `INFO` is denied, the first error reply reveals cluster mode.
     server.command(&["ACL", "SETUSER", "default", "-info"]).unwrap();
-    let locker = LocalLocker::connect([server.tcp_url()]).unwrap();
+    let locker = with_ttl().nodes([server.tcp_url()]).connect_local().unwrap();
     let error = locker.lock("r").timeout(secs(60)).acquire().unwrap_err();
     assert_eq!(said(&no_quorum(error)), [of_cluster("CLUSTERDOWN Hash slot not served")]);
 }
@@ -185,7 +184,7 @@ fn s12_redirections_are_neither_followed_nor_retried() {
         };
         let (first, second) = (fake(&servers[0]).unwrap(), fake(&servers[1]).unwrap());
         let urls = [first.url(), second.url(), servers[2].tcp_url()];
-        let builder = Builder::new().nodes(urls).node_timeout(secs(5));
+        let builder = with_ttl().nodes(urls).node_timeout(secs(5));
         let locker = builder.connect_local().unwrap();
         let attempt = no_quorum(locker.lock("r").timeout(secs(60)).acquire().unwrap_err());
         assert_eq!(attempt.number(), 1);

@@ -3,13 +3,13 @@
 use std::time::Instant;
 
 use quorlock::{
-    AcquireError, Builder, ConnectError, LocalLocker, NodeError, Vote,
+    AcquireError, ConnectError, LocalLocker, NodeError, Vote,
     testing::{Server, Servers},
 };
 use test_support::{
-    Address, all_have, connected_by, eventually,
+    Address, all_have, connected_by, eager, eventually,
     features::{ACL, lacks},
-    is_ready, ms, no_quorum, patient, patient_shared, said, secs, unhurried, values,
+    is_ready, ms, no_quorum, patient, patient_shared, said, secs, unhurried, values, with_ttl,
 };
 
 #[test]
@@ -24,7 +24,7 @@ fn i2_address_repointed_to_another_node_loses_its_vote() {
     let mut servers = Servers::start(3).unwrap();
     let address = Address::of(&servers[0]);
     let urls = [address.url(), servers[1].tcp_url(), servers[2].tcp_url()];
-    let locker = Builder::new().nodes(urls).node_timeout(secs(2)).connect().unwrap();
+    let locker = eager().nodes(urls).node_timeout(secs(2)).connect().unwrap();
     eventually("all are connected", || is_ready(&locker));
     address.lead_to(&servers[1]);
     servers[0].kill().unwrap();
@@ -74,7 +74,7 @@ fn i3_masters_alternating_at_one_address_are_quarantined() {
 fn i5_even_node_count_tolerates_no_extra_failure() {
     for (nodes, outlived) in [(2, 0), (3, 1), (4, 1)] {
         let servers = Servers::start(nodes).unwrap();
-        let locker = connected_by(Builder::new().node_timeout(secs(2)), &servers);
+        let locker = connected_by(with_ttl().node_timeout(secs(2)), &servers);
         for down in 0..=outlived {
             locker.lock("r").try_acquire().unwrap().release().unwrap();
             servers[down].pause().unwrap();
@@ -137,7 +137,7 @@ fn i9_misconfigured_nodes_are_each_reported_with_the_reason() {
     let locked = Server::builder().config("requirepass", "s3cret").start().unwrap();
     let small = Server::builder().config("databases", "1").start().unwrap();
     let urls = [open.tcp_url(), locked.tcp_url(), format!("{}/7", small.tcp_url())];
-    let patient = Builder::new().connect_timeout(secs(60));
+    let patient = eager().connect_timeout(secs(60));
     let error = patient.nodes(&urls).connect_local().unwrap_err();
     let ConnectError::NoQuorum(attempt) = &error else { panic!("{error:?}") };
     assert_eq!(

@@ -12,12 +12,12 @@ use test_support::{
     extending::{disconnection, extend_despite},
     labelled, ms, no_quorum, patient, patient_shared,
     preload::Preload,
-    pttl, said, secs, values,
+    pttl, said, secs, values, with_ttl,
 };
 
 /// Returns a locker without a restart guard, so that tests see what restarted servers remember.
 fn unguarded(servers: &Servers) -> LocalLocker {
-    connected_by(Builder::new().restart_guard(RestartGuard::Off).node_timeout(secs(5)), servers)
+    connected_by(with_ttl().restart_guard(RestartGuard::Off).node_timeout(secs(5)), servers)
 }
 
 /// Acquires a lock and waits until every node has it.
@@ -128,7 +128,7 @@ fn c7_server_clock_jump_back_prolongs_the_lock_and_shows_in_status() {
 fn c8_server_paused_beyond_the_ttl_keeps_no_lock() {
     let servers = Servers::start(3).unwrap();
     // The pause must not time out the connections.
-    let builder = Builder::new().connect_timeout(secs(20)).node_timeout(secs(2));
+    let builder = with_ttl().connect_timeout(secs(20)).node_timeout(secs(2));
     let (ours, theirs) = (connected_by(builder.clone(), &servers), connected_by(builder, &servers));
     let guard = hold(&ours, &servers, secs(3));
     servers[..2].iter().for_each(|server| server.pause().unwrap());

@@ -22,7 +22,7 @@ use quorlock::{
 };
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::{
-    child, eventually, ms, patient, patient_shared, preload::Preload, pttl, secs, values,
+    child, eventually, ms, patient, patient_shared, preload::Preload, pttl, secs, values, with_ttl,
 };
 
 /// The environment variable that holds the role of a child process.
@@ -109,7 +109,7 @@ fn p1_process_stopped_beyond_the_ttl_sees_the_expiry_immediately() {
         // The extension falls due while the process is stopped.
         let kept = request("kept").keep_alive(KeepAlive::default().every(ms(1900)));
         let kept = kept.try_acquire().unwrap();
-        let local = Builder::new().nodes(nodes()).node_timeout(secs(1)).connect_local().unwrap();
+        let local = with_ttl().nodes(nodes()).node_timeout(secs(1)).connect_local().unwrap();
         let alone = local.lock("alone").ttl(secs(2)).try_acquire().unwrap();
         tell("held");
         listen();

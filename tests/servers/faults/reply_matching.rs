@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use quorlock::{
-    AcquireError, Builder, ExtendError, Fencing, LocalGuard, LocalLocker,
+    AcquireError, ExtendError, Fencing, LocalGuard, LocalLocker,
     testing::{Server, Servers},
 };
 use test_support::{
@@ -19,7 +19,7 @@ use test_support::{
     model::NO_SCRIPT,
     ms, no_quorum,
     proxy::{Cut, Flow, Plan, Proxy},
-    releases, reset_calls, said, secs, size, unhurried, values,
+    releases, reset_calls, said, secs, size, unhurried, values, with_ttl,
 };
 
 // R1: a reply to another command.
@@ -46,8 +46,9 @@ fn r1_lost_reply_is_detected_and_never_causes_a_grant() {
             if is_lost { Act::Ignore } else { Act::Forward }
         });
         let fake = fake.unwrap();
-        let builder = Builder::new().node(fake.url()).node_timeout(secs(1));
+        let builder = with_ttl().node(fake.url()).node_timeout(secs(1));
         let locker = builder.connect_timeout(secs(60)).connect_local().unwrap();
+        test_support::await_marker(|key| locker.is_locked(key));
         if !has_nudges {
             locker.set_nudges(false);
         }
@@ -186,7 +187,7 @@ fn lose_fenced_grant(has_nudges: bool) {
 #[test]
 fn r1_late_replies_count_only_as_abandoned() {
     const ROUNDS: u64 = 20;
-    let builder = Builder::new().node_timeout(ms(20)).connect_timeout(secs(60));
+    let builder = with_ttl().node_timeout(ms(20)).connect_timeout(secs(60));
     let (servers, proxies, locker) = behind_proxies(3, builder);
     let before = locker.reply_counts().0;
     proxies.iter().for_each(|proxy| proxy.set_live(Plan::delay(secs(1))));
@@ -258,7 +259,7 @@ fn r7_persistent_noscript_fails_without_retrying() {
 
 #[test]
 fn r9_grant_after_the_node_timeout_is_ignored_and_released() {
-    let builder = Builder::new().node_timeout(ms(50)).connect_timeout(secs(60));
+    let builder = with_ttl().node_timeout(ms(50)).connect_timeout(secs(60));
     let (servers, proxies, locker) = behind_proxies(3, builder);
     let before = locker.reply_counts().0;
     reset_calls(&servers);

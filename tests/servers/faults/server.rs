@@ -10,7 +10,7 @@ use quorlock::{
 };
 use test_support::{
     Address, all_have, connected_by, eventually, features::can, info, is_ready, ms, no_quorum,
-    on_all, patient, patient_shared, pttl, said, secs, send, size, values,
+    on_all, patient, patient_shared, pttl, said, secs, send, size, values, with_ttl,
 };
 
 /// Asserts that the first two of three nodes failed with a message that starts with `words`. The
@@ -78,7 +78,7 @@ fn s1_loading_server_does_not_vote_and_gets_pending_releases_later() {
         .config("loading-process-events-interval-bytes", "1024");
     let Some(mut servers) = started(3, slow) else { return };
     // A loading server serves its clients less often than the default node timeout allows.
-    let builder = Builder::new().restart_guard(RestartGuard::Off).node_timeout(secs(5));
+    let builder = with_ttl().restart_guard(RestartGuard::Off).node_timeout(secs(5));
     let locker = connected_by(builder, &servers);
     let guard = held(&locker, &servers);
     let fill = "for i = 1, 250 do redis.call('SET', 'k' .. i, string.rep('x', 100)) end";
@@ -367,7 +367,7 @@ fn s11_paused_server_runs_the_set_and_its_release_late() {
     // Versions before 7 do not have this directive.
     let servers = Servers::start_each(3, debugged).or_else(|_| Servers::start(3)).unwrap();
     // The pause must not time out the connections.
-    let builder = Builder::new().connect_timeout(secs(20)).node_timeout(ms(200));
+    let builder = with_ttl().connect_timeout(secs(20)).node_timeout(ms(200));
     let locker = connected_by(builder, &servers);
     // Before 6.2 a pause applies to all commands.
     let writes = can(&servers[0], &["CLIENT", "PAUSE", "0", "WRITE"]);

@@ -11,10 +11,11 @@ use std::{
 };
 
 use quorlock::{
-    Builder, ExtendError, LocalGuard, LocalLocker, ReleaseError,
+    ExtendError, LocalGuard, LocalLocker, ReleaseError,
     testing::{Answer, Servers},
 };
 use test_support::files::ROOT;
+use test_support::with_ttl;
 
 const TTL: Duration = Duration::from_secs(30);
 
@@ -51,7 +52,7 @@ fn exclude_each_other(name: &str, program: Program, key_prefix: &str) {
             println!("skipped: {name} wants servers that know HELLO");
             return;
         }
-        let builder = Builder::new().nodes(servers.tcp_urls()).key_prefix(key_prefix).label(label);
+        let builder = with_ttl().nodes(servers.tcp_urls()).key_prefix(key_prefix).label(label);
         let locker = builder.node_timeout(TTL).connect_local().unwrap();
         let mut peer = Peer::start(program.command(name), &servers);
         let forget =
@@ -170,7 +171,7 @@ struct Peer {
 
 impl Peer {
     fn start(mut command: Command, servers: &Servers) -> Self {
-        command.arg(servers.tcp_urls().join(","));
+        command.arg(test_support::bare_urls(servers).join(","));
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let asked = process.stdin.take().unwrap();
         let answers = BufReader::new(process.stdout.take().unwrap());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorlock::{Builder, internal::hash_slot::slot_of, testing::Server};
-use test_support::{cluster::Cluster, endpoint::Endpoint, on_all, secs};
+use test_support::{cluster::Cluster, eager, endpoint::Endpoint, on_all, secs};
 
 use crate::failover::fleet::{monitor, service_url};
 
@@ -68,7 +68,7 @@ impl Node {
 
 /// Returns a builder with the default node timeout, which still connects on a busy machine.
 pub fn builder(url: impl AsRef<str>) -> Builder {
-    Builder::new().node(url).ttl(TTL).connect_timeout(secs(10))
+    eager().node(url).ttl(TTL).connect_timeout(secs(10))
 }
 
 /// Starts three masters that do not take a stall for a failure.

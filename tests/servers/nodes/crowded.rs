@@ -1,7 +1,7 @@
 //! Inspection of a node that has many keys besides its locks.
 
 use quorlock::{FindingKind, testing::Server};
-use test_support::{calls, info, secs, unhurried};
+use test_support::{calls, guarded, info, secs, unhurried};
 
 fn add_counters(server: &Server, count: u32) {
     let script = "for i = ARGV[1], ARGV[1] + 999 do
@@ -22,7 +22,7 @@ fn full_node_blames_counters_only_if_they_fill_it() {
         let memory = info(&server, "memory");
         let used = memory.lines().find_map(|line| line.strip_prefix("used_memory:")).unwrap();
         server.command(&["CONFIG", "SET", "maxmemory", used]).unwrap();
-        let findings = unhurried().node(server.tcp_url()).inspect().unwrap().findings;
+        let findings = guarded().node(server.tcp_url()).inspect().unwrap().findings;
         server.command(&["CONFIG", "SET", "maxmemory", "0"]).unwrap();
         findings.into_iter().find(|it| it.kind == FindingKind::Memory).unwrap()
     };

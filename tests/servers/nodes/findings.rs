@@ -10,6 +10,7 @@ use test_support::{
     eventually,
     fake::{Act, Command, Fake},
     features::{ACL, lacks},
+    guarded,
     model::bulk,
     on_all, secs, size, unhurried,
 };
@@ -90,7 +91,7 @@ fn scripts_that_may_not_be_atomic_are_reported() {
             _ => refuse_redirection(command),
         });
         let fake = fake.unwrap();
-        let report = unhurried().node(fake.url()).inspect().unwrap();
+        let report = guarded().node(fake.url()).inspect().unwrap();
         assert_eq!(atomicity(&report), expected.as_slice(), "{name}: {report:?}");
         assert_eq!(size(&server), 0);
     }
@@ -141,7 +142,7 @@ fn trusted_log_with_an_unreadable_sync_policy_is_a_remark() {
     let finding = persistence_remark(&server).unwrap();
     assert!(finding.what.contains("appendfsync could not be read"), "{finding:?}");
     assert!(finding.remedy.contains("+config|get"), "{finding:?}");
-    let report = unhurried().node(server.tcp_url()).inspect().unwrap();
+    let report = guarded().node(server.tcp_url()).inspect().unwrap();
     assert!(report.findings.iter().all(|it| it.kind != FindingKind::NoPersistence), "{report:?}");
 }
 

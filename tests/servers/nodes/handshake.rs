@@ -70,8 +70,11 @@ fn busy_reply_to_select_is_retried() {
     });
     let builder = unhurried().node(format!("{}/3", fake.url())).connect_timeout(secs(10));
     let guard = builder.connect().unwrap().lock("r").try_acquire().unwrap();
+    eventually("the lock and the flush marker are in database 3", || {
+        info(&server, "keyspace").contains("db3:keys=2,")
+    });
     let keyspace = info(&server, "keyspace");
-    assert!(keyspace.contains("db3:keys=1,") && !keyspace.contains("db0:"), "{keyspace}");
+    assert!(!keyspace.contains("db0:"), "{keyspace}");
     guard.release().unwrap();
 }
 

@@ -13,7 +13,7 @@ use quorlock::{
     testing::{Answer, Data, Server, ServerBuilder, Servers},
 };
 use test_support::{
-    calls, eventually, info, is_ready,
+    calls, eventually, guarded, info, is_ready,
     kinds::{hold_every_kind, key_of},
     ms, patient_shared, secs, unhurried, values,
 };
@@ -178,7 +178,7 @@ fn restart_is_detected_by_uptime() {
 #[ignore = "needs Kvrocks: `make matrix`"]
 fn check_only_remarks_on_failovers_and_polling() {
     let servers = Servers::start_each(1, kvrocks()).unwrap();
-    let report = unhurried().nodes(servers.tcp_urls()).inspect().unwrap();
+    let report = guarded().nodes(servers.tcp_urls()).inspect().unwrap();
     let kinds: Vec<_> = report.findings.iter().map(|it| (it.severity, it.kind)).collect();
     let remarks =
         [FindingKind::Failover, FindingKind::SlowHandoff].map(|it| (Severity::Remark, it));
@@ -195,7 +195,7 @@ fn check_warns_about_failovers_if_there_is_a_replica() {
     eventually("the replica is connected", || {
         info(&master, "replication").contains("connected_slaves:1")
     });
-    let report = unhurried().node(master.tcp_url()).inspect().unwrap();
+    let report = guarded().node(master.tcp_url()).inspect().unwrap();
     let worst = &report.findings[0];
     assert_eq!((worst.severity, worst.kind), (Severity::Warning, FindingKind::Failover));
 }
@@ -204,7 +204,7 @@ fn check_warns_about_failovers_if_there_is_a_replica() {
 #[ignore = "needs Kvrocks: `make matrix`"]
 fn check_counts_the_vote_of_a_server_with_strict_keys() {
     let server = strict_kvrocks();
-    let report = unhurried().node(server.tcp_url()).inspect().unwrap();
+    let report = guarded().node(server.tcp_url()).inspect().unwrap();
     assert_eq!(report.votes, 1, "{report:?}");
     assert_eq!(server.command(&["KEYS", "*"]).unwrap(), Answer::Array(Vec::new()));
 }

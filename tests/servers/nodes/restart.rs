@@ -236,8 +236,9 @@ fn ttl_above_the_maximum_is_rejected() {
 #[test]
 fn default_ttl_is_lowered_to_ttl_max() {
     let servers = Servers::start(1).unwrap();
-    for (max, ttl) in [(8, 8), (60, 10)] {
-        let locker = unhurried().nodes(servers.tcp_urls()).ttl_max(secs(max)).connect().unwrap();
+    for (max, ttl) in [(8, 8), (60, 15)] {
+        let locker =
+            Builder::new().nodes(servers.patient_urls()).ttl_max(secs(max)).connect().unwrap();
         assert!(locker.lock(max.to_string()).acquire().unwrap().validity() < secs(ttl));
     }
 }

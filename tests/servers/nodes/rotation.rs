@@ -159,7 +159,7 @@ fn blocking_password_file_affects_only_its_node() {
     let pipe = std::env::temp_dir().join(format!("quorlock-pipe-{}", std::process::id()));
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     let mut urls = servers.tcp_urls();
-    urls[0] += &format!("?user=locks&password_file={}", pipe.display());
+    urls[0] += &format!("&user=locks&password_file={}", pipe.display());
     let locker = unhurried().nodes(urls).connect().unwrap();
     for _ in 0..100 {
         locker.lock("r").try_acquire().unwrap().release().unwrap();

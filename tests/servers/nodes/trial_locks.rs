@@ -12,9 +12,10 @@ use quorlock::{
 use test_support::{
     calls,
     cluster::Cluster,
+    eager_url,
     endpoint::{Endpoint, Restriction},
     fake::{Act, Command, Fake},
-    pttl, secs, size, unhurried,
+    guarded, pttl, secs, size, unhurried,
 };
 
 use super::refusals::without;
@@ -43,7 +44,8 @@ fn every_kind_queues_under_the_prefix_and_leaves_no_key() {
         seen.lock().unwrap().extend(joins_queue(command).then(lock));
         Act::Forward
     });
-    let report = unhurried().node(fake.as_ref().unwrap().url()).key_prefix("p/").inspect().unwrap();
+    let report =
+        guarded().node(eager_url(fake.as_ref().unwrap().url())).key_prefix("p/").inspect().unwrap();
     assert!(report.has_quorum() && refusals(&report).is_empty(), "{report:?}");
     let queued = queued.lock().unwrap();
     // There are five kinds, and all but the semaphore have a fenced variant.
@@ -75,7 +77,7 @@ fn broken_fencing_is_a_warning_only_if_configured_locks_fail() {
 #[test]
 fn each_feature_that_needs_a_hidden_command_is_named() {
     let server = &without(&["TIME"], 1)[0];
-    let report = unhurried().node(server.tcp_url()).inspect().unwrap();
+    let report = guarded().node(server.tcp_url()).inspect().unwrap();
     let text = format!("{:?}", refusals(&report));
     for feature in ["fenced locks", "shared locks", "semaphores", "wait queues"] {
         assert!(text.contains(feature), "{feature}: {text}");
@@ -93,7 +95,7 @@ fn node_that_cannot_extend_a_plain_lock_has_no_vote() {
             false => Act::Forward,
         }
     });
-    let report = unhurried().node(fake.as_ref().unwrap().url()).inspect().unwrap();
+    let report = guarded().node(fake.as_ref().unwrap().url()).inspect().unwrap();
     assert_eq!(report.votes, 0);
     assert_eq!(&*refusals(&report)[0].what, "ERR scripts are read-only");
     assert_eq!(keys(&server, "*"), []);
@@ -107,7 +109,7 @@ fn keys_of_an_interrupted_check_expire() {
         is_down |= joins_queue(command);
         if is_down { Act::Close } else { Act::Forward }
     });
-    let report = unhurried().node(fake.as_ref().unwrap().url()).inspect().unwrap();
+    let report = guarded().node(fake.as_ref().unwrap().url()).inspect().unwrap();
     assert!(refusals(&report).is_empty(), "{report:?}");
     assert_ne!(keys(&server, "*:fencing-counter"), []);
     for key in keys(&server, "*") {
@@ -120,7 +122,7 @@ fn keys_of_an_interrupted_check_expire() {
 fn every_master_of_a_cluster_is_tried_and_keeps_no_key() {
     let cluster = Cluster::start(3, &[]);
     for prefix in ["", "{tag}/", "open{"] {
-        let report = unhurried().node(cluster.url()).key_prefix(prefix).inspect().unwrap();
+        let report = guarded().node(cluster.url()).key_prefix(prefix).inspect().unwrap();
         assert!(report.has_quorum() && refusals(&report).is_empty(), "{report:?}");
         for server in &cluster.servers {
             assert!(calls(server, "hset") >= 8, "four fenced locks are each granted twice");
@@ -132,7 +134,7 @@ fn every_master_of_a_cluster_is_tried_and_keeps_no_key() {
 #[test]
 fn sharded_endpoint_passes_and_keeps_no_key() {
     let endpoint = Endpoint::restricted(Restriction::ALL);
-    let report = unhurried().node(endpoint.url()).fencing(Fencing::OneRoundTrip).inspect().unwrap();
+    let report = guarded().node(endpoint.url()).fencing(Fencing::OneRoundTrip).inspect().unwrap();
     assert!(report.has_quorum() && refusals(&report).is_empty(), "{report:?}");
     assert!(report.findings.iter().all(|it| it.kind != FindingKind::Slow), "{report:?}");
     assert_eq!(keys(&endpoint.primary, "*"), []);

@@ -6,7 +6,7 @@ use quorlock::{
     AcquireError, Builder, Fencing, FencingToken, Leader, LocalGuard, LocalLocker, LockGuard,
     LockRequest, Locker, Term, Token,
 };
-use test_support::is_ready;
+use test_support::{await_marker, is_ready};
 
 use crate::queue::nodes::{LIMIT, Nodes, OTHER, RESOURCE, SLOTS, wait_until};
 
@@ -55,10 +55,11 @@ pub(crate) fn request(locker: &Locker, kind: Kind) -> LockRequest<'static, Locke
     request!(locker, kind)
 }
 
-/// Returns a locker that is connected to every node.
+/// Returns a locker that is connected to every node, and has finished with their flush markers.
 pub(crate) fn connect(builder: Builder) -> Locker {
     let locker = builder.connect().unwrap();
     wait_until("all nodes are connected", || is_ready(&locker));
+    await_marker(|key| locker.is_locked(key));
     locker
 }
 

@@ -27,6 +27,7 @@ struct Process(Child);
 fn quorlock(nodes: &Nodes, subcommand: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorlock"));
     command.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+    command.env("QUORLOCK_RESTART_GUARD", "after-change");
     command.env("QUORLOCK_NODES", nodes.urls.join(" ")).env("QUORLOCK_KEY_PREFIX", PREFIX);
     command.env("QUORLOCK_NODE_TIMEOUT", "10s").env("QUORLOCK_CONNECT_TIMEOUT", "30s");
     command.env("QUORLOCK_TTL", "600s").env("QUORLOCK_RECHECK", "1h");

@@ -3,12 +3,11 @@
 use std::{thread, time::Instant};
 
 use quorlock::{LostReason, LostSignal};
-use test_support::{all_have, ms, on_all, stalls::assert_order};
+use test_support::{all_have, ms, on_all, stalls::assert_order, tracked_names};
 
 use crate::queue::{
     client::connect,
     nodes::{KEY, LIMIT, Nodes, RESOURCE, SLOTS, TTL, wait_until},
-    residue::tracked_names,
     watching::{assert_no_residue, requests},
 };
 

@@ -210,8 +210,8 @@ fn foreign_value_is_an_escaped_token_without_a_label(nodes: &Nodes) {
     };
     assert_eq!(&**token, r"host 7\n\x1b");
 
-    on_all(nodes.servers(), &["SET", KEY, &"x".repeat(40_000)]);
-    assert_eq!(locker.confirmed_holders(RESOURCE).unwrap()[0].token.len(), 32 * 1024);
+    on_all(nodes.servers(), &["SET", KEY, &"x".repeat(80_000)]);
+    assert_eq!(locker.confirmed_holders(RESOURCE).unwrap()[0].token.len(), 64 * 1024);
 
     on_all(nodes.servers(), &["DEL", KEY]);
     on_all(nodes.servers(), &["HSET", KEY, "owner", "1"]);

@@ -3,12 +3,11 @@
 use std::{thread, time::Duration};
 
 use quorlock::{AcquireError, InvalidRequest, ShardedLocker, testing::Data};
-use test_support::{block_on, is_ready, ms, on_all, unhurried};
+use test_support::{block_on, is_ready, ms, on_all, tracked_names, unhurried};
 
 use crate::queue::{
     client::connect,
     nodes::{KEY, LIMIT, Nodes, PREFIX, RESOURCE, TTL, wait_until},
-    residue::tracked_names,
     watching::{assert_no_residue, requests},
 };
 

@@ -8,13 +8,13 @@ use std::{
 
 use quorlock::{
     Builder, Token,
-    testing::{self, Answer, Server, Servers},
+    testing::{self, Server, Servers},
 };
 use test_support::{
     cluster::Cluster,
     fake::{Act, Fake},
     features::{ACL, TRACKING, can, lacks},
-    ms, on_all, secs, unhurried,
+    keys, ms, on_all, secs, unhurried,
 };
 
 use crate::queue::monitor::Monitor;
@@ -272,15 +272,6 @@ impl Nodes {
             thread::sleep(ms(5));
         }
     }
-}
-
-fn keys(server: &Server) -> Vec<String> {
-    let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else { panic!("no list") };
-    let text = |key| match key {
-        Answer::Text(key) => key,
-        key => panic!("{key:?}"),
-    };
-    keys.into_iter().map(text).collect()
 }
 
 /// Polls `done` until it returns `true`. Panics after [`LIMIT`].

@@ -10,7 +10,7 @@ use quorlock::{internal::script::Script, testing::Server};
 use test_support::{
     all_have, block_on,
     features::{TRACKING, lacks},
-    info, ms, on_all,
+    ms, on_all, tracked_names,
 };
 
 use crate::queue::{
@@ -18,12 +18,6 @@ use crate::queue::{
     nodes::{KEY, LIMIT, Nodes, QUEUE_KEY, RESOURCE, wait_until},
     waiters::{Holder, Waiters},
 };
-
-pub(crate) fn tracked_names(server: &Server) -> usize {
-    let stats = info(server, "stats");
-    let line = stats.lines().find_map(|line| line.strip_prefix("tracking_total_keys:"));
-    line.unwrap().parse().unwrap()
-}
 
 #[test]
 fn waiter_that_leaves_removes_the_names_of_absent_keys_from_the_tracking_table() {

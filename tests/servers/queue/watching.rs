@@ -3,12 +3,11 @@
 use std::time::Instant;
 
 use quorlock::{KeepAlive, LockRequest, Locker, LostReason};
-use test_support::{block_on, ms, on_all};
+use test_support::{block_on, ms, on_all, tracked_names};
 
 use crate::queue::{
     client::connect,
     nodes::{KEY, LIMIT, Nodes, OTHER, QUEUE_KEY, RESOURCE, SLOTS, TTL, wait_until},
-    residue::tracked_names,
 };
 
 /// Returns a request of each kind for [`RESOURCE`], the exclusive one first.

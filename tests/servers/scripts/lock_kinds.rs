@@ -136,9 +136,10 @@ impl Pair {
 
     fn forget_stamps(&mut self, key: &str) {
         self.model.stamps.retain(|holder, _| holder.key != key.as_bytes());
+        self.model.lost.retain(|holder| holder.key != key.as_bytes());
     }
 
-    /// Asserts that the live holders in the `value` of `key` have the model's stamps.
+    /// Asserts that the live holders in the `value` of `key` have the model's stamps and marks.
     fn assert_stamps(&mut self, key: &str, value: &str, until: Time) {
         // Any command makes the model drop the stamps of expired holders.
         self.model.execute(self.now(), &Command::Probe);
@@ -147,6 +148,8 @@ impl Pair {
             let holder = KeyAndToken { key: key.into(), token: token.into() };
             let is_stamped = live.contains(&format!("{token}{STAMP}"));
             assert_eq!(is_stamped, self.model.stamps.contains_key(&holder), "{key}: {value}");
+            let is_lost = live.replace(STAMP, "").contains(&format!("{token}{LOST}"));
+            assert_eq!(is_lost, self.model.lost.contains(&holder), "{key}: {value}");
         }
     }
 
@@ -216,7 +219,7 @@ impl Pair {
             let until = expected.map_or_else(|| self.now(), |(_, until)| *until);
             let expected = expected.map(|(value, _)| String::from_utf8_lossy(value).into_owned());
             self.assert_stamps(key, value.as_deref().unwrap_or_default(), until);
-            let value = value.map(|value| value.replace(STAMP, ""));
+            let value = value.map(|value| value.replace(STAMP, "").replace(LOST, ""));
             let meant = |value: Option<String>| value.map(|value| self.meaning(&value, until));
             assert_eq!(meant(value.clone()), meant(expected), "{key}");
             // The model drops expired entries earlier, and the release of one shows whether it is
@@ -290,7 +293,8 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
     let verb = match rng.below(14) {
         0..3 => rng.pick(&[Verb::Acquire, Verb::AcquireFenced]),
         3..5 => Verb::Confirm,
-        5..7 | 10.. => Verb::Extend,
+        5..7 | 10..12 => Verb::Extend,
+        12.. => Verb::Adopt,
         7 => Verb::Repair,
         _ => Verb::Release,
     };
@@ -321,6 +325,7 @@ fn command(lock: &Lock, run_id: &str, rng: &mut Random) -> Vec<u8> {
             stand_in_ttl: Duration::from_secs(50),
             fencing_block_len: rng.pick(&[1, 1, 8]),
             max_holders: rng.pick(&[1, 2, 3, 100]),
+            is_lost: verb == Verb::Repair && rng.coin(),
             stores_limit: kind == LockKind::Permit && rng.permille(800),
             waited: Duration::from_millis(rng.pick(&[0, 1, 9, 10, 11, 100_000])),
             round: rng.below(3) as u32,
@@ -467,6 +472,7 @@ const STEPS: [ExtendStep; 5] = {
 };
 const KEYS: [&str; 3] = ["a", "b", "c"];
 const STAMP: &str = " stamp 1";
+const LOST: &str = " was lost";
 const LABEL: &str = " me@here:1";
 /// A token that ended in zeros would be taken for a stand-in.
 const TOKENS: [&str; 3] = [

@@ -785,6 +785,7 @@ const COVERED: &[&str] = &[
     "push with NoMget turn",
     "rejoin held",
     "rejoin listed",
+    "rejoin deserted",
     "rejoin released",
     "rejoin vanished",
     "release :-1",

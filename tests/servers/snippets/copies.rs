@@ -19,7 +19,7 @@ mod readme {
         // To survive a failed server, list three or five independent ones.
         let locker = Locker::connect([crate::snippets::node()])?;
 
-        // Waits while another client holds the lock, by default for up to 30 s.
+        // Waits while another client holds the lock, by default for up to 45 s.
         let guard = locker.lock("orders/42").acquire()?;
 
         // Releases the lock afterwards, and fails if it was lost meanwhile.
@@ -44,7 +44,7 @@ mod ported_service {
 
     /// Creates the one locker of the process. Give each handler a clone.
     fn start(url: &str) -> Result<Locker, Error> {
-        // The old TTL of 180 s becomes the limit. The TTL keeps its default of 10 s.
+        // The old TTL of 180 s becomes the limit. The TTL keeps its default of 15 s.
         let keep_alive = KeepAlive::default().at_most(Duration::from_secs(180));
         Ok(Locker::builder().node(url).keep_alive(keep_alive).connect_lazily()?)
     }
@@ -75,7 +75,7 @@ mod ported_service {
 
         let mut server = Server::builder().persistent(true).start().unwrap();
         let has_clock = reports_clock(&server);
-        let locker = start(&format!("{}?node_timeout=5s", server.tcp_url())).unwrap();
+        let locker = start(&format!("{}?node_timeout=5s&startup_quarantine=false", server.tcp_url())).unwrap();
         eventually("the locker is connected", || is_ready(&locker));
         let status = |order| block_on(handle(locker.clone(), order, async {}));
         let long_work = async {
@@ -85,7 +85,7 @@ mod ported_service {
             server.restart(Data::Keep).unwrap();
             eventually("the locker has reconnected", || is_ready(&locker));
             // The TTL, the drift allowance, the restart's second, and Redis 5's lagging uptime.
-            let longest = ms(10_000 + 102 + 1000 + if has_clock { 0 } else { 150 });
+            let longest = ms(15_000 + 152 + 1000 + if has_clock { 0 } else { 150 });
             let stays_away = locker.stats().unwrap().nodes[0].stays_away.unwrap();
             assert!(stays_away <= longest, "{stays_away:?}");
             assert_eq!(status(3), 503);

@@ -3,11 +3,11 @@
 use std::{fs, io::Write, net::TcpListener, path::Path, thread};
 
 use quorlock::{
-    Builder, ConnectError, FindingKind, KeyState, Tls,
+    ConnectError, FindingKind, KeyState, Tls,
     testing::{Server, ServerBuilder},
 };
 use rcgen::date_time_ymd;
-use test_support::{authority::Authority, eventually, fake::Speaker, ms, said, secs};
+use test_support::{authority::Authority, eager, eventually, fake::Speaker, ms, said, secs};
 
 pub(crate) const HANDSHAKE_FAILURE: &str = "the server rejected the TLS handshake; set `cert` and `key` if it requires a client \
      certificate, or check that it has an RSA, P-256, P-384 or Ed25519 key and allows an ECDHE \
@@ -17,7 +17,7 @@ pub(crate) const HANDSHAKE_FAILURE: &str = "the server rejected the TLS handshak
 /// reports a TLS finding.
 #[track_caller]
 pub(crate) fn assert_refused(url: &str, tls: &Tls, expected: &str) {
-    let builder = Builder::new().node(url).tls(tls.clone()).connect_timeout(secs(20));
+    let builder = eager().node(url).tls(tls.clone()).connect_timeout(secs(20));
     let error = builder.clone().connect_local().map(drop).unwrap_err();
     let ConnectError::NoQuorum(attempt) = error else { panic!("{error:?}") };
     assert_eq!(said(&attempt), [expected]);
@@ -38,7 +38,7 @@ fn invalid_server_certificates_are_explained() {
     let authority = Authority::new();
     let trusting = Tls::new().ca(authority.ca());
     let (_server, url) = start(authority.server(&authority.issue(&["127.0.0.1", "a.example"])));
-    let builder = Builder::new().node(&url).connect_timeout(secs(20));
+    let builder = eager().node(&url).connect_timeout(secs(20));
     let error = builder.connect_local().map(drop).unwrap_err().to_string();
     assert!(error.contains("was issued by an untrusted CA \"quorlock-ca-"), "{error}");
     assert_refused(
@@ -74,7 +74,7 @@ fn expired_and_future_certificates_are_explained() {
         ),
     ] {
         let (_server, url) = of(from, to);
-        let builder = Builder::new().node(url).tls(Tls::new().ca(authority.ca()));
+        let builder = eager().node(url).tls(Tls::new().ca(authority.ca()));
         let error = builder.connect_timeout(secs(20)).connect_local().map(drop).unwrap_err();
         let ConnectError::NoQuorum(attempt) = error else { panic!("{error:?}") };
         assert!(said(&attempt)[0].starts_with(expected), "{attempt}");
@@ -104,7 +104,7 @@ fn missing_and_rejected_client_certificates_are_explained() {
         assert_refused(&url, &shown, &format!("{rejected} {expired}"));
         let ours = authority.issue(&["client"]);
         let shown = trusting.clone().cert(&ours.cert, &ours.key);
-        Builder::new().node(&url).tls(shown).connect_timeout(secs(20)).connect_local().unwrap();
+        eager().node(&url).tls(shown).connect_timeout(secs(20)).connect_local().unwrap();
     }
 }
 
@@ -120,7 +120,7 @@ fn protocol_version_mismatch_is_explained() {
         "the server supports none of the offered TLS versions; add TLSv1.3 to its `tls-protocols`",
     );
     let any = Tls::new().ca(authority.ca());
-    Builder::new().node(&url).tls(any).connect_timeout(secs(20)).connect_local().unwrap();
+    eager().node(&url).tls(any).connect_timeout(secs(20)).connect_local().unwrap();
 }
 
 /// Retries connecting until the node fails with the message `expected`, and asserts that `status`
@@ -129,7 +129,7 @@ fn protocol_version_mismatch_is_explained() {
 fn eventually_said(url: &str, expected: &str) {
     let other = Server::start().unwrap();
     let nodes = [url.into(), other.tcp_url()];
-    let builder = Builder::new().nodes(nodes).connect_timeout(secs(1));
+    let builder = eager().nodes(nodes).connect_timeout(secs(1));
     let mut last = String::new();
     eventually(expected, || {
         let error = builder.clone().connect_local().map(drop).unwrap_err();
@@ -175,7 +175,7 @@ fn client_limit_is_named_as_a_cause_of_a_closed_handshake() {
     let authority = Authority::new();
     let server = authority.server(&authority.issue(&["127.0.0.1"]));
     let (_server, url) = start(server.config("maxclients", "1"));
-    let builder = Builder::new().node(authority.trusted(&url));
+    let builder = eager().node(authority.trusted(&url));
     let _only_client = builder.clone().connect_timeout(secs(20)).connect().unwrap();
     let builder = builder.connect_timeout(secs(1));
     eventually("a locker names the limit", || {
@@ -206,7 +206,7 @@ fn status_times_out_on_a_trickling_peer() {
         }
     });
     let authority = Authority::new();
-    let builder = Builder::new().node(authority.trusted(&url)).connect_timeout(ms(500));
+    let builder = eager().node(authority.trusted(&url)).connect_timeout(ms(500));
     let status = builder.status("r").unwrap();
     let KeyState::Unknown(error) = status[0].state() else { panic!("{status:?}") };
     assert_eq!(
@@ -244,7 +244,7 @@ fn unusable_files_are_reported_before_connecting() {
         (Tls::new().ca(&ca).cert(&huge, &one.key), file("cert", &huge), too_large),
         (Tls::new().ca(&ca).cert(&one.cert, &huge), file("key", &huge), too_large),
     ] {
-        let error = Builder::new().node("rediss://127.0.0.1:1").tls(tls).connect_local();
+        let error = eager().node("rediss://127.0.0.1:1").tls(tls).connect_local();
         let error = error.map(drop).unwrap_err();
         assert!(matches!(error, ConnectError::Config(_)), "{error:?}");
         let text = error.to_string();

@@ -9,7 +9,7 @@ use test_support::{
     authority::Authority,
     calls, eventually, ms, no_quorum, proxies,
     proxy::{Cut, Flow, Plan},
-    reset_calls, said, secs, unhurried, values,
+    reset_calls, said, secs, unhurried, values, with_ttl,
 };
 
 /// Three nodes behind proxies, and a locker.
@@ -129,7 +129,7 @@ fn trickled_records_are_read_and_do_not_extend_the_deadline() {
     scene.comes_to_rest(&locker);
     scene.proxies.iter().for_each(|proxy| proxy.set_live(Plan::default()));
 
-    let locker = scene.connect(Builder::new().node_timeout(ms(500)).connect_timeout(secs(60)));
+    let locker = scene.connect(with_ttl().node_timeout(ms(500)).connect_timeout(secs(60)));
     for proxy in &scene.proxies[..2] {
         proxy.set_live(Plan::down(Flow { trickle: Some(ms(50)), ..Flow::default() }));
     }
@@ -144,7 +144,7 @@ fn trickled_records_are_read_and_do_not_extend_the_deadline() {
 #[test]
 fn paused_node_does_not_block_the_others() {
     let scene = Scene::start();
-    let locker = scene.connect(Builder::new().node_timeout(secs(5)).connect_timeout(secs(1)));
+    let locker = scene.connect(with_ttl().node_timeout(secs(5)).connect_timeout(secs(1)));
     scene.servers[0].pause().unwrap();
     scene.proxies[0].cut_all();
     let before = scene.proxies[0].connections();

@@ -2,14 +2,14 @@
 
 use std::slice;
 
-use quorlock::{Builder, KeepAlive, LocalLocker, testing::Server};
-use test_support::{authority::Authority, calls, eventually, info, ms, reset_calls, secs};
+use quorlock::{KeepAlive, LocalLocker, testing::Server};
+use test_support::{authority::Authority, calls, eager, eventually, info, ms, reset_calls, secs};
 
 use super::{deployment::Deployment, tunnel::Tunnel};
 
 /// Returns a locker that has acquired and released `pairs` locks.
 fn used(url: &str, pairs: usize) -> LocalLocker {
-    let builder = Builder::new().node(url).ttl(secs(600)).node_timeout(secs(1));
+    let builder = eager().node(url).ttl(secs(600)).node_timeout(secs(1));
     let locker = builder.connect_timeout(secs(3)).connect_local().unwrap();
     for _ in 0..pairs {
         locker.lock("warm-up").acquire().unwrap().release().unwrap();
@@ -73,7 +73,7 @@ fn running_client_of_a_tls_server_releases_on_its_next_connection() {
 fn lock_that_ends_behind_a_stalled_keep_alive_is_released() {
     for node in [Deployment::plain(), Deployment::cluster(1)] {
         let server = &node.servers[0];
-        let builder = Builder::new().node(node.url()).ttl(secs(600)).node_timeout(secs(30));
+        let builder = eager().node(node.url()).ttl(secs(600)).node_timeout(secs(30));
         let locker = builder.connect_timeout(secs(60)).connect().unwrap();
         // These earn nudges.
         for _ in 0..100 {

@@ -3,7 +3,7 @@
 use std::{fs, sync::Arc};
 
 use quorlock::{
-    Builder, ConfigError, ConnectError, Tls,
+    ConfigError, ConnectError, Tls,
     testing::{Answer, Server},
 };
 use rcgen::date_time_ymd;
@@ -14,7 +14,7 @@ use rustls::{
 use test_support::{
     authority::{Authority, Issued, has_tls},
     cluster::Cluster,
-    eventually, is_ready, proxies, secs, unhurried,
+    eager, eventually, guarded, is_ready, proxies, secs, unhurried,
 };
 
 use crate::tls::{
@@ -65,7 +65,7 @@ fn pins_work_with_every_key_type_and_version() {
                 let (_server, url) =
                     start(openssl.server(&issued).config("tls-protocols", version));
                 assert_locks(&url, pinning([&issued]));
-                let report = unhurried().node(&url).tls(pinning([&issued])).inspect().unwrap();
+                let report = guarded().node(&url).tls(pinning([&issued])).inspect().unwrap();
                 assert_eq!(&*report.nodes[0].tls.as_ref().unwrap().version, version);
             }
         }
@@ -175,7 +175,7 @@ fn sentinel_node_needs_a_pin_for_each_server() {
     let url = format!("rediss+sentinel://127.0.0.1:{}/svc", sentinel.port());
     assert_locks(&url, pinning([&of_master, &of_sentinel]));
     for (pinned, missing) in [(&of_master, &of_sentinel), (&of_sentinel, &of_master)] {
-        let builder = Builder::new().node(&url).tls(pinning([pinned])).connect_timeout(secs(10));
+        let builder = eager().node(&url).tls(pinning([pinned])).connect_timeout(secs(10));
         let error = builder.connect_local().map(drop).unwrap_err().to_string();
         assert!(error.contains(&not_pinned(missing)), "{error}");
     }
@@ -215,8 +215,7 @@ fn invalid_pins_are_reported_before_connecting() {
         (Tls::new().pin("0".repeat(40)), "SHA-1"),
         (Tls::from(Arc::new(config)).pin(&valid), "cannot be combined with `ca`, `pin`"),
     ] {
-        let error =
-            Builder::new().node("rediss://127.0.0.1:1").tls(tls).connect_lazily().unwrap_err();
+        let error = eager().node("rediss://127.0.0.1:1").tls(tls).connect_lazily().unwrap_err();
         assert!(matches!(error, ConnectError::Config(ConfigError::Node { .. })), "{error:?}");
         let text = error.to_string();
         assert!(text.contains(reason) && !text.contains("hunter2"), "{text}");

@@ -11,7 +11,7 @@ use quorlock::{
 };
 use test_support::{
     authority::Authority,
-    eventually, ms,
+    eager, eventually, ms,
     proxy::{Flow, Plan},
     secs,
 };
@@ -28,7 +28,7 @@ fn slow_proxy(server: &Server) -> Proxy {
 }
 
 fn hasty(url: String) -> Builder {
-    Builder::new().node(url).connect_timeout(TIMEOUT)
+    eager().node(url).connect_timeout(TIMEOUT)
 }
 
 fn connected(url: String) -> Locker {
@@ -66,7 +66,7 @@ fn with_unconfirmed_master(node: &Deployment) -> (Locker, Proxy) {
     let proxy = Proxy::start(sentinel.tcp_url()).unwrap();
     master.command(&["CLIENT", "PAUSE", "8000"]).unwrap();
     master.pause().unwrap();
-    let locker = Builder::new().node(node.url_at(proxy.port())).connect_lazily().unwrap();
+    let locker = eager().node(node.url_at(proxy.port())).connect_lazily().unwrap();
     thread::sleep(ms(1500));
     proxy.set_live(Plan::down(Flow { swallow: true, ..Flow::default() }));
     master.resume().unwrap();
@@ -166,7 +166,7 @@ fn silent_port_is_retried_promptly_for_a_held_lock_or_a_pending_release() {
     for is_released in [false, true] {
         let node = Deployment::plain();
         let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
-        let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(1));
+        let builder = eager().node(node.url_at(proxy.port())).node_timeout(secs(1));
         let locker = builder.ttl(secs(15)).connect_lazily().unwrap();
         let mut guard = Some(locker.lock("r").timeout(secs(60)).acquire().unwrap());
         let served_from = proxy.connections() + 4;
@@ -193,7 +193,7 @@ fn silent_port_gets_another_handshake_before_a_caller_gives_up() {
     for wait in waits {
         let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
         proxy.script(|number| if number < 3 { Plan::silent() } else { Plan::default() });
-        let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(1));
+        let builder = eager().node(node.url_at(proxy.port())).node_timeout(secs(1));
         wait(&builder.connect_lazily().unwrap());
     }
 }
@@ -211,7 +211,7 @@ fn silent_port_is_retried_promptly_for_calls_that_do_not_wait() {
         let Some(node) = node else { continue };
         let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
         proxy.script(|number| if number < 4 { Plan::silent() } else { Plan::default() });
-        let locker = Builder::new().node(node.url_at(proxy.port())).connect_lazily().unwrap();
+        let locker = eager().node(node.url_at(proxy.port())).connect_lazily().unwrap();
         let started = Instant::now();
         while let Err(error) = call(&locker) {
             assert!(started.elapsed() < secs(15), "{} handshakes: {error}", proxy.connections());
@@ -243,7 +243,7 @@ fn first_call_of_an_idle_locker_starts_a_handshake() {
             scope.spawn(move || {
                 let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
                 proxy.script(|it| if it < 3 { Plan::silent() } else { Plan::delay(ms(100)) });
-                let builder = Builder::new().node(node.url_at(proxy.port())).node_timeout(secs(3));
+                let builder = eager().node(node.url_at(proxy.port())).node_timeout(secs(3));
                 let builder = builder.key_prefix(format!("{}/", proxy.port()));
                 let locker = builder.connect_lazily().unwrap();
                 eventually("three handshakes are silent", || proxy.connections() == 3);
@@ -260,7 +260,7 @@ fn first_call_of_an_idle_locker_starts_a_handshake() {
 fn held_lock_hastens_connections_that_fall_silent_after_their_tls_handshake() {
     let node = Deployment::plain();
     let proxy = Proxy::start(node.servers[0].tcp_url()).unwrap();
-    let locker = Builder::new().node(node.url_at(proxy.port())).connect_lazily().unwrap();
+    let locker = eager().node(node.url_at(proxy.port())).connect_lazily().unwrap();
     let guard = locker.lock("r").ttl(secs(12)).timeout(secs(60)).acquire().unwrap();
     let before = proxy.connections();
     node.servers[0].command(&["CLIENT", "PAUSE", "60000"]).unwrap();

@@ -7,9 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use quorlock::{Builder, KeepAlive, Locker, testing::Server};
+use quorlock::{KeepAlive, Locker, testing::Server};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use test_support::{eventually, info, is_ready, ms, secs, send};
+use test_support::{eager, eventually, info, is_ready, ms, secs, send};
 
 use super::deployment::Deployment;
 
@@ -43,7 +43,7 @@ fn storm_ends(node: &Deployment) {
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
     let before: Vec<_> = node.servers.iter().map(cpu_time).collect();
     let join = |number| {
-        let builder = Builder::new().node(node.url()).keep_alive(KeepAlive::default());
+        let builder = eager().node(node.url()).keep_alive(KeepAlive::default());
         let locker = builder.connect_lazily().unwrap();
         let guard = locker.lock(format!("held/{number}")).timeout(secs(60)).acquire().unwrap();
         (locker, guard)

@@ -12,6 +12,7 @@ use quorlock::{
     internal::clock,
 };
 use test_support::random::Random;
+use test_support::with_ttl;
 
 use super::{
     history::{Claim, Fenced, Line},
@@ -106,7 +107,7 @@ impl<'a, L: Locking> Client<'a, L> {
     fn connect(&mut self, until: Phase) {
         let always = setting("GUARD") == "always";
         let guard = if always { RestartGuard::Always } else { RestartGuard::Off };
-        let builder = Builder::new().nodes(setting("NODES").split(',')).restart_guard(guard);
+        let builder = with_ttl().nodes(setting("NODES").split(',')).restart_guard(guard);
         // A third of the clients repair their locks on nodes that lost them.
         // Each request decides on keep-alive, so that the other locks can expire.
         let builder = builder.without_keep_alive().repair(self.number.is_multiple_of(3));

@@ -186,9 +186,9 @@ fn left(servers: &Servers, history: &History) -> usize {
         _ => None,
     };
     let of_server = |server: &Server| {
-        let Answer::Array(keys) = server.command(&["KEYS", "*"]).unwrap() else { panic!() };
         // The queue of a killed waiter outlives it, and its heading names the last holder.
-        let keys = keys.into_iter().filter_map(text).filter(|key| !key.ends_with(":wait-queue"));
+        let keys =
+            test_support::keys(server).into_iter().filter(|key| !key.ends_with(":wait-queue"));
         let values = keys.filter_map(|key| {
             let value = text(server.command(&["GET", &key]).unwrap());
             value.map(|value| (key, value))

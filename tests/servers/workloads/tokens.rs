@@ -11,10 +11,10 @@ use std::{
 };
 
 use quorlock::{
-    Builder, Fencing, LocalGuard, LocalLocker, RestartGuard,
+    Fencing, LocalGuard, LocalLocker, RestartGuard,
     testing::{Answer, Data, Network, Server, Servers},
 };
-use test_support::{durable, proxies, proxy::Proxy, random::Random};
+use test_support::{durable, proxies, proxy::Proxy, random::Random, with_ttl};
 
 use super::{fresh_seed, ms, secs};
 
@@ -49,7 +49,7 @@ impl Scene {
         let servers = Servers::start_each(3, durable()).unwrap();
         let proxies = proxies(&servers);
         // Disable the quarantine, so that nodes vote right after losing data.
-        let builder = Builder::new().nodes(proxies.iter().map(Proxy::url));
+        let builder = with_ttl().nodes(proxies.iter().map(Proxy::url));
         let builder = builder.restart_guard(RestartGuard::Off).node_timeout(ms(200));
         let locker = builder.connect_local().unwrap();
         let last = [0; RESOURCES.len()];

@@ -2,11 +2,18 @@
 
 use std::{fmt, time::Duration};
 
-use crate::{deployment::Nodes, ms, random::Random};
+use crate::{deployment::Nodes, ms, random::Random, scenes::kind::Kind};
 
 /// Enough to save most of the servers' start-up time, and few enough that all holders can react to
 /// the event at once.
 pub(super) const SCENES_PER_ACT: u64 = 14;
+/// The interval between the forced releases of an act, so that the start of one command does not
+/// delay the write-back after another.
+pub(super) const FORCE_INTERVAL: Duration = ms(200);
+
+/// The kinds whose holders can campaign. A campaign makes [`Kind::Plain`] a fenced lock.
+pub(super) const LEADER_KINDS: [Kind; 5] =
+    [Kind::Plain, Kind::FencedInOneTrip, Kind::Read, Kind::Slot, Kind::MultiResource];
 
 pub(super) struct Act {
     pub(super) event: Event,
@@ -35,6 +42,21 @@ pub(super) enum Event {
     Delete,
     Eviction,
     Close,
+    /// The holders' route silently drops everything, and the servers stay healthy.
+    CutOff,
+    /// The holders are cut off, and the servers restart empty. Either the holders or the rival is
+    /// the command, so the quarantine of one default TTL must outlast a lock of the other.
+    CutOffRestart,
+    /// A `close` beside work that outlasts the TTL.
+    LongClose,
+    /// A flush under work that ignores its signal and outlasts the last validity.
+    LongFlush,
+    /// A leader is dropped or resigns while its term still works.
+    DroppedLeader,
+    /// The work of a leader panics, and another owner keeps the `Leader`.
+    PanickedLeader,
+    /// An operator runs `quorlock release --force`.
+    Force,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -45,18 +67,19 @@ pub(super) enum Address {
 
 impl Act {
     /// Draws the act with this number. Events, nodes and addresses come in turn, so that every run
-    /// of 72 acts has all their combinations.
+    /// of 128 acts has all their combinations.
     pub(super) fn draw(number: u64) -> Self {
         let events = Event::ALL.len() as u64;
         let event = in_turn(&Event::ALL, number);
         let turn = number / events + number % events;
         let nodes = event.nodes();
+        let addresses = event.addresses();
         // The complement keeps this sequence apart from that of the scene with the same number.
         let mut random = Random(!number);
         Self {
             event,
             nodes: in_turn(nodes, turn),
-            address: in_turn(&[Address::Loopback, Address::Other], turn / nodes.len() as u64),
+            address: in_turn(addresses, turn / nodes.len() as u64),
             event_at: ms(random.between(300, 1300)),
             interval: ms(random.between(1000, 3000)),
             policy: random.pick(&["volatile-lru", "allkeys-lru"]),
@@ -68,13 +91,14 @@ impl Act {
     pub(super) fn event_end(&self) -> Duration {
         match self.event {
             Event::RollingRestart => self.event_at + 2 * self.interval,
+            Event::Force => self.event_at + FORCE_INTERVAL * SCENES_PER_ACT as u32,
             _ => self.event_at,
         }
     }
 }
 
 impl Event {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 16] = [
         Self::SlowWork,
         Self::EmptyRestart,
         Self::SnapshotRestart,
@@ -84,16 +108,52 @@ impl Event {
         Self::Delete,
         Self::Eviction,
         Self::Close,
+        Self::CutOff,
+        Self::CutOffRestart,
+        Self::LongClose,
+        Self::LongFlush,
+        Self::DroppedLeader,
+        Self::PanickedLeader,
+        Self::Force,
     ];
 
-    /// Returns `true` if keys vanish from a server that keeps running.
+    /// Returns `true` if the keys of all scenes vanish from a server that keeps running.
     pub(super) fn is_deletion(self) -> bool {
-        matches!(self, Self::Flush | Self::Delete | Self::Eviction)
+        matches!(self, Self::Flush | Self::LongFlush | Self::Delete | Self::Eviction)
     }
 
-    /// Returns `true` if another server process takes over.
+    /// Returns `true` if another server process takes over, which the holders can reach.
     pub(super) fn replaces_server(self) -> bool {
-        !self.is_deletion() && !matches!(self, Self::SlowWork | Self::Close)
+        matches!(
+            self,
+            Self::EmptyRestart | Self::SnapshotRestart | Self::RollingRestart | Self::Promotion
+        )
+    }
+
+    pub(super) fn cuts_route(self) -> bool {
+        matches!(self, Self::CutOff | Self::CutOffRestart)
+    }
+
+    pub(super) fn needs_command(self) -> bool {
+        matches!(self, Self::CutOffRestart | Self::Force)
+    }
+
+    /// Returns the kinds of lock that the event can hit. Their number is coprime to that of the
+    /// rivals, so a cycle through both has every pair.
+    pub(super) fn kinds(self) -> &'static [Kind] {
+        match self {
+            Self::DroppedLeader | Self::PanickedLeader => &LEADER_KINDS,
+            _ => &Kind::ALL,
+        }
+    }
+
+    /// Returns the addresses at which the event is within the guarantees.
+    fn addresses(self) -> &'static [Address] {
+        match self {
+            // On loopback, a newcomer waits only 2 s for a write-back, which cannot come.
+            Self::CutOffRestart => &[Address::Other],
+            _ => &[Address::Loopback, Address::Other],
+        }
     }
 
     /// Returns the nodes on which the event can happen.

@@ -1,4 +1,4 @@
-//! Causes the events that happen on the servers.
+//! Causes the events that happen on the servers or on the way to them.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -9,7 +9,10 @@ use std::{
 
 use quorlock::testing::{Answer, Data, Server};
 
-use super::act::{Act, Event};
+use super::{
+    act::{Act, Event},
+    route::Route,
+};
 use crate::{
     deployment::{Deployment, Nodes, SERVICE, run},
     eventually, info, on_all,
@@ -28,10 +31,17 @@ pub(super) fn prepare(act: &Act, stage: &Deployment) {
 }
 
 /// Causes the event of `act`. `keys` are those of the held locks.
-pub(super) fn cause(act: &Act, stage: &mut Deployment, keys: &[&str]) {
+pub(super) fn cause(act: &Act, stage: &mut Deployment, route: Option<&Route>, keys: &[&str]) {
+    if let Some(route) = route {
+        route.cut();
+    }
     match act.event {
-        Event::SlowWork | Event::Close => {}
-        Event::EmptyRestart | Event::SnapshotRestart => {
+        Event::SlowWork | Event::CutOff => {}
+        // Each scene causes these by itself.
+        Event::Close | Event::LongClose | Event::DroppedLeader | Event::PanickedLeader => {}
+        // The event lasts until each scene has forced its own lock.
+        Event::Force => thread::sleep(act.event_end() - act.event_at),
+        Event::EmptyRestart | Event::SnapshotRestart | Event::CutOffRestart => {
             for master in &mut stage.masters {
                 master.kill().expect("the server stops");
             }
@@ -47,14 +57,14 @@ pub(super) fn cause(act: &Act, stage: &mut Deployment, keys: &[&str]) {
             }
         }
         Event::Promotion => promote(act.nodes, stage),
-        Event::Flush => stage.on_all_masters(&["FLUSHALL"]),
+        Event::Flush | Event::LongFlush => stage.on_all_masters(&["FLUSHALL"]),
         Event::Delete => on_all(&stage.masters, &[&["DEL"], keys].concat()),
         Event::Eviction => stage.masters.iter().for_each(evict),
     }
 }
 
 /// Restarts a server with only its snapshot, if it has one, and its cluster configuration.
-fn restart(server: &mut Server) {
+pub(super) fn restart(server: &mut Server) {
     server.restart(Data::Keep).expect("the server restarts");
 }
 

@@ -3,93 +3,77 @@
 
 use std::{
     collections::BTreeSet,
-    fmt,
+    mem,
     ops::Range,
-    sync::{
-        RwLock,
-        atomic::{AtomicBool, Ordering::SeqCst},
-    },
+    path::Path,
+    sync::{Arc, RwLock},
     thread,
     time::{Duration, Instant},
 };
 
-use quorlock::{LockGuard, Locker};
+use quorlock::{Leader, Locker, LostSignal, testing::Server};
 
 use super::{
-    act::Act,
+    act::{Act, Event},
+    calls::{self, Call},
+    cast::Cast,
+    command::Quorlock,
     event,
-    scene::{Rival, Scene, Snapshot, TAG},
+    pause::{PAUSE_BEFORE, Pause},
+    probe::with_probe,
+    record::Record,
+    route::Route,
+    scene::{Rival, Scene, Snapshot},
     stage::{self, keys},
-    workers::{Work, compete, connect, work},
+    workers::{Hold, Work, compete, compete_as_command, connect, work},
 };
-use crate::{
-    block_on, deployment::Deployment, ms, poll_slowly, scenes::sleep_until, secs,
-    stalls::longest_stall,
-};
-
-/// What happened in one scene.
-pub(super) struct Record {
-    pub(super) event: Range<Duration>,
-    pub(super) holders: Vec<Work>,
-    /// The rival's work, or its last error.
-    pub(super) rival: Result<Work, String>,
-    /// The lock's keys that existed at each look after the last guard was dropped.
-    pub(super) residue: Vec<BTreeSet<String>>,
-}
-
-/// The lockers and guards of one scene.
-struct Cast {
-    /// One locker for each holder. They may be clones.
-    lockers: Vec<Locker>,
-    guards: Vec<LockGuard>,
-    /// The keys of the held lock.
-    keys: BTreeSet<String>,
-    /// The rival's locker, unless it is a newcomer.
-    rival: Option<Locker>,
-}
+use crate::{deployment::Deployment, ms, scenes::sleep_until, secs};
 
 /// What the threads of an act share.
-struct Shared {
+struct Shared<'a> {
+    act: &'a Act,
     start: Instant,
     urls: Vec<String>,
+    /// The path of the command.
+    program: Option<&'a Path>,
     /// Locked for writing from the start until the event is over.
     stage: RwLock<Deployment>,
-    /// Locked for writing while no rival may make a new request.
-    pause: RwLock<()>,
 }
 
-/// The pause of the tries before a deletion, in which the last one reaches every node.
-const PAUSE_BEFORE: Duration = ms(20);
-/// The pause of the tries after a deletion, which is many round trips.
-const PAUSE_AFTER: Duration = ms(100);
 /// The longest wait for the waiters to queue. One that has not, such as one that was wrongly
 /// granted the lock, does not hold up the event.
 const QUEUE_TIME_MAX: Duration = secs(1);
-/// The looks for leftover keys take 4 s, which includes a renewal of the default TTL.
-const LOOKS: usize = 8;
+/// The looks for leftover keys take 6 s, which includes a renewal of the default TTL.
+const LOOKS: usize = 12;
 const LOOK_INTERVAL: Duration = ms(500);
 
-/// Returns a record of each scene, and the longest stall of the machine during the event.
-pub(super) fn play(act: &Act, scenes: &[&Scene]) -> (Vec<Record>, Duration) {
-    let stage = stage::start(act);
-    let casts = take_locks(act, scenes, &stage);
-    let held: Vec<_> = casts.iter().flat_map(|cast| cast.keys.clone()).collect();
-    let held: Vec<_> = held.iter().map(String::as_str).collect();
-    let shared = &Shared {
-        start: Instant::now(),
-        urls: stage.urls.clone(),
-        stage: RwLock::new(stage),
-        pause: RwLock::new(()),
-    };
+/// Returns a record of each scene, and the longest stall during the event.
+pub(super) fn play(
+    act: &Act,
+    scenes: &[&Scene],
+    program: Option<&Path>,
+) -> (Vec<Record>, Duration) {
+    let (stage, route) = stage::start(act);
+    let casts = take_locks(act, scenes, &stage, route.as_ref(), program);
+    let pauses: Vec<_> = scenes.iter().map(|_| Pause::default()).collect();
+    // After these events, a slow server lets a rival come before the write-back.
+    let is_race = act.event.is_deletion() || act.event == Event::Force;
+    let probed = if is_race { &stage.masters[..] } else { &[] };
+    let sockets: Vec<_> = probed.iter().map(Server::socket_path).collect();
+    let urls = stage.urls.clone();
+    let shared = &Shared { act, start: Instant::now(), urls, program, stage: RwLock::new(stage) };
     thread::scope(|scope| {
         let mut stage = shared.stage.write().unwrap();
         let mut threads = Vec::new();
-        for (scene, cast) in scenes.iter().zip(casts) {
-            threads.push(scope.spawn(move || play_scene(act, scene, cast, shared)));
+        for ((scene, cast), pause) in scenes.iter().zip(casts).zip(&pauses) {
+            threads.push(scope.spawn(move || play_scene(scene, cast, pause, shared)));
         }
         await_waiters(scenes, &stage, shared.start + QUEUE_TIME_MAX);
         sleep_until(shared.start + act.event_at);
-        let (event, stall) = with_probe(|| cause_event(act, &mut stage, &held, shared));
+        let mut cause = || cause_event(scenes, &mut stage, route.as_ref(), shared);
+        let (event, stall) = with_probe(&sockets, || {
+            if act.event.is_deletion() { Pause::around(&pauses, cause) } else { cause() }
+        });
         drop(stage);
         let records = threads.into_iter().map(|thread| thread.join().unwrap());
         (records.map(|record| Record { event: event.clone(), ..record }).collect(), stall)
@@ -97,23 +81,27 @@ pub(super) fn play(act: &Act, scenes: &[&Scene]) -> (Vec<Record>, Duration) {
 }
 
 /// Connects the lockers once the new servers grant locks, and lets the holders acquire theirs.
-fn take_locks(act: &Act, scenes: &[&Scene], stage: &Deployment) -> Vec<Cast> {
-    let first = connect(&stage.urls).expect("the servers are healthy");
-    poll_slowly("the servers grant a lock", || {
-        first.lock(format!("{TAG}warm-up")).try_acquire().is_ok()
-    });
-    let mut casts: Vec<_> = scenes.iter().map(|scene| Cast::connect(scene, &stage.urls)).collect();
+fn take_locks(
+    act: &Act,
+    scenes: &[&Scene],
+    stage: &Deployment,
+    route: Option<&Route>,
+    program: Option<&Path>,
+) -> Vec<Cast> {
+    stage::await_grant(&stage.urls);
+    let urls = route.map_or(&stage.urls, |route| &route.urls);
+    let quorlock = program.map(|program| Quorlock { program, urls });
+    let mut casts: Vec<_> = scenes.iter().map(|it| Cast::connect(it, urls, &stage.urls)).collect();
     for (scene, cast) in scenes.iter().zip(&mut casts) {
         if matches!(scene.snapshot, Some(Snapshot::Predecessors | Snapshot::Holders)) {
-            cast.acquire(scene);
+            cast.acquire(scene, quorlock);
         }
     }
     event::prepare(act, stage);
     for (scene, cast) in scenes.iter().zip(&mut casts) {
         if scene.snapshot != Some(Snapshot::Holders) {
-            // An unconfirmed release only makes the next acquire wait.
-            cast.guards.drain(..).for_each(|guard| drop(guard.release()));
-            cast.acquire(scene);
+            cast.release();
+            cast.acquire(scene, quorlock);
         }
     }
     casts
@@ -129,86 +117,106 @@ fn await_waiters(scenes: &[&Scene], stage: &Deployment, deadline: Instant) {
     }
 }
 
-/// Causes the event, with a pause of the tries if it is a deletion, and returns its period.
+/// Causes the part of the event that all scenes share, and returns its period.
 fn cause_event(
-    act: &Act,
+    scenes: &[&Scene],
     stage: &mut Deployment,
-    held: &[&str],
-    shared: &Shared,
+    route: Option<&Route>,
+    shared: &Shared<'_>,
 ) -> Range<Duration> {
-    let pause = act.event.is_deletion().then(|| shared.pause.write().unwrap());
-    if pause.is_some() {
-        thread::sleep(PAUSE_BEFORE);
-    }
+    let held: Vec<_> = scenes.iter().flat_map(|scene| scene.keys()).collect();
+    let held: Vec<_> = held.iter().map(String::as_str).collect();
     let began = shared.start.elapsed();
-    event::cause(act, stage, held);
-    let period = began..shared.start.elapsed();
-    if pause.is_some() {
-        thread::sleep(PAUSE_AFTER);
-    }
-    period
-}
-
-/// Runs `step`, and also returns the longest stall of the machine meanwhile.
-fn with_probe<T>(step: impl FnOnce() -> T) -> (T, Duration) {
-    /// Ends the probe even if the step panics.
-    struct Done<'a>(&'a AtomicBool);
-    impl Drop for Done<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, SeqCst);
-        }
-    }
-    let is_done = AtomicBool::new(false);
-    thread::scope(|scope| {
-        let probe = scope.spawn(|| longest_stall(&is_done));
-        let done = Done(&is_done);
-        let output = step();
-        drop(done);
-        (output, probe.join().unwrap())
-    })
+    event::cause(shared.act, stage, route, &held);
+    began..shared.start.elapsed()
 }
 
 /// Plays one scene. The caller fills in the period of the event.
-fn play_scene(act: &Act, scene: &Scene, cast: Cast, shared: &Shared) -> Record {
-    let start = shared.start;
+fn play_scene(scene: &Scene, mut cast: Cast, pause: &Pause, shared: &Shared<'_>) -> Record {
+    let holds = mem::take(&mut cast.holds);
+    let signals: Vec<_> = holds.iter().filter_map(signal_of_first_key).collect();
     // All lockers stay open until the end, so that they could still bring a key back.
-    let rival_locker = || match cast.rival {
-        Some(locker) => Ok(locker),
-        None => {
-            drop(shared.stage.read().unwrap());
-            thread::sleep(scene.arrival);
-            connect(&shared.urls)
-        }
-    };
-    let (holders, rival, _rival_locker) = thread::scope(|scope| {
+    let Cast { lockers, leaders, rival: rival_locker, .. } = &mut cast;
+    let mut record = thread::scope(|scope| {
         let mut holders = Vec::new();
-        for (guard, end) in cast.guards.into_iter().zip(&scene.work_ends) {
-            holders.push(scope.spawn(move || work(scene, guard, start, *end)));
+        for (hold, end) in holds.into_iter().zip(&scene.work_ends) {
+            holders.push(scope.spawn(move || work(scene, hold, shared.start, *end)));
         }
-        if let Some(timeout) = scene.close_timeout {
-            let count = if scene.shares_locker { 1 } else { cast.lockers.len() };
-            for locker in &cast.lockers[..count] {
-                scope.spawn(move || {
-                    sleep_until(start + act.event_at);
-                    // This fails if the holders need longer than the timeout.
-                    let _ = locker.clone().close(timeout);
-                });
-            }
+        let calls = scope.spawn(|| make_calls(scene, lockers, leaders, &signals, pause, shared));
+        Record {
+            event: Range::default(),
+            rival: play_rival(scene, rival_locker, pause, shared),
+            calls: calls.join().unwrap(),
+            holders: holders.into_iter().map(|holder| holder.join().unwrap()).collect(),
+            residue: Vec::new(),
         }
-        let locker = rival_locker();
-        let rival = match &locker {
-            Ok(locker) => compete(scene, locker, start, &shared.pause),
-            Err(error) => Err(error.clone()),
-        };
-        (holders.into_iter().map(|holder| holder.join().unwrap()).collect(), rival, locker)
     });
     let stage = shared.stage.read().unwrap();
-    let residue = (0..LOOKS).map(|_| look(&stage, scene, &cast.keys)).collect();
-    Record { event: Range::default(), holders, rival, residue }
+    record.residue.extend((0..LOOKS).map(|_| look(&stage, scene)));
+    record
 }
 
-/// Waits for the next look, and returns those of the `held` keys that exist, with their nodes.
-fn look(stage: &Deployment, scene: &Scene, held: &BTreeSet<String>) -> BTreeSet<String> {
+/// Returns the lost signal of a guard that holds the scene's first key.
+fn signal_of_first_key(hold: &Hold) -> Option<LostSignal> {
+    match hold {
+        Hold::Guard(guard) if guard.slot().unwrap_or(0) == 0 => Some(guard.lost_signal()),
+        _ => None,
+    }
+}
+
+/// Causes the part of the event that belongs to one scene.
+fn make_calls(
+    scene: &Scene,
+    lockers: &[Locker],
+    leaders: &mut Vec<Arc<Leader>>,
+    signals: &[LostSignal],
+    pause: &Pause,
+    shared: &Shared<'_>,
+) -> Vec<Call> {
+    sleep_until(shared.start + scene.event_at);
+    if let Some(timeout) = scene.close_timeout {
+        let lockers = if scene.shares_locker { &lockers[..1] } else { lockers };
+        return calls::close(lockers, timeout, shared.start);
+    }
+    match shared.act.event {
+        Event::Force => vec![calls::force(scene, shared.quorlock(), signals, pause, shared.start)],
+        Event::DroppedLeader => {
+            calls::step_down(scene, leaders);
+            Vec::new()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Lets the rival arrive, and compete until it has worked. A newcomer sets `locker`.
+fn play_rival(
+    scene: &Scene,
+    locker: &mut Option<Locker>,
+    pause: &Pause,
+    shared: &Shared<'_>,
+) -> Result<Work, String> {
+    if scene.rival == Rival::Newcomer {
+        if shared.act.event == Event::Force {
+            sleep_until(shared.start + scene.event_at + PAUSE_BEFORE);
+            drop(pause.permission());
+        } else {
+            drop(shared.stage.read().unwrap());
+        }
+        thread::sleep(scene.arrival);
+    }
+    if scene.rival_is_command {
+        return compete_as_command(scene, shared.quorlock(), shared.start);
+    }
+    let locker = match locker {
+        Some(locker) => locker,
+        None => locker.insert(connect(&shared.urls)?),
+    };
+    compete(scene, locker, shared.start, pause)
+}
+
+/// Waits for the next look, and returns those of the held keys that exist, with their nodes.
+fn look(stage: &Deployment, scene: &Scene) -> BTreeSet<String> {
+    let held = scene.keys();
     thread::sleep(LOOK_INTERVAL);
     let mut found = BTreeSet::new();
     for (node, master) in stage.masters.iter().enumerate() {
@@ -221,44 +229,8 @@ fn look(stage: &Deployment, scene: &Scene, held: &BTreeSet<String>) -> BTreeSet<
     found
 }
 
-impl Cast {
-    fn connect(scene: &Scene, urls: &[String]) -> Self {
-        let new_locker = || connect(urls).expect("the servers are healthy");
-        let mut lockers = vec![new_locker()];
-        for _ in 1..scene.work_ends.len() {
-            lockers.push(if scene.shares_locker { lockers[0].clone() } else { new_locker() });
-        }
-        let rival = (scene.rival != Rival::Newcomer).then(new_locker);
-        Self { lockers, guards: Vec::new(), keys: BTreeSet::new(), rival }
-    }
-
-    /// Acquires a guard for each holder. The requests start together, because readers of one locker
-    /// can then share an entry.
-    fn acquire(&mut self, scene: &Scene) {
-        let requests: Vec<_> =
-            self.lockers.iter().map(|it| scene.holder_request(it).acquire_async()).collect();
-        for request in requests {
-            let guard = block_on(request).expect("the lock is free");
-            self.keys.extend(guard.resources().map(|key| String::from_utf8_lossy(key).into()));
-            self.guards.push(guard);
-        }
-    }
-}
-
-impl fmt::Display for Record {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "  event: {:.3?}", self.event)?;
-        let holders = self.holders.iter().map(|work| ("holder", work));
-        for (role, work) in holders.chain(self.rival.iter().map(|work| ("rival", work))) {
-            write!(f, "  {role} works: {:.3?}", work.period)?;
-            if let Some(slot) = work.slot {
-                write!(f, " in slot {slot}")?;
-            }
-            if let Some((at, reason)) = &work.loss {
-                write!(f, ", told to stop at {at:.3?}: {reason}")?;
-            }
-            writeln!(f)?;
-        }
-        Ok(())
+impl Shared<'_> {
+    fn quorlock(&self) -> Quorlock<'_> {
+        Quorlock { program: self.program.expect("the run has a command"), urls: &self.urls }
     }
 }

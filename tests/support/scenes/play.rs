@@ -122,7 +122,7 @@ fn begin_delay<'s>(scope: &'s Scope<'s, '_>, stage: &'s Stage<'_>, is_over: &'s 
 /// Returns the locker of each wait, with default settings.
 fn connect(scene: &Scene, stage: &Stage<'_>) -> Vec<Locker> {
     let connect = || {
-        let locker = Locker::builder().nodes(&stage.urls).connect_lazily().expect("valid URLs");
+        let locker = crate::eager().nodes(&stage.urls).connect_lazily().expect("valid URLs");
         if !scene.connects_in_fault {
             locker.ready(FOREVER).expect("healthy nodes");
         }

@@ -56,6 +56,7 @@ pub fn kept(resource: &str, max_hold: Option<Duration>) -> Spec<'_> {
         ttl: ttl(TTL),
         interval: TTL / 4,
         allows_for_failover: false,
+        period_max: None,
         max_hold,
     };
     Spec { supervision: Supervision::Engine { keep_alive: Some(steps) }, ..spec(resource) }
@@ -74,6 +75,7 @@ impl World {
             ttl: ttl(TTL),
             interval: TTL / 3,
             allows_for_failover: self.has_failover_window,
+            period_max: None,
             max_hold: None,
         };
         Spec { supervision: Supervision::Engine { keep_alive: Some(steps) }, ..spec(resource) }
@@ -183,6 +185,11 @@ impl World {
             Event::Lost { lease: of, reason } if *of == lease => Some(*reason),
             _ => None,
         })
+    }
+
+    /// Returns `true` if a pending event reports that the closing locker waits for `lease`.
+    pub fn is_closing(&self, lease: LeaseId) -> bool {
+        self.events.iter().any(|it| matches!(it, Event::Closing { lease: of } if *of == lease))
     }
 
     pub fn release(&mut self, lease: LeaseId) {

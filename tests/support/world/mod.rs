@@ -29,7 +29,7 @@ use quorlock::{
     },
 };
 
-use crate::model::{invalidation, server::Server};
+use crate::model::{flush_marker::FlushMarker, invalidation, server::Server};
 use node::Node;
 
 pub struct World {
@@ -58,6 +58,7 @@ impl World {
             uses_tls: false,
             tracking: true,
             persistence: false,
+            exposure_prefix: Some(b"k:"[..].into()),
             is_cluster_member: false,
             probe_key: None,
             marker: None,
@@ -291,6 +292,7 @@ impl World {
         let node = &mut self.nodes[node];
         let clock = node.clock;
         node.wipe(clock);
+        node.flush_marker = FlushMarker::Absent;
         node.watched.clear();
         node.outbox.extend_from_slice(b">2\r\n$10\r\ninvalidate\r\n_\r\n");
     }

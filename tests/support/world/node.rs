@@ -56,6 +56,8 @@ pub struct Node {
     /// commands that the node has executed.
     pub writes: usize,
     pub commands: usize,
+    /// The number of those commands that concern the flush marker.
+    pub marker_commands: usize,
     /// The number of nudges that the engine has written. The log and the other counts omit them.
     pub nudges: usize,
     /// The digests of the scripts in the server's script cache.
@@ -81,6 +83,7 @@ impl Node {
             log: Vec::new(),
             writes: 0,
             commands: 0,
+            marker_commands: 0,
             nudges: 0,
             scripts: CACHED.iter().map(|script| script.digest().to_vec()).collect(),
             sources: Vec::new(),
@@ -175,7 +178,9 @@ impl Node {
                 self.outbox.extend_from_slice(NUDGE_REPLY);
                 continue;
             }
+            let is_for_marker = model::flush_marker::MarkerCommand::try_parse(&words).is_some();
             self.commands += 1;
+            self.marker_commands += usize::from(is_for_marker);
             let command = words.to_vecs();
             let reply = self.instead.as_mut().and_then(|instead| instead(&command));
             let reply = reply.unwrap_or_else(|| self.execute(now, &words));
@@ -187,7 +192,7 @@ impl Node {
                 words[0],
                 b"HELLO" | b"CLIENT" | b"INFO" | b"SCRIPT" | b"AUTH" | b"PTTL" | b"SUBSCRIBE"
             );
-            let is_of_a_lock = words.get(2).is_none_or(|keys| *keys != b"0");
+            let is_of_a_lock = words.get(2).is_none_or(|keys| *keys != b"0") && !is_for_marker;
             if !greets && is_of_a_lock {
                 self.log.push(command);
             }
@@ -214,6 +219,8 @@ impl Node {
             [b"SCRIPT", b"LOAD", source] if source == PROBE.as_bytes() => {}
             // Handshake scripts, such as the probe for scripting support, bypass the script cache.
             [_, _, b"0"] | [_, _, b"1", _] | [_, _, b"2", _, _] => {}
+            [b"EVAL", _, b"1", key, ..]
+                if key.ends_with(quorlock::internal::flush_marker::NAME) => {}
             [b"SCRIPT", b"LOAD", source] | [b"EVAL", source, ..] => {
                 self.sources.push(script(source));
                 self.scripts.insert(script(source).digest().to_vec());

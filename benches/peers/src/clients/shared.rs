@@ -16,7 +16,7 @@ pub struct Shared {
 impl Shared {
     pub fn connect(urls: &[String]) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-        Ok(Self { locker: Locker::connect(urls)?, runtime })
+        Ok(Self { locker: test_support::eager().nodes(urls).connect()?, runtime })
     }
 }
 

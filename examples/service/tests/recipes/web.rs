@@ -91,11 +91,16 @@ fn shipments_finish_despite_disconnect_or_sigterm() {
     assert_eq!(keys(&servers), 0);
 }
 
-/// Returns the total number of keys on all servers.
+/// Returns the total number of keys on all servers, apart from their flush markers.
 fn keys(servers: &Servers) -> i64 {
-    let count =
-        |answer| if let Answer::Integer(keys) = answer { keys } else { panic!("{answer:?}") };
-    servers.iter().map(|server| count(server.command(&["DBSIZE"]).unwrap())).sum()
+    let count = |answer| match answer {
+        Answer::Array(keys) => i64::try_from(keys.len()).unwrap(),
+        answer => panic!("{answer:?}"),
+    };
+    let matching = |pattern| -> i64 {
+        servers.iter().map(|server| count(server.command(&["KEYS", pattern]).unwrap())).sum()
+    };
+    matching("*") - matching("*quorlock:flush:*")
 }
 
 /// A child process that is killed on drop, so that it does not outlive a failed test.

@@ -54,6 +54,7 @@ impl Session {
         }
         if command.verb.takes_lock() {
             self.check_role_for_acquire(now);
+            self.guard_against_flush(now);
         }
         match self.send(bytes, command, by, may_batch, deadline) {
             Ok(end) => {
@@ -196,6 +197,16 @@ impl Session {
         if let Some(queue) = queue::queue_key(key, self.identity().is_cluster_mode) {
             let record = [&queue, queue::RELEASE_RECORD_SUFFIX].concat();
             self.write_record(now, &record, queue::RELEASE_RECORD_TTL, deadline);
+        }
+    }
+
+    /// Records that the lock `key` is released with a [short hold](queue::SHORT_HOLD).
+    pub(crate) fn write_short_hold_record(&mut self, now: Time, key: &[u8], deadline: Time) {
+        if let Some(queue) = queue::queue_key(key, self.identity().is_cluster_mode)
+            && self.begin_optional_command(now)
+        {
+            let write = |out: &mut BytesMut| queue::encode_short_hold_record(out, &queue);
+            self.expect(Purpose::Record, Invocation::Digest, deadline, write);
         }
     }
 

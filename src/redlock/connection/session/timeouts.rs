@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Expected, Purpose, Session};
+use super::{Purpose, Session};
 use crate::{
     redlock::{
         connection::{LateHandshake, State},
@@ -138,17 +138,22 @@ impl Session {
     /// Returns the time at which the connection is closed unless a reply arrives first.
     pub fn reply_deadline(&self) -> Time {
         let replace_at = self.current.replace_at.unwrap_or(Time::NEVER);
-        let deadline = match self.oldest() {
-            None => return Time::NEVER,
-            // A role check must not shorten the time for the command that it precedes.
-            Some(Expected { purpose: Purpose::Role, deadline, .. }) => {
-                self.connection.pending().get(1).map_or(*deadline, |it| it.deadline.max(*deadline))
-            }
-            Some(oldest) => oldest.deadline,
+        let Some(mut deadline) = self.oldest().map(|oldest| oldest.deadline) else {
+            return Time::NEVER;
         };
+        // The session's own checks must not shorten the time for the command that they precede.
+        for entry in self.connection.pending().iter().take(CHECKS_MAX) {
+            deadline = deadline.max(entry.deadline);
+            if !entry.purpose.is_check() {
+                break;
+            }
+        }
         self.patience.extend(deadline).min(replace_at)
     }
 }
+
+/// A bound on the checks that precede one command.
+const CHECKS_MAX: usize = 16;
 
 /// The time without input after which a connection counts as idle. A connection with more recent
 /// input is assumed to be slow rather than dropped.

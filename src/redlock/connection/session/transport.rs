@@ -75,6 +75,11 @@ impl Session {
         self.connection.handshake_mut().set_lookup_error(lookup_error);
     }
 
+    /// See [`Handshake::set_local_address`](super::Handshake::set_local_address).
+    pub fn set_local_address(&mut self, address: Option<Box<str>>) {
+        self.connection.handshake_mut().set_local_address(address);
+    }
+
     /// Starts the handshake on a transport that has just connected. The deadline of the connection
     /// attempt also covers the handshake.
     pub fn connected(&mut self, now: Time) {
@@ -126,6 +131,7 @@ impl Session {
         self.connection.backoff_mut().record_failure();
         self.last_error = error;
         self.has_disconnected = true;
+        self.flushes.disconnected();
         for (key, ticket) in self.current.queue.unanswered_leaves() {
             self.leftovers.add(key, ticket);
         }

@@ -1,4 +1,4 @@
-//! Sends the queries that show whether a new server's uptime is true.
+//! Sends the queries to a quarantined server.
 
 use super::{Purpose, Session};
 use crate::{
@@ -14,10 +14,27 @@ impl Session {
         }
     }
 
+    /// Sends a harmless query if the connection is idle. Unlike `PING`, it needs no permission that
+    /// the quarantine does not need.
+    pub fn keep_contact(&mut self, now: Time, deadline: Time) {
+        if !self.has_pending_replies() && self.begin_optional_command(now) {
+            self.send_args(Purpose::Contact, deadline, uptime::QUERY);
+        }
+    }
+
     /// Finds out whether the key `record` exists, if the node is available.
     pub fn query_uptime_record(&mut self, now: Time, record: &[u8], deadline: Time) {
+        self.query_record(now, Purpose::UptimeRecord, record, deadline);
+    }
+
+    /// Reads the age of the `record` of the server's first write, if the node is available.
+    pub fn query_first_write(&mut self, now: Time, record: &[u8], deadline: Time) {
+        self.query_record(now, Purpose::FirstWrite, record, deadline);
+    }
+
+    fn query_record(&mut self, now: Time, purpose: Purpose, record: &[u8], deadline: Time) {
         if self.begin_optional_command(now) {
-            self.expect(Purpose::UptimeRecord, Invocation::Digest, deadline, |out| {
+            self.expect(purpose, Invocation::Digest, deadline, |out| {
                 notification::encode_pttl(out, record);
             });
         }

@@ -49,6 +49,8 @@ pub enum ReadKind {
 pub struct Reading {
     pub lacks_lock: bool,
     pub has_waiter: bool,
+    /// `true` if the read has failed for a lasting reason.
+    pub is_denied: bool,
     /// `true` if the node will report the next change of the lock or its queue.
     pub is_tracked: bool,
     /// `true` for the last key of the lock.

@@ -61,6 +61,9 @@ impl Engine {
                     self.waiters.forgotten_lock_error(now, request, request.keys(), node);
                 match cause {
                     _ if forgotten.is_some() => (QuarantineCause::ForgottenLock, ttl),
+                    QuarantineCause::Ttl if self.is_newly_promoted(now, node) => {
+                        (QuarantineCause::Promotion, ttl)
+                    }
                     QuarantineCause::Ttl if self.quarantines.is_starting(node) => {
                         (QuarantineCause::Start, ttl)
                     }
@@ -251,6 +254,7 @@ impl Engine {
             Vote::Granted => self
                 .quarantines
                 .error(now, node, request.keys())
+                .or_else(|| self.sessions[node].flushes.pause_end(now).map(|_| NodeError::Flushed))
                 .map_or(Vote::Pending, Vote::NotSent),
             vote => Vote::NotSent(vote.error().cloned().unwrap_or(NodeError::Connecting)),
         };

@@ -3,6 +3,7 @@
 //! A command's timeout and a lock's validity start when the command is queued, so it must not sit
 //! after thousands of others. Deferred work resumes when a reply or a closed connection makes room.
 //! Work that a caller waits for is also rechecked by a timer, because silent nodes never make room.
+//! Attempts also wait here while flushed nodes are paused.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -10,6 +11,7 @@ use crate::{
     redlock::{
         engine::Engine,
         lease::{DeferredSend, Lease, Phase, Reporting},
+        request::Request,
         util::{LeaseId, NodeSet, RequestId, Timers},
     },
     types::Time,
@@ -68,19 +70,38 @@ impl Engine {
     /// Returns `true` if an attempt of request `id` would have to be postponed.
     pub(in crate::redlock::engine) fn must_defer(&self, now: Time, id: RequestId) -> bool {
         let request = &self.requests[id];
-        let is_congested =
-            || self.sessions.is_congested(now, request.spec().node_timeout, Reporting::Awaited);
-        (!self.backlog.is_empty() || is_congested()) && !request.is_over(now)
+        // An adoption extends a lock that is running out, so it passes the postponed acquires.
+        let is_behind = match request.spec().token {
+            Some(_) => self.backlog.has_leases(),
+            None => !self.backlog.is_empty(),
+        };
+        (is_behind || self.is_held_up(now, request)) && !request.is_over(now)
+    }
+
+    /// Returns `true` if the nodes are too congested for an attempt of `request`, or were just flushed.
+    #[inline]
+    fn is_held_up(&self, now: Time, request: &Request) -> bool {
+        self.sessions.is_congested(now, request.spec().node_timeout, Reporting::Awaited)
+            || self.pause_end_for(now, request).is_some()
+    }
+
+    /// Returns the end of a pause that `request` must wait for. A try is repeated only for the vote
+    /// of a paused node.
+    #[inline]
+    fn pause_end_for(&self, now: Time, request: &Request) -> Option<Time> {
+        let is_repeat = || request.is_try() && request.attempts() > 0;
+        self.sessions.blocking_pause_end(now, is_repeat).filter(|_| request.may_await_pause(now))
     }
 
     fn defer_request(&mut self, now: Time, id: RequestId) {
+        let pause_end = self.pause_end_for(now, &self.requests[id]).unwrap_or(Time::NEVER);
         let request = &mut self.requests[id];
         if !request.is_deferred() {
             request.defer();
             self.backlog.requests.push_back(id);
         }
         // Recheck after one node timeout, or at the request's deadline if that is earlier.
-        self.request_timers.set(id.slot(), request.attempt_deadline(now));
+        self.request_timers.set(id.slot(), request.attempt_deadline(now).min(pause_end));
     }
 
     /// Handles the timer of a request whose acquire attempt was postponed because the nodes had too
@@ -97,7 +118,7 @@ impl Engine {
         let request = &self.requests[id];
         if request.is_over(now) {
             self.time_out(now, id);
-        } else if self.sessions.is_congested(now, request.spec().node_timeout, Reporting::Awaited) {
+        } else if self.is_held_up(now, request) {
             self.defer_request(now, id);
         } else {
             self.resume_deferred_request(now, id);
@@ -142,9 +163,7 @@ impl Engine {
             return false;
         };
         let request = self.requests.get(id).filter(|request| request.is_deferred());
-        if request.is_some_and(|it| {
-            self.sessions.is_congested(now, it.spec().node_timeout, Reporting::Awaited)
-        }) {
+        if request.is_some_and(|request| self.is_held_up(now, request)) {
             return false;
         }
         self.backlog.requests.pop_front();

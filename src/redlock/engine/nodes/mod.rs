@@ -6,8 +6,11 @@
 
 pub(super) mod backlog;
 pub(super) mod connections;
+mod data_loss;
 pub(super) mod flush;
 pub(super) mod need;
 pub(super) mod nudges;
+mod recovery;
 mod restarts;
 pub(super) mod sessions;
+pub(super) mod upkeep;

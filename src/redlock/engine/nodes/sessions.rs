@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    config::Credentials,
+    config::{Credentials, RestartGuard},
     error::{Attempt, NodeError, Vote},
     redlock::{
         connection::{
@@ -46,8 +46,11 @@ impl Sessions {
         now: Time,
     ) -> Self {
         let timeout = settings.connect_timeout;
-        let all: Vec<_> =
+        let mut all: Vec<_> =
             handshakes.into_iter().map(|config| Session::new(config, timeout, now)).collect();
+        if settings.restart_guard != RestartGuard::Off {
+            all.iter_mut().for_each(|session| session.enable_flush_marker(&settings.key_prefix));
+        }
         assert_eq!(all.len(), settings.names.len(), "each node needs one handshake");
         Self {
             quorum: Quorum::of(u8::try_from(all.len()).expect("the configuration caps the nodes")),
@@ -125,6 +128,12 @@ impl Sessions {
     /// [`Handshake::set_lookup_error`](crate::redlock::wire::handshake::Handshake::set_lookup_error).
     pub fn set_lookup_error(&mut self, node: NodeId, lookup_error: Option<NodeError>) {
         self[node].set_lookup_error(lookup_error);
+    }
+
+    /// Passes the client's `address` to the next handshake with `node`. See
+    /// [`Handshake::set_local_address`](crate::redlock::wire::handshake::Handshake::set_local_address).
+    pub fn set_local_address(&mut self, node: NodeId, address: Option<Box<str>>) {
+        self[node].set_local_address(address);
     }
 
     /// Reports progress in connecting to `node`: its host name was resolved, or the files that it
@@ -304,6 +313,26 @@ impl Sessions {
         free < needed && free + full >= needed
     }
 
+    /// Returns when the first pause after a flush ends, if only such pauses prevent a quorum or the
+    /// attempt `needs_all` nodes.
+    ///
+    /// A pause that is about to end counts too. Otherwise the first locks after a flush of all nodes
+    /// would get a bare quorum.
+    #[inline]
+    pub(in crate::redlock::engine) fn blocking_pause_end(
+        &self,
+        now: Time,
+        needs_all: impl FnOnce() -> bool,
+    ) -> Option<Time> {
+        let reachable = self.all.iter().filter(|session| !session.is_disconnected());
+        let pauses = reachable.clone().filter_map(|session| session.flushes.pause_end(now));
+        let end = pauses.clone().min()?;
+        let needed = usize::from(self.quorum.needed());
+        let reachable = reachable.count();
+        let is_blocking = reachable >= needed && reachable - pauses.count() < needed;
+        (is_blocking || end.since(now) <= PAUSE_SPREAD || needs_all()).then_some(end)
+    }
+
     /// Returns `true` if a reply from any node is outstanding, not counting handshakes.
     pub fn is_awaiting(&self) -> bool {
         self.all.iter().any(Session::has_pending_replies)
@@ -360,3 +389,6 @@ impl IndexMut<NodeId> for Sessions {
         &mut self.all[node.index()]
     }
 }
+
+/// The time within which the pauses of nodes end that were flushed together.
+const PAUSE_SPREAD: Duration = Duration::from_millis(10);

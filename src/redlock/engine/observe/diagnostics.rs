@@ -51,7 +51,7 @@ impl Engine {
         id: LeaseId,
         nodes: NodeSet,
     ) {
-        if self.settings.label.is_empty() || self.leases[id].keep_until() <= now {
+        if self.settings.label.is_empty() || !self.leases[id].has_min_hold(now) {
             return;
         }
         let lease = &self.leases[id];

@@ -59,15 +59,23 @@ pub struct Occupancy {
     pub holders: Vec<Holder>,
 }
 
-/// A holder's read of one of its keys, which makes `node` report that key's next change.
+/// A holder's read of one key on `node`.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::redlock::engine) struct HolderRead {
     pub(in crate::redlock::engine) lease: LeaseId,
     pub(in crate::redlock::engine) node: NodeId,
-    /// `true` for the last key of the lock.
-    pub(in crate::redlock::engine) is_last: bool,
+    pub(in crate::redlock::engine) topic: HolderTopic,
     /// The time after which an unanswered command closes the connection.
     pub(in crate::redlock::engine) timeout: Duration,
+}
+
+/// The key that a [`HolderRead`] reads.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(in crate::redlock::engine) enum HolderTopic {
+    /// One of the lock's keys, whose next change the node will report.
+    Lock { is_last: bool },
+    /// The record of a forced release.
+    ForceRecord,
 }
 
 #[derive(Debug, Default)]
@@ -141,8 +149,8 @@ impl Inquiries {
     ) -> bool {
         let (id, inquiry) = self.open.allocate();
         *inquiry = Inquiry { key: key.into(), holder: Some(holder), ..Inquiry::default() };
-        let scope =
-            if session.can_report_changes() { ReadScope::Tracking } else { ReadScope::Value };
+        let tracks = holder.topic != HolderTopic::ForceRecord && session.can_report_changes();
+        let scope = if tracks { ReadScope::Tracking } else { ReadScope::Value };
         let read = InquiryRead { inquiry: id, round: 0, scope };
         let is_sent = session.query_state(now, key, read, now.after(holder.timeout));
         if !is_sent {

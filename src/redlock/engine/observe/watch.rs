@@ -12,7 +12,8 @@ use crate::{
         connection::session::{ReadKind, Reading, Session, Watcher},
         engine::{
             Event, Settings,
-            observe::inquiry::{HolderRead, Inquiries},
+            nodes::upkeep::{Chore, Upkeep},
+            observe::inquiry::{HolderRead, HolderTopic, Inquiries},
         },
         lease::Lease,
         rules::{READ_INTERVAL, Watch, read_interval},
@@ -26,7 +27,8 @@ use crate::{
 /// The watched leases, by slab slot.
 #[derive(Debug, Default)]
 pub(in crate::redlock::engine) struct Watches {
-    by_slot: BTreeMap<u32, Watched>,
+    /// Boxed, because the nodes of the map are only half full if the slots ascend.
+    by_slot: BTreeMap<u32, Box<Watched>>,
     /// The hash of each watched name, with the slot of its lease.
     by_name: BTreeSet<(u64, u32)>,
     timers: Timers,
@@ -53,14 +55,19 @@ pub(in crate::redlock::engine) struct Watched {
     unreadable: NodeSet,
     /// The nodes that have granted the lock, but on which a read has not found it.
     absent: NodeSet,
-    /// The nodes that report no changes, and have been read since they reconnected.
-    checked: NodeSet,
+    /// The nodes that may have lost the lock without a notice. They are read at once, even if they
+    /// report no changes.
+    doubted: NodeSet,
+    /// The nodes whose latest notice suggests that an exclusive lock was deleted.
+    alarmed: NodeSet,
+    /// The nodes on which the latest read has failed.
+    failing: NodeSet,
+    /// The nodes that have been sent an extension since their latest read.
+    extended: NodeSet,
     /// The number of holders that the latest read has found.
     holders: u32,
     /// When to read the nodes that report no changes.
     poll_at: Time,
-    /// How many more times a failed read is repeated after [`POLL_INTERVAL`].
-    quick_retries: u8,
     /// The hashes of the lock's keys, and those of their queues.
     keys: SmallVec<u64, 1>,
     queues: SmallVec<u64, 2>,
@@ -104,7 +111,7 @@ impl Watches {
 
     /// Returns the watch of lease `id` if it detects waiters.
     pub(in crate::redlock::engine) fn get(&self, id: LeaseId) -> Option<&Watched> {
-        self.by_slot.get(&id.slot()).filter(|watched| watched.scope == Scope::Waiters)
+        self.by_slot.get(&id.slot()).map(Box::as_ref).filter(|it| it.scope == Scope::Waiters)
     }
 
     /// Returns the nodes on which any watch has not found the lock `id`.
@@ -113,27 +120,22 @@ impl Watches {
     }
 
     fn get_mut(&mut self, id: LeaseId) -> Option<&mut Watched> {
-        self.by_slot.get_mut(&id.slot())
+        self.by_slot.get_mut(&id.slot()).map(Box::as_mut)
     }
 
     fn at(&mut self, slot: u32) -> &mut Watched {
         self.by_slot.get_mut(&slot).expect("the lease is watched")
     }
 
-    /// Returns the leases that may watch `name`, or all watched leases if it is `None`.
+    /// Returns the leases that may watch `name`.
     pub(in crate::redlock::engine) fn watchers(
         &self,
         leases: &Slab<Lease, LeaseTag>,
-        name: Option<&[u8]>,
+        name: &[u8],
     ) -> SmallVec<LeaseId, 2> {
         let id = |slot: &u32| leases.id_at(*slot).expect("a watch ends before its lease");
-        match name.map(names::hash) {
-            Some(hash) => {
-                let listed = self.by_name.range((hash, 0)..=(hash, u32::MAX));
-                listed.map(|(_, slot)| id(slot)).collect()
-            }
-            None => self.by_slot.keys().map(id).collect(),
-        }
+        let hash = names::hash(name);
+        self.by_name.range((hash, 0)..=(hash, u32::MAX)).map(|(_, slot)| id(slot)).collect()
     }
 
     pub(in crate::redlock::engine) fn has_fired(&self, id: LeaseId) -> bool {
@@ -144,6 +146,25 @@ impl Watches {
     /// holder listens to it.
     pub(in crate::redlock::engine) fn is_dormant(&self, id: LeaseId) -> bool {
         self.get(id).is_some_and(|it| it.watch.is_recalled() && it.signal == Signal::Off)
+    }
+
+    /// Records that the lease `id` changes its own keys on `nodes`.
+    pub(in crate::redlock::engine) fn expect_change(&mut self, id: LeaseId, nodes: NodeSet) {
+        if let Some(watched) = self.get_mut(id) {
+            watched.extended |= nodes;
+        }
+    }
+
+    /// Returns `true` if `name` is a key of the lease `id`, and no extension explains its change on
+    /// `node`.
+    pub(in crate::redlock::engine) fn is_foreign_change(
+        &self,
+        id: LeaseId,
+        node: NodeId,
+        name: &[u8],
+    ) -> bool {
+        let watched = &self.by_slot[&id.slot()];
+        !watched.extended.contains(node) && !watched.queues.contains(&names::hash(name))
     }
 
     /// Turns off the wanted signal of lease `id`, whose holder has ended.
@@ -157,18 +178,19 @@ impl Watches {
     pub(in crate::redlock::engine) fn disconnected(&mut self, node: NodeId) {
         for watched in self.by_slot.values_mut() {
             watched.watch.disconnected(node);
-            watched.checked.remove(node);
             watched.resting.0.remove(node);
         }
     }
 
-    /// Makes all watches repeat failed reads quickly, because a server has restarted. A cluster's
-    /// master rejects reads for its first 2 s, and its quarantine can end a second later.
-    pub(in crate::redlock::engine) fn restarted(&mut self, now: Time) {
-        for watched in self.by_slot.values_mut() {
-            watched.poll_at = now;
-            watched.quick_retries = QUICK_RETRIES;
-        }
+    /// Makes the watch of lease `id` read `node` again. Returns `false` if there is no watch.
+    pub(in crate::redlock::engine) fn doubt(&mut self, id: LeaseId, node: NodeId) -> bool {
+        let Some(watched) = self.get_mut(id) else {
+            return false;
+        };
+        watched.doubted.insert(node);
+        watched.failing.remove(node);
+        watched.watch.invalidate(node.into());
+        true
     }
 
     pub(in crate::redlock::engine) fn next_due(&self) -> Option<Time> {
@@ -200,6 +222,7 @@ pub(in crate::redlock::engine) struct Watching<'a> {
     pub(in crate::redlock::engine) leases: &'a Slab<Lease, LeaseTag>,
     pub(in crate::redlock::engine) waiters: &'a Waiters,
     pub(in crate::redlock::engine) sessions: &'a mut [Session],
+    pub(in crate::redlock::engine) upkeep: &'a mut Upkeep,
     pub(in crate::redlock::engine) events: &'a mut VecDeque<Event>,
     pub(in crate::redlock::engine) settings: &'a Settings,
 }
@@ -246,7 +269,7 @@ impl Watching<'_> {
         by_slot.entry(id.slot()).or_insert_with(|| {
             let keys: SmallVec<_, _> = lease.keys().map(names::hash).collect();
             by_name.extend(keys.iter().map(|hash| (*hash, id.slot())));
-            Watched { keys, ..Watched::default() }
+            Box::new(Watched { keys, ..Watched::default() })
         })
     }
 
@@ -274,114 +297,97 @@ impl Watching<'_> {
 
     /// Reads the nodes on which the watch of lease `id` is outdated, or sets the timer for that.
     pub(in crate::redlock::engine) fn read_outdated(&mut self, now: Time, id: LeaseId) {
-        match self.watches.at(id.slot()).scope {
-            Scope::Deletion => self.read_for_deletion(now, id),
-            Scope::Waiters => self.read_for_waiters(now, id),
-        }
-    }
-
-    fn read_for_deletion(&mut self, now: Time, id: LeaseId) {
-        let lease = &self.leases[id];
+        let watchable = self.leases[id].watchable();
         let watched = self.watches.at(id.slot());
-        let Watched { watch, resting, poll_at, quick_retries, absent, checked, holders, .. } =
-            watched;
-        *absent = absent.within(lease.watchable());
-        // Only the queue script can end the tracking of an absent key.
-        let is_useful = |node: &NodeId| match &self.sessions[node.index()] {
-            session if session.can_report_changes() => true,
-            session => session.is_ready() && lease.interrupted().without(*checked).contains(*node),
+        watched.absent = watched.absent.within(watchable);
+        let has_signal = watched.signal != Signal::Off;
+        let (skipped, interval) = match watched.scope {
+            Scope::Deletion => (watched.absent, read_interval(watched.holders)),
+            Scope::Waiters if watched.watch.is_recalled() && !has_signal => return,
+            Scope::Waiters => (watched.absent | watched.unreadable, READ_INTERVAL),
         };
-        let nodes = lease.watchable().without(*absent).filter(is_useful).collect();
-        watch.confine_to(nodes);
-        if *poll_at <= now {
-            *poll_at = now.after(if *quick_retries > 0 { POLL_INTERVAL } else { RETRY_INTERVAL });
-            *quick_retries = quick_retries.saturating_sub(1);
-            watch.invalidate(watch.untracked());
-        }
-        if resting.1 <= now && !watch.outdated(nodes).is_empty() {
-            *resting = (NodeSet::default(), now.after(read_interval(*holders)));
-        }
-        for node in watch.outdated(nodes).without(resting.0) {
-            let session = &mut self.sessions[node.index()];
-            let overdue = lease.overdue(now, self.settings.connect_timeout);
-            resting.0.insert(node);
-            checked.insert(node);
-            watch.read_sent(node);
-            let mut keys = lease.keys().peekable();
-            while let Some(key) = keys.next() {
-                let is_last = keys.peek().is_none();
-                let timeout = overdue.since(now);
-                let read = HolderRead { lease: id, node, is_last, timeout };
-                if !self.inquiries.read_for_holder(now, session, key, read) {
-                    watch.read_failed(node);
-                }
-            }
-        }
-        let read_at = (!watch.outdated(nodes).is_empty()).then_some(resting.1);
-        let retry_at = (!watch.untracked().is_empty()).then_some(*poll_at);
-        if let Some(at) = Time::earliest(read_at, retry_at) {
-            self.watches.wake_by(id, at);
-        }
-    }
-
-    fn read_for_waiters(&mut self, now: Time, id: LeaseId) {
-        let Watches { by_slot, by_name, .. } = &mut *self.watches;
-        let lease = &self.leases[id];
-        let watched = by_slot.get_mut(&id.slot()).expect("the lease is watched");
-        let Watched {
-            watch,
-            signal,
-            resting,
-            poll_at,
-            quick_retries,
-            queues,
-            read,
-            unreadable,
-            absent,
-            ..
-        } = watched;
-        *absent = absent.within(lease.watchable());
-        let has_signal = *signal != Signal::Off;
-        if watch.is_recalled() && !has_signal {
-            return;
-        }
         let is_useful = |node: &NodeId| match &self.sessions[node.index()] {
-            session if has_signal => session.is_ready(),
+            // A node without room for a read is judged when the lease gets its turn there.
+            session if !session.accepts_optional_commands() => session.is_ready(),
+            _ if has_signal || watched.doubted.contains(*node) => true,
+            // Only the queue script can end the tracking of an absent key.
+            session if watched.scope == Scope::Deletion => session.can_report_changes(),
             session => session.can_report_waiters(),
         };
-        let nodes = lease.watchable().without(*unreadable | *absent).filter(is_useful).collect();
+        let nodes = watchable.without(skipped).filter(is_useful).collect();
+        let Watched { watch, resting, poll_at, doubted, alarmed, failing, .. } = watched;
         watch.confine_to(nodes);
-        let polls = has_signal || *quick_retries > 0;
-        if polls && *poll_at <= now {
+        if *poll_at <= now {
             *poll_at = now.after(POLL_INTERVAL);
-            *quick_retries = quick_retries.saturating_sub(1);
             watch.invalidate(watch.untracked());
         }
-        if resting.1 <= now && !watch.outdated(nodes).is_empty() {
-            *resting = (NodeSet::default(), now.after(READ_INTERVAL));
+        if resting.1 <= now {
+            resting.0 = NodeSet::default();
         }
-        for node in watch.outdated(nodes).without(resting.0) {
-            let session = &mut self.sessions[node.index()];
-            let is_cluster_mode = session.identity().is_cluster_mode;
-            for queue in lease.keys().filter_map(|key| queue_key(key, is_cluster_mode)) {
-                let hash = names::hash(&queue);
-                queues.extend(by_name.insert((hash, id.slot())).then_some(hash));
-            }
-            // Only the release of a locker that uses the queue deletes an empty one.
-            let kind = if self.settings.wait_queue { ReadKind::Tracked } else { ReadKind::Polled };
-            let watcher = watcher(now, id, lease, kind, self.settings);
-            resting.0.insert(node);
-            read.insert(node);
+        let early = resting.0.without(*doubted);
+        let is_admitted = |node: &NodeId| {
+            let chore = match *node {
+                node if failing.contains(node) => Chore::Retry,
+                node if alarmed.without(*doubted).contains(node) => Chore::Reread,
+                _ => Chore::Read,
+            };
+            self.upkeep.admit(now, id, (*node, &mut self.sessions[node.index()]), chore)
+        };
+        let due: NodeSet = watch.outdated(nodes).without(early).filter(is_admitted).collect();
+        if resting.0.is_empty() && !due.is_empty() {
+            resting.1 = now.after(interval);
+        }
+        resting.0 |= due;
+        let read_at = (!watch.outdated(nodes).within(early).is_empty()).then_some(resting.1);
+        for node in due {
+            let is_sent = match self.watches.at(id.slot()).scope {
+                Scope::Deletion => self.read_for_deletion(now, id, node),
+                Scope::Waiters => self.read_for_waiters(now, id, node),
+            };
+            let watch = &mut self.watches.at(id.slot()).watch;
             watch.read_sent(node);
-            if !session.watch(now, lease.keys(), watcher) {
+            if !is_sent {
                 watch.read_failed(node);
             }
         }
-        let read_at = (!watch.outdated(nodes).is_empty()).then_some(resting.1);
-        let poll_at = (polls && !watch.untracked().is_empty()).then_some(*poll_at);
+        let Watched { watch, poll_at, .. } = self.watches.at(id.slot());
+        let poll_at = (!watch.untracked().is_empty()).then_some(*poll_at);
         if let Some(at) = Time::earliest(read_at, poll_at) {
             self.watches.wake_by(id, at);
         }
+    }
+
+    /// Reads the keys of the lock `id` on `node`. Returns `false` if not all reads could be sent.
+    fn read_for_deletion(&mut self, now: Time, id: LeaseId, node: NodeId) -> bool {
+        let lease = &self.leases[id];
+        let timeout = lease.overdue(now, self.settings.connect_timeout).since(now);
+        let mut keys = lease.keys().peekable();
+        while let Some(key) = keys.next() {
+            let topic = HolderTopic::Lock { is_last: keys.peek().is_none() };
+            let read = HolderRead { lease: id, node, topic, timeout };
+            if !self.inquiries.read_for_holder(now, &mut self.sessions[node.index()], key, read) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Reads the keys of the lock `id` and their queues on `node`. Returns `false` if nothing could be
+    /// sent.
+    fn read_for_waiters(&mut self, now: Time, id: LeaseId, node: NodeId) -> bool {
+        let Watches { by_slot, by_name, .. } = &mut *self.watches;
+        let lease = &self.leases[id];
+        let watched = by_slot.get_mut(&id.slot()).expect("the lease is watched");
+        let session = &mut self.sessions[node.index()];
+        let is_cluster_mode = session.identity().is_cluster_mode;
+        for queue in lease.keys().filter_map(|key| queue_key(key, is_cluster_mode)) {
+            let hash = names::hash(&queue);
+            watched.queues.extend(by_name.insert((hash, id.slot())).then_some(hash));
+        }
+        watched.read.insert(node);
+        // Only the release of a locker that uses the queue deletes an empty one.
+        let kind = if self.settings.wait_queue { ReadKind::Tracked } else { ReadKind::Polled };
+        session.watch(now, lease.keys(), watcher(now, id, lease, kind, self.settings))
     }
 
     /// Ends the watch of lease `id`, and deletes its empty queues unless its release does so.
@@ -418,6 +424,7 @@ impl Watching<'_> {
     /// nodes that are known to lack it.
     pub(in crate::redlock::engine) fn record_reading(
         &mut self,
+        now: Time,
         node: NodeId,
         id: LeaseId,
         read: Reading,
@@ -432,8 +439,32 @@ impl Watching<'_> {
         let watched = self.watches.at(id.slot());
         watched.watch.key_read(node, read.has_waiter, read.is_tracked);
         watched.holders = read.holders;
+        // One absent key explains the notice, whatever the lock's later keys show.
+        if read.lacks_lock {
+            watched.alarmed.remove(node);
+        }
         if read.is_last {
             watched.watch.read_ended(node);
+            let has_failed = !read.lacks_lock && read.holders == 0 && !read.is_denied;
+            if has_failed {
+                watched.failing.insert(node);
+            } else {
+                watched.failing.remove(node);
+                watched.doubted.remove(node);
+            }
+            if read.is_denied {
+                watched.poll_at = now.after(DENIED_INTERVAL);
+            }
+            if has_failed {
+                self.upkeep.record_rejection(now, node, Chore::Retry);
+            } else if watched.alarmed.contains(node) && read.holders > 0 {
+                self.upkeep.record_false_alarm(now, node);
+            }
+            watched.alarmed.remove(node);
+            // An extension or repair that followed the read will cause another notification.
+            if !lease.is_changing(node) {
+                watched.extended.remove(node);
+            }
         }
         read.lacks_lock.then(|| {
             watched.absent = (watched.absent | node.into()).within(lease.watchable());
@@ -443,22 +474,20 @@ impl Watching<'_> {
         })
     }
 
-    /// Handles a change of the key `name` on `node`, or of any key if it is `None`.
-    pub(in crate::redlock::engine) fn key_changed(
-        &mut self,
-        now: Time,
-        node: NodeId,
-        name: Option<&[u8]>,
-    ) {
+    /// Handles a change of the key `name` on `node`.
+    pub(in crate::redlock::engine) fn key_changed(&mut self, now: Time, node: NodeId, name: &[u8]) {
         for id in self.watches.watchers(self.leases, name) {
             let lease = &self.leases[id];
+            let is_foreign = self.watches.is_foreign_change(id, node, name);
             let watched = self.watches.at(id.slot());
-            // A flush is not the work of another holder, so their number does not delay the read.
-            if name.is_none() {
-                watched.resting.1 = watched.resting.1.min(now.after(READ_INTERVAL));
+            if is_foreign {
+                self.upkeep.record_change(now, node);
+                if lease.kind().is_exclusive() {
+                    watched.alarmed.insert(node);
+                }
             }
             let was_recalled = watched.watch.is_recalled();
-            match name.is_some_and(|name| watched.queues.contains(&names::hash(name))) {
+            match watched.queues.contains(&names::hash(name)) {
                 // The holder knows of a waiter, so another change of the queue needs no read.
                 true if watched.signal == Signal::Fired && was_recalled => {}
                 true => watched.watch.queue_changed(node),
@@ -486,14 +515,14 @@ impl Watching<'_> {
 /// Returns what the `state` of a key shows to the holder of `lease`.
 pub(in crate::redlock::engine) fn interpret(
     lease: &Lease,
-    read: HolderRead,
+    is_last: bool,
     state: &KeyState,
 ) -> Reading {
     let ours = RivalId::of(lease.token().as_bytes());
     let is_ours = |token: &str| RivalId::of(token.as_bytes()) == ours;
-    let failed = Reading { is_last: read.is_last, ..Reading::default() };
+    let failed = Reading { is_last, ..Reading::default() };
     let (has_lock, holders) = match state {
-        KeyState::Unknown(_) => return failed,
+        KeyState::Unknown(error) => return Reading { is_denied: error.is_permanent(), ..failed },
         KeyState::Free | KeyState::NotALock => (false, 0),
         KeyState::Held { token, .. } => (is_ours(token), 1),
         KeyState::Shared { holders, .. } | KeyState::Permits { holders, .. } => {
@@ -519,12 +548,8 @@ fn watcher(now: Time, id: LeaseId, lease: &Lease, kind: ReadKind, settings: &Set
     }
 }
 
-/// The interval at which a watch for deletion repeats a read that has failed, as during a slot's
-/// migration. The failure may be permanent, so this is as rare as extensions at the default TTL.
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The number of quick retries after a restart. They cover 5 s.
-const QUICK_RETRIES: u8 = 20;
+/// The interval at which a watch repeats a read that will fail until an operator intervenes.
+const DENIED_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval at which a key is read if no notification is expected.
 pub(in crate::redlock::engine) const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -58,7 +58,7 @@ pub(in crate::redlock::engine) struct IdleLeases<'a> {
 impl IdleLeases<'_> {
     /// Returns `true` if the lock `key` is an idle lease that no request waits for.
     pub(in crate::redlock::engine) fn contains(&self, key: &[u8]) -> bool {
-        let watchers = self.watches.watchers(self.leases, Some(key));
+        let watchers = self.watches.watchers(self.leases, key);
         watchers.into_iter().map(|id| &self.leases[id]).any(|lease| {
             lease.is_idle() && lease.key() == key && self.waiters.next_for(lease).is_none()
         })

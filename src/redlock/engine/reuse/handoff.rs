@@ -54,6 +54,7 @@ impl Engine {
         let is_usable = |node: &NodeId| {
             session(node).is_ready()
                 && !session(node).is_silent(now, lease.node_timeout())
+                && !session(node).flushes.distrusts(now)
                 && self.quarantines.remaining(now, *node, lease.keys()).is_none()
         };
         let watched = self.watches.get(id);
@@ -108,7 +109,7 @@ impl Engine {
     pub(in crate::redlock::engine) fn take_idle(&mut self, now: Time, id: RequestId) -> bool {
         let keys = self.requests[id].keys();
         let mut watched: SmallVec<_, 2> =
-            keys.flat_map(|key| self.watches.watchers(&self.leases, Some(key))).collect();
+            keys.flat_map(|key| self.watches.watchers(&self.leases, key)).collect();
         watched.dedup();
         for idle in watched {
             self.watching().signal_local_waiter(idle);

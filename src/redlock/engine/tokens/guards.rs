@@ -82,22 +82,22 @@ impl Engine {
         request: RequestId,
     ) -> Option<OwnGuard> {
         let requested_at = self.requests[request].requested_at();
-        let valid_until = self.own_validity(now, request)?;
-        if now < valid_until {
-            Some(OwnGuard::Valid)
-        } else {
-            (requested_at < valid_until).then_some(OwnGuard::Expired)
+        let (until, is_lost) = self.own_exclusion(now, request)?;
+        match (now < until, is_lost) {
+            (true, true) => Some(OwnGuard::Lost),
+            (true, false) => Some(OwnGuard::Valid),
+            (false, _) => (requested_at < until).then_some(OwnGuard::Expired),
         }
     }
 
-    /// Returns the end of the validity of an unreleased guard for one of the keys of `request`:
-    /// either a guard that keeps others out, or the one that has expired last.
-    fn own_validity(&mut self, now: Time, request: RequestId) -> Option<Time> {
+    /// Returns until when an unreleased guard for one of the keys of `request` keeps others out, and
+    /// `true` if it is lost. If none does any longer, this is the guard that has expired last.
+    fn own_exclusion(&mut self, now: Time, request: RequestId) -> Option<(Time, bool)> {
         self.update_guard_index();
         let mut ended = SmallVec::<u32, 4>::new();
         let mut latest = None;
         'keys: for key in self.requests[request].keys() {
-            latest = latest.max(self.guards.expiries.get(&names::hash(key)).copied());
+            latest = latest.max(self.guards.expiries.get(&names::hash(key)).map(|at| (*at, false)));
             for slot in self.guards.slots(key) {
                 let Some((id, _)) = self.guard_in(slot) else {
                     ended.push(slot);
@@ -107,9 +107,9 @@ impl Engine {
                 if lease.phase().excludes_others() && lease.keys().any(|own| own == key) {
                     let is_lost = lease.is_defending();
                     let until = if is_lost { lease.excludes_until() } else { self.valid_until(id) };
-                    latest = latest.max(Some(until));
+                    latest = latest.max(Some((until, is_lost)));
                 }
-                if latest > Some(now) {
+                if latest.is_some_and(|(until, _)| now < until) {
                     break 'keys;
                 }
             }
@@ -220,7 +220,7 @@ impl Engine {
                 if self.groups.has_guard(id) {
                     self.record_ended_guard(id, owner.token);
                 }
-                self.step(now, |engine| engine.end_member_guard(now, id));
+                self.step(now, |engine| engine.end_member_guard(id));
             } else {
                 self.step(now, |engine| engine.end_guard(now, id));
             }
@@ -270,7 +270,8 @@ impl Engine {
     fn guards_with(&mut self, token: Token) -> SmallVec<LeaseId, 2> {
         self.update_guard_index();
         let guards = self.guards.slots(token.as_bytes()).filter_map(|slot| self.guard_in(slot));
-        guards.filter(|(_, own)| *own == token).map(|(id, _)| id).collect()
+        let is_host = |id: &LeaseId| self.leases.get(*id).is_some_and(Lease::is_host);
+        guards.filter(|(id, own)| *own == token && !is_host(id)).map(|(id, _)| id).collect()
     }
 
     fn update_guard_index(&mut self) {
@@ -303,7 +304,9 @@ impl Engine {
         };
         let has_guard = match lease.phase() {
             Phase::Acquiring { .. } | Phase::Confirming { .. } => lease.is_adopted(),
-            phase => phase.excludes_others() && !lease.is_idle() && !lease.is_host(),
+            // A host stands in for its lost members.
+            Phase::Defending => true,
+            phase => phase.is_held() && !lease.is_idle() && !lease.is_host(),
         };
         has_guard.then_some((id, *lease.token()))
     }

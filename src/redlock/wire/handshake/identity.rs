@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::refusal::{Refusal, config, server};
+use super::{
+    Exposure,
+    refusal::{Refusal, config, server},
+};
 use crate::redlock::wire::{
     failover::{marker::Marker, replication::Replication},
-    uptime::Uptime,
+    uptime::{Uptime, YOUTH},
 };
-
-/// The directory from which the test kit runs a server's executable.
-pub(crate) const TEST_KIT_DIR: &str = "quorlock-test-kit";
 
 /// The identity and relevant settings of the server process that answered a handshake.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -22,8 +22,7 @@ pub struct Identity {
     pub uptime_secs: Option<u64>,
     /// The server's wall clock in microseconds when it reported that uptime.
     pub clock_micros: Option<u64>,
-    /// Whether this crate's test kit has started the server, so that it has no earlier locks.
-    pub is_for_tests: bool,
+    pub exposure: Exposure,
     /// Whether the append-only file is enabled. The handshake checks this only if the client is
     /// configured to trust restarted servers that persist their data.
     pub persisted: bool,
@@ -49,6 +48,13 @@ impl Identity {
     /// Returns `true` if the server has reported a run ID or uptime, which reveal a restart.
     pub fn can_detect_restart(&self) -> bool {
         self.run_id.is_some() || self.uptime_secs.is_some()
+    }
+
+    /// Returns `true` if the server has started or was promoted so recently that it may have a
+    /// start-up quarantine.
+    pub(crate) fn is_young_master(&self) -> bool {
+        let age = self.promotion_age.or_else(|| self.uptime_secs.map(Duration::from_secs));
+        !self.replication.is_replica && age.is_some_and(|age| age <= YOUTH)
     }
 
     /// Returns the identity that the text of an `INFO` reply shows.
@@ -90,7 +96,6 @@ impl Identity {
                 "run_id" => self.run_id = Some(value.into()),
                 "uptime_in_seconds" => self.uptime_secs = value.parse().ok(),
                 "server_time_usec" => self.clock_micros = value.parse().ok(),
-                "executable" => self.is_for_tests = value.contains(TEST_KIT_DIR),
                 // Every server version lists `maxmemory` before `maxmemory_policy`.
                 "maxmemory" => limited = value != "0",
                 "maxmemory_policy" => self.evicts = limited && value != "noeviction",

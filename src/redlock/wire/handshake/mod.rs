@@ -12,6 +12,7 @@
 //!
 //! Errors from this module never include the server's text, because Redis 5 echoes the password.
 
+mod exposure;
 mod fallbacks;
 mod identity;
 mod reach;
@@ -22,19 +23,19 @@ use std::{collections::VecDeque, io, time::Duration};
 
 use bytes::BytesMut;
 
-#[cfg(all(feature = "testing", unix))]
-pub(crate) use self::identity::TEST_KIT_DIR;
 pub(crate) use self::steps::hidden_probe;
-use self::{
-    fallbacks::Fallbacks,
-    refusal::{Refusal, config, refusal, server},
-    steps::Step,
-};
 pub use self::{
+    exposure::Exposure,
     identity::Identity,
     reach::Reach,
     refusal::parse_auth_reply,
     steps::{HandshakeConfig, login},
+};
+use self::{
+    exposure::{Answers, Question},
+    fallbacks::Fallbacks,
+    refusal::{Refusal, config, refusal, server},
+    steps::Step,
 };
 use super::{
     acl::{self, Denied, FAILOVER, LACKS, LOCKS, Permission, rules},
@@ -86,8 +87,12 @@ pub struct Handshake {
     /// The pipeline with which the next `start` continues the handshake, or `None` if it begins a
     /// new one.
     next_pass: Option<Pass>,
-    /// Whether the pipeline in progress is [`Pass::FollowUp`].
-    is_follow_up: bool,
+    /// The pipeline in progress.
+    pass: Pass,
+    /// The client's address as a server would report it, if the connection's peer is on this
+    /// machine.
+    local_address: Option<Box<str>>,
+    answers: Answers,
     /// Whether the peer has rejected a script with keys in two hash slots.
     is_sharded: bool,
     /// Whether the peer has replied `CLUSTERDOWN`. It is then a cluster's server and not a sharded
@@ -119,13 +124,16 @@ pub struct Handshake {
     is_write_allowed: bool,
 }
 
-/// The pipeline that a handshake sends next, if the replies to its first one do not complete it.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+/// One pipeline of a handshake.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 enum Pass {
+    /// The commands for every server. They may be repeated in RESP2 or with a test of the fallbacks.
+    #[default]
+    Main,
     /// The extra commands for a server that is in cluster mode or may have been promoted.
     FollowUp,
-    /// The main pipeline again, in RESP2 or with a test of the fallbacks.
-    Main,
+    /// The questions for a young server that may be on this machine.
+    Exposure,
 }
 
 /// The identity and features of a node, as found by the handshake.
@@ -146,7 +154,7 @@ pub struct NodeCapabilities {
 #[derive(Debug, Eq, PartialEq)]
 pub enum Progress {
     /// Another pipeline of handshake commands must be sent, because the server lacks `HELLO`, is
-    /// in cluster mode or was promoted, or to test whether it still lacks the omitted commands.
+    /// in cluster mode, young or promoted, or to test whether it still lacks the omitted commands.
     Again,
     /// Every reply has been consumed and the server has accepted the handshake.
     Done,
@@ -195,6 +203,11 @@ impl Handshake {
     /// disconnect is then expected, and does not show that the server is down.
     pub fn is_testing_fallbacks(&self) -> bool {
         self.fallbacks.is_testing() && !matches!(self.refusal, Some(Refusal::Node(_)))
+    }
+
+    /// Returns `true` if the peer has replied since the handshake started.
+    pub fn has_reply(&self) -> bool {
+        self.replies > 0
     }
 
     /// Returns what the handshake has learned about the server.
@@ -324,6 +337,12 @@ impl Handshake {
         self.lookup_error = lookup_error;
     }
 
+    /// Sets the client's end of the new connection in the format of `CLIENT INFO`, or `None` if
+    /// the peer is on another machine.
+    pub fn set_local_address(&mut self, address: Option<Box<str>>) {
+        self.local_address = address;
+    }
+
     /// Appends the next pipeline of handshake commands to `out`, and prepares to read their
     /// replies.
     pub fn start(&mut self, out: &mut BytesMut) {
@@ -332,9 +351,9 @@ impl Handshake {
             self.is_hello_refused = false;
             self.fallbacks.start_handshake();
         }
-        let is_follow_up = pass == Some(Pass::FollowUp);
+        let pass = pass.unwrap_or_default();
         let use_resp2 = self.uses_resp2();
-        self.is_follow_up = is_follow_up;
+        self.pass = pass;
         let Self { config, steps, fallbacks, capabilities, .. } = self;
         steps.clear();
         let mut emit = |step, args: &[&[u8]]| {
@@ -343,14 +362,14 @@ impl Handshake {
                 steps.push_back((step, out.len()));
             }
         };
-        if is_follow_up {
-            config.emit_follow_up(&capabilities.identity, &mut emit);
-        } else {
-            config.emit_steps(use_resp2, self.tenure, self.scripts, &mut emit);
+        match pass {
+            Pass::Main => config.emit_steps(use_resp2, self.tenure, self.scripts, &mut emit),
+            Pass::FollowUp => config.emit_follow_up(&capabilities.identity, &mut emit),
+            Pass::Exposure => config.emit_questions(&capabilities.identity, &mut emit),
         }
         let end = out.len();
         steps.iter_mut().for_each(|(_, following)| *following = end - *following);
-        if is_follow_up {
+        if pass != Pass::Main {
             // The permissions that this pass probes again are unknown until it replies.
             for permission in steps.iter().filter_map(|(step, _)| step.permission()) {
                 self.capabilities.denied.set(permission, false);
@@ -363,6 +382,7 @@ impl Handshake {
         self.replies = 0;
         self.refusal = None;
         self.capabilities = NodeCapabilities::default();
+        self.answers = Answers::default();
         self.is_direct = false;
         self.reach = Reach::Declared;
         self.is_sharded = false;
@@ -395,6 +415,7 @@ impl Handshake {
                 self.fail_if_client_rejected(text)?;
             }
             _ if step == Step::Shards => self.count_masters(reply)?,
+            _ if let Step::Ask(question) = step => self.answers.read(question, reply)?,
             kind => self.accept(step, kind)?,
         }
         // An invalid reply returns early, so that `interrupted` still sees its step.
@@ -430,12 +451,19 @@ impl Handshake {
                 self.fallbacks.pass_test();
                 Err(error)
             }
-            None if !self.is_follow_up
+            None if self.pass == Pass::Main
                 && self.config.needs_follow_up(&self.capabilities.identity) =>
             {
                 Ok(Some(Pass::FollowUp))
             }
+            None if self.pass != Pass::Exposure && self.needs_exposure() => {
+                Ok(Some(Pass::Exposure))
+            }
             None => {
+                if let Some(address) = &self.local_address {
+                    let exposure = self.answers.exposure(address, &self.config.credentials);
+                    self.capabilities.identity.exposure = exposure;
+                }
                 self.has_completed = true;
                 self.has_ever_completed = true;
                 self.has_used_resp3 |= !self.uses_resp2();
@@ -448,6 +476,15 @@ impl Handshake {
                 Ok(None)
             }
         }
+    }
+
+    /// Returns `true` if the server's exposure could shorten a start-up quarantine.
+    fn needs_exposure(&self) -> bool {
+        self.config.exposure_prefix.is_some()
+            && self.local_address.is_some()
+            && self.is_direct
+            && self.capabilities.identity.is_young_master()
+            && !self.fallbacks.omits(Step::Ask(Question::Client))
     }
 
     /// Returns `true` if the handshake in progress does without `HELLO`.
@@ -547,7 +584,9 @@ impl Handshake {
             (Step::Track, ReplyKind::Simple(_)) => found.supports_tracking = true,
             (Step::Info, ReplyKind::Bulk(text) | ReplyKind::Verbatim(text)) => {
                 let replica_error = self.config.replica_error();
-                let refusal = found.identity.read(&String::from_utf8_lossy(text), replica_error);
+                let info = String::from_utf8_lossy(text);
+                let refusal = found.identity.read(&info, replica_error);
+                self.answers.read_info(&info);
                 self.refusal = self.refusal.take().or(refusal);
             }
             (Step::Mark, ReplyKind::Bulk(text)) => {
@@ -701,6 +740,7 @@ impl Handshake {
             }
             // Their replies look alike, so the unanswered probe may be an earlier one.
             Step::Probe(_) => Permission::ALL.iter().copied().map(Step::Probe).collect(),
+            Step::Ask(_) => Question::ALL.map(Step::Ask).into(),
             // Without `INFO` restarts go unnoticed, so a server that has answered it must do so.
             Step::Info if self.has_identified => Vec::new(),
             Step::CrossSlot

@@ -4,7 +4,10 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use smallvec::SmallVec;
 
-use super::Identity;
+use super::{
+    Identity,
+    exposure::{self, Question},
+};
 use crate::{
     config::{Config, Credentials, NodeConfig},
     redlock::{
@@ -12,7 +15,7 @@ use crate::{
         util::hash_slot::key_in_slots,
         wire::{
             acl::Permission, cluster::map::SLOTS_COMMAND, failover::marker::MARKER_SCRIPT,
-            resp::encode::Decimal,
+            first_write, resp::encode::Decimal,
         },
     },
 };
@@ -29,6 +32,9 @@ pub struct HandshakeConfig {
     pub tracking: bool,
     /// Whether to read the server's persistence settings.
     pub persistence: bool,
+    /// The key prefix with which to ask a young server on this machine for its
+    /// [`Exposure`](super::Exposure), or `None` to skip those questions.
+    pub exposure_prefix: Option<Box<[u8]>>,
     /// Whether the server belongs to a Redis Cluster that as a whole acts as one Redlock node. If
     /// this is `false`, a server in cluster mode must be its cluster's only master.
     pub is_cluster_member: bool,
@@ -59,6 +65,8 @@ impl HandshakeConfig {
 /// The purpose of one handshake command.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Step {
+    /// A question about who can use the server.
+    Ask(Question),
     Auth,
     /// A no-op script with keys in two hash slots, which the proxy of a sharded database rejects.
     CrossSlot,
@@ -120,6 +128,7 @@ impl Step {
     /// Returns the name of the command that this step sends.
     pub(super) fn command(self) -> &'static str {
         match self {
+            Self::Ask(question) => question.command(),
             Self::Auth => "AUTH",
             Self::DelEx => "DELEX",
             Self::DelIfEq => "DELIFEQ",
@@ -245,6 +254,18 @@ impl HandshakeConfig {
             let ids = replication.describe(identity.run_id.as_deref());
             emit(Step::Mark, &[b"EVAL", MARKER_SCRIPT.as_bytes(), b"1", key, mode, &ids]);
         }
+    }
+
+    /// Calls `emit` with the questions for a young server with this `identity`.
+    pub(super) fn emit_questions(
+        &self,
+        identity: &Identity,
+        emit: &mut impl FnMut(Step, &[&[u8]]),
+    ) {
+        // In a cluster, the failover marker dates the first write.
+        let prefix = self.exposure_prefix.as_ref().filter(|_| !self.is_cluster_member);
+        let record = prefix.map(|prefix| first_write::key(prefix, identity.run_id.as_deref()));
+        exposure::emit_questions(record.as_deref(), emit);
     }
 
     /// Returns the error text for a server that turns out to be a replica, although its sentinels

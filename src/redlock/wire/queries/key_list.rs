@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
-    redlock::kind::{semaphore::split_limit, stamp::strip_stamp},
+    redlock::kind::{lost::strip_lost_mark, semaphore::split_limit, stamp::strip_stamp},
     text::ascii,
     types::{Holder, KeyState, Token},
 };
@@ -128,7 +128,8 @@ impl ListEntry {
         let since = number(fields.next()?)?;
         let token = fields.next().filter(|token| !token.is_empty())?;
         let token = token.escape_ascii().to_string().into();
-        let label = fields.next().and_then(strip_stamp).map(|label| ascii(label).into());
+        let label = fields.next().and_then(strip_stamp).and_then(strip_lost_mark);
+        let label = label.map(|label| ascii(label).into());
         Some(Self { is_waiter: kind == b"w", expires_at, since, token, label, permits })
     }
 }

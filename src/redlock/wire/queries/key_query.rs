@@ -8,7 +8,7 @@ use super::key_list::HolderList;
 use crate::{
     error::{NodeError, ProtocolError},
     redlock::{
-        kind::stamp::strip_stamp,
+        kind::{lost::strip_lost_mark, stamp::strip_stamp},
         wire::{
             cluster::router_error,
             notification::RemainingTtl,
@@ -50,7 +50,7 @@ impl Value {
             Self::None => KeyState::Free,
             Self::List(list) => list.state(remaining),
             Self::Token(value) => {
-                let (token, label) = split_label(&value);
+                let (token, label) = split_label(value.strip_prefix(FORCED).unwrap_or(&value));
                 let token = token.escape_ascii().to_string().into();
                 KeyState::Held { token, label: label.map(|label| ascii(label).into()), remaining }
             }
@@ -58,6 +58,9 @@ impl Value {
         }
     }
 }
+
+/// The start of the stand-in that a forced release leaves for an exclusive lock. Its token follows.
+const FORCED: &[u8] = b"forced:1\nw ";
 
 /// Parses the reply to `GET`.
 pub(crate) fn parse_value(reply: Reply<'_>) -> Result<Value, NodeError> {
@@ -194,14 +197,14 @@ fn state(value: Value, pttl: i64) -> KeyState {
 fn split_label(value: &[u8]) -> (&[u8], Option<&[u8]>) {
     match value.split_at_checked(Token::LEN) {
         Some((token, [b' ', label @ ..])) if is_quorlock_token(token) => {
-            (token, strip_stamp(label))
+            (token, strip_stamp(label).and_then(strip_lost_mark))
         }
         _ => (value, None),
     }
 }
 
 /// Returns `true` if `token` has the format of the lock tokens that quorlock generates.
-pub(super) fn is_quorlock_token(token: &[u8]) -> bool {
+pub(in crate::redlock::wire) fn is_quorlock_token(token: &[u8]) -> bool {
     token.len() == Token::LEN && token.iter().all(u8::is_ascii_hexdigit)
 }
 

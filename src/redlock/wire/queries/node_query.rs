@@ -47,7 +47,7 @@ pub(crate) fn record_info(reply: Reply<'_>, node: &mut NodeReport) {
     };
     let text = String::from_utf8_lossy(text);
     for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
-        let sanitized = || Some(printable(value.as_bytes()));
+        let shown = || Some(sanitized(value.as_bytes()));
         match field {
             "connected_slaves" => {
                 node.replicas = value.parse().ok();
@@ -59,10 +59,10 @@ pub(crate) fn record_info(reply: Reply<'_>, node: &mut NodeReport) {
             "aof_enabled" => node.append_only = Some(value == "1"),
             "evicted_keys" => node.evicted_keys = value.parse().unwrap_or(0),
             "maxmemory" => node.memory_bytes_max = value.parse().ok(),
-            "maxmemory_policy" => node.eviction_policy = sanitized(),
+            "maxmemory_policy" => node.eviction_policy = shown(),
             // Valkey calls this field `server_mode`.
             "redis_mode" | "server_mode" => node.cluster = Some(value == "cluster"),
-            "role" => node.role = sanitized(),
+            "role" => node.role = shown(),
             "run_id" => node.run_ids.push(value.into()),
             "uptime_in_seconds" => node.uptime = value.parse().ok().map(Duration::from_secs),
             "used_memory" => node.memory_bytes = value.parse().ok(),
@@ -71,7 +71,7 @@ pub(crate) fn record_info(reply: Reply<'_>, node: &mut NodeReport) {
                 // Other servers also report a compatible `redis_version`, so their own version
                 // takes precedence.
                 if let Some(name) = name.filter(|name| *name != "redis" || node.server.is_none()) {
-                    node.server = Some(printable(format!("{name} {value}").as_bytes()));
+                    node.server = Some(sanitized(format!("{name} {value}").as_bytes()));
                 }
             }
         }
@@ -87,7 +87,7 @@ pub(crate) fn record_setting(name: &[u8], reply: Reply<'_>, node: &mut NodeRepor
         return;
     };
     match name {
-        APPENDFSYNC => node.appendfsync = Some(printable(value)),
+        APPENDFSYNC => node.appendfsync = Some(sanitized(value)),
         NO_APPENDFSYNC_ON_REWRITE => node.skips_sync_in_rewrite = value == b"yes",
         _ => {}
     }
@@ -108,7 +108,7 @@ pub(crate) fn parse_key_count(reply: Reply<'_>, db: u32) -> Option<u64> {
 }
 
 /// Escapes and truncates server text for display.
-fn printable(text: &[u8]) -> Box<str> {
+fn sanitized(text: &[u8]) -> Box<str> {
     sanitize(text).as_ref().into()
 }
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use test_support::ms;
+use test_support::{eager_url, ms};
 
 use super::{Cost, ROUNDING, Routine, TTL, nodes::Nodes, users};
 
@@ -81,7 +81,7 @@ fn run<N: Nodes>(routine: Routine, cost: Cost) {
                 routine,
                 cost,
                 quarantine,
-                urls: nodes.urls(),
+                urls: nodes.urls().iter().map(eager_url).collect(),
                 duration: Duration::ZERO,
                 ready,
                 done,
@@ -98,7 +98,7 @@ fn run<N: Nodes>(routine: Routine, cost: Cost) {
         nodes.perform(routine);
         let duration = started.elapsed();
         for (_, finish) in &channels {
-            let _ = finish.send((nodes.urls(), duration));
+            let _ = finish.send((nodes.urls().iter().map(eager_url).collect(), duration));
         }
     });
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use quorlock::{
-    Builder, Settings,
+    Builder, RestartGuard,
     testing::{Cluster, Outcome},
 };
 
@@ -55,13 +55,7 @@ impl State {
 
     /// Returns the settings with which a lock can reach this state.
     pub fn builder(self) -> Builder {
-        if self != Self::Expired {
-            return Builder::new();
-        }
-        // Releases before 0.2.0 lack `without_keep_alive`.
-        let mut settings = Settings::default();
-        settings.keep_alive = Some(false);
-        settings.into()
+        if self == Self::Expired { Builder::new().without_keep_alive() } else { Builder::new() }
     }
 
     pub fn name(self) -> String {
@@ -102,6 +96,7 @@ impl Nodes {
         match self {
             Self::Real { sockets, user } => {
                 let urls = sockets.iter().map(|socket| format!("unix:{socket}"));
+                let builder = builder.restart_guard(RestartGuard::AfterChange);
                 builder.nodes(urls).user(&**user).password("unchecked")
             }
             Self::Simulated(cluster) => builder.nodes(cluster.urls()),

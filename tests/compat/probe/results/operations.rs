@@ -39,7 +39,11 @@ pub const OPERATIONS: &[(&str, Operation)] = &[
     ("release_one", |_, it| each(it, release_one)),
     ("run", |_, it| join(it.guards.drain(..).map(|guard| outcome(guard.run_blocking(drop))))),
     ("drop", |_, it| join(it.guards.drain(..).map(|guard| guard.is_valid().to_string()))),
-    ("at_least", |_, it| each(it, |guard| outcome(guard.at_least(TTL))) + ", " + &release(it)),
+    ("at_least", |scene, it| {
+        let results = each(it, |guard| outcome(guard.at_least(TTL)));
+        scene.settle();
+        results + ", " + &release(it)
+    }),
     ("token_adopt", |scene, it| pass_on(scene, tokens(it), it, adopt)),
     ("token_release", |scene, it| {
         pass_on(scene, tokens(it), it, release_by_token) + ", " + &release(it)

@@ -56,6 +56,8 @@ impl Cli {
             .env("QUORLOCK_NODES", &urls.join(" "))
             .env("QUORLOCK_CONNECT_TIMEOUT", "30s")
             .env("QUORLOCK_NODE_TIMEOUT", "9s")
+            // The servers are new, and the release rejects `startup_quarantine` in a URL.
+            .env("QUORLOCK_RESTART_GUARD", "after-change")
     }
 
     /// Returns a command whose only node refuses connections.

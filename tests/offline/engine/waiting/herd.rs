@@ -82,7 +82,8 @@ impl Node {
         if is_tracked && is_watch && !self.watchers.contains(&client) {
             self.watchers.push(client);
         }
-        if is_tracked && !self.trackers.contains(&client) {
+        let is_marker = matches!(command, Command::FlushMarker(_));
+        if is_tracked && !is_marker && !self.trackers.contains(&client) {
             assert!(
                 is_watch || matches!(command, Command::Remaining { .. } | Command::Read { .. }),
                 "{command:?} is tracked"

@@ -5,6 +5,7 @@ mod cluster_mode;
 mod deadline;
 mod delays;
 mod fairness;
+mod grace;
 mod herd;
 mod interleaving;
 mod lifetime;

@@ -253,6 +253,8 @@ fn waiter_polls_nodes_that_reject_opt_in_tracking() {
                     command.contains(&word.to_vec()).then(|| b"-ERR syntax error\r\n".into())
                 }));
             }
+            (0..3).for_each(|node| world.cut(node));
+            world.live(ms(1));
             wait_for(&mut world, secs(600));
             world.nodes.iter_mut().for_each(|node| node.keys.clear());
             world.live(RECHECK / 10);

@@ -21,9 +21,10 @@ use crate::engine::model::{NO_SCRIPT, command::RawCommand, scripts::Counter};
 
 /// Runs `world` for `time`, and returns the number of commands that node 0 has run meanwhile.
 fn commands_in(world: &mut World, time: Duration) -> usize {
-    let before = world.nodes[0].commands;
+    let for_locks = |world: &World| world.nodes[0].commands - world.nodes[0].marker_commands;
+    let before = for_locks(world);
     world.live(time);
-    world.nodes[0].commands - before
+    for_locks(world) - before
 }
 
 /// The holder came through the queue on two nodes, and was repaired onto the third.

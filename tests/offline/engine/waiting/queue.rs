@@ -74,8 +74,8 @@ fn waiter_tolerates_unrelated_pushes_and_reacts_to_a_flush() {
         }
         // Two nodes report that all keys were flushed.
         for node in 0..2 {
-            world.nodes[node].keys.clear();
-            world.feed(node, b">2\r\n$10\r\ninvalidate\r\n_\r\n");
+            world.flush(node);
+            world.deliver(node);
         }
         world.pass(Duration::ZERO);
         world.settle();

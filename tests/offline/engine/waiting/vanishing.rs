@@ -63,7 +63,7 @@ fn labelled() -> World {
     World::with_settings(World::greetings(1), |it| it.label = "host:1".into())
 }
 
-fn on_all(world: &mut World, act: impl Fn(&mut World, usize)) {
+pub(super) fn on_all(world: &mut World, act: impl Fn(&mut World, usize)) {
     (0..world.nodes.len()).for_each(|node| act(world, node));
 }
 
@@ -78,7 +78,7 @@ fn restart(world: &mut World) {
 
 /// Checks that the waiter gets the lock after `time`, and within `slack` of that.
 #[track_caller]
-fn assert_granted_after(world: &mut World, time: Duration, slack: Duration) {
+pub(super) fn assert_granted_after(world: &mut World, time: Duration, slack: Duration) {
     world.live(time - ms(1));
     assert!(world.events.is_empty(), "{:?}", world.events);
     world.live(ms(1) + slack);
@@ -87,11 +87,9 @@ fn assert_granted_after(world: &mut World, time: Duration, slack: Duration) {
 
 #[test]
 fn deleted_lock_is_taken_after_the_grace() {
-    for_each_kind(|mut world, kind| {
+    for_each_kind(|mut world, _| {
         on_all(&mut world, |world, node| world.delete(node, "r"));
-        // Three holders of permits read their key only every 30 ms.
-        let grace = if kind == LockKind::Permit { GRACE + ms(20) } else { GRACE };
-        assert_granted_after(&mut world, grace, ms(1));
+        assert_granted_after(&mut world, GRACE, ms(1));
     });
 }
 
@@ -125,7 +123,11 @@ fn waiter_leaves_the_absent_key_to_its_holder() {
             on_all(&mut world, |world, node| world.delete(node, "r"));
             world.live(GRACE - ms(1));
             assert!(world.holders("r").iter().all(Option::is_none));
-            world.extended_until(world.now.after(LONG));
+            on_all(&mut world, |world, node| {
+                let written = ("a".repeat(40) + " was lost").into();
+                world.nodes[node].keys.insert(KEY.into(), (written, world.now.after(LONG)));
+                world.tell(node, "r");
+            });
             world.live(secs(1));
             assert!(world.events.is_empty(), "{:?}", world.events);
         }
@@ -203,10 +205,10 @@ fn grace_costs_four_more_joins() {
 }
 
 /// Replaces the value of "r" on the only node, and reports that change.
-fn set_holder(world: &mut World, token: Option<u8>) {
-    match token {
-        Some(digit) => {
-            world.nodes[0].keys.insert(KEY.into(), (vec![digit; 40], world.now.after(LONG)))
+fn set_holder(world: &mut World, value: Option<&str>) {
+    match value {
+        Some(value) => {
+            world.nodes[0].keys.insert(KEY.into(), (value.into(), world.now.after(LONG)))
         }
         None => world.nodes[0].keys.remove(KEY),
     };
@@ -215,36 +217,47 @@ fn set_holder(world: &mut World, token: Option<u8>) {
 
 #[test]
 fn second_deletion_gets_its_own_grace() {
-    let mut world = wait(World::new(1), LockKind::Exclusive);
-    for _ in 0..5 {
+    for suffix in [" host:1", " was lost"] {
+        let mut world = wait(World::new(1), LockKind::Exclusive);
+        for _ in 0..5 {
+            set_holder(&mut world, None);
+            world.live(ms(5));
+            set_holder(&mut world, Some(&("a".repeat(40) + suffix)));
+            world.live(GRACE - ms(10));
+            assert!(world.events.is_empty(), "{:?}", world.events);
+        }
         set_holder(&mut world, None);
-        world.live(ms(5));
-        set_holder(&mut world, Some(b'a'));
-        world.live(GRACE - ms(10));
-        assert!(world.events.is_empty(), "{:?}", world.events);
+        assert_granted_after(&mut world, GRACE, ms(10));
     }
-    set_holder(&mut world, None);
-    assert_granted_after(&mut world, GRACE, ms(10));
 }
 
 #[test]
 fn clients_outside_the_queue_do_not_starve_a_waiter() {
-    for has_pubsub in [true, false] {
-        let mut world = World::new(1);
-        world.nodes[0].pubsub.is_denied = !has_pubsub;
-        assert_wins_a_gap(wait(world, LockKind::Exclusive));
+    let values: [fn(u32) -> String; 5] = [
+        |turn| format!("{turn:0<40}"),
+        |turn| format!("{turn:0<40} host:1"),
+        |turn| format!("worker.example.com:{turn}"),
+        |_| "web-1".into(),
+        |_| "a".repeat(40),
+    ];
+    for value in values {
+        for has_pubsub in [true, false] {
+            let mut world = World::new(1);
+            world.nodes[0].pubsub.is_denied = !has_pubsub;
+            assert_wins_a_gap(wait(world, LockKind::Exclusive), value);
+        }
     }
 }
 
-fn assert_wins_a_gap(mut world: World) {
+fn assert_wins_a_gap(mut world: World, value: fn(u32) -> String) {
     let turns = (0..100).take_while(|turn| {
-        set_holder(&mut world, Some(b'0' + turn % 10));
+        set_holder(&mut world, Some(&value(turn % 10)));
         world.live(ms(5));
         set_holder(&mut world, None);
         world.live(ms(1));
         world.events.is_empty()
     });
-    assert!(ms(6) * u32::try_from(turns.count()).unwrap() <= GRACE);
+    assert!(ms(6) * u32::try_from(turns.count()).unwrap() <= GRACE, "{}", value(0));
 }
 
 #[test]

@@ -194,6 +194,8 @@ impl Model {
             serves: false,
             source: None,
             step: Default::default(),
+            adopts: false,
+            is_lost: false,
             script,
             keys: vec![KEY.into()],
             counters: Vec::new(),

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use quorlock::{
-    Fencing, RetryPolicy,
+    Fencing, RestartGuard, RetryPolicy,
     internal::{
         Credentials, Secret,
         engine::{Event, Grant, Reporting},
+        flush::TRY_PATIENCE,
         ids::{LeaseId, RequestId},
         keep_alive::{KeepAliveParams, Supervision},
         kind::LockKind,
@@ -17,7 +18,7 @@ use quorlock::{
     },
 };
 
-use super::{Client, Hold, Lock, Pending, engine};
+use super::{Client, Hold, Lock, Pending, Work, engine};
 use crate::sim::{
     clock::{At, MS},
     oracle::Check,
@@ -41,6 +42,7 @@ impl World {
         }
         self.use_old_token(c);
         self.watch_deletion(c);
+        self.write_some_min_hold(c);
         if self.plan.caching && self.rng.permille(150) {
             self.watch(c);
         }
@@ -249,6 +251,8 @@ impl World {
             lock,
             watched,
             kept_alive,
+            has_keep_alive: matches!(supervision, Supervision::Engine { keep_alive: Some(_) }),
+            ttl: spec.ttl,
             waits,
             adopts: spec.token.is_some(),
             may_tie,
@@ -316,6 +320,12 @@ impl World {
     }
 
     pub fn release(&mut self, c: usize, i: usize, reported: bool) {
+        let is_cancelled = !self.calm && self.clients[c].holds[i].token % 4 == 2;
+        self.release_stopping(c, i, reported, is_cancelled);
+    }
+
+    /// Releases hold `i`. If its work `is_cancelled`, that goes on for the stop time.
+    pub fn release_stopping(&mut self, c: usize, i: usize, reported: bool, is_cancelled: bool) {
         let hold = self.clients[c].holds.swap_remove(i);
         trace!(self, "c{c} releases t{}", hold.token);
         self.tally.released += 1;
@@ -336,7 +346,9 @@ impl World {
             self.release_by_token_first(c, hold, own);
         }
         let reporting = if reported { Reporting::Awaited } else { Reporting::Unawaited };
-        let lease = self.clients[c].engine.release_owned(now, hold.lease, own, reporting);
+        let stopped_by = if is_cancelled { self.cancel_work(c, hold) } else { Time::default() };
+        let engine = &mut self.clients[c].engine;
+        let lease = engine.release_stopping(now, hold.lease, own, stopped_by, reporting);
         if reported {
             let settled_by = self.takes(now, self.plan.release_timeout(hold.is_believed(self.now)));
             self.clients[c].releasing.push((lease, hold.token, settled_by));
@@ -366,6 +378,7 @@ impl World {
         match result {
             Ok(()) => {
                 self.clients[c].holds[i].extending += 1;
+                self.clients[c].holds[i].work.record_ttl(ttl);
                 if !hold.watched {
                     self.oracle.extension_begins(hold.token);
                 }
@@ -397,6 +410,7 @@ impl World {
             hold.stops_by = end;
         }
         let token = hold.token;
+        self.read_stop_terms(c, i);
         if raised && end > self.now {
             trace!(self, "c{c} believes to hold t{token} until {end}");
             if !was_believed {
@@ -415,7 +429,8 @@ impl World {
             let now = self.clients[c].time(self.now);
             return self.clients[c].engine.release(now, grant.lease, Reporting::Unawaited);
         };
-        let Pending { lock, watched, kept_alive, fencing, .. } = pending.swap_remove(place);
+        let Pending { lock, watched, kept_alive, has_keep_alive, ttl, fencing, .. } =
+            pending.swap_remove(place);
         let lock = Lock { kind: grant.kind, ..lock };
         self.tally.acquired += 1;
         self.tally.count(lock);
@@ -438,8 +453,10 @@ impl World {
             kept_alive,
             lost,
             extending,
+            work: Work::new(until, ttl, has_keep_alive, !self.calm && !token.is_multiple_of(3)),
         };
         self.clients[c].holds.push(hold);
+        self.read_stop_terms(c, self.clients[c].holds.len() - 1);
         self.check_hold(c, self.clients[c].holds.len() - 1);
         self.clients[c].last = Some(Ok(()));
     }
@@ -477,6 +494,7 @@ impl World {
                     if is_requested {
                         self.check_separation(hold.token, result.is_ok());
                     }
+                    self.work_extended(c, i, is_requested, result.as_ref().ok().copied());
                     if !hold.watched {
                         self.check_extended(hold.token, result.is_ok());
                     }
@@ -485,20 +503,15 @@ impl World {
             }
             Event::Answered { .. } => unreachable!("no question was asked"),
             Event::Denied { attempt, .. } => assert!(attempt.refused() >= attempt.quorum()),
+            Event::Closing { lease } => self.told_closing(c, lease),
+            Event::Expiring { lease } => self.told_expiring(c, lease),
+            Event::Forced { lease } => self.told_forced(c, lease),
             Event::Wanted { .. } => self.tally.wanted += 1,
-            Event::Lost { lease, reason } => self.told_lost(c, lease, reason),
-            Event::Shortened { lease, until } => {
-                let end = self.clients[c].clock.at(until.as_nanos());
-                let of = |hold: &&mut Hold| hold.lease == lease;
-                if let Some(hold) = self.clients[c].holds.iter_mut().find(of) {
-                    (hold.until, hold.end) = (until, end.min(hold.end));
-                    hold.stops_by = hold.end;
-                    if hold.extending == 0 {
-                        let what = format!("c{c} shortens t{} by itself", hold.token);
-                        self.violated(Check::Extension, what);
-                    }
-                }
+            Event::Lost { lease, reason } => {
+                self.told_lost(c, lease, reason);
+                self.attend(c, lease);
             }
+            Event::Shortened { lease, until } => self.told_shortened(c, lease, until),
             Event::Released { lease, result } => {
                 let of = |(other, ..): &(LeaseId, usize, Time)| *other == lease;
                 let place = self.clients[c].releasing.iter().position(of);
@@ -512,13 +525,32 @@ impl World {
         }
     }
 
+    fn told_shortened(&mut self, c: usize, lease: LeaseId, until: Time) {
+        let Some(i) = self.clients[c].position_of(lease) else {
+            return;
+        };
+        let end = self.clients[c].clock.at(until.as_nanos());
+        let hold = &mut self.clients[c].holds[i];
+        (hold.until, hold.end) = (until, end.min(hold.end));
+        hold.stops_by = hold.end;
+        if hold.extending == 0 {
+            let what = format!("c{c} shortens t{} by itself", hold.token);
+            self.violated(Check::Extension, what);
+        }
+        self.check_shortened_notice(c, i);
+    }
+
     /// Returns `true` if a request or release is past its deadline and no engine timer is due.
     pub fn is_overdue(&self, c: usize) -> bool {
         let now = self.clients[c].time(self.now.saturating_sub(2));
         let Client { engine, pending, releasing, .. } = &self.clients[c];
+        // A try waits for a node that has lost its flush marker.
+        let may_pause = self.plan.restart_guard != RestartGuard::Off
+            && self.tally.crashes_amnesia + self.tally.crashes_long + self.tally.failovers > 0;
+        let pause = |it: &Pending| TRY_PATIENCE * u32::from(may_pause && !it.waits && !it.adopts);
         let mut settled_by = pending
             .iter()
-            .map(|pending| pending.settled_by)
+            .map(|pending| pending.settled_by.after(pause(pending)))
             .chain(releasing.iter().map(|(_, _, settled_by)| *settled_by));
         let acts = engine.poll_timeout();
         acts.is_none_or(|at| at > self.clients[c].time(self.now)) && settled_by.any(|at| at < now)

@@ -1,11 +1,20 @@
 //! Checks that a guard whose keys vanish keeps others out until its work has stopped.
 //!
 //! Client 0 holds a lock, and the others are its rivals. They either wait from before the deletion,
-//! or begin after the write-back. The guarantees exclude a request that falls between the two.
+//! or begin after the write-back. The guarantees exclude a request that falls between the two,
+//! except after a flush.
 
 use std::time::Duration;
 
-use quorlock::internal::{keep_alive::Supervision, kind::LockKind, request::Spec};
+use quorlock::{
+    RestartGuard,
+    internal::{
+        keep_alive::{KeepAliveParams, Supervision},
+        kind::LockKind,
+        request::Spec,
+        ttl::Ttl,
+    },
+};
 
 use super::{Hold, Lock};
 use crate::sim::{
@@ -19,7 +28,9 @@ use crate::sim::{
 impl World {
     /// Deletes the keys of a watched lock after all faults have healed, and lets its guards linger.
     pub(super) fn check_defence(&mut self) {
-        if !self.promises_defence() || !self.hold_for_defence() {
+        let ttl = self.longest_ttl();
+        let keep_alive = self.rng.coin().then(|| self.plan.keep_alive(ttl));
+        if !self.promises_defence() || !self.hold_for_defence(ttl, keep_alive) {
             return;
         }
         let lock = self.clients[0].holds[0].lock;
@@ -42,15 +53,53 @@ impl World {
             self.delete_under_guard(lock, nodes);
             self.start_rivals(lock);
         }
-        self.linger();
+        self.linger(true);
         self.tally.defended += u64::from(is_lost && self.plan.clients > 1);
         self.cancel_all();
         (0..self.plan.clients).for_each(|c| self.let_go(c));
         self.until_quiet();
     }
 
+    /// Flushes nodes at any time of a hold. Rivals wait from before, or begin at that moment.
+    pub(super) fn check_flush(&mut self) {
+        if !self.promises_defence() || self.rng.coin() {
+            return;
+        }
+        if self.plan.restart_guard == RestartGuard::Off {
+            self.plan.restart_guard = RestartGuard::AfterChange;
+        }
+        let ttl = self.longest_ttl();
+        let keep_alive = self.rng.coin().then(|| self.plan.keep_alive(ttl));
+        if !self.hold_for_defence(ttl, keep_alive) {
+            return;
+        }
+        let lock = self.clients[0].holds[0].lock;
+        let has_waiters = self.rng.coin();
+        if has_waiters {
+            self.start_rivals(lock);
+        }
+        let delay = self.rng.below(2 * WATCH_DELAY).min(self.plan.ttls_ms[0] * MS / 2);
+        self.pass(delay);
+        for token in &mut self.oracle.tokens {
+            token.deleted = true;
+        }
+        let all = (1 << self.plan.nodes) - 1;
+        let some = self.rng.below(all) + 1;
+        let nodes = self.rng.pick(&[all, some]);
+        (0..self.plan.nodes).filter(|n| nodes & (1 << n) != 0).for_each(|n| self.flush(n));
+        if !has_waiters {
+            self.start_rivals(lock);
+        }
+        self.keep_rivals_out(self.now + 3 * GRACE + 4 * self.reaction_time());
+        self.linger(nodes.count_ones() as usize > self.plan.nodes / 2);
+        self.tally.flushed += u64::from(self.plan.clients > 1);
+        self.cancel_all();
+        (0..self.plan.clients).for_each(|c| self.let_go(c));
+        self.until_quiet();
+    }
+
     /// Returns `true` if every node notifies, and a lock lasts well beyond the start of its watch.
-    fn promises_defence(&self) -> bool {
+    pub(super) fn promises_defence(&self) -> bool {
         let is_near = self.plan.latency <= self.plan.ttls_ms[0] * MS / 100;
         let is_roomy = self.plan.ttls_ms[0] * MS >= 2 * WATCH_DELAY && !self.plan.crowded;
         let is_muted = self.nodes.iter().any(|node| node.mute || node.plain);
@@ -60,13 +109,17 @@ impl World {
 
     /// Returns the time in which a holder notices a deletion and writes its key back. It reads a key
     /// at most every 10 ms for each of its holders, and a node may lack the script.
-    fn reaction_time(&self) -> u64 {
+    pub(super) fn reaction_time(&self) -> u64 {
         10 * MS * self.clients[0].holds.len() as u64 + 12 * self.plan.latency
     }
 
     /// Gives client 0 a lock on every node, with all its permits or several readers. Returns `true`
     /// if that succeeded.
-    fn hold_for_defence(&mut self) -> bool {
+    pub(super) fn hold_for_defence(
+        &mut self,
+        ttl: Ttl,
+        keep_alive: Option<KeepAliveParams>,
+    ) -> bool {
         self.cancel_all();
         (0..self.plan.clients).for_each(|c| self.let_go(c));
         self.until_quiet();
@@ -83,8 +136,6 @@ impl World {
             LockKind::Shared => self.rng.between(1, 3) as usize,
             _ => 1,
         };
-        let ttl = self.longest_ttl();
-        let keep_alive = self.rng.coin().then(|| self.plan.keep_alive(ttl));
         for _ in 0..guards {
             self.ask(0, lock, ttl, None, Duration::ZERO, Supervision::Engine { keep_alive });
             self.until("verdict", |world| world.clients[0].pending.is_empty());
@@ -96,7 +147,7 @@ impl World {
     }
 
     /// Makes every other client wait for a lock that conflicts with `held`.
-    fn start_rivals(&mut self, held: Lock) {
+    pub(super) fn start_rivals(&mut self, held: Lock) {
         let lock = if held.kind == LockKind::Permit { held } else { Lock::on(held.first()) };
         let resource = lock.names();
         let ttl = self.longest_ttl();
@@ -108,7 +159,7 @@ impl World {
     }
 
     /// Deletes the first key of `lock` on the bit set `nodes`, and checks that it is written back.
-    fn delete_under_guard(&mut self, lock: Lock, nodes: u8) {
+    pub(super) fn delete_under_guard(&mut self, lock: Lock, nodes: u8) {
         let key = lock.first();
         let mut deleted = Vec::new();
         for n in (0..self.plan.nodes).filter(|n| nodes & (1 << n) != 0) {
@@ -130,7 +181,7 @@ impl World {
     }
 
     /// Returns the number of entries that client 0 has in `key` on node `n`.
-    fn holder_count(&mut self, n: usize, key: u8) -> usize {
+    pub(super) fn holder_count(&mut self, n: usize, key: u8) -> usize {
         let mut holders = self.nodes[n].holders(self.now);
         holders.retain(|holder| {
             let t = self.oracle.find(holder.token);
@@ -141,11 +192,17 @@ impl World {
 
     /// Drops the guards of client 0 one by one, or keeps the lost ones beyond their last validity.
     /// Checks that a rival gets the lock then, and no sooner.
-    fn linger(&mut self) {
+    ///
+    /// Unless a lost lock `is_denied`, it has expired because its written-back nodes have no vote. Its
+    /// failed extensions have then renewed the keys for another TTL.
+    fn linger(&mut self, is_denied: bool) {
         let holds = &self.clients[0].holds;
         let last = holds.iter().map(|hold| hold.stops_by).max().expect("client 0 has a guard");
         if holds.iter().all(|hold| hold.lost) && self.rng.coin() {
             self.keep_rivals_out(last + self.plan.ttls_ms[2] * MS / 20);
+            if !is_denied {
+                self.pass(self.plan.ttls_ms[2] * MS);
+            }
             self.expect_rival("has outlasted its last validity");
             return;
         }
@@ -184,7 +241,7 @@ impl World {
     }
 
     /// Checks that a rival has got the lock within the grace, a third of a TTL and its retry delays.
-    fn expect_rival(&mut self, guard: &str) {
+    pub(super) fn expect_rival(&mut self, guard: &str) {
         let retries = 2 * self.plan.retry.1.as_nanos() as u64;
         self.pass(GRACE + self.plan.ttls_ms[2] * MS / 3 + retries);
         if self.plan.clients > 1 && self.clients[1..].iter().all(|it| it.holds.is_empty()) {

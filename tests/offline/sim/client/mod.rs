@@ -9,6 +9,7 @@ mod caching;
 mod callers;
 mod defence;
 mod driver;
+pub mod endings;
 mod lock_kinds;
 mod old_tokens;
 mod overtaking;
@@ -17,6 +18,7 @@ pub mod scenes;
 mod survival;
 mod teardown;
 mod waiting;
+mod work;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -36,6 +38,7 @@ use quorlock::{
     },
 };
 
+pub use self::work::{Notice, Work};
 use crate::sim::{
     clock::{At, Clock},
     link::Link,
@@ -85,6 +88,8 @@ pub struct Pending {
     lock: Lock,
     watched: bool,
     kept_alive: bool,
+    has_keep_alive: bool,
+    ttl: Ttl,
     /// Whether the request retries until a deadline.
     waits: bool,
     adopts: bool,
@@ -173,6 +178,7 @@ pub struct Hold {
     pub lost: bool,
     /// The number of the caller's extensions that have not completed.
     pub extending: u32,
+    pub work: Work,
 }
 
 impl Hold {
@@ -210,6 +216,11 @@ impl Client {
 
     pub fn sleeps(&self, now: At) -> bool {
         self.asleep_until > now
+    }
+
+    /// Returns the index of the hold of `lease`, unless its caller has given it up.
+    pub fn position_of(&self, lease: LeaseId) -> Option<usize> {
+        self.holds.iter().position(|hold| hold.lease == lease)
     }
 
     /// Records the result of an extension if a check waits for that lease.
@@ -274,6 +285,7 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         probe_key: plan.probes.then(|| PROBE_KEY.into()),
         marker: plan.mode.fails_over().then(|| [PREFIX, MARKER_KEY].concat().into()),
         plain_marker: plan.mode.is_endpoint().then(|| [PREFIX, PLAIN_MARKER_KEY].concat().into()),
+        ..HandshakeConfig::default()
     };
     let greetings = (0..plan.nodes).map(|_| greeting());
     let mut engine = Engine::new(

@@ -40,6 +40,10 @@ pub fn run() -> Result<(), String> {
     // The failover begins at every stage of the longest keep-alive interval.
     (0..34).try_for_each(|tenths| fail_over_after(tenths * SECOND / 10))?;
     drop_ended_guard()?;
+    extend_rarely()?;
+    stop_keep_alive()?;
+    wait_for_lost_guard()?;
+    move_group_with_min_hold()?;
     refuse_logins()?;
     stall_keep_alive()?;
     reply_slowly()?;
@@ -110,6 +114,66 @@ fn fail_over_after(delay: u64) -> Result<(), String> {
     world.switch_over(0);
     world.pass(20 * SECOND);
     require(world.kept_alive().len() == 1, "a lock lost in a planned failover")
+}
+
+/// Keeps a long lock alive with the default interval, and with one that ends within its stop time.
+fn extend_rarely() -> Result<(), String> {
+    let ttl = Ttl::round_up(6 * TTL);
+    [20, 58].into_iter().try_for_each(|seconds| {
+        let mut world = World::for_scene(Mode::Sound);
+        let interval = Duration::from_secs(seconds);
+        let keep_alive = Some(KeepAliveParams { interval, ..world.plan.keep_alive(ttl) });
+        world.ask(0, Lock::on(0), ttl, None, Duration::ZERO, Supervision::Engine { keep_alive });
+        world.pass(150 * SECOND);
+        require(world.kept_alive().len() == 1 && world.tally.notices == 0, "a needless notice")?;
+        let notice = world.clients[0].holds[0].work.notice_time;
+        require(seconds > 30 || notice == Duration::from_secs(5), "a notice other than 5 s")
+    })
+}
+
+fn stop_keep_alive() -> Result<(), String> {
+    let mut world = World::for_scene(Mode::Sound);
+    world.keep_alive();
+    let now = world.clients[0].time(world.now);
+    let lease = world.clients[0].holds[0].lease;
+    world.clients[0].engine.stop_keep_alive(now, lease);
+    world.pass(11 * SECOND);
+    require(world.kept_alive().is_empty(), "an extension after keep-alive has stopped")
+}
+
+/// Waits for a lock whose guard is lost, but has not been dropped.
+fn wait_for_lost_guard() -> Result<(), String> {
+    let mut world = World::for_scene(Mode::Deleted);
+    world.keep_alive();
+    world.pass(SECOND);
+    world.delete_under_guard(Lock::on(0), 1);
+    let deadline = Some(world.clients[0].time(world.now).after(TTL / 10));
+    world.ask(0, Lock::on(0), Ttl::round_up(TTL), deadline, Duration::ZERO, Supervision::Holder);
+    world.pass(2 * SECOND);
+    let error = world.clients[0].last.take().and_then(Result::err);
+    let is_named = error.is_some_and(|error| error.to_string().contains("a lost guard"));
+    require(is_named, "a timeout that does not name the lost guard")
+}
+
+/// Writes a reader's minimum hold, offers its group a newer entry, and exits.
+fn move_group_with_min_hold() -> Result<(), String> {
+    let mut world = World::for_plan(Plan { hand_overs: 7, ..World::scene_plan(1, Mode::Sound) });
+    let lock = Lock { kind: LockKind::Shared, keys: 1 };
+    let resource = lock.names();
+    let care = Supervision::Engine { keep_alive: None };
+    let spec = world.spec(lock, &resource, Ttl::round_up(TTL), care);
+    for count in 1..=3 {
+        world.submit(0, lock, Spec { max_holders: 100, ..spec });
+        world.pass(20 * MS);
+        if count == 2 {
+            world.write_min_hold(0, 1, Some(Ttl::round_up(3 * TTL)));
+            world.pass(SECOND);
+        }
+    }
+    require(world.tally.members == 2, "readers that share no entry")?;
+    world.client_crashes(0);
+    world.pass(25 * SECOND);
+    require(world.nodes[0].holder(world.now, 0).is_some(), "a minimum hold lost in a move")
 }
 
 /// Releases the first resource through a second guard, and then both through the ended one.

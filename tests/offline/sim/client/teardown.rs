@@ -62,7 +62,9 @@ impl World {
             }
             self.check_survival_after_contention();
             self.check_defence();
+            self.check_some_ending();
             self.check_cache();
+            self.check_flush();
         }
     }
 
@@ -84,6 +86,10 @@ impl World {
     fn heal(&mut self) {
         self.calm = true;
         self.blocked = Default::default();
+        // A lost guard that is defended for ever would keep a later holder from some nodes.
+        for hold in self.clients.iter_mut().flat_map(|client| &mut client.holds) {
+            hold.work.is_attended = false;
+        }
         for node in &mut self.nodes {
             node.refusing = None;
             node.slowness = 0;
@@ -174,7 +180,7 @@ impl World {
     }
 
     /// Closes the locker of client `c`, and gives its guards some time to stop.
-    fn close_locker(&mut self, c: usize) {
+    pub(super) fn close_locker(&mut self, c: usize) {
         trace!(self, "c{c} closes");
         let now = self.clients[c].time(self.now);
         self.clients[c].pending.clear();
@@ -183,14 +189,15 @@ impl World {
         let lifetime = self.plan.longest_life() * u64::from(1 + extensions.unwrap_or(0));
         self.clients[c].engine.close(now);
         self.carry(c);
+        self.check_closing(c);
         if self.clients[c].holds.is_empty() {
             return;
         }
         let stopping = self.rng.pick(&[0, 4 * self.plan.latency, lifetime]);
         self.pass(stopping);
-        let is_valid = |hold: &Hold| hold.is_believed(self.now);
+        let is_valid = |hold: &Hold| !hold.work.has_keep_alive && hold.is_believed(self.now);
         if stopping == lifetime && self.clients[c].holds.iter().any(is_valid) {
-            self.violated(Check::Extension, format!("c{c} keeps a lock alive after it has closed"));
+            self.violated(Check::Extension, format!("c{c} extends a fixed lease while it closes"));
         }
     }
 

@@ -39,6 +39,9 @@ impl Labels {
         if let Command::ScriptCall(call) = command {
             expected.extend(call.limit.map(|limit| format!(" limit {limit}")));
         }
+        if command.is_marking() {
+            expected.insert_str(0, " was lost");
+        }
         words.iter().find_map(|word| word.strip_prefix(token)) == Some(expected.as_bytes())
     }
 

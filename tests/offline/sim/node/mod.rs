@@ -10,6 +10,7 @@ mod commands;
 mod counters;
 mod endpoint;
 mod failover;
+mod flush;
 mod holders;
 pub mod labels;
 mod queue;
@@ -30,7 +31,7 @@ use crate::sim::{
     clock::{At, Clock, MS},
     link::{Said, Sent},
     model::{NO_SCRIPT, bulk, queue::waiters::Queue, server::Server},
-    wire::Command,
+    wire::{Command, ForceRecord},
     world::World,
 };
 
@@ -68,8 +69,11 @@ pub struct Node {
     pub plain: bool,
     /// Whether the server accepts tracking but sends no notifications.
     pub mute: bool,
+    /// The records of forced releases, which outlast any schedule.
+    force_records: Vec<ForceRecord>,
     /// The tracked pairs of link and key.
     trackers: Vec<(usize, u8)>,
+    marker_trackers: Vec<usize>,
     /// The links that track a wait queue, each with its key and the value that it has read.
     queue_trackers: Vec<(usize, u8, Vec<u8>)>,
 }
@@ -100,7 +104,9 @@ impl Node {
             wrong_next: false,
             plain,
             mute: false,
+            force_records: Vec::new(),
             trackers: Vec::new(),
+            marker_trackers: Vec::new(),
             queue_trackers: Vec::new(),
         }
     }
@@ -216,6 +222,7 @@ impl World {
                     }
                     self.note_snapshot(l, key, sent.command);
                 }
+                Command::FlushMarker(_) if is_remembered => self.nodes[n].marker_trackers.push(l),
                 Command::Watch { key } if is_remembered => self.track_watch(l, key),
                 _ => {}
             }
@@ -228,11 +235,20 @@ impl World {
         let reply: &[u8] = match sent.command {
             Command::Info => return self.say_who(l),
             Command::Time => return self.say_time(l),
+            Command::FlushMarker(command) => return self.use_flush_marker(l, command),
             Command::Mark => return self.mark(l),
             Command::Hello if self.nodes[n].plain => b"-ERR unknown command `HELLO`\r\n",
             Command::Unknown => b"-ERR unknown command\r\n",
             // A record at most shortens a wait, so the node keeps none.
             Command::HoldRecord(_) | Command::ReleaseRecord | Command::UptimeRecord => b"+OK\r\n",
+            Command::ForceRecord(record) => {
+                self.nodes[n].force_records.push(record);
+                b"+OK\r\n"
+            }
+            Command::FindForceRecord(it) if self.nodes[n].force_records.contains(&it) => {
+                b"$1\r\n1\r\n"
+            }
+            Command::FindForceRecord(_) => b"$0\r\n\r\n",
             Command::FindUptimeRecord => b":-2\r\n",
             Command::Permission(reply) => reply.as_bytes(),
             Command::Track(told) => self.links[l].tracking.apply(told),

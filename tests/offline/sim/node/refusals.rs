@@ -4,6 +4,7 @@ use quorlock::internal::script::Script;
 
 use crate::sim::{
     link::{Said, Sent},
+    model::flush_marker::MarkerCommand,
     wire::{Command, Step},
     world::{World, trace},
 };
@@ -68,14 +69,18 @@ impl Refusal {
             C::Permission(_) | C::Find(_) | C::Probe | C::Unknown | C::Load(_) => {
                 matches!(self, Self::NoAuth | Self::Busy | Self::Loading)
             }
-            C::FindUptimeRecord | C::Read { .. } | C::Pttl { .. } | C::Watch { .. } => {
-                !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly)
-            }
+            C::FindForceRecord(_)
+            | C::FindUptimeRecord
+            | C::FlushMarker(MarkerCommand::Read | MarkerCommand::Remaining)
+            | C::Read { .. }
+            | C::Pttl { .. }
+            | C::Watch { .. } => !matches!(self, Self::Misconf | Self::Oom | Self::ReadOnly),
             // A `leave` begins with a write that a full server accepts.
             C::Queue { step: Step::Leave, .. } if self == Self::Oom => false,
             C::Queue { .. } if self == Self::ReadOnly => does != Does::Nothing,
             C::Mark | C::CreateQueue | C::HoldRecord(_) | C::Queue { .. } | C::Set { .. } => true,
-            C::ReleaseRecord | C::UptimeRecord => true,
+            C::FlushMarker(MarkerCommand::Renew { .. }) => self != Self::Oom,
+            C::FlushMarker(_) | C::ForceRecord(_) | C::ReleaseRecord | C::UptimeRecord => true,
             C::Align { .. } | C::Run { script: Script::Repair, .. } => true,
             // A read-only replica rejects a script only when it reaches a write.
             C::Run { .. } if self == Self::ReadOnly => does != Does::Nothing,

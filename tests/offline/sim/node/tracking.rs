@@ -62,6 +62,7 @@ impl World {
 
     pub fn forget_trackers(&mut self, n: usize) {
         self.nodes[n].trackers.clear();
+        self.nodes[n].marker_trackers.clear();
         self.nodes[n].queue_trackers.clear();
     }
 }

@@ -8,7 +8,7 @@ use crate::sim::{
 
 impl World {
     /// Checks that a repair of token `t` on link `l` precedes its release on any node, and the end
-    /// of its guard's last validity.
+    /// of its guard's last validity or prolonged defence.
     pub(super) fn check_write_back(&mut self, l: usize, t: usize) {
         let Link { client: c, excused, .. } = self.links[l];
         if excused {
@@ -21,7 +21,7 @@ impl World {
             return;
         };
         self.tally.write_backs += u64::from(hold.lost);
-        if self.now >= hold.stops_by {
+        if self.now >= hold.stops_by.max(hold.work.defended_until) {
             self.violated(Check::Defence, format!("c{c} writes t{t} back after its last validity"));
         }
     }

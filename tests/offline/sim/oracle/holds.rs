@@ -36,6 +36,7 @@ impl World {
             let what = format!("c{c} has t{}, which makes {permits} permits", hold.token);
             return self.violated(Check::Exclusion, what);
         }
+        self.check_cancelled_work(hold);
         self.check_support(hold.token);
     }
 
@@ -49,17 +50,16 @@ impl World {
         let due = match reason {
             LostReason::Expired => now >= hold.until,
             LostReason::Refused => denied,
-            // The lock keeps others out as before, but is no longer extended.
-            LostReason::Closed => {
-                hold.kept_alive = false;
-                return;
-            }
+            LostReason::Forced => self.oracle.tokens[hold.token].is_forced,
+            LostReason::Closed => false,
             _ => true,
         };
         hold.lost = true;
+        hold.work.knows_force = reason == LostReason::Forced;
         let t = hold.token;
         match reason {
             LostReason::Expired => self.tally.lost_expired += 1,
+            LostReason::Forced => self.tally.forced += 1,
             _ => self.tally.lost_refused += 1,
         }
         if !due {
@@ -95,7 +95,8 @@ impl World {
         let wakes = client.engine.poll_timeout();
         for hold in client.holds.iter().filter(|hold| hold.watched && !hold.lost) {
             let in_time = hold.until > now && wakes.is_some_and(|at| at <= hold.until);
-            if !in_time || self.is_denied(hold.token) {
+            let is_marked = self.oracle.tokens[hold.token].is_marked;
+            if !in_time || is_marked || self.is_denied(hold.token) {
                 let what = format!("c{c} is not told that t{} is lost", hold.token);
                 return self.violated(Check::Loss, what);
             }
@@ -105,6 +106,7 @@ impl World {
         if client.holds.iter().any(|hold| relied_on(hold) && self.is_denied(hold.token)) {
             return self.violated(Check::Loss, format!("c{c} may rely on what it does not hold"));
         }
+        self.check_notices(c);
         if self.is_overdue(c) {
             self.violated(Check::Progress, format!("c{c}: a request outlives its deadline"));
         }

@@ -8,14 +8,15 @@ use crate::sim::{
 };
 
 impl World {
-    /// Checks that a quorum of nodes keeps the key of token `t` until its holder's validity ends.
+    /// Checks that a quorum of nodes keeps the key of token `t` until its holder's validity and
+    /// written minimum hold end.
     pub fn check_support(&mut self, t: usize) {
         let token = &self.oracle.tokens[t];
         let held = |hold: &&Hold| hold.token == t && hold.is_believed(self.now);
         let Some(hold) = self.clients[token.client].holds.iter().find(held) else {
             return;
         };
-        let end = hold.end;
+        let end = hold.end.max(hold.work.min_hold_end);
         if token.deleted {
             return;
         }

@@ -13,6 +13,7 @@ mod holds;
 mod keys;
 mod labels;
 mod queue;
+mod stopping;
 mod traffic;
 
 use std::fmt;
@@ -44,6 +45,9 @@ pub enum Check {
     Leftover,
     /// A loss is reported when the validity ends or a quorum denies the lock, and never otherwise.
     Loss,
+    /// A kept-alive lock tells its holder to stop one stop time before it expires, once for each
+    /// validity. A healthy lock and a fixed lease never do. A closing locker reports each guard.
+    Notice,
     /// Locks work again after the faults have healed, and no request outlives its deadline.
     Progress,
     /// A lock is granted only with positive validity, and before any of its release has been
@@ -78,8 +82,12 @@ pub enum Check {
     /// A kept-alive lock of any kind survives the loss of any minority of nodes.
     Survival,
     /// A key that vanishes under a watched guard is written back, and keeps others out until that
-    /// guard is dropped or its last validity ends, but no longer. Such a key gives no vote.
+    /// guard is dropped or its last validity ends, but no longer. Such a key gives no vote. Work
+    /// that is seen to run, or has been cancelled, keeps others out until it has stopped.
     Defence,
+    /// A forced release tells the holder, and frees the lock after the stop time. A hold that
+    /// nobody disturbs does not look for one.
+    Force,
     /// A fenced store accepts no write between two accepted operations of another holder.
     Isolation,
 }
@@ -104,6 +112,8 @@ pub struct Oracle {
     pub only: Option<Check>,
     /// The ticket with which each client has last joined a wait queue.
     pub tickets: [Option<Ticket>; CLIENTS_MAX],
+    /// The released locks whose cancelled work goes on: the token, the lock and the work's end.
+    pub stopping: Vec<(usize, Lock, At)>,
     /// The fencing tokens issued to exclusive holders of each resource. `read` has those of
     /// readers.
     taken: [Vec<u64>; KEYS_MAX],
@@ -145,6 +155,8 @@ pub struct Token {
     pub parts_orphaned: u8,
     /// Whether an outside client has deleted one of its keys.
     pub deleted: bool,
+    /// Whether an operator has released it by force.
+    pub is_forced: bool,
     /// The number of callers that have held it. `since` is the time of the first grant.
     holders: u32,
     pub since: At,
@@ -159,6 +171,8 @@ pub struct Token {
     /// The nodes that were asked again after a refusal, and have not granted the lock since.
     retried_refusals: u8,
     release_written: u8,
+    /// The nodes to which a repair was written.
+    repair_written: u8,
     /// The link on which the release was first written to each node.
     released_on: [Option<usize>; NODES_MAX],
     /// The nodes that have answered the release with `NOSCRIPT`.
@@ -203,6 +217,10 @@ pub struct Token {
     /// For each node, the latest link that has carried the adoption, and the number of attempts on
     /// that link for which neither a grant nor an error has been read.
     ungranted_adoptions: [(usize, u8); NODES_MAX],
+    /// Whether a repair has carried the mark of a lost guard.
+    is_marked: bool,
+    /// The number of attempts of the adoption that each node was sent.
+    adoption_attempts: [u32; NODES_MAX],
     /// The nodes that have answered the latest attempt of the adoption with an error, and have not
     /// been repaired since.
     failed_adoption: u8,

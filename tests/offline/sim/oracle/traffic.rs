@@ -11,8 +11,8 @@ use crate::sim::{
 
 impl World {
     /// Checks a command that a client has written, up to `end` in the stream. Returns the number of
-    /// its token.
-    pub fn asked(&mut self, l: usize, command: Command, end: u64) -> usize {
+    /// its token. A repair `is_marking` if it has the mark of a lost guard.
+    pub fn asked(&mut self, l: usize, command: Command, end: u64, is_marking: bool) -> usize {
         let Link { client: c, node: n, .. } = self.links[l];
         trace!(self, "c{c} > n{n} on link {l}: {command:?}");
         if let Command::Queue { ticket, step, .. } = command {
@@ -50,7 +50,9 @@ impl World {
                 }
             }
             Command::Run { script: Script::Repair, .. } => {
-                self.check_repair(c, n, t);
+                token.repair_written |= bit;
+                token.is_marked |= is_marking;
+                self.check_repair(c, n, t, is_marking);
                 self.check_write_back(l, t);
             }
             // The client's detached lease removes its stamp, even if the token has returned since.
@@ -98,7 +100,7 @@ impl World {
         }
     }
 
-    fn check_repair(&mut self, c: usize, n: usize, t: usize) {
+    fn check_repair(&mut self, c: usize, n: usize, t: usize, is_marking: bool) {
         let (token, bit) = (&self.oracle.tokens[t], 1 << n);
         let is_released = token.release_written & bit != 0;
         // A client may discount a wait queue's grant, for example if it names an old round.
@@ -112,14 +114,18 @@ impl World {
                 && link.client_open
                 && link.to_come(t).any(|command| command.sets())
         };
-        // Only the latest attempt of an adoption counts, and it may have failed or lost its link.
+        // Only the latest attempt of an adoption counts, and it may have failed, lost its link or
+        // found none.
         let (link, ungranted) = token.ungranted_adoptions[n];
-        let is_cut = ungranted > 0 && !self.links[link].client_open;
+        let attempts = token.adoption_attempts;
+        let is_left_out = attempts[n] > 0 && attempts.iter().any(|other| *other > attempts[n]);
+        let is_cut = (ungranted > 0 || is_left_out) && !self.links[link].client_open;
         let is_superseded = is_cut || token.failed_adoption & bit != 0;
-        if is_released || is_there && !is_superseded {
+        // A lost guard repeats an earlier repair, which lacks the mark.
+        if is_released || is_there && !is_superseded && !is_marking {
             let what = format!("c{c} puts t{t} back, released: {is_released}");
             self.violated(Check::Extension, what);
-        } else if self.links[..self.links_used].iter().any(may_come) {
+        } else if !is_marking && self.links[..self.links_used].iter().any(may_come) {
             let what = format!("c{c} puts t{t} back on n{n}, where it may yet come by itself");
             self.violated(Check::Extension, what);
         }
@@ -138,6 +144,7 @@ impl World {
             let (link, ungranted) = token.ungranted_adoptions[n];
             token.ungranted_adoptions[n] = (l, if link == l { ungranted + 1 } else { 1 });
             token.failed_adoption &= !(1 << n);
+            token.adoption_attempts[n] += 1;
         }
         if excused {
             return; // A full socket may have delayed the command.
@@ -146,7 +153,9 @@ impl World {
         // A separation may return to a node on which the host's entry has been repaired since.
         let out =
             token.heard_refused | token.heard_failed | token.heard_denied & !token.host_repaired;
-        if out & (1 << n) != 0 && !was_decided_earlier {
+        // A prolonged defence also extends the keys that it is writing back.
+        let follows_write_back = token.repair_written & (1 << n) != 0 && self.is_prolonged(c, t);
+        if out & (1 << n) != 0 && !was_decided_earlier && !follows_write_back {
             let what = format!("c{c} extends t{t} on n{n}, which does not have it");
             return self.violated(Check::Extension, what);
         }
@@ -156,7 +165,7 @@ impl World {
         }
         let hold = self.clients[c].holds.iter().find(|hold| hold.token == t);
         let over = hold.is_some_and(|hold| !hold.is_believed(self.now));
-        if over {
+        if over && !self.is_prolonged(c, t) {
             self.violated(Check::Extension, format!("c{c} extends t{t} after its end"));
         }
     }

@@ -158,6 +158,7 @@ impl World {
             interval: ttl.duration() / 3,
             // A single node stands for a Sentinel service to every other process.
             allows_for_failover: self.nodes.len() == 1 && p % 2 == 0,
+            period_max: None,
             max_hold: None,
         };
         let spec = Spec {

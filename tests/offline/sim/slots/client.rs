@@ -94,6 +94,7 @@ impl Client {
             probe_key: Some((*b"nobody").into()),
             marker: Some((*b"quorlock:run").into()),
             plain_marker: None,
+            ..HandshakeConfig::default()
         };
         let settings = Settings {
             seeds: seeds.map(|seed| Endpoint::new(HOST, (PORT + seed) as u16)).into(),

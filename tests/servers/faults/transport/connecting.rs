@@ -3,7 +3,7 @@
 use std::{fs, time::Instant};
 
 use quorlock::{
-    Builder, ConnectError, LocalLocker, Locker, NodeError, RestartGuard, Vote,
+    ConnectError, LocalLocker, Locker, NodeError, RestartGuard, Vote,
     testing::{Data, Servers},
 };
 use rustix::{
@@ -13,11 +13,11 @@ use rustix::{
 use test_support::{
     all_vote, behind_proxies,
     child::{apart, in_namespace, ip},
-    connected_by, eventually,
+    connected_by, eager, eventually,
     fake::Speaker,
     first_is_out, ms, no_quorum,
     proxy::{Accept, Plan},
-    said, secs, unhurried,
+    said, secs, unhurried, with_ttl,
 };
 
 use super::{Full, pair, system_error};
@@ -27,7 +27,7 @@ use super::{Full, pair, system_error};
 #[test]
 fn t1_refused_connection_fails_fast_and_other_nodes_vote() {
     let mut servers = Servers::start(3).unwrap();
-    let locker = connected_by(Builder::new().node_timeout(secs(30)), &servers);
+    let locker = connected_by(with_ttl().node_timeout(secs(30)), &servers);
     let refused = Some(Errno::CONNREFUSED.raw_os_error());
     servers[0].kill().unwrap();
     eventually("the first is known to refuse", || system_error(&pair(&locker), 0) == refused);
@@ -107,7 +107,7 @@ fn t2_connect_error_names_a_majority_that_timed_out() {
         return println!("skipped: the test relies on how Linux treats a full listen queue");
     }
     let (full, servers) = ([Full::start(), Full::start()], Servers::start(1).unwrap());
-    let builder = Builder::new().nodes([full[0].url(), servers[0].tcp_url(), full[1].url()]);
+    let builder = eager().nodes([full[0].url(), servers[0].tcp_url(), full[1].url()]);
     let error = builder.connect_timeout(secs(2)).connect_local().unwrap_err();
     let ConnectError::NoQuorum(attempt) = error else { panic!("{error}") };
     assert_eq!(said(&attempt), ["timed out", "granted", "timed out"]);

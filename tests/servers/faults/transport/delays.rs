@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use quorlock::{Builder, Vote, testing::Servers};
+use quorlock::{Vote, testing::Servers};
 use test_support::{
     all_vote,
     asked::{RELEASE, SET, asked},
     behind_proxies, calls, connected_by, deletes, eventually, labelled, ms, no_quorum, proxies,
     proxy::{Cut, Flow, Plan, Proxy},
-    pttl, releases, reset_calls, said, secs, size, unhurried, values,
+    pttl, releases, reset_calls, said, secs, size, unhurried, values, with_ttl,
 };
 
 use super::{comes_to_rest, pair};
@@ -31,7 +31,7 @@ fn t3_silent_peer_does_not_block_the_other_nodes() {
 fn t3_a_paused_node_is_not_waited_for_and_catches_up() {
     const ROUNDS: u64 = 20;
     let servers = Servers::start(3).unwrap();
-    let builder = Builder::new().node_timeout(secs(30)).connect_timeout(secs(60));
+    let builder = with_ttl().node_timeout(secs(30)).connect_timeout(secs(60));
     let locker = connected_by(builder, &servers);
     reset_calls(&servers);
     let before = locker.reply_counts();
@@ -56,7 +56,7 @@ fn t3_a_paused_node_is_not_waited_for_and_catches_up() {
 
 #[test]
 fn t4_a_slow_node_is_not_waited_for_and_its_late_grant_belongs_to_the_lock() {
-    let builder = Builder::new().node_timeout(secs(20)).connect_timeout(secs(60));
+    let builder = with_ttl().node_timeout(secs(20)).connect_timeout(secs(60));
     let (servers, proxies, locker) = behind_proxies(3, builder);
     let before = locker.reply_counts();
     proxies[0].set_live(Plan::delay(secs(2)));
@@ -107,7 +107,7 @@ fn t5_locks_work_when_bytes_arrive_one_at_a_time() {
         let (up, down) = (trickle(Duration::ZERO), trickle(Duration::from_micros(100)));
         proxy.set(Plan { up, down, ..Plan::default() });
     }
-    let builder = Builder::new().nodes(proxies.iter().map(Proxy::url));
+    let builder = with_ttl().nodes(proxies.iter().map(Proxy::url));
     let builder = builder.connect_timeout(secs(60)).node_timeout(secs(60));
     let locker = builder.connect_local().unwrap();
     let guard = locker.lock("r").ttl(secs(600)).try_acquire().unwrap();
@@ -126,7 +126,7 @@ fn t6_rest_of_a_stalled_reply_is_not_matched_to_the_next_command() {
         let servers = Servers::start(1).unwrap();
         let others = connected_by(unhurried(), &servers);
         let proxy = Proxy::start(servers[0].tcp_url()).unwrap();
-        let builder = Builder::new().node(proxy.url());
+        let builder = with_ttl().node(proxy.url());
         let builder = builder.node_timeout(ms(1500)).connect_timeout(secs(60));
         let locker = builder.connect_local().unwrap();
         let holder = others.lock(held).try_acquire().unwrap();
@@ -167,7 +167,7 @@ fn t6_rest_of_a_stalled_reply_is_not_matched_to_the_next_command() {
 fn t8_partly_written_command_is_finished_before_the_next() {
     let servers = Servers::start(3).unwrap();
     let rounds = 100;
-    let builder = Builder::new().node_timeout(secs(30)).connect_timeout(secs(60));
+    let builder = with_ttl().node_timeout(secs(30)).connect_timeout(secs(60));
     let locker = all_vote(builder.nodes(servers.unix_urls()).connect_local().unwrap(), &servers);
     reset_calls(&servers);
     servers[0].pause().unwrap();

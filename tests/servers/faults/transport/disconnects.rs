@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use quorlock::{
-    Builder, LocalLocker, NodeError, Vote,
+    LocalLocker, NodeError, Vote,
     internal::script::Script,
     testing::{Answer, Network, Server, Servers},
 };
@@ -15,7 +15,7 @@ use test_support::{
     connected_by, connections_to, deletes, eventually, handshake_passes, info, labelled, ms,
     no_quorum,
     proxy::{Cut, Flow, Plan},
-    pttl, releases, reset_calls, said, secs, unhurried, values,
+    pttl, releases, reset_calls, said, secs, unhurried, values, with_ttl,
 };
 
 use super::{all_grant, comes_to_rest, pair};
@@ -201,7 +201,7 @@ impl Hosts {
 fn long_t9_vanished_node_times_out_and_reconnects() {
     in_namespace(|| {
         let hosts = Hosts::start();
-        let builder = Builder::new().nodes(hosts.urls()).node_timeout(secs(4));
+        let builder = with_ttl().nodes(hosts.urls()).node_timeout(secs(4));
         let locker = all_vote(builder.connect_local().unwrap(), &hosts.servers);
         hosts.vanish(0);
         let attempt = pair(&locker);
@@ -244,7 +244,7 @@ fn long_t9_first_acquire_succeeds_after_idle_connections_die() {
 
 #[test]
 fn t10_lost_requests_time_out() {
-    let (servers, proxies, locker) = behind_proxies(3, Builder::new().node_timeout(secs(1)));
+    let (servers, proxies, locker) = behind_proxies(3, with_ttl().node_timeout(secs(1)));
     reset_calls(&servers);
     let lost = Plan::up(Flow { swallow: true, ..Flow::default() });
     proxies[0].set_live(lost.clone());
@@ -265,7 +265,7 @@ fn t10_lost_requests_time_out() {
 #[test]
 fn t11_lost_replies_leave_no_keys() {
     let (servers, proxies, locker) =
-        behind_proxies(3, Builder::new().node_timeout(secs(1)).connect_timeout(secs(4)));
+        behind_proxies(3, with_ttl().node_timeout(secs(1)).connect_timeout(secs(4)));
     reset_calls(&servers);
     for proxy in &proxies[..2] {
         proxy.set_live(Plan::down(Flow { swallow: true, ..Flow::default() }));
@@ -275,7 +275,7 @@ fn t11_lost_replies_leave_no_keys() {
     assert_eq!(said(&attempt), [unknown, unknown, "granted"]);
     let text = attempt.to_string();
     for proxy in &proxies[..2] {
-        let name = proxy.url().trim_start_matches("redis://").to_owned();
+        let name = format!("127.0.0.1:{}", proxy.port());
         assert!(text.contains(&format!("; {name}: {unknown}")), "{text}");
     }
     // The servers run the SET and the release although no reply arrives.
@@ -300,7 +300,7 @@ fn t11_lost_replies_leave_no_keys() {
 fn t12_set_that_runs_after_the_client_left_is_released() {
     for node_timeout in [ms(500), secs(1)] {
         let servers = Servers::start(3).unwrap();
-        let builder = Builder::new().node_timeout(node_timeout).connect_timeout(secs(1));
+        let builder = with_ttl().node_timeout(node_timeout).connect_timeout(secs(1));
         let locker = connected_by(builder, &servers);
         reset_calls(&servers);
         servers[0].pause().unwrap();
@@ -338,7 +338,7 @@ fn probes_among_releases(server: &Server) -> u64 {
 /// of the release has already arrived, too early, on a new connection.
 #[test]
 fn t13_set_delivered_after_a_reconnect_is_released() {
-    let builder = Builder::new().node_timeout(ms(500)).connect_timeout(secs(1));
+    let builder = with_ttl().node_timeout(ms(500)).connect_timeout(secs(1));
     let (servers, proxies, locker) = behind_proxies(1, builder);
     reset_calls(&servers);
     proxies[0].set_live(Plan::up(Flow { delay: secs(4), ..Flow::default() }));
@@ -363,7 +363,7 @@ fn t13_set_delivered_after_a_reconnect_is_released() {
 /// blocks others until it expires.
 #[test]
 fn t13_set_delivered_after_every_release_expires_with_its_ttl() {
-    let builder = Builder::new().node_timeout(ms(500)).connect_timeout(secs(1));
+    let builder = with_ttl().node_timeout(ms(500)).connect_timeout(secs(1));
     let (servers, proxies, locker) = behind_proxies(1, builder);
     locker.await_nudges();
     let before = proxies[0].sent()[0].len();

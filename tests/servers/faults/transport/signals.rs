@@ -10,14 +10,14 @@ use std::{
 };
 
 use quorlock::{
-    Builder, RestartGuard,
+    RestartGuard,
     testing::{Data, Servers},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use test_support::{
     all_vote,
     child::{again, apart, is_child},
-    eventually, ms, secs, unhurried, values,
+    eventually, ms, secs, unhurried, values, with_ttl,
 };
 
 /// A child test process that receives signals.
@@ -81,7 +81,7 @@ fn t20_signal_storm_fails_no_operation() {
     let signals = Arc::new(std::sync::atomic::AtomicUsize::new(0));
     signal_hook::flag::register_usize(signal_hook::consts::SIGUSR1, signals.clone(), 1).unwrap();
     let servers = Servers::start(3).unwrap();
-    let builder = || Builder::new().nodes(servers.unix_urls()).node_timeout(secs(30));
+    let builder = || with_ttl().nodes(servers.unix_urls()).node_timeout(secs(30));
     let (local, shared) = (builder().connect_local().unwrap(), builder().connect().unwrap());
     let mut rounds = 0;
     until_told(|| {

@@ -1,12 +1,12 @@
 //! Row T22: a port that accepts connections and never serves them.
 
 use quorlock::{
-    Builder, KeepAlive, Locker,
+    KeepAlive, Locker,
     testing::{Proxy, Server},
 };
 use test_support::{
     cluster::Cluster,
-    eventually, ms,
+    eager, eventually, ms,
     proxy::{Flow, Plan},
     secs,
 };
@@ -40,7 +40,7 @@ impl Fronted {
     }
 
     fn locker(&self) -> Locker {
-        let locker = Builder::new().node(&self.url).node_timeout(secs(1)).connect_lazily().unwrap();
+        let locker = eager().node(&self.url).node_timeout(secs(1)).connect_lazily().unwrap();
         locker.ready(secs(60)).unwrap();
         locker
     }
@@ -107,7 +107,7 @@ fn slow_server_keeps_a_connection_once_it_has_answered() {
     let cluster = Fronted::cluster().map(|node| (node, ms(650)));
     for (node, delay) in [(Fronted::plain(), ms(1300))].into_iter().chain(cluster) {
         node.proxy.set(Plan::down(Flow { delay, ..Flow::default() }));
-        let builder = Builder::new().node(&node.url).connect_timeout(ms(500));
+        let builder = eager().node(&node.url).connect_timeout(ms(500));
         let locker = builder.connect_lazily().unwrap();
         locker.ready(secs(60)).unwrap();
         assert!(node.proxy.connections() <= 4, "{} connections", node.proxy.connections());
@@ -121,6 +121,6 @@ fn server_that_is_slow_after_a_silence_gets_a_lasting_connection() {
     let node = Fronted::plain();
     let slow = Plan::down(Flow { delay: ms(600), ..Flow::default() });
     node.proxy.script(move |number| if number < 3 { Plan::silent() } else { slow.clone() });
-    let builder = Builder::new().node(&node.url).connect_timeout(ms(200));
+    let builder = eager().node(&node.url).connect_timeout(ms(200));
     builder.connect_lazily().unwrap().ready(secs(30)).unwrap();
 }

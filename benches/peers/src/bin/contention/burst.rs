@@ -29,7 +29,7 @@ pub fn measure(contenders: &[Contender], runs: usize) -> Result<Vec<Tally>> {
             if contender == Contender::Ideal {
                 let servers = Servers::start(1)?;
                 Baton::create(&servers[0], 1)?;
-                run(|| Baton::connect(&servers.tcp_urls()[0]), tally)?;
+                run(|| Baton::connect(&servers[0].tcp_url()), tally)?;
             } else {
                 let servers = Servers::start(NODES)?;
                 let connect = || {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::{Fencing, Locker, testing::Servers};
+use quorlock::{Fencing, testing::Servers};
 
 use crate::{
     Result,
@@ -136,7 +136,7 @@ impl Contender {
             | Self::Stopped
             | Self::Cached => {
                 let idle = if self == Self::Cached { IDLE } else { Duration::ZERO };
-                let locker = Locker::builder().nodes(urls).lease_cache(idle).connect()?;
+                let locker = test_support::eager().nodes(urls).lease_cache(idle).connect()?;
                 let fencing = match self {
                     Self::Fenced => Fencing::OneRoundTrip,
                     Self::Confirmed => Fencing::Confirmed,

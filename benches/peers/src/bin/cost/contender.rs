@@ -1,7 +1,5 @@
 //! The locks under comparison.
 
-use quorlock::Locker;
-
 use crate::{
     Result,
     cell::Cell,
@@ -55,7 +53,7 @@ impl Contender {
             }
             Self::Quorlock => {
                 for _ in 0..cell.clients {
-                    let locker = Locker::connect([&node.url])?;
+                    let locker = test_support::eager().node(&node.url).connect()?;
                     for _ in 0..cell.workers {
                         let locker = locker.clone();
                         workers.push(Box::new(Quorlock { locker, kind: cell.kind }));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorlock::{KeepAlive, LockGuard, Locker};
+use quorlock::{KeepAlive, LockGuard};
 use tokio::{
     runtime::Builder,
     task::JoinSet,
@@ -57,7 +57,8 @@ pub fn measure(time: Duration) -> Result<Costs> {
 
 /// Starts the holders and their waiters, and returns the node's usage during `time`.
 async fn observe(node: &Node, waiters: Waiters, time: Duration) -> Result<Usage> {
-    let builder = || Locker::builder().nodes([&node.url]).wait_queue(waiters != Waiters::Racing);
+    let builder =
+        || test_support::eager().nodes([&node.url]).wait_queue(waiters != Waiters::Racing);
     let holder = builder().ttl(TTL).keep_alive(KeepAlive::default()).connect_async().await?;
     let mut standbys = Vec::new();
     if waiters != Waiters::Absent {

@@ -46,7 +46,7 @@ impl Contender {
     }
 
     pub async fn connect(self, urls: &[String]) -> Result<Client> {
-        let builder = Locker::builder().nodes(urls);
+        let builder = test_support::eager().nodes(urls);
         let builder = match self {
             Self::NoLock => return Ok(Client::NoLock),
             Self::Floor => return Ok(Client::Floor(Floor::connect(urls).await?)),

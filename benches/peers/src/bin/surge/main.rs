@@ -108,7 +108,7 @@ fn measure(load: Load, library: Library, length: Duration) -> Result<Figures> {
 async fn connect(load: Load, urls: &[String]) -> Result<Lockers> {
     let mut lockers = Vec::new();
     for _ in 0..load.lockers {
-        lockers.push(quorlock::Locker::connect_async(urls).await?);
+        lockers.push(test_support::eager().nodes(urls).connect_async().await?);
     }
     priority::lower_locker_threads()?;
     Ok(Lockers { kind: load.kind, lockers })

@@ -26,7 +26,7 @@ impl Engine {
         if latest.lone.or(latest.host).is_none() && !self.waiters.has_inactive(request) {
             return self.groups.add_lone(name, id);
         }
-        self.leases[id].become_host(now, request.spec());
+        self.leases[id].become_host(now, request.spec(), self.settings.drift);
         let replaced = latest.host.filter(|old| {
             self.groups.of(*old).can_move() && self.leases[id].can_replace(now, &self.leases[*old])
         });
@@ -42,6 +42,7 @@ impl Engine {
             if let Some(since) = self.groups.shares_of(id).map(|share| share.held_since).min() {
                 self.leases[id].plan_watch(since);
             }
+            self.cover_min_holds(id);
             self.begin_release(now, old, Reporting::Awaited, NodeSet::default());
         }
     }

@@ -7,7 +7,7 @@ use crate::{
     error::{Attempt, ExtendError, LostReason},
     redlock::{
         engine::{Engine, Event},
-        lease::{Goal, Reporting},
+        lease::{Goal, Reporting, Share},
         util::{LeaseId, NodeId},
     },
     types::Time,
@@ -28,9 +28,39 @@ impl Engine {
         Ok(())
     }
 
+    /// Sets the end of the minimum hold of the member `id`, which has no lease. Returns the previous
+    /// end, and the member's node timeout.
+    pub(in crate::redlock::engine) fn replace_member_min_hold(
+        &mut self,
+        id: LeaseId,
+        until: Time,
+    ) -> (Time, Duration) {
+        let group = self.groups.of(id);
+        let host = group.host;
+        let share = group.share(id);
+        let previous = share.replace_min_hold(until);
+        let node_timeout = share.node_timeout;
+        // The latest hold usually ends last, which saves a look at the other members.
+        let covered = self.leases[host].replace_min_hold(until);
+        if until < covered {
+            self.cover_min_holds(host);
+        }
+        (previous, node_timeout)
+    }
+
+    /// Makes the extensions of `host` carry its members' minimum holds.
+    pub(super) fn cover_min_holds(&mut self, host: LeaseId) {
+        let until =
+            self.groups.shares_of(host).map(Share::min_hold_until).max().unwrap_or_default();
+        self.leases[host].replace_min_hold(until);
+    }
+
     /// Handles the timer of the member `id`, which has no lease.
     pub(in crate::redlock::engine) fn share_timeout(&mut self, now: Time, id: LeaseId) {
         let share = self.groups.of(id).share(id);
+        if share.take_due_notice(now) {
+            self.output.emit(Event::Expiring { lease: id });
+        }
         if now < share.valid_until() {
             self.advance_share(now, id);
         } else if share.is_extending() {
@@ -161,30 +191,30 @@ impl Engine {
     }
 
     /// Stops the keep-alive of the member `id`, and detaches it once it has its own entry.
-    pub(in crate::redlock::engine) fn detach_member(&mut self, now: Time, id: LeaseId) {
-        self.stop_member(now, id, GuardEnding::Detached);
+    pub(in crate::redlock::engine) fn detach_member(&mut self, id: LeaseId) {
+        self.stop_member(id, GuardEnding::Detached);
     }
 
     /// Ends the guard of the member `id`, whose token is being released. Its separation continues,
     /// so that the release finds an entry.
-    pub(in crate::redlock::engine) fn end_member_guard(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn end_member_guard(&mut self, id: LeaseId) {
         self.output.emit(Event::Lost { lease: id, reason: LostReason::Released });
-        self.stop_member(now, id, GuardEnding::TokenReleased);
+        self.stop_member(id, GuardEnding::TokenReleased);
     }
 
-    fn stop_member(&mut self, now: Time, id: LeaseId, ending: GuardEnding) {
+    fn stop_member(&mut self, id: LeaseId, ending: GuardEnding) {
         self.groups.of(id).member(id).ending.get_or_insert(ending);
-        self.stop_member_keep_alive(now, id);
+        self.stop_member_keep_alive(id);
     }
 
-    fn stop_member_keep_alive(&mut self, now: Time, id: LeaseId) {
+    pub(in crate::redlock::engine) fn stop_member_keep_alive(&mut self, id: LeaseId) {
         match &mut self.groups.of(id).member(id).share {
             Some(share) => share.stop_keep_alive(),
-            None => self.leases[id].set_schedule(now, None),
+            None => self.leases[id].stop_keep_alive(),
         }
     }
 
-    /// Tells the guards of all members to stop, because the locker is closing.
+    /// Reports the guards of all members to a locker that is closing.
     pub(in crate::redlock::engine) fn close_groups(&mut self, now: Time) {
         for id in self.groups.select(|member| member.ending == Some(GuardEnding::Detached)) {
             // The member has no entry of its own yet, so the host's stands in for it.
@@ -196,13 +226,9 @@ impl Engine {
             self.leave_group(now, id, valid_until, Reporting::Unawaited);
             self.free_member(id);
         }
-        for id in self.groups.select(|_| true) {
-            self.stop_member_keep_alive(now, id);
-            self.report_closing(id);
-        }
-        for id in self.groups.lost.keys().copied().collect::<Vec<_>>() {
-            self.report_closing(id);
-        }
+        let guards =
+            self.groups.select(|_| true).into_iter().chain(self.groups.lost.keys().copied());
+        self.output.events.extend(guards.map(|lease| Event::Closing { lease }));
     }
 
     /// Marks the members of the group of `host` as lost, if they have joined an entry that was
@@ -246,8 +272,7 @@ impl Engine {
         reason: LostReason,
     ) {
         let host = self.groups.of(id).host;
-        let is_supervised = self.leases[host].is_supervised();
-        if reason == LostReason::Refused && is_supervised && self.groups.has_guard(id) {
+        if self.leases[host].needs_defence(now, reason) && self.groups.has_guard(id) {
             self.groups.add_lost(id);
         }
         self.report_lost_member(now, id, reason);
@@ -265,7 +290,7 @@ impl Engine {
         self.stats.holds.add(now.since(share.held_since));
         self.stats.record_loss(reason);
         self.output.emit(Event::Lost { lease: id, reason });
-        self.output.fail_extensions(id, share.lose(now), reason);
+        self.output.fail_extensions(id, share.lose(now));
         self.waiting().hold_ended(now, host, None);
         if reason == LostReason::Expired {
             self.record_expiry(now, id);
@@ -291,9 +316,9 @@ impl Engine {
         lease.set_keep_until(lease.keep_until().max(keep_until));
         match group.longest_ttl() {
             None if group.lost > 0 => {
-                let valid_until = lease.valid_until();
+                let until = lease.excludes_until();
                 lease.lose(now);
-                self.defend(now, host, valid_until);
+                self.defend(now, host, until);
             }
             None => self.release_lease(now, host, reporting),
             // If this process died, the member's longer TTL would otherwise keep writers out.

@@ -83,6 +83,24 @@ impl Groups {
         Some(self.find(id)?.host)
     }
 
+    /// Returns the host of the member `id`, with or without a lease.
+    pub(in crate::redlock::engine) fn host_for(&self, id: LeaseId) -> LeaseId {
+        self.find(id).expect("the reader has a seat in a group").host
+    }
+
+    /// Returns the host of `id`, if that is a lost member whose group still exists.
+    pub(in crate::redlock::engine) fn host_of_lost(&self, id: LeaseId) -> Option<LeaseId> {
+        Some(self.groups.get(self.lost.get(&id)?)?.host)
+    }
+
+    /// Iterates over the lost members whose guards the entry of `host` is defended for.
+    pub(in crate::redlock::engine) fn lost_members(
+        &self,
+        host: LeaseId,
+    ) -> impl Iterator<Item = LeaseId> {
+        self.lost.keys().copied().filter(move |id| self.host_of_lost(*id) == Some(host))
+    }
+
     /// Iterates over the shares of the members that rely on `id`. There are none unless it is a host.
     pub(in crate::redlock::engine) fn shares_of(
         &self,
@@ -141,12 +159,16 @@ impl Groups {
         self.of(id).lost += 1;
     }
 
-    /// Forgets the guard `id`, if it is a lost member's. Returns the host if it was the last one.
+    /// Forgets the guard `id`, if it is a lost member's. Returns its host, and `true` if it was
+    /// the last one.
     #[inline]
-    pub(in crate::redlock::engine) fn remove_lost(&mut self, id: LeaseId) -> Option<LeaseId> {
+    pub(in crate::redlock::engine) fn remove_lost(
+        &mut self,
+        id: LeaseId,
+    ) -> Option<(LeaseId, bool)> {
         let group = self.groups.get_mut(&self.lost.remove(&id)?)?;
         group.lost -= 1;
-        (group.lost == 0).then_some(group.host)
+        Some((group.host, group.lost == 0))
     }
 
     /// Forgets the reader `id`, which is about to be freed or has separated.

@@ -41,10 +41,13 @@ pub(super) fn run(mut cell: Cell) {
     }
 
     let (leader, standby) = if leader.is_leader() { (leader, standby) } else { (standby, leader) };
+    let term = first;
+    let first = term.fencing_token();
+    // The term would keep the lock after its leader has gone.
+    drop(term);
     let current = leader.term().expect("a lasting term").fencing_token();
     drop(leader);
     let next = standby.elected(TIMEOUT).expect("the standby takes over").fencing_token();
-    let first = first.fencing_token();
     assert!(first <= current && current < next, "fencing tokens: {first}, {current}, {next}");
 }
 

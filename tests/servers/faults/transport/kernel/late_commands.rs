@@ -8,11 +8,11 @@ use std::{
     time::Duration,
 };
 
-use quorlock::{Locker, testing::Servers};
+use quorlock::testing::Servers;
 use test_support::{
     calls,
     child::{again, in_namespace},
-    connections_to, eventually, is_ready, ms, pttl, reset_calls, secs, send,
+    connections_to, eager, eventually, is_ready, ms, pttl, reset_calls, secs, send,
 };
 
 use super::{
@@ -144,7 +144,7 @@ fn long_acquire_does_not_outlive_its_locker() {
 fn long_acquire_does_not_outlive_a_process_that_never_drops_its_locker() {
     const URL: &str = "QUORLOCK_TEST_URL";
     if let Ok(url) = std::env::var(URL) {
-        let builder = Locker::builder().node(url).ttl(secs(600)).connect_timeout(secs(60));
+        let builder = eager().node(url).ttl(secs(600)).connect_timeout(secs(60));
         let user = thread::spawn(|| {
             let locker = Box::leak(Box::new(warmed_up(builder)));
             eprintln!();

@@ -3,18 +3,23 @@
 //!
 //! Invariant: a granted lock is either delivered to the caller that requested it or released.
 
+mod stopping;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
     time::Duration,
 };
 
+use self::stopping::Stopping;
 use super::{
     completion::Promise,
     flushes::Flushes,
     held::{Held, Releaser},
     inbox::Inbox,
-    message::{Acquirer, Acquisition, Answered, Extended, Flush, Granted, Message},
+    message::{
+        Acquirer, Acquisition, Answered, Extended, Flush, Granted, Message, MinHoldResult, Release,
+    },
     ownership::{Outcome, Replies},
     pool::ArcPool,
 };
@@ -80,7 +85,10 @@ pub(super) struct Core {
     /// The open questions, by caller.
     questions: BTreeMap<u64, (Question, Promise<Answered>)>,
     flushes: Flushes,
+    stopping: Stopping,
+    /// Whether a caller has closed the locker. The loop still runs for as long as guards remain.
     is_closing: bool,
+    process: u32,
 }
 
 /// A caller that is waiting for the result of an acquire request.
@@ -106,7 +114,9 @@ impl Core {
             releasing: BySlot::default(),
             questions: BTreeMap::new(),
             flushes: Flushes::default(),
+            stopping: Stopping::default(),
             is_closing: false,
+            process: std::process::id(),
         }
     }
 
@@ -136,6 +146,7 @@ impl Core {
         if !is_done() {
             self.handle_messages(inbox);
             self.decline_untaken();
+            self.run_stop_steps();
         }
         if self.messages.is_empty() && !self.flushes.is_empty() && self.end_flushes(inbox) {
             return None;
@@ -179,9 +190,13 @@ impl Core {
                     && (waits && engine.has_queue(spec.kind, spec.resource)
                         || engine.has_cached(&spec))
             }
-            Some(Message::Release {
-                lease: Some(lease), min_hold: None, is_token_known, ..
-            }) => !*is_token_known && engine.releases_locally(clock::now(), *lease),
+            Some(Message::Release(Release {
+                lease: Some(lease),
+                min_hold: None,
+                stopped_by: None,
+                is_token_known,
+                ..
+            })) => !*is_token_known && engine.releases_locally(clock::now(), *lease),
             _ => false,
         };
         if !is_inline {
@@ -214,6 +229,7 @@ impl Core {
 
     fn due(&self) -> Time {
         let own = Time::earliest(self.flushes.deadline(), self.untaken.next());
+        let own = Time::earliest(own, self.stopping.next_due());
         Time::earliest(self.driver.next_timer(), own).unwrap_or(Time::NEVER)
     }
 
@@ -279,11 +295,14 @@ impl Core {
 
     /// Wakes the callers whose flush, or wait for a connected quorum, has finished or timed out.
     ///
-    /// Returns `true` if the locker was closing and no flush remains, so that it is now closed.
+    /// Returns `true` if the locker was closing and neither a flush nor a guard remains, so that it
+    /// is now closed.
     fn end_flushes(&mut self, inbox: &Inbox) -> bool {
         let now = clock::now();
         let ended = self.flushes.take_ended(now, &mut self.driver);
-        let is_closed = self.is_closing && self.flushes.is_empty();
+        let is_closed = self.is_closing
+            && self.flushes.is_empty()
+            && !self.flushes.has_guards(&mut self.driver);
         if is_closed {
             // Write as much of the remaining output as the sockets accept.
             self.driver.flush();
@@ -299,10 +318,7 @@ impl Core {
         let now = clock::now();
         match message {
             // Dropping the message drops its promise, which the caller sees as a closed locker.
-            Message::Acquire { .. }
-            | Message::Ask { .. }
-            | Message::Extend { .. }
-            | Message::AwaitQuorum { .. }
+            Message::Acquire { .. } | Message::Ask { .. } | Message::AwaitQuorum { .. }
                 if self.is_closing => {}
             Message::Acquire { spec, answer, telemetry } => {
                 self.acquire(now, spec, PendingAcquire { answer, telemetry });
@@ -311,19 +327,15 @@ impl Core {
                 self.driver.engine().inquiring().ask(now, caller, &question);
                 self.questions.insert(caller, (question, answer));
             }
+            Message::Attend { lease } => self.prolong_defence(now, lease),
             Message::Withdraw { caller } => self.withdraw(now, caller),
             Message::Cancel { acquisition } => self.cancel(now, &acquisition),
             Message::Commit(stamped) => self.driver.engine().commit(now, stamped),
             Message::Credentials { node, credentials } => {
                 self.driver.set_credentials(node, &credentials);
             }
-            Message::Extend { lease, answer, .. } if self.holder(lease).is_none() => {
-                answer.complete(Err(ExtendError::Expired));
-            }
             Message::Extend { lease, ttl, node_timeout, downgrade, answer } => {
-                let engine = self.driver.engine();
-                let allowed = if downgrade { engine.downgrade(now, lease) } else { Ok(()) };
-                match allowed.and_then(|()| engine.extend(now, lease, ttl, node_timeout)) {
+                match self.extend(now, lease, ttl, node_timeout, downgrade) {
                     Ok(()) => self.await_extension(lease, answer),
                     Err(error) => answer.complete(Err(error)),
                 }
@@ -339,22 +351,26 @@ impl Core {
                 self.dispatch_events();
                 answer.complete(is_lost);
             }
+            Message::MinHold { lease, min_hold, sent } => {
+                if self.driver.engine().write_min_hold(now, lease, min_hold) {
+                    sent.complete(self.send_min_hold(lease));
+                }
+            }
             #[cfg(feature = "internals")]
             Message::Panic => panic!("asked to"),
             Message::AwaitQuorum { quorum, answer } => self.flushes.await_nodes(quorum, answer),
-            Message::Release { lease, kind, names, token, is_token_known, min_hold, answer } => {
-                let resource = names.resource();
-                let node_timeout = self.release_timeout;
-                let ownership = Ownership { kind, resource, token, node_timeout, min_hold };
-                self.release(lease, ownership, is_token_known, answer);
+            #[cfg(feature = "cli")]
+            Message::RecordForce { resource, token, ttl } => {
+                self.driver.engine().record_forced_release(now, &resource, &token, ttl);
             }
+            Message::Release(release) => self.release_or_postpone(now, release),
             Message::ReleaseOne { lease, resource, token, min_hold } => {
                 self.release_one(now, lease, &resource, token, min_hold);
             }
             Message::RevealToken { lease, answer } => self.reveal_token(now, lease, answer),
             Message::Watch { lease } => self.driver.engine().watch(now, lease),
             Message::WatchDeletion { lease } => self.driver.engine().watch_deletion(now, lease),
-            Message::Stats { answer } => answer.complete(self.driver.stats()),
+            Message::Stats { answer } => answer.complete(self.stats()),
             #[cfg(feature = "internals")]
             Message::Votes { lease, answer } => {
                 if let Some(votes) = self.driver.engine().votes(now, lease) {
@@ -364,9 +380,32 @@ impl Core {
         }
     }
 
+    fn extend(
+        &mut self,
+        now: Time,
+        lease: LeaseId,
+        ttl: Ttl,
+        node_timeout: Duration,
+        downgrade: bool,
+    ) -> Result<(), ExtendError> {
+        self.holder(lease).ok_or(ExtendError::Expired)?;
+        if downgrade {
+            self.driver.engine().downgrade(now, lease)?;
+        }
+        self.driver.engine().extend(now, lease, ttl, node_timeout)
+    }
+
+    /// Sends the engine's extension for a minimum hold at once, because its caller may exit next.
+    fn send_min_hold(&mut self, lease: LeaseId) -> MinHoldResult {
+        let (answer, result) = Promise::new();
+        self.await_extension(lease, answer);
+        self.flushes.add_min_hold(result.clone());
+        self.driver.flush();
+        result
+    }
+
     fn detach(&mut self, now: Time, lease: LeaseId) {
-        self.end(lease, LostReason::Released);
-        self.flushes.stopping.remove(&lease);
+        self.forget_guard(lease);
         self.driver.engine().detach(now, lease);
     }
 
@@ -399,9 +438,9 @@ impl Core {
     }
 
     fn begin_flush(&mut self, now: Time, flush: Flush) {
+        self.send_postponed_releases();
         if flush.close {
-            self.is_closing = true;
-            self.driver.engine().close(now);
+            self.begin_closing(now, flush.deadline);
         }
         self.driver.engine().clear_cache(now);
         self.flushes.begin(now, flush, &mut self.driver);
@@ -435,16 +474,14 @@ impl Core {
         }
     }
 
-    fn release(
-        &mut self,
-        lease: Option<LeaseId>,
-        ownership: Ownership<'_>,
-        is_token_known: bool,
-        answer: Option<Releaser>,
-    ) {
+    fn release(&mut self, release: Release) {
+        let Release { lease, kind, names, token, is_token_known, min_hold, stopped_by, answer } =
+            release;
+        let resource = names.resource();
+        let node_timeout = self.release_timeout;
+        let ownership = Ownership { kind, resource, token, node_timeout, min_hold };
         if let Some(lease) = lease {
-            self.end(lease, LostReason::Released);
-            self.flushes.stopping.remove(&lease);
+            self.forget_guard(lease);
         }
         let now = clock::now();
         let engine = self.driver.engine();
@@ -454,7 +491,8 @@ impl Core {
                 if is_token_known {
                     engine.forbid_reuse(lease);
                 }
-                engine.release_owned(now, lease, ownership, reporting)
+                let stopped_by = stopped_by.unwrap_or_default();
+                engine.release_stopping(now, lease, ownership, stopped_by, reporting)
             }
             None => engine.release_token(now, ownership, reporting),
         };
@@ -497,16 +535,19 @@ impl Core {
                         holder.held.set_denial(attempt);
                     }
                 }
-                Event::Lost { lease, reason: LostReason::Closed } => self.stop_guard(lease),
-                Event::Lost { lease, reason } => self.end(lease, reason),
+                Event::Closing { lease } => self.await_guard(lease),
+                Event::Expiring { lease } => self.expiring(lease),
+                Event::Forced { lease } => self.forced(lease),
+                Event::Lost { lease, reason } => self.lost(lease, reason),
                 Event::Wanted { lease } => {
                     if let Some(holder) = self.holder(lease) {
                         holder.held.set_wanted();
                     }
                 }
                 Event::Shortened { lease, until } => {
+                    let terms = self.driver.engine().stop_terms(lease);
                     if let Some(holder) = self.holder(lease) {
-                        holder.held.set_valid_until(until);
+                        holder.held.set_valid_until(until, terms);
                     }
                 }
                 Event::Released { lease, result } => {
@@ -529,7 +570,9 @@ impl Core {
         telemetry.acquired(&grant.attempt, grant.is_queue_grant);
         let resource = grant.resource(answer.target.resource());
         let until = grant.valid_until;
-        let held = self.held_pool.allocate(|spare| spare.reset(resource, until));
+        let terms = self.driver.engine().stop_terms(lease);
+        let held =
+            self.held_pool.allocate(|spare| spare.reset(resource, until, terms, self.process));
         let is_adopted = grant.adopted;
         let undelivered = answer.offer(Ok(Granted { grant, held: held.clone() }));
         if let Some(Ok(granted)) = undelivered {
@@ -538,7 +581,8 @@ impl Core {
             // dropped the lease as lost while nodes can still grant it.
             return self.handle_message(Message::decline(granted));
         }
-        let holder = Holder { lease, held, telemetry, take_by: until, is_adopted };
+        let holder =
+            Holder { lease, held, telemetry, take_by: until, is_adopted, was_expiring: false };
         *self.holders.at(lease.slot()) = Some(holder);
     }
 
@@ -569,26 +613,21 @@ impl Core {
         }
     }
 
-    /// Tells the guard of `lease` that the locker is closing. A lock without a guard protects no
-    /// work, and is given up at once.
-    fn stop_guard(&mut self, lease: LeaseId) {
-        if let Some(holder) = self.holder(lease).filter(|holder| holder.held.take()) {
-            let is_adopted = holder.is_adopted;
-            return self.decline(lease, is_adopted, LostReason::Closed);
-        }
-        self.end(lease, LostReason::Closed);
-        self.flushes.stopping.insert(lease);
-    }
-
     fn extended(&mut self, lease: LeaseId, is_requested: bool, result: Extended) {
+        let terms = self.driver.engine().stop_terms(lease);
         let Some(holder) = self.holder(lease) else {
             return;
         };
         // Update the shared state first, because the woken caller reads it next.
-        holder.held.extended(&result);
+        holder.held.extended(&result, terms);
+        let is_given_up = result.is_ok() && holder.held.is_given_up();
         if !holder.held.is_taken() {
             let take_by = holder.take_by;
             self.untaken.set(lease.slot(), take_by);
+        }
+        // A guard that is merely kept after its signal must not block its own successor for good.
+        if is_given_up {
+            self.driver.engine().stop_keep_alive(clock::now(), lease);
         }
         if is_requested && let Some(answer) = self.extending.at(lease.slot()).pop_front() {
             self.awaited_results -= 1;
@@ -629,6 +668,8 @@ struct Holder {
     /// a guard, so that a caller that is a little late does not get a lock that is about to expire.
     take_by: Time,
     is_adopted: bool,
+    /// Whether the lock has ever been short of an extension.
+    was_expiring: bool,
 }
 
 impl Holder {
@@ -637,7 +678,7 @@ impl Holder {
         self.held.end(reason);
         // Prefer the stored reason: the guard may have noticed the expiry before the event loop
         // did.
-        self.telemetry.ended(|| self.held.reason().unwrap_or(reason));
+        self.telemetry.ended(|| self.held.outcome().unwrap_or(reason));
     }
 }
 
@@ -677,6 +718,7 @@ mod tests {
             ttl,
             interval: TTL / 3,
             allows_for_failover: false,
+            period_max: None,
             max_hold: None,
         };
         let spec = Spec {
