@@ -2,7 +2,10 @@
 
 use std::{
     collections::BTreeSet,
+    mem,
     sync::{Arc, Mutex},
+    thread,
+    time::SystemTime,
 };
 
 use quorlock::{
@@ -15,7 +18,7 @@ use test_support::{
     eager_url,
     endpoint::{Endpoint, Restriction},
     fake::{Act, Command, Fake},
-    guarded, pttl, secs, size, unhurried,
+    guarded, ms, pttl, secs, size, unhurried,
 };
 
 use super::refusals::without;
@@ -51,6 +54,27 @@ fn every_kind_queues_under_the_prefix_and_leaves_no_key() {
     // There are five kinds, and all but the semaphore have a fenced variant.
     assert_eq!(queued.len(), 9);
     assert!(queued.iter().all(|key| key.starts_with(b"p/")));
+    assert_eq!(keys(&server, "*"), []);
+}
+
+/// A token from an earlier second can predate a server that is this young, so its release leaves a
+/// record.
+#[test]
+fn trial_across_a_second_leaves_no_key_on_a_new_server() {
+    let sleep_until = |millis: u32| {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().subsec_millis();
+        thread::sleep(ms(u64::from((1000 + millis - now) % 1000)));
+    };
+    sleep_until(500);
+    let server = Server::start().unwrap();
+    let mut has_waited = false;
+    let fake = Fake::start(server.tcp_url(), move |command| {
+        if joins_queue(command) && !mem::replace(&mut has_waited, true) {
+            sleep_until(20);
+        }
+        Act::Forward
+    });
+    guarded().node(fake.as_ref().unwrap().url()).inspect().unwrap();
     assert_eq!(keys(&server, "*"), []);
 }
 

@@ -7,7 +7,7 @@ use crate::{
     redlock::{
         kind::{COUNTER_SUFFIX, LockKind},
         util::{hash_slot::sibling_key, names},
-        wire::queue::queue_key,
+        wire::queue::{queue_key, release_record_key},
     },
     types::{Fencing, node_report::LockFeature},
 };
@@ -74,7 +74,7 @@ impl TrialLock {
         [kind, (self.fencing != Fencing::Off).then_some(LockFeature::Fencing)]
     }
 
-    /// Returns the lock's keys with their queues and fencing counters.
+    /// Returns the lock's keys with their queues, release records and fencing counters.
     pub(super) fn stored_keys(&self) -> impl Iterator<Item = Vec<u8>> {
         self.keys.iter().flat_map(|key| {
             let counter = match self.fencing {
@@ -83,7 +83,8 @@ impl TrialLock {
                 _ => Some([key, COUNTER_SUFFIX].concat()),
             };
             let queue = queue_key(key, self.is_cluster_mode).map(|it| it.to_vec());
-            [key.clone()].into_iter().chain(queue).chain(counter)
+            let record = release_record_key(key, self.is_cluster_mode);
+            [key.clone()].into_iter().chain(queue).chain(record).chain(counter)
         })
     }
 }

@@ -194,8 +194,7 @@ impl Session {
 
     /// Records that the lock `key` is released, for the waiters that have seen the node restart.
     pub(crate) fn write_release_record(&mut self, now: Time, key: &[u8], deadline: Time) {
-        if let Some(queue) = queue::queue_key(key, self.identity().is_cluster_mode) {
-            let record = [&queue, queue::RELEASE_RECORD_SUFFIX].concat();
+        if let Some(record) = queue::release_record_key(key, self.identity().is_cluster_mode) {
             self.write_record(now, &record, queue::RELEASE_RECORD_TTL, deadline);
         }
     }
