@@ -127,6 +127,8 @@ impl Engine {
                 record_delivery(lease, node, command, delivery);
             } else if serves && by != Invocation::Serving {
                 session.serve_queues(now, lease.keys(), overdue);
+            } else if verb.takes_lock() && self.settings.wait_queue {
+                session.prepare_release(now, overdue);
             }
         }
         lease.command_sent(sent, verb);

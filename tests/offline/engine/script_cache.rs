@@ -32,6 +32,15 @@ fn cold_node_is_sent_a_script_once_with_its_first_call() {
 }
 
 #[test]
+fn cold_node_is_sent_the_script_for_a_release_behind_the_acquire() {
+    let mut world = World::unconnected(1);
+    world.nodes[0].scripts.clear();
+    let mut world = world.connected();
+    world.acquired("r");
+    assert_eq!(world.nodes[0].sources, [Script::Batch]);
+}
+
+#[test]
 fn each_flush_costs_one_copy_of_the_queue_script() {
     let mut world = World::new(1);
     for names in [0..1, 1..2, 2..14] {

@@ -6,7 +6,8 @@ use quorlock::{
     testing::{Answer, Servers},
 };
 use test_support::{
-    cluster::Cluster, eventually, handshake_passes, info, proxy::Proxy, secs, unhurried,
+    await_marker, cluster::Cluster, eventually, handshake_passes, info, ms, proxy::Proxy, secs,
+    unhurried,
 };
 
 #[test]
@@ -43,6 +44,24 @@ fn release_before_an_exit_runs_on_a_cold_server() {
         let locker = unhurried().nodes(servers.tcp_urls()).linger(secs(0)).connect_local().unwrap();
         let guard = lock(&locker, kind);
         servers[0].pause().unwrap();
+        drop((guard, locker));
+        servers[0].resume().unwrap();
+        eventually("the lock is free", || servers[0].get("r").unwrap().is_none());
+    }
+}
+
+/// The reply to the earlier command resets the closed connection, and the server then stops reading
+/// at its next reply.
+#[test]
+fn release_behind_an_unanswered_command_runs_on_a_cold_server() {
+    let servers = Servers::start(1).unwrap();
+    for kind in 0..KINDS {
+        servers[0].command(&["SCRIPT", "FLUSH"]).unwrap();
+        let locker = unhurried().nodes(servers.tcp_urls()).connect_local().unwrap();
+        let guard = lock(&locker, kind);
+        await_marker(|name| locker.is_locked(name));
+        servers[0].pause().unwrap();
+        locker.lock("other").timeout(ms(20)).acquire().unwrap_err();
         drop((guard, locker));
         servers[0].resume().unwrap();
         eventually("the lock is free", || servers[0].get("r").unwrap().is_none());

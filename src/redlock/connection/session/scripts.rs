@@ -66,6 +66,20 @@ impl Session {
         }
     }
 
+    /// Loads the script of a release that serves the wait queue, if the server lacks it.
+    ///
+    /// That script takes a server several reads. If the client exits meanwhile, the server stops at
+    /// its next reply, and would miss a release that follows the script.
+    #[inline]
+    pub(crate) fn prepare_release(&mut self, now: Time, deadline: Time) {
+        if self.current.scripts.is_missing(Script::Batch)
+            && self.may_queue()
+            && self.can_serve_in_release(now)
+        {
+            self.load_script(Script::Batch, deadline);
+        }
+    }
+
     #[cold]
     fn load_script(&mut self, script: Script, deadline: Time) -> Invocation {
         if self.needs_eval(script) {
