@@ -190,6 +190,7 @@ impl FlushWatch {
             self.record_ttl(now, reading.ttl)
         };
         let has_restarted = mem::take(&mut self.has_restarted);
+        // Another client has stored the marker. `record_acceptance` handles this client's own.
         let has_recovered = previous == Known::Rejected && found != previous;
         let loss = if is_flushed {
             Some(DataLoss::Flush)

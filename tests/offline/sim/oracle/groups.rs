@@ -19,6 +19,16 @@ impl World {
         std::iter::once(t).chain(hosts)
     }
 
+    /// Returns `true` if the entry on which the holder of `t` relies was written back as lost.
+    pub(super) fn has_lost_mark(&self, t: usize) -> bool {
+        let tokens = &self.oracle.tokens;
+        let mut hosts = self.entries_of(t).skip(1).peekable();
+        if tokens[t].written == 0 && hosts.peek().is_some() {
+            return hosts.all(|host| tokens[host].is_marked);
+        }
+        tokens[t].is_marked
+    }
+
     /// Checks that the reader `t` joins an entry that is not released, if sharing is on.
     pub(super) fn check_member(&mut self, c: usize, t: usize) {
         let token = &mut self.oracle.tokens[t];

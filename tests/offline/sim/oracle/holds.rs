@@ -95,8 +95,7 @@ impl World {
         let wakes = client.engine.poll_timeout();
         for hold in client.holds.iter().filter(|hold| hold.watched && !hold.lost) {
             let in_time = hold.until > now && wakes.is_some_and(|at| at <= hold.until);
-            let is_marked = self.oracle.tokens[hold.token].is_marked;
-            if !in_time || is_marked || self.is_denied(hold.token) {
+            if !in_time || self.has_lost_mark(hold.token) || self.is_denied(hold.token) {
                 let what = format!("c{c} is not told that t{} is lost", hold.token);
                 return self.violated(Check::Loss, what);
             }
