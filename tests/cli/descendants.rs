@@ -6,11 +6,11 @@ use std::os::unix::process::CommandExt;
 use crate::*;
 
 /// Writes the script `worker`, which records its PID and its parent's. It appends a line to `got`
-/// for each `TERM`, `HUP` or `USR1`, and runs until the test ends it or removes `scratch`.
+/// for each `TERM`, `HUP` or `USR1`, and succeeds once the test ends it or removes `scratch`.
 pub(crate) fn write_worker(scratch: &Scratch) {
     let script = "exec >/dev/null 2>&1; trap 'echo >>got' TERM HUP USR1; \
         echo $PPID >parent; echo $$ >pid; \
-        while [ -e worker ] && ! [ -e end ]; do sleep 0.05; done";
+        while [ -e worker ] && ! [ -e end ]; do sleep 0.05; done; exit 0";
     fs::write(scratch.path("worker"), script).expect("a file");
 }
 

@@ -2,6 +2,7 @@
 #![cfg(target_os = "linux")]
 
 use crate::{
+    descendants::write_worker,
     without_proc::{install, prepare_with_ps},
     *,
 };
@@ -82,6 +83,27 @@ fn watchdogs(scratch: &Scratch) -> Vec<Pid> {
     let processes = fs::read_dir("/proc").expect("a list").flatten();
     let pid = |path: PathBuf| Pid::from_raw(path.file_name()?.to_str()?.parse().ok()?);
     processes.map(|entry| entry.path()).filter(is_watchdog).filter_map(pid).collect()
+}
+
+/// The watchdog's deadline passes while it is stopped, but the later ones are waiting in its pipe.
+#[test]
+fn stopped_watchdog_spares_a_healthy_job() {
+    let (servers, scratch) = (servers(1), Scratch::new("killed"));
+    write_worker(&scratch);
+    let running = start(&mut shell(&servers, &scratch, "exec quorlock run -t 3 r sh worker"));
+    scratch.pid("pid");
+    let signal = |signal| {
+        let watchdogs = watchdogs(&scratch);
+        assert_eq!(watchdogs.len(), 2);
+        watchdogs.into_iter().for_each(|pid| kill_process(pid, signal).unwrap());
+    };
+    std::thread::sleep(Duration::from_millis(500));
+    signal(Signal::STOP);
+    std::thread::sleep(Duration::from_millis(3500));
+    signal(Signal::CONT);
+    std::thread::sleep(Duration::from_millis(500));
+    scratch.end();
+    assert_code(&running.output(), 0);
 }
 
 fn check_with_proc(wrapper: &str, target: Target) {

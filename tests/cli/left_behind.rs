@@ -139,6 +139,24 @@ fn signal_that_the_remaining_processes_survive_fails_no_job() {
     });
 }
 
+/// quorlock kills a `ps` that takes too long, and reaps it like the job's orphans.
+#[test]
+fn killed_ps_is_no_failed_worker() {
+    let Some(scratch) = prepare_with_ps() else { return };
+    let servers = servers(1);
+    fs::rename(scratch.path("ps"), scratch.path("real-ps")).unwrap();
+    install(&scratch, "ps", r#"rm slow && exec sleep 600; exec real-ps "$@""#);
+    let line = "exec setsid hidden quorlock run r sh -c 'sh worker &'";
+    let mut running = start_telling(&mut shell(&servers, &scratch, line), &scratch);
+    wait_until_kept(&scratch, &mut running);
+    fs::write(scratch.path("slow"), "").unwrap();
+    eventually("the slow scan", || !scratch.path("slow").exists());
+    running.signal(Signal::HUP);
+    eventually("the signal", || received(&scratch) == 1);
+    scratch.end();
+    assert_code(&running.output(), 0);
+}
+
 #[test]
 fn workers_end_with_a_daemon() {
     let options = "--forward-signals command --kill-after 0.3";

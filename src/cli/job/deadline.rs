@@ -5,7 +5,7 @@
 
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use super::watchdog::Watchdog;
@@ -25,17 +25,19 @@ impl Deadline {
 
     /// Lets the job run until at least `deadline`, unless the previous one has passed.
     pub(crate) fn postpone(&self, deadline: Instant) {
-        if let Some(watchdog) = &mut *self.watchdog()
-            && watchdog.deadline.is_some_and(|old| Instant::now() < old && old < deadline)
-        {
-            watchdog.deadline = Some(deadline);
-            watchdog.set_alarm();
+        if let Some(watchdog) = &mut *self.watchdog() {
+            watchdog.postpone(deadline);
         }
+    }
+
+    /// Returns the time until the watchdog kills the job, or `None` if it never does.
+    pub(crate) fn remaining(&self) -> Option<Duration> {
+        let deadline = self.watchdog().as_ref()?.deadline()?;
+        Some(deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Returns `true` if the watchdog has been due to kill the job.
     pub(crate) fn has_passed(&self) -> bool {
-        let deadline = self.watchdog().as_ref().and_then(|watchdog| watchdog.deadline);
-        deadline.is_some_and(|deadline| deadline <= Instant::now())
+        self.remaining() == Some(Duration::ZERO)
     }
 }

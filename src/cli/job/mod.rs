@@ -31,8 +31,8 @@ use std::{
 use rustix::{
     io::Errno,
     process::{
-        Pid, Signal, WaitId, WaitIdOptions, WaitOptions, WaitStatus, getpid, kill_process,
-        test_kill_process, wait, waitid,
+        Pid, Signal, WaitId, WaitIdOptions, WaitStatus, getpid, kill_process, test_kill_process,
+        waitid,
     },
 };
 
@@ -47,7 +47,10 @@ use self::{
 };
 use crate::cli::{
     exit::{self, Exit, Failure},
-    system::processes::{self, Process, raw},
+    system::{
+        children,
+        processes::{self, Process, raw},
+    },
 };
 
 /// A command that has been started, and its descendants.
@@ -118,7 +121,7 @@ impl Job {
 
     /// Reaps all exited children and returns the command's exit status, if it has exited.
     pub(crate) fn try_wait(&mut self) -> Option<Exit> {
-        reap(|pid, status| {
+        children::reap(|pid, status| {
             if pid == self.pid && self.end.is_none() {
                 self.end = Some(exit_of(status));
             } else if !self.unrelated.contains(&pid) {
@@ -231,7 +234,7 @@ impl Job {
         self.unrelated.retain(|pid| !old.contains(pid));
         // A new process could get an old one's PID, which a later drop would kill.
         let mut watchdog = self.deadline.watchdog();
-        let deadline = watchdog.take().and_then(|old| old.deadline);
+        let deadline = watchdog.take().and_then(|old| old.deadline());
         *watchdog = Watchdog::start(deadline).ok();
         self.unrelated.extend(watchdog.iter().flat_map(Watchdog::pids));
     }
@@ -242,15 +245,6 @@ impl Job {
         if let Some(watchdog) = &mut *self.deadline.watchdog() {
             watchdog.aim(job);
         }
-    }
-}
-
-/// Reaps every exited child and passes it to `each`. That includes adopted orphans, because
-/// quorlock is a subreaper while a command runs and may be PID 1 in a container.
-pub(crate) fn reap(mut each: impl FnMut(Pid, WaitStatus)) {
-    let next = || rustix::io::retry_on_intr(|| wait(WaitOptions::NOHANG));
-    while let Ok(Some((pid, status))) = next() {
-        each(pid, status);
     }
 }
 

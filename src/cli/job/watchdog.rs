@@ -35,10 +35,15 @@ pub(crate) const SWEEP: &str = "__sweep";
 #[derive(Debug)]
 pub(super) struct Watchdog {
     guard: Helper,
-    timer: Option<Helper>,
-    /// The time at which the timer kills the job.
-    pub(super) deadline: Option<Instant>,
+    timer: Option<Timer>,
     job: Option<Description>,
+}
+
+/// The helper that kills the job at a deadline.
+#[derive(Debug)]
+struct Timer {
+    helper: Helper,
+    deadline: Instant,
 }
 
 /// A shell script that reads lines from this process.
@@ -53,17 +58,28 @@ impl Watchdog {
     /// Starts the watchdog. Without `/proc`, this process must not be a subreaper yet.
     pub(super) fn start(deadline: Option<Instant>) -> io::Result<Self> {
         let guard = Helper::start(GUARD)?;
-        let timer = deadline.and_then(|_| Helper::start(TIMER).ok());
-        if let Some(timer) = &timer {
-            // A timer that is stopped must not block this process.
-            ioctl_fionbio(&timer.input, true)?;
+        let timer = deadline.and_then(|deadline| Timer::start(deadline).ok());
+        Ok(Self { guard, timer, job: None })
+    }
+
+    /// Returns the time at which the timer kills the job.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.timer.as_ref().map(|timer| timer.deadline)
+    }
+
+    /// Lets the job run until at least `deadline`, unless the previous one has passed.
+    pub(super) fn postpone(&mut self, deadline: Instant) {
+        if let Some(timer) = &mut self.timer
+            && (Instant::now()..deadline).contains(&timer.deadline)
+        {
+            timer.deadline = deadline;
+            self.set_alarm();
         }
-        Ok(Self { guard, timer, deadline, job: None })
     }
 
     /// Returns the PIDs of the helpers that are children of this process.
     pub(super) fn pids(&self) -> impl Iterator<Item = Pid> {
-        let helpers = self.timer.iter().chain([&self.guard]);
+        let helpers = self.timer.iter().map(|timer| &timer.helper).chain([&self.guard]);
         helpers.filter_map(|helper| helper.shell.as_ref().map(Pid::from_child))
     }
 
@@ -79,14 +95,22 @@ impl Watchdog {
     }
 
     /// Sends the timer the current job and deadline.
-    pub(super) fn set_alarm(&mut self) {
-        if let Some(timer) = &mut self.timer
+    fn set_alarm(&mut self) {
+        if let Some(Timer { helper, deadline }) = &mut self.timer
             && let Some(job) = self.job.clone()
-            && let Some(deadline) = self.deadline
         {
             let alarm = Alarm { job, delay: deadline.saturating_duration_since(Instant::now()) };
-            timer.send(&serde_json::to_string(&alarm).expect("an alarm has only numbers"));
+            helper.send(&serde_json::to_string(&alarm).expect("an alarm has only numbers"));
         }
+    }
+}
+
+impl Timer {
+    fn start(deadline: Instant) -> io::Result<Self> {
+        let helper = Helper::start(TIMER)?;
+        // A timer that is stopped must not block this process.
+        ioctl_fionbio(&helper.input, true)?;
+        Ok(Self { helper, deadline })
     }
 }
 

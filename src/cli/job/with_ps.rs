@@ -37,6 +37,7 @@ use super::{
 use crate::cli::{
     output::log,
     system::{
+        children,
         processes::{Process, raw},
         ps::{self, Failure},
         signals::EXIT_REQUESTS,
@@ -306,6 +307,7 @@ fn create_group() -> io::Result<(Pid, ChildStdin)> {
     shell.args(["-c", "read -r line"]).env_clear().process_group(0);
     let mut shell =
         shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    children::abandon(&shell);
     let input = shell.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
     Ok((Pid::from_child(&shell), input))
 }

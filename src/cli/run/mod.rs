@@ -19,7 +19,10 @@ mod supervise;
 mod variables;
 pub(crate) mod wait;
 
-use std::{sync::mpsc::channel, time::Instant};
+use std::{
+    sync::mpsc::channel,
+    time::{Duration, Instant},
+};
 
 use self::{
     acquire::{acquire, connect},
@@ -27,9 +30,8 @@ use self::{
     destination::Destination,
     obstacle::Search,
     policy::{HoldPolicy, OnLost, after, time_until},
-    release::release_with_hold,
     report::Loss,
-    supervise::{Ending, Supervisor},
+    supervise::{Ending, supervise},
 };
 pub(crate) use self::{
     lock_args::LockArgs,
@@ -43,7 +45,7 @@ use crate::{
     cli::{
         config::{Config, SECRETS, warn_if_password_readable},
         exit::{self, Exit, Failure},
-        job::{Invocation, Job},
+        job::Invocation,
         output::{log, set_quiet},
         secret_args,
         system::signals,
@@ -219,10 +221,8 @@ fn hold(
     }
     let hold_end = options.at_least.map(after);
     let invocation = Invocation { command: options.command(), variables };
-    let deadline = policy.watchdog_deadline(after(guard.validity()));
-    let job = Job::start(&invocation, deadline, &wait.waker)?;
     let Ending { exit: end, mut loss, is_exit_requested } =
-        guard.attend(|| Supervisor::new(locker, &guard, job, policy, wait).supervise());
+        supervise(locker, &guard, &invocation, policy, wait)?;
     let exit_with = |loss: Option<Loss>| match (loss, options.on_lost) {
         (Some(_), OnLost::Kill) => Exit::Code(exit::LOST),
         _ => end,
@@ -236,11 +236,10 @@ fn hold(
     }
     // The lock outlasts a shorter minimum hold anyway.
     let outlasts_lock = hold_end.is_some_and(|end| time_until(end) > guard.validity());
-    let released = match is_done && outlasts_lock && !is_exit_requested {
-        true => release_with_hold(locker, guard, wait),
-        false => release(locker, guard),
-    };
-    match released {
+    // Without its minimum hold, another host would repeat the job.
+    let needs_hold = is_done && outlasts_lock && !is_exit_requested;
+    let patience = if needs_hold { guard.validity() } else { Duration::ZERO };
+    match release(locker, guard, wait, patience) {
         Err(error @ ReleaseError::NotHeld(_)) if loss.is_none() => {
             log(format_args!("the lock was lost while the command ran: {error}"));
             loss = Some(Loss::Refused);

@@ -5,7 +5,10 @@
 //! quorlock distrusts a node that was disconnected, or has restarted or failed over. On any other
 //! node, a missing key would show little, because the first release may have run.
 
-use std::{mem, time::Duration};
+use std::{
+    mem,
+    time::{Duration, Instant},
+};
 
 use super::{
     policy::{after, time_until},
@@ -18,67 +21,65 @@ pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Releases the lock. A failure that the locker repairs counts as a success, unless the lock may
 /// have been lost. If the repair fails, this closes `locker`.
-pub(crate) fn release(locker: &Locker, guard: LockGuard) -> Result<(), ReleaseError> {
-    // Only a timely reply reveals a lost lock, so the nodes should be connected. If they are not,
-    // the release reports their errors. The wait itself must not let the lock expire.
-    let _ = locker.ready(RECONNECT_TIMEOUT.min(guard.validity() / 2));
-    match guard.release() {
-        Err(ReleaseError::NoQuorum(attempt)) if is_repaired(locker, &attempt) => Ok(()),
-        result => result,
-    }
-}
-
-/// Releases a lock with a minimum hold, without which another host would repeat the job. Waits for
-/// the nodes until the lock expires or a signal arrives.
-pub(super) fn release_with_hold(
+///
+/// Nodes that do not respond get a moment. For the sake of a minimum hold, they can be given more
+/// `patience`, which a signal ends.
+pub(crate) fn release(
     locker: &Locker,
     guard: LockGuard,
     wait: &Wait,
+    patience: Duration,
 ) -> Result<(), ReleaseError> {
-    let expiry = after(guard.validity());
-    let mut has_logged = false;
-    let mut explain = || {
-        if !mem::replace(&mut has_logged, true) && !time_until(expiry).is_zero() {
-            log(format_args!("waiting up to {:.1?} to set the minimum hold", time_until(expiry)));
-        }
-    };
+    let mut patience = Patience { wait, until: after(patience), is_logged: false };
+    // Only a timely reply reveals a lost lock, so the nodes should be connected. If they are not,
+    // the release reports their errors. The waits themselves must not let the lock expire.
     if locker.ready(RECONNECT_TIMEOUT.min(guard.validity() / 2)).is_err() {
-        explain();
-        // The release must still leave while the lock is valid.
-        let ready = locker.ready_async(time_until(expiry).saturating_sub(RECONNECT_TIMEOUT));
-        if wait.block_on(ready).is_err() {
-            return release(locker, guard);
-        }
+        patience.spend(|time| locker.ready_async(time.saturating_sub(RECONNECT_TIMEOUT)));
     }
     match guard.release() {
-        Err(ReleaseError::NoQuorum(attempt)) if is_resent(&attempt) => {
-            let mut pending = locker.flush(CLOSE_TIMEOUT);
-            if pending > 0 {
-                explain();
-                pending = wait.block_on(locker.flush_async(time_until(expiry))).unwrap_or(pending);
-            }
-            let is_repaired = pending == 0 && is_intact(locker, &attempt);
-            if is_repaired { Ok(()) } else { Err(ReleaseError::NoQuorum(attempt)) }
-        }
+        Err(ReleaseError::NoQuorum(attempt)) if is_repaired(locker, &attempt, patience) => Ok(()),
         result => result,
     }
 }
 
-/// Returns `true` if the locker resends the failed release `attempt`.
-fn is_resent(attempt: &Attempt) -> bool {
-    !attempt.votes().any(|(_, vote)| is_final_failure(vote))
+/// The time that a release may wait for the nodes beyond the usual moment.
+struct Patience<'a> {
+    wait: &'a Wait,
+    until: Instant,
+    is_logged: bool,
+}
+
+impl Patience<'_> {
+    /// Runs the future that `start` returns for the remaining time. Returns `None` if no time is
+    /// left, or a signal arrives.
+    fn spend<F: Future>(&mut self, start: impl FnOnce(Duration) -> F) -> Option<F::Output> {
+        let remaining = time_until(self.until);
+        if remaining.is_zero() {
+            return None;
+        }
+        if !mem::replace(&mut self.is_logged, true) {
+            log(format_args!("waiting up to {remaining:.1?} to set the minimum hold"));
+        }
+        let output = self.wait.block_on(start(remaining));
+        if output.is_err() {
+            self.until = Instant::now();
+        }
+        output.ok()
+    }
 }
 
 /// Waits for the locker to resend the failed release `attempt`. Returns `true` if a quorum has
 /// acknowledged it, and has kept the lock until then.
-fn is_repaired(locker: &Locker, attempt: &Attempt) -> bool {
-    if !is_resent(attempt) || !is_intact(locker, attempt) {
+fn is_repaired(locker: &Locker, attempt: &Attempt, mut patience: Patience<'_>) -> bool {
+    if attempt.votes().any(|(_, vote)| is_final_failure(vote)) {
         return false;
     }
     let has_timed_out =
         attempt.votes().any(|(_, vote)| matches!(vote, Vote::Unknown(NodeError::Timeout)));
-    if has_timed_out && locker.flush(RESEND_TIMEOUT) == 0 || locker.flush(CLOSE_TIMEOUT) == 0 {
-        // The new connections may have revealed a restart.
+    let is_acknowledged = has_timed_out && locker.flush(RESEND_TIMEOUT) == 0
+        || locker.flush(CLOSE_TIMEOUT) == 0
+        || patience.spend(|time| locker.flush_async(time)) == Some(0);
+    if is_acknowledged {
         return is_intact(locker, attempt);
     }
     // The nodes have had their time, so the exit must not wait for them again.

@@ -7,7 +7,7 @@
 use std::{
     future::Future,
     pin::Pin,
-    sync::mpsc::{RecvTimeoutError::Timeout, channel},
+    sync::mpsc::{Receiver, RecvTimeoutError::Timeout, channel},
     task::{Context, Poll},
     thread,
     time::{Duration, Instant},
@@ -25,8 +25,8 @@ use crate::{
     Extend, LockGuard, Locker, LostReason, Stats,
     cli::{
         escape::quoted,
-        exit::Exit,
-        job::{Deadline, Job, Recipients},
+        exit::{Exit, Failure},
+        job::{Deadline, Invocation, Job, Recipients},
         output::log,
         system::{
             processes::{Process, raw},
@@ -37,9 +37,46 @@ use crate::{
     service::WakerId,
 };
 
+/// Starts the job, and supervises it until it has exited.
+pub(super) fn supervise(
+    locker: &Locker,
+    guard: &LockGuard,
+    invocation: &Invocation,
+    policy: HoldPolicy,
+    wait: &Wait,
+) -> Result<Ending, Failure> {
+    thread::scope(|scope| {
+        let (sender, receiver) = channel();
+        // The thread starts first, because nothing may fail once the job runs.
+        thread::Builder::new()
+            .name("quorlock-deadline".into())
+            .spawn_scoped(scope, move || follow_lock(guard, policy, &receiver))
+            .map_err(|error| Failure::system(format_args!("cannot start a thread: {error}")))?;
+        let deadline = policy.watchdog_deadline(after(guard.validity()));
+        let job = Job::start(invocation, deadline, &wait.waker)?;
+        let _ = sender.send(job.deadline.clone());
+        Ok(guard.attend(|| Supervisor::new(locker, guard, job, policy, wait).run()))
+    })
+}
+
+/// Keeps the watchdog's deadline at the end of the guard's validity. The deadline arrives on `job`,
+/// which disconnects when the job has exited.
+fn follow_lock(guard: &LockGuard, policy: HoldPolicy, job: &Receiver<Deadline>) {
+    let Ok(deadline) = job.recv() else { return };
+    while let Some(time) = policy.watchdog_deadline(after(guard.validity())) {
+        deadline.postpone(time);
+        // An extension can succeed shortly before the deadline.
+        let pause = deadline.remaining().unwrap_or_default() / 4;
+        let pause = pause.min(policy.ttl / CHECKS_PER_TTL);
+        if pause.is_zero() || !matches!(job.recv_timeout(pause), Err(Timeout)) {
+            return;
+        }
+    }
+}
+
 /// The event loop of `quorlock run`, which watches the child command and its lock until the job
 /// exits.
-pub(crate) struct Supervisor<'a> {
+struct Supervisor<'a> {
     locker: &'a Locker,
     guard: &'a LockGuard,
     /// The registration that wakes the event loop when the lock ends.
@@ -127,7 +164,7 @@ enum Phase {
 }
 
 impl<'a> Supervisor<'a> {
-    pub(crate) fn new(
+    fn new(
         locker: &'a Locker,
         guard: &'a LockGuard,
         job: Job,
@@ -154,27 +191,7 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Runs the event loop until the job has exited, while another thread moves the watchdog's
-    /// deadline.
-    pub(super) fn supervise(self) -> Ending {
-        let Self { guard, policy, .. } = self;
-        let deadline = self.job.deadline.clone();
-        thread::scope(|scope| {
-            let (_running, stopped) = channel::<()>();
-            let deadline = &deadline;
-            let follow_lock = move || {
-                while stopped.recv_timeout(policy.ttl / CHECKS_PER_TTL) == Err(Timeout) {
-                    postpone(deadline, guard, policy);
-                }
-            };
-            // Without that thread, the event loop still moves the deadline.
-            let _ = thread::Builder::new()
-                .name("quorlock-deadline".into())
-                .spawn_scoped(scope, follow_lock);
-            self.run()
-        })
-    }
-
+    /// Runs the event loop until the job has exited.
     fn run(mut self) -> Ending {
         let end = loop {
             match self.job.try_wait() {
@@ -339,7 +356,6 @@ impl<'a> Supervisor<'a> {
     /// Acts on expired timers and on a lost lock, and returns the next phase.
     fn advance(&mut self) -> Phase {
         self.valid_until = self.valid_until.max(after(self.guard.validity()));
-        postpone(&self.job.deadline, self.guard, self.policy);
         let lost = self.lock_end();
         let is_forced = self.explain_refusal();
         match self.phase {
@@ -613,13 +629,6 @@ impl<'a> Supervisor<'a> {
                 "warning: the command runs as another user, so quorlock cannot signal or terminate it; run quorlock as that user",
             );
         }
-    }
-}
-
-/// Moves the watchdog's `deadline` to the end of the guard's current validity.
-fn postpone(deadline: &Deadline, guard: &LockGuard, policy: HoldPolicy) {
-    if let Some(time) = policy.watchdog_deadline(after(guard.validity())) {
-        deadline.postpone(time);
     }
 }
 

@@ -11,12 +11,10 @@ use std::{
 use rustix::process::Signal;
 
 use super::policy::time_until;
-use crate::cli::{
-    job,
-    system::{
-        signals::{self, Event},
-        terminal,
-    },
+use crate::cli::system::{
+    children,
+    signals::{self, Event},
+    terminal,
 };
 
 /// The state of one wait for a lock: its deadline, and the channel on which signals arrive.
@@ -100,7 +98,7 @@ fn handle_event(event: Event) -> Option<Signal> {
         Event::Signal(Signal::CONT) => None,
         Event::Signal(signal) | Event::Terminal(signal) => Some(signal),
         Event::Woken => {
-            job::reap(|_, _| {});
+            children::reap(|_, _| {});
             None
         }
     }

@@ -7,6 +7,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     task::Poll,
+    time::Duration,
 };
 
 use super::{AcquireOptions, print_handle};
@@ -83,7 +84,7 @@ fn hold_until_eof(locker: &Locker, guard: LockGuard, wait: &Wait) -> Result<Exit
         Ok(Ok(())) => Exit::Code(0),
         Err(signal) => Exit::Signal(signal.as_raw()),
     };
-    match release(locker, guard) {
+    match release(locker, guard, wait, Duration::ZERO) {
         Err(error @ ReleaseError::NotHeld(_)) => return Err(Failure::new(exit::LOST, error)),
         Err(error) => log(error),
         Ok(()) => {}

@@ -15,7 +15,10 @@ use rustix::{
     process::{Pid, getpid},
 };
 
-use super::processes::{Process, raw};
+use super::{
+    children,
+    processes::{Process, raw},
+};
 
 /// The reason why the processes could not be listed.
 #[derive(Clone, Copy, Debug)]
@@ -37,8 +40,9 @@ pub(crate) fn list(timeout: Duration) -> Result<Vec<Process>, Failure> {
     ps.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut ps = ps.spawn().map_err(|_| Failure::Unusable)?;
     let Some(text) = ps.stdout.take().and_then(|output| read_in_time(output, timeout)) else {
-        // The supervisor reaps it later, like every other child.
+        // A process that hangs in the kernel does not exit at once.
         let _ = ps.kill();
+        children::abandon(&ps);
         return Err(Failure::Slow);
     };
     let has_succeeded = ps.wait().is_ok_and(|status| status.success());
