@@ -226,13 +226,13 @@ impl<'a> Supervisor<'a> {
         let was_swept = may_be_killed && !self.is_terminating() && self.job.deadline.has_passed();
         if was_swept {
             log(DEADLINE_MISSED);
-            self.loss = Some(self.lock_end().map_or(Loss::NotExtended, Loss::from));
         }
         match (self.loss, self.lock_end()) {
             (None, Some(reason)) => {
                 log(format_args!("the lock was lost before the command exited: {reason}"));
                 self.loss = Some(reason.into());
             }
+            (None, None) if was_swept => self.loss = Some(Loss::NotExtended),
             _ => _ = self.explain_refusal(),
         }
         if was_swept || self.is_terminating() {

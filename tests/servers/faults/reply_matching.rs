@@ -49,6 +49,8 @@ fn r1_lost_reply_is_detected_and_never_causes_a_grant() {
         let builder = with_ttl().node(fake.url()).node_timeout(secs(1));
         let locker = builder.connect_timeout(secs(60)).connect_local().unwrap();
         test_support::await_marker(|key| locker.is_locked(key));
+        // A script that follows the acquire would expose the loss by its own reply.
+        locker.lock("warm-up").try_acquire().unwrap().release().unwrap();
         if !has_nudges {
             locker.set_nudges(false);
         }
