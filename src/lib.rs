@@ -136,6 +136,10 @@ mod status;
 mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;
+// `quorlock demo` starts real servers.
+#[cfg(all(feature = "cli", not(feature = "testing")))]
+#[expect(dead_code, unreachable_pub, reason = "the demo uses only a part of this API")]
+mod testing;
 mod text;
 mod types;
 

@@ -176,13 +176,8 @@ impl Scenario {
             ([b"SET" | b"PTTL" | b"EVAL" | b"EVALSHA", ..], 2) => "-TRYAGAIN x\r\n".into(),
             (_, 3) => "-ERR x\r\n".into(),
             ([b"TIME"], _) => "*2\r\n$1\r\n1\r\n$1\r\n0\r\n".into(),
-            _ => match Command::try_parse(&words) {
-                Some(known) => {
-                    let reply = Server::new(server).execute(self.now, &known);
-                    String::from_utf8(reply).expect("a text")
-                }
-                None => "+OK\r\n".into(),
-            },
+            _ if Command::try_parse(&words).is_none() => "+OK\r\n".into(),
+            _ => String::from_utf8(Server::new(server).execute(self.now, &words)).expect("a text"),
         };
         self.deliver(server, reply.as_bytes());
     }

@@ -26,4 +26,4 @@ pub mod status;
 pub mod url;
 pub mod wire;
 
-pub use quorlock::testing::model;
+pub use test_support::model;

@@ -199,7 +199,7 @@ impl Model {
                 let reply = if no_hello {
                     b"-ERR unknown command `HELLO`\r\n".to_vec()
                 } else {
-                    Server::new("0123").execute(self.now, &front.asked)
+                    Server::new("0123").execute(self.now, &front.words())
                 };
                 assert!(self.wire.receive(&reply, |_| {}));
                 self.session.feed(&reply).expect("a legal reply");

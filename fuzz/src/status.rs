@@ -17,11 +17,7 @@ use std::{
 use quorlock::{Builder, WaitMode, internal::time::Time};
 
 use super::{
-    model::{
-        bulk,
-        command::{Command, RawCommand},
-        server::Server,
-    },
+    model::{bulk, command::RawCommand, server::Server},
     notices,
 };
 
@@ -86,11 +82,7 @@ fn serve(mut stream: UnixStream, mut server: Server) {
                 [b"TIME"] => {
                     [&b"*2\r\n"[..], &bulk(&SERVER_TIME.as_secs().to_string()), &bulk("0")].concat()
                 }
-                // The model lacks `GETRANGE`, and every input is shorter than the range.
-                [b"GETRANGE", key, ..] => {
-                    server.execute(Time::default(), &Command::Read { key: key.into() })
-                }
-                _ => server.execute(Time::default(), &Command::parse(&args)),
+                _ => server.execute(Time::default(), &args),
             });
         }
         input = rest.to_vec();

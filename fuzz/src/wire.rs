@@ -5,6 +5,7 @@
 use std::{
     borrow::Cow,
     collections::{BTreeSet, VecDeque},
+    rc::Rc,
 };
 
 use quorlock::internal::{
@@ -54,9 +55,15 @@ pub struct Sent {
     /// The equivalent exclusive-lock command, if `asked` is a script of another lock kind that has
     /// one.
     exclusive: Option<Command>,
+    /// The words of the command, which a member of a batch lacks.
+    words: Rc<[Vec<u8>]>,
 }
 
 impl Sent {
+    pub fn words(&self) -> Vec<&[u8]> {
+        self.words.iter().map(Vec::as_slice).collect()
+    }
+
     /// Returns the command as it applies to an exclusive lock.
     pub fn as_exclusive(&self) -> &Command {
         self.exclusive.as_ref().unwrap_or(&self.asked)
@@ -75,7 +82,13 @@ impl Sent {
         let Command::Batch(members) = &self.asked else {
             return vec![Cow::Borrowed(self)];
         };
-        let sent = |asked| Self { asked, at: self.at, is_member: true, exclusive: None };
+        let sent = |asked| Self {
+            asked,
+            at: self.at,
+            is_member: true,
+            exclusive: None,
+            words: Rc::default(),
+        };
         members.iter().cloned().map(sent).map(Cow::Owned).collect()
     }
 }
@@ -154,7 +167,8 @@ impl Wire {
         while let Some(words) = RawCommand::next(&mut rest) {
             let asked = Command::parse(&words);
             let exclusive = lock_kinds::exclusive_equivalent(&asked);
-            complete.push(Sent { asked, at: self.since, is_member: false, exclusive });
+            let words = words.to_vecs().into();
+            complete.push(Sent { asked, at: self.since, is_member: false, exclusive, words });
             self.since = now;
         }
         self.partial = rest.to_vec();

@@ -2,38 +2,38 @@
 //! outcome of lock requests.
 
 use std::{
-    collections::HashSet,
-    fmt,
+    fmt, mem,
     ops::Deref,
     path::PathBuf,
     sync::{
         Arc, Mutex, Weak,
         atomic::{AtomicUsize, Ordering},
     },
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
-use super::lock;
-use super::model::{
-    command::{Command, RawCommand},
-    invalidation,
-    queue::{QueueCall, Waiter},
-    server::Server,
-    tracking::Tracking,
+use super::{
+    lock,
+    memory::{
+        Server,
+        resp::{RawCommand, invalidation},
+        tracking::{Track, Tracking},
+    },
+    outcome::{Outcome, Rigging},
 };
 use crate::{
     driver::{
         clock,
         in_process::{self, InputHandler, ReplyBuffer},
     },
-    redlock::wire::queue::QUEUE_SUFFIX,
-    types::{Time, Token},
+    redlock::wire::flush_marker,
+    types::Time,
 };
 
 /// A set of simulated nodes that run inside the test process.
 ///
-/// Lockers in the same process connect to the [`urls`](Self::urls) and use the same protocol as
-/// with real servers. Each command is executed immediately on the thread that sends it, so even an
+/// Lockers in the same process connect to the [`urls`](Self::urls) and use the same protocol and
+/// scripts as with real servers. Each command is executed immediately on the thread that sends it, so even an
 /// unoptimized build handles thousands of locks per second. The nodes are independent masters,
 /// unrelated to Redis Cluster.
 ///
@@ -41,8 +41,7 @@ use crate::{
 /// working but new ones fail.
 ///
 /// Operations that open their own connections, such as [`Builder::status`](crate::Builder::status),
-/// cannot reach these nodes. They store no label with an exclusive lock, so test the labels from
-/// [`confirmed_holders`](crate::Locker::confirmed_holders) on real servers.
+/// cannot reach these nodes.
 ///
 /// # Examples
 ///
@@ -71,52 +70,6 @@ pub struct Node {
     /// exists.
     path: PathBuf,
     state: Arc<Mutex<State>>,
-}
-
-/// The simulated result of lock operations on a [`Cluster`] or on one of its [`Node`]s.
-///
-/// [`Granted`](Self::Granted) and [`NoQuorum`](Self::NoQuorum) affect only exclusive locks on a
-/// single resource. With either outcome, shared, semaphore and multi-resource locks work normally,
-/// as they do with [`Exclusive`](Self::Exclusive).
-///
-/// # Examples
-///
-/// ```
-/// use std::time::Duration;
-/// use quorlock::{Locker, LostReason, testing::{Cluster, Outcome}};
-///
-/// let cluster = Cluster::new(1);
-/// let locker = Locker::connect(cluster.urls())?;
-/// cluster.set(Outcome::Granted);
-/// let both = [locker.lock("r").try_acquire()?, locker.lock("r").try_acquire()?];
-/// assert!(both.iter().all(|guard| guard.is_valid()));
-///
-/// cluster.set(Outcome::LostAfter(Duration::from_millis(10)));
-/// let request = locker.lock("other").ttl(Duration::from_millis(300));
-/// let guard = request.try_acquire()?;
-/// assert_eq!(guard.lost_signal().wait(), LostReason::Refused);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-#[non_exhaustive]
-pub enum Outcome {
-    /// Every free lock appears to be held by another client. Locks that are already held are not
-    /// affected.
-    Contended,
-    /// The first client to request a lock gets it, as on healthy servers. This is the default.
-    #[default]
-    Exclusive,
-    /// Every request and extension succeeds, even if another client holds the lock.
-    Granted,
-    /// Like [`Exclusive`](Self::Exclusive), but a lock's key disappears this long after it was
-    /// created, or when its initial TTL ends if that is earlier. Extensions succeed until then, but
-    /// do not postpone the expiry.
-    ///
-    /// The holder notices the loss at its next read or extension of the lock, which comes within a
-    /// third of the TTL.
-    LostAfter(Duration),
-    /// The nodes reject acquires and extensions with an out-of-memory error.
-    NoQuorum,
 }
 
 impl Cluster {
@@ -167,9 +120,8 @@ impl Node {
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let path = PathBuf::from(format!("/quorlock-testing/{number}"));
         let state = State {
-            server: Server::new(number),
-            outcome: Outcome::default(),
-            shared_keys: HashSet::new(),
+            server: Server::new(&number.to_string(), epoch()),
+            rigging: Rigging::default(),
             trackers: Vec::new(),
             subscribers: Vec::new(),
         };
@@ -218,6 +170,12 @@ impl fmt::Debug for Node {
     }
 }
 
+/// Returns the wall-clock time at which the crate's clock started, in whole seconds.
+fn epoch() -> Duration {
+    let date = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    Duration::from_secs(date.saturating_sub(clock::now().since(Time::default())).as_secs())
+}
+
 /// Opens a connection to a node. Returns the callback that receives the client's bytes, executes
 /// the complete commands in them, and appends the replies to `replies`.
 fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> InputHandler {
@@ -227,42 +185,34 @@ fn open_connection(state: Arc<Mutex<State>>, replies: Arc<ReplyBuffer>) -> Input
         let mut state = lock(&state);
         inbox.extend_from_slice(bytes);
         let mut rest = inbox.as_slice();
-        while let Some(args) = RawCommand::next(&mut rest) {
+        while let Some(words) = RawCommand::next(&mut rest) {
             let is_tracked = tracking.tracks_next_command();
-            match Command::try_parse(&args) {
-                None => replies.add(b"-ERR unknown command\r\n"),
-                Some(Command::Track(command)) => replies.add(tracking.apply(command)),
-                Some(Command::Subscribe { channel }) => {
-                    replies.add(&state.subscribe(&channel, &replies));
+            let reply = match *words {
+                _ if let Some(command) = Track::try_parse(&words) => tracking.apply(command).into(),
+                [b"SUBSCRIBE", channel] => {
+                    state.subscribe(&String::from_utf8_lossy(channel), &replies)
                 }
-                Some(Command::Read { key }) if is_tracked && state.shared_keys.contains(&key) => {
-                    replies.add(b"-ERR the key has several holders\r\n");
+                [b"GET" | b"GETRANGE", key, ..] if is_tracked && state.rigging.is_shared(key) => {
+                    b"-ERR the key has several holders\r\n".into()
                 }
-                Some(command) => {
-                    if is_tracked && let Some(key) = command.key() {
-                        state.track(key, &replies);
-                    }
-                    if let (Command::Watch { queue, .. }, true) = (&command, is_tracked) {
-                        state.track(queue, &replies);
-                    }
-                    replies.add(&state.execute(clock::now(), &command));
+                [b"MGET", ref keys @ ..] if is_tracked => state.read(&words, keys, &replies),
+                [b"GET" | b"GETRANGE" | b"PTTL", key, ..] if is_tracked => {
+                    state.read(&words, &[key], &replies)
                 }
-            }
+                _ => state.execute(&words),
+            };
+            replies.add(&reply);
         }
         let consumed = inbox.len() - rest.len();
         inbox.drain(..consumed);
     })
 }
 
-/// The state of one simulated node: an in-memory server, and the [`Outcome`] that the test has
-/// chosen for its lock operations.
+/// The state of one simulated node: an in-memory server, and its clients' interests.
 #[derive(Debug)]
 struct State {
     server: Server,
-    outcome: Outcome,
-    /// The keys that [`Outcome::Granted`] has given to a second holder. Their watches get no answer,
-    /// because the first holder would find the other's token.
-    shared_keys: HashSet<Vec<u8>>,
+    rigging: Rigging,
     /// The keys that clients watch through `CLIENT TRACKING`. Each is paired with the connection
     /// that gets one invalidation when the key changes.
     trackers: Vec<(Vec<u8>, Weak<ReplyBuffer>)>,
@@ -271,28 +221,33 @@ struct State {
 }
 
 impl State {
-    /// Sets the outcome of subsequent lock operations. Also deletes the keys that
-    /// `Outcome::Contended` created to make locks appear held.
     fn set(&mut self, outcome: Outcome) {
-        self.outcome = outcome;
-        self.shared_keys.clear();
-        let others = self.server.keys.iter().filter(|(_, (token, _))| *token == OTHER_TOKEN);
-        let others: Vec<_> = others.map(|(key, _)| key.clone()).collect();
-        others.iter().for_each(|key| self.delete(key));
+        self.rigging = Rigging::new(outcome);
+        for key in Rigging::imaginary_locks(&self.server) {
+            self.delete(&key);
+        }
     }
 
     fn delete(&mut self, key: &[u8]) {
-        self.server.keys.remove(key);
-        self.shared_keys.remove(key);
+        self.server.remove(key);
+        self.rigging.forget(key);
         self.notify(key);
     }
 
-    fn track(&mut self, key: &[u8], connection: &Arc<ReplyBuffer>) {
-        let connection = Arc::downgrade(connection);
-        if !self.trackers.iter().any(|(tracked, other)| tracked == key && other.ptr_eq(&connection))
-        {
-            self.trackers.push((key.into(), connection));
+    /// Executes a command that reads `keys`, and tracks them for `connection`.
+    fn read(&mut self, words: &[&[u8]], keys: &[&[u8]], connection: &Arc<ReplyBuffer>) -> Vec<u8> {
+        let reply = self.execute(words);
+        for key in keys {
+            let tracker = (key.to_vec(), Arc::downgrade(connection));
+            if !self
+                .trackers
+                .iter()
+                .any(|(key, other)| *key == tracker.0 && other.ptr_eq(&tracker.1))
+            {
+                self.trackers.push(tracker);
+            }
         }
+        reply
     }
 
     /// Subscribes `connection` to `channel`, and returns the confirmation.
@@ -302,130 +257,44 @@ impl State {
         self.server.pubsub.subscribe(number, channel)
     }
 
-    /// Ends the subscriptions of closed connections, so that `PUBLISH` does not count them.
-    fn drop_closed_subscribers(&mut self) {
-        self.subscribers.retain(|(number, connection)| {
-            let is_open = connection.strong_count() > 0;
-            if !is_open {
-                self.server.pubsub.disconnect(*number);
-            }
-            is_open
-        });
-    }
-
-    /// Sends the messages that the last command has published.
-    fn deliver_messages(&mut self) {
+    /// Executes a command, sends the pushes that it causes, and returns the reply.
+    fn execute(&mut self, words: &[&[u8]]) -> Vec<u8> {
+        let now = clock::now();
+        self.drop_closed_subscribers();
+        // A new client would take the absence of the marker for a flush.
+        if let [_, key, ..] = *words
+            && key.ends_with(flush_marker::NAME)
+        {
+            let marker = || (b"0".into(), now.after(flush_marker::LIFETIME));
+            self.server.keys.entry(key.into()).or_insert_with(marker);
+        }
+        let reply = self.rigging.execute(&mut self.server, now, words);
+        for key in mem::take(&mut self.server.written) {
+            self.notify(&key);
+        }
         for (receiver, push) in self.server.pubsub.take_pushes() {
             let subscriber = self.subscribers.iter().find(|(number, _)| *number == receiver);
             if let Some(connection) = subscriber.and_then(|(_, connection)| connection.upgrade()) {
                 connection.add_push(&push);
             }
         }
-    }
-
-    /// Executes a command and returns the reply.
-    fn execute(&mut self, now: Time, command: &Command) -> Vec<u8> {
-        if let Command::Batch(members) = command {
-            return super::model::batch::reply(members.iter().map(|it| self.execute(now, it)));
-        }
-        let Some(key) = command.key() else {
-            return self.server.execute(now, command);
-        };
-        if self.outcome == Outcome::NoQuorum && needs_memory(command) {
-            return NO_MEMORY.into();
-        }
-        let before = self.server.live(now, key).cloned();
-        let queue = [key, QUEUE_SUFFIX].concat();
-        let waiters = self.server.read(now, &queue);
-        let was_vacant = self.server.is_vacant(now, key);
-        self.drop_closed_subscribers();
-        self.apply_outcome(now, key, command);
-        if !was_vacant && self.server.is_vacant(now, key) {
-            self.shared_keys.insert(key.into());
-        }
-        let reply = self.server.execute(now, command);
-        if let Outcome::LostAfter(time) = self.outcome {
-            let end = match &before {
-                Some((_, end)) if !was_vacant => *end,
-                _ => now.after(time),
-            };
-            self.cap_expiry(key, end);
-        }
-        if self.server.live(now, key) != before.as_ref() {
-            self.notify(key);
-        }
-        if self.server.read(now, &queue) != waiters {
-            self.notify(&queue);
-        }
-        self.deliver_messages();
         reply
     }
 
-    /// Modifies `key` before `command` runs, so that the command has the configured outcome.
-    fn apply_outcome(&mut self, now: Time, key: &[u8], command: &Command) {
-        let keys = &mut self.server.keys;
-        match (self.outcome, command) {
-            (Outcome::Granted, Command::Set { .. } | Command::SetFenced { .. }) => {
-                keys.remove(key);
-            }
-            (Outcome::Granted, Command::Queue(call))
-                if exclusive_waiter(call).is_some_and(|waiter| waiter.offer.is_some()) =>
-            {
-                keys.remove(key);
-                self.server.queues.remove(&call.queue);
-            }
-            (Outcome::Granted, Command::Extend { claim, .. }) => {
-                keys.insert(key.into(), (claim.token.clone(), now));
-            }
-            (Outcome::Granted, _) => {
-                let token = command.claim().map(|claim| claim.token.clone());
-                keys.extend(token.map(|token| (key.to_vec(), (token, now.after(LONG_TTL)))));
-            }
-            (Outcome::Contended, _) if self.server.is_vacant(now, key) => {
-                self.server.keys.insert(key.into(), (OTHER_TOKEN.into(), now.after(LONG_TTL)));
-            }
-            _ => {}
-        }
-    }
-
-    /// Makes `key` expire no later than `end`.
-    fn cap_expiry(&mut self, key: &[u8], end: Time) {
-        if let Some((_, until)) = self.server.keys.get_mut(key) {
-            *until = end.min(*until);
+    /// Ends the subscriptions of closed connections, so that `PUBLISH` does not count them.
+    fn drop_closed_subscribers(&mut self) {
+        let is_closed = |(_, connection): &mut (usize, Weak<_>)| connection.strong_count() == 0;
+        for (number, _) in self.subscribers.extract_if(.., is_closed) {
+            self.server.pubsub.disconnect(number);
         }
     }
 
     /// Sends an invalidation to each connection that tracks `key`, and stops tracking the key.
     fn notify(&mut self, key: &[u8]) {
-        self.trackers.retain(|(tracked, connection)| {
-            if tracked != key {
-                return true;
+        for (_, connection) in self.trackers.extract_if(.., |(tracked, _)| tracked == key) {
+            if let Some(connection) = connection.upgrade() {
+                connection.add_push(&invalidation(key));
             }
-            if let Some(listener) = connection.upgrade() {
-                listener.add_push(&invalidation(key));
-            }
-            false
-        });
+        }
     }
 }
-
-/// Returns `true` for the commands that fail under `Outcome::NoQuorum`.
-fn needs_memory(command: &Command) -> bool {
-    matches!(command, Command::Queue(call) if exclusive_waiter(call).is_some())
-        || command.claim().is_some() && !matches!(command, Command::Release { .. })
-}
-
-/// Returns the waiter that makes `call`, unless it wants a read lock or a permit.
-fn exclusive_waiter(call: &QueueCall) -> Option<&Waiter> {
-    call.waiter().filter(|waiter| waiter.mode.kind == 'x')
-}
-
-const NO_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
-
-/// The lock token of the imaginary client that holds every free lock under `Outcome::Contended`. It
-/// is well-formed, but no locker generates it in practice.
-const OTHER_TOKEN: [u8; Token::LEN] = [b'0'; Token::LEN];
-
-/// The TTL of the keys that a node creates to simulate `Outcome::Granted` or `Outcome::Contended`.
-/// It is meant to outlast the test.
-const LONG_TTL: Duration = Duration::from_hours(1);

@@ -56,8 +56,12 @@
 
 #[cfg(unix)]
 mod answer;
+#[cfg(feature = "testing")]
 mod cluster;
+#[cfg(feature = "testing")]
 mod network;
+#[cfg(feature = "testing")]
+mod outcome;
 #[cfg(unix)]
 mod process;
 #[cfg(unix)]
@@ -66,15 +70,15 @@ mod server;
 mod servers;
 
 // These modules are public only for this crate's own tests, benchmarks and fuzz targets.
-#[cfg(feature = "internals")]
+#[cfg(all(feature = "testing", feature = "internals"))]
 #[doc(hidden)]
-pub mod model;
-#[cfg(not(feature = "internals"))]
-mod model;
-#[cfg(feature = "internals")]
+pub mod memory;
+#[cfg(all(feature = "testing", not(feature = "internals")))]
+mod memory;
+#[cfg(all(feature = "testing", feature = "internals"))]
 #[doc(hidden)]
 pub mod proxy;
-#[cfg(not(feature = "internals"))]
+#[cfg(all(feature = "testing", not(feature = "internals")))]
 mod proxy;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
@@ -88,9 +92,11 @@ pub use self::{
     server::{Data, Server, ServerBuilder},
     servers::Servers,
 };
+#[cfg(feature = "testing")]
 pub use self::{
-    cluster::{Cluster, Node, Outcome},
+    cluster::{Cluster, Node},
     network::Network,
+    outcome::Outcome,
     proxy::{Fault, Proxy},
 };
 

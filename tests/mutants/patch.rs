@@ -95,7 +95,8 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     entries.map(|entry| dir.join(entry.unwrap().file_name())).collect()
 }
 
-const SOURCES: [&str; 4] = ["lua", "src", "tests/offline/sim", "tests/support/watchdog.rs"];
+const SOURCES: [&str; 5] =
+    ["lua", "src", "tests/offline/sim", "tests/support/model", "tests/support/watchdog.rs"];
 
 /// The patch files that need other schedules, each with the variable that selects those.
 const FAMILIES: [(&str, &str); 4] = [

@@ -145,6 +145,8 @@ fn wait(mut simulation: Child) -> Result<String, String> {
 /// The root of a test program that contains only the simulation, and so builds quickly.
 const SIMULATION_PROGRAM: &str = r#"
 extern crate self as test_support;
+#[path = "support/model/mod.rs"]
+mod model;
 #[path = "offline/sim/mod.rs"]
 mod sim;
 #[path = "support/watchdog.rs"]

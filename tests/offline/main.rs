@@ -2,6 +2,10 @@
 #![allow(clippy::as_conversions, clippy::unwrap_used)] // test code, outside of test functions
 #![allow(missing_debug_implementations, unreachable_pub)] // not a library
 
+/// Lua makes many small allocations, which are slow in the system's allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 mod architecture;
 mod corpus;
 mod engine;
@@ -10,6 +14,7 @@ mod fencing_model;
 mod group_model;
 mod holders_model;
 mod queue_model;
+mod scripts;
 mod search;
 mod sim;
 mod tie_model;

@@ -33,6 +33,7 @@ pub mod kinds;
 #[cfg(unix)]
 mod label;
 pub mod markdown;
+pub mod model;
 #[cfg(unix)]
 pub mod occupancy;
 #[cfg(unix)]
@@ -59,7 +60,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub use quorlock::testing::{model, proxy, random};
+pub use quorlock::testing::{proxy, random};
 
 #[cfg(unix)]
 pub use self::{label::*, servers::*};

@@ -72,7 +72,10 @@ impl World {
         if choice & 1 == 0 {
             let replies = members.iter().map(|member| match bytes.chance() {
                 true => b"-WRONGTYPE the key holds another type\r\n".into(),
-                false => self.execute(c, node, member),
+                false => {
+                    let words = batch::single_call(member);
+                    self.execute(c, node, &Vec::from_iter(words.iter().map(Vec::as_slice)))
+                }
             });
             let reply = batch::reply(replies);
             return self.feed(c, node, &reply);

@@ -304,21 +304,33 @@ impl World {
             18 => self.forge(c, bytes),
             19 => {
                 let node = self.node(bytes);
-                self.servers[node].keys.clear();
+                self.servers[node].delete_locks();
                 self.keys_lost = true;
             }
             _ => {
                 let node = self.node(bytes);
-                let highest = self.servers.iter().map(Server::highest).max().unwrap_or(0);
-                self.servers[node].wipe(highest);
-                self.keys_lost = true;
+                self.wipe(node);
             }
         }
     }
 
+    /// Deletes the data of `node`, and advances its clock past all fencing tokens.
+    fn wipe(&mut self, node: usize) {
+        let highest = |server: &Server| {
+            let counts = server.hashes.keys().map(|key| server.count(key).cast_unsigned() / 1000);
+            counts.fold(server.date(self.now), u64::max)
+        };
+        let date = self.servers.iter().map(highest).max().unwrap_or(0) + 1;
+        let server = &mut self.servers[node];
+        let lag = date - server.date(self.now);
+        server.epoch += ms(lag);
+        server.wipe();
+        self.keys_lost = true;
+    }
+
     /// Sets the run ID of `node`. A new ID simulates a restart that keeps the keys.
     fn set_run_id(&mut self, node: usize, run_id: usize) {
-        self.servers[node].run_id = run_id.to_string();
+        self.servers[node].set_run_id(run_id);
     }
 
     fn node(&self, bytes: &mut Bytes<'_>) -> usize {

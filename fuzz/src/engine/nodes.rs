@@ -26,7 +26,7 @@ impl World {
         let Some(sent) = wire.front().cloned() else {
             return;
         };
-        let reply = self.execute(c, node, &sent.asked);
+        let reply = self.execute(c, node, &sent.words());
         self.feed(c, node, &reply);
     }
 
@@ -92,7 +92,7 @@ impl World {
     pub(super) fn write_holder_list(&mut self, bytes: &mut Bytes<'_>) {
         let (node, key, count) = (self.node(bytes), self.key(bytes), bytes.below(5));
         let mut list = bytes.pick(LIST_HEADERS).to_vec();
-        let now_ms = self.now.as_nanos() / 1_000_000;
+        let now_ms = self.servers[node].date(self.now);
         for _ in 0..count {
             let (kind, left, token) = (bytes.pick(ENTRY_KINDS), bytes.byte(), bytes.byte());
             let ends = match left {

@@ -3,7 +3,7 @@
 use super::{
     super::{
         bytes::Bytes,
-        model::{bulk, command::Command, pubsub},
+        model::{bulk, pubsub},
         notices::{draw, draw_number},
     },
     World,
@@ -12,18 +12,18 @@ use super::{
 impl World {
     /// Executes a command of client `c` on `node`, and returns the reply. Messages that the command
     /// publishes are delivered before the next reply on their connection.
-    pub(super) fn execute(&mut self, c: usize, node: usize, command: &Command) -> Vec<u8> {
+    pub(super) fn execute(&mut self, c: usize, node: usize, words: &[&[u8]]) -> Vec<u8> {
         let server = &mut self.servers[node];
         for (other, client) in self.clients.iter().enumerate() {
             if !client.nodes[node].is_subscribed {
                 server.pubsub.disconnect(other);
             }
         }
-        if let Command::Subscribe { channel } = command {
+        if let [b"SUBSCRIBE", channel] = words {
             self.clients[c].nodes[node].is_subscribed = true;
-            return server.pubsub.subscribe(c, channel);
+            return server.pubsub.subscribe(c, &String::from_utf8_lossy(channel));
         }
-        let reply = server.execute(self.now, command);
+        let reply = server.execute(self.now, words);
         for (receiver, push) in server.pubsub.take_pushes() {
             self.clients[receiver].nodes[node].late.extend(push);
         }

@@ -20,9 +20,8 @@
 //! 5. Add the constructor to both lockers, and its limits to `lock_request/mod.rs`. If it stores a
 //!    new format, teach `wire/queries/key_list.rs` to read it, and document it in
 //!    `docs/formats.md`.
-//! 6. Model the scripts in `testing/model/`, which is compared with a real server. Then add the
-//!    kind to `tests/offline/holders_model` and `tests/offline/sim`, with a mutant for each new
-//!    rule.
+//! 6. Teach `tests/support/model/command.rs` its calls. Then add the kind to
+//!    `tests/offline/holders_model` and `tests/offline/sim`, with a mutant for each new rule.
 //!
 //! A kind with its own admission rule or local shortcut also needs changes to the engine and the
 //! lease.

@@ -211,7 +211,7 @@ fn node_that_connects_after_the_grant_still_receives_the_lock() {
     world.settle();
     assert_eq!(world.holders("r"), vec![Some(grant.token.to_string()); 3]);
     // The late node also counts for extensions.
-    world.nodes[0].keys.clear();
+    world.nodes[0].delete_locks();
     world.extended_by_all(grant.lease).unwrap();
     world.release(grant.lease);
     world.settle();

@@ -154,7 +154,7 @@ fn adopted_lock_supports_keep_alive_and_loss_detection() {
     let grant = world.granted();
     world.live(TTL * 3);
     assert_eq!(world.lost(grant.lease), None);
-    world.nodes.iter_mut().for_each(|node| node.keys.clear());
+    world.nodes.iter_mut().for_each(|node| node.delete_locks());
     world.live(TTL);
     assert_eq!(world.lost(grant.lease), Some(LostReason::Refused));
 }
@@ -333,11 +333,11 @@ fn repeated_adoption_shares_the_time_for_its_commit() {
     world.pass(NODE_TIMEOUT - ms(2));
     for node in 0..3 {
         world.nodes[node].inbox.clear();
-        world.nodes[node].stamps.clear();
+        world.nodes[node].keys.get_mut(KEY).unwrap().0 = token.as_bytes().into();
         world.cut(node);
     }
     world.pass(ms(0));
-    while world.nodes[0].stamps.is_empty() {
+    while !world.nodes[0].has_stamp() {
         assert!(!world.nodes[0].inbox.is_empty(), "the adoption should be sent again");
         (0..3).for_each(|node| world.answer(node));
     }

@@ -1,14 +1,17 @@
 //! The rounds that a fenced acquire needs for new and for diverged counters.
 
+use std::time::Duration;
+
 use quorlock::Fencing;
-use test_support::world::World;
+use test_support::{model::server::EPOCH, world::World};
 
 use super::fencing::{commands, counting, counts, fenced};
 
 fn set_clocks(world: &mut World, clocks: [i64; 3]) {
     for (node, clock) in world.nodes.iter_mut().zip(clocks) {
-        node.wipe(clock);
-        let reply = format!("*2\r\n$1\r\n0\r\n$6\r\n{clock}\r\n");
+        node.wipe();
+        node.epoch = Duration::from_micros(clock as u64);
+        let reply = format!("*2\r\n$10\r\n{}\r\n$6\r\n{clock}\r\n", EPOCH.as_secs());
         node.instead = Some(Box::new(move |it| (it[0] == b"TIME").then(|| reply.clone().into())));
     }
     world.take_logs();
@@ -27,7 +30,8 @@ fn new_counters_agree_and_follow_a_step_of_the_clocks() {
         world.settle();
         world.granted();
         assert_eq!(commands(&mut world) == [1; 3], is_one_round, "step {step}");
-        assert_eq!(counts(&world), [step + if is_one_round { 525_001 } else { 515_001 }; 3]);
+        let count = EPOCH.as_micros() as i64 + step + if is_one_round { 525_001 } else { 515_001 };
+        assert_eq!(counts(&world), [count; 3]);
     }
 }
 

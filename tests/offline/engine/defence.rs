@@ -262,7 +262,7 @@ fn written_back_key_does_not_count_towards_a_release() {
         world.live(secs(1));
         ["r", "s"].iter().for_each(|name| world.delete(0, name));
         world.live(ms(20));
-        world.nodes[1].keys.clear();
+        world.nodes[1].delete_locks();
         assert!(!holder.release());
     };
     for_each_kind(&[3], |nodes, spec| check(Holder::new(nodes, spec)));
@@ -277,7 +277,7 @@ fn deletion_before_the_watch_is_found_when_it_starts() {
         let mut world = world(nodes);
         let grant = world.acquired_by(spec);
         let before = stored(&world, grant.token);
-        world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        world.nodes.iter_mut().for_each(|node| node.delete_locks());
         world.live(WATCH_DELAY);
         assert_eq!(world.lost(grant.lease), Some(LostReason::Refused));
         assert_eq!(stored(&world, grant.token), before);
@@ -296,7 +296,7 @@ fn lock_is_checked_after_a_reconnect() {
             world.live(secs(1));
             world.cut(0);
             if !is_kept {
-                world.nodes[0].keys.clear();
+                world.nodes[0].delete_locks();
             }
             world.live(ms(500));
             assert_eq!(world.lost(grant.lease).is_none(), is_kept, "tracking: {tracking}");

@@ -122,8 +122,8 @@ fn late_denial_excludes_the_node_from_the_current_extension() {
 fn a_lock_that_a_quorum_denies_is_lost_at_once() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
-    world.nodes[0].keys.clear();
-    world.nodes[1].keys.clear();
+    world.nodes[0].delete_locks();
+    world.nodes[1].delete_locks();
     let Err(ExtendError::Lost(attempt)) = world.extended_by(grant.lease, &[0, 1]) else { panic!() };
     assert_eq!(attempt.refused(), 2);
     assert!(world.engine.valid_until(grant.lease) <= world.now);
@@ -134,8 +134,8 @@ fn a_lock_that_a_quorum_denies_is_lost_at_once() {
 fn denial_by_half_of_the_nodes_fails_the_extension_but_keeps_the_lock() {
     let mut world = World::new(4);
     let grant = world.acquired("r");
-    world.nodes[0].keys.clear();
-    world.nodes[1].keys.clear();
+    world.nodes[0].delete_locks();
+    world.nodes[1].delete_locks();
     assert!(matches!(world.extended_by_all(grant.lease), Err(ExtendError::NoQuorum { .. })));
     assert_eq!(world.engine.valid_until(grant.lease), grant.valid_until);
 }
@@ -144,7 +144,7 @@ fn denial_by_half_of_the_nodes_fails_the_extension_but_keeps_the_lock() {
 fn an_extension_never_creates_the_key_again() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
-    world.nodes[0].keys.clear();
+    world.nodes[0].delete_locks();
     world.extended_by_all(grant.lease).unwrap();
     assert_eq!(world.holders("r")[0], None);
 }
@@ -153,7 +153,7 @@ fn an_extension_never_creates_the_key_again() {
 fn late_denials_from_a_quorum_end_the_lock() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
-    world.nodes.iter_mut().for_each(|node| node.keys.clear());
+    world.nodes.iter_mut().for_each(|node| node.delete_locks());
     assert!(matches!(world.extended_by(grant.lease, &[]), Err(ExtendError::NoQuorum { .. })));
     world.settle();
     assert!(world.engine.valid_until(grant.lease) <= world.now);
@@ -167,7 +167,7 @@ fn failed_extension_waits_for_a_reply_that_can_prove_the_loss() {
         let grant = world.acquired("r");
         world.nodes[2].up = false;
         world.cut(2);
-        world.nodes[..=usize::from(is_lost)].iter_mut().for_each(|node| node.keys.clear());
+        world.nodes[..=usize::from(is_lost)].iter_mut().for_each(|node| node.delete_locks());
         world.extend(grant.lease, TTL).unwrap();
         world.pass(ms(1));
         [0, 1].into_iter().for_each(|node| world.answer(node));

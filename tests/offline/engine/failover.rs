@@ -172,7 +172,7 @@ fn marker_error_is_classified_as_transient_or_permanent() {
 fn min_hold_lengthens_a_failover_quarantine_only_for_its_resource() {
     let (mut world, marker) = world(1);
     hold(&mut world, spec("r"), secs(3600));
-    world.nodes[0].keys.clear();
+    world.nodes[0].delete_locks();
     fail_over(&mut world, &marker);
     world.live(AWAY);
     assert_eq!(["r", "other"].map(|name| is_quarantined(&mut world, spec(name))), [true, false]);

@@ -31,7 +31,7 @@ pub(super) fn set_to(counts: &[i64], mut world: World) -> World {
 }
 
 pub(super) fn counts(world: &World) -> Vec<i64> {
-    world.nodes.iter().map(|node| node.counters[COUNTER].number()).collect()
+    world.nodes.iter().map(|node| node.count(COUNTER)).collect()
 }
 
 /// Acquires a fenced lock through nodes 0 and 1. Node 2 has not executed its command yet.
@@ -196,7 +196,7 @@ fn attempt_fails_and_is_released_if_keys_vanish_before_confirmation() {
     world.answer(0);
     world.answer(1);
     for node in [0, 1] {
-        world.nodes[node].keys.clear();
+        world.nodes[node].delete_locks();
     }
     world.settle();
     match world.events.remove(0) {

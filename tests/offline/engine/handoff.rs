@@ -257,9 +257,9 @@ fn watch_leaves_no_queue_on_a_node_that_has_lost_the_lock() {
         world.engine.watch(world.now, lease);
         world.carry();
         world.settle();
-        let queues = |world: &World| world.nodes.iter().map(|it| it.queues.len()).sum::<usize>();
+        let queues = |world: &World| world.nodes.iter().map(|it| it.queues().len()).sum::<usize>();
         assert_eq!(3_usize, queues(&world));
-        world.nodes[2].keys.clear();
+        world.nodes[2].delete_locks();
         end(&mut world, lease);
         world.settle();
         assert_eq!(0_usize, queues(&world), "{index}");

@@ -234,7 +234,7 @@ fn run_id_is_passed_to_scripts_only_on_a_dedicated_connection() {
         world.acquire(Spec { fencing: Fencing::OneRoundTrip, ..spec("r") });
         world.settle();
         let node = &mut world.nodes[0];
-        let run = if is_told { node.run_id.clone() } else { String::new() };
+        let run = if is_told { node.run_id().to_owned() } else { String::new() };
         assert_eq!(node.take_log().last().unwrap().last().unwrap(), run.as_bytes(), "{reply:?}");
     }
 }
@@ -319,7 +319,8 @@ fn no_command_is_sent_before_the_handshake_completes() {
 #[test]
 fn one_server_under_two_addresses_has_one_vote() {
     let mut world = World::unconnected(3);
-    world.nodes[2].run_id = world.nodes[0].run_id.clone();
+    let run_id = world.nodes[0].run_id().to_owned();
+    world.nodes[2].set_run_id(run_id);
     world.pass(Duration::ZERO);
     world.settle();
     assert_eq!(world.ready(), 2);

@@ -97,8 +97,8 @@ fn keep_alive_stops_at_its_limit() {
 fn keep_alive_reports_loss_when_a_quorum_denies_the_lock() {
     let mut world = World::new(3);
     let grant = world.acquired_by(kept("r", None));
-    world.nodes[0].keys.clear();
-    world.nodes[2].keys.clear();
+    world.nodes[0].delete_locks();
+    world.nodes[2].delete_locks();
     world.live(TTL / 4);
     assert_eq!(world.lost(grant.lease), Some(LostReason::Refused));
     assert!(world.engine.valid_until(grant.lease) <= world.now);
@@ -108,8 +108,8 @@ fn keep_alive_reports_loss_when_a_quorum_denies_the_lock() {
 fn late_denial_ends_the_lock_during_a_later_extension() {
     let mut world = World::new(3);
     let grant = world.acquired_by(watched("r"));
-    world.nodes[0].keys.clear();
-    world.nodes[1].keys.clear();
+    world.nodes[0].delete_locks();
+    world.nodes[1].delete_locks();
     world.extend(grant.lease, TTL).unwrap();
     world.answer(1);
     world.serve(0);
@@ -160,7 +160,7 @@ fn queued_extensions_fail_when_the_lock_is_lost() {
     let grant = world.acquired_by(watched("r"));
     world.extend(grant.lease, TTL).unwrap();
     world.extend(grant.lease, TTL).unwrap();
-    world.nodes.iter_mut().for_each(|node| node.keys.clear());
+    world.nodes.iter_mut().for_each(|node| node.delete_locks());
     world.settle();
     let results: Vec<_> = std::mem::take(&mut world.events);
     assert!(

@@ -54,7 +54,7 @@ fn shorten_with_losses(world: &mut World, grant: &Grant) -> [Delayed; 2] {
     (0..3).for_each(|node| world.nodes[node].inbox.clear());
     (0..3).for_each(|node| world.cut(node));
     world.pass(Duration::ZERO);
-    while world.nodes.iter().any(|it| it.stamps.is_empty()) {
+    while world.nodes.iter().any(|it| !it.has_stamp()) {
         assert!(!world.nodes[0].inbox.is_empty(), "the extension should be sent again");
         (0..3).for_each(|node| world.answer(node));
     }
@@ -157,7 +157,7 @@ fn extension_and_adoption_still_shorten_a_lock() {
         world.engine.detach(world.now, grant.lease);
         adopt(world, spec, grant.token, SHORT);
         assert_expiries(world, [SHORT; 3]);
-        assert!(world.nodes.iter().all(|it| it.stamps.is_empty()));
+        assert!(world.nodes.iter().all(|it| !it.has_stamp()));
     });
 }
 
@@ -206,7 +206,7 @@ fn detached_lock_is_not_committed() {
             world.carry();
             world.settle();
             assert_expiries(world, [SHORT, SHORT, TTL]);
-            assert!(world.nodes[2].stamps.is_empty());
+            assert!(!world.nodes[2].has_stamp());
             assert_eq!(world.engine.releasing(), 0);
         });
     }

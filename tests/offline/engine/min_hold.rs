@@ -150,8 +150,8 @@ pub(super) fn hold(world: &mut World, spec: Spec<'_>, min_hold: Duration) {
 
 /// Restarts node 0 without its data, and waits until the quarantine for `TTL` has ended.
 pub(super) fn restart(world: &mut World) {
-    world.nodes[0].run_id = "another".into();
-    world.nodes[0].keys.clear();
+    world.nodes[0].set_run_id("another");
+    world.nodes[0].delete_locks();
     world.cut(0);
     world.live(2 * TTL);
 }
@@ -233,7 +233,7 @@ fn restart_during_a_long_hold_neither_repeats_the_job_nor_blocks_its_next_run() 
         assert!(!is_quarantined(&mut world, spec("r")));
         // The node cannot have lost the next run's hold, so a forced release frees the lock.
         hold(&mut world, spec("r"), 27 * DAY);
-        world.nodes[0].keys.clear();
+        world.nodes[0].delete_locks();
         assert!(!is_quarantined(&mut world, spec("r")));
     }
 }

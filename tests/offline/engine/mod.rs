@@ -47,5 +47,4 @@ mod ties;
 mod timeouts;
 mod upkeep;
 mod waiting;
-#[allow(dead_code, unreachable_pub)]
-use quorlock::testing::{model, random};
+use test_support::{model, random};

@@ -111,7 +111,7 @@ fn permits_of_different_numbers_survive_the_loss_of_each_node() {
             let (mut world, mut grants) = with_permits(limits);
             grants.rotate_left(first);
             for node in 0..3 {
-                world.nodes[node].keys.clear();
+                world.nodes[node].delete_locks();
                 for grant in grants.iter().cycle().take(4 * grants.len()) {
                     world.extended_by_all(grant.lease).unwrap();
                 }

@@ -102,7 +102,7 @@ fn waiter_retries_until_the_lock_has_expired() {
 fn restarted_node_gets_no_request_until_its_locks_have_expired() {
     let mut world = five_nodes();
     world.acquired("earlier");
-    world.nodes[4].run_id = "restarted".into();
+    world.nodes[4].set_run_id("restarted");
     world.cut(4);
     world.live(secs(1));
     world.acquire(spec("r"));

@@ -14,8 +14,8 @@ use test_support::world::{
 fn release_of_a_missing_lock_reports_not_held() {
     let mut world = World::new(3);
     let grant = world.acquired("r");
-    world.nodes[0].keys.clear();
-    world.nodes[1].keys.clear();
+    world.nodes[0].delete_locks();
+    world.nodes[1].delete_locks();
     world.release(grant.lease);
     world.settle();
     let Event::Released { result: Err(ReleaseError::NotHeld(attempt)), .. } = &world.events[0]
@@ -31,7 +31,7 @@ fn release_of_a_missing_lock_reports_not_held() {
 fn release_reports_not_held_despite_a_disconnected_node() {
     let mut world = World::new(5);
     let grant = world.acquired("r");
-    world.nodes.iter_mut().for_each(|node| node.keys.clear());
+    world.nodes.iter_mut().for_each(|node| node.delete_locks());
     world.nodes[0].up = false;
     world.cut(0);
     world.pass(ms(1));

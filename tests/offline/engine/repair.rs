@@ -16,8 +16,8 @@ fn mending(counts: &[i64]) -> World {
 /// Acquires a lock on three nodes, wipes node 2, and extends once so that the engine notices.
 fn lost_on_one(world: &mut World, fencing: Fencing) -> Grant {
     let grant = world.acquired_by(fenced(fencing));
-    world.nodes[2].keys.clear();
-    world.nodes[2].counters.clear();
+    world.nodes[2].delete_locks();
+    world.nodes[2].hashes.clear();
     world.extended_by_all(grant.lease).unwrap();
     assert_eq!(world.holders("r")[2], None, "it denied it, and was not asked to take it yet");
     grant
@@ -71,7 +71,7 @@ fn repair_lost_with_its_connection_is_sent_again() {
         world.cut(2);
         world.nodes[2].inbox.clear();
         if restarted {
-            world.nodes[2].run_id = "another".into();
+            world.nodes[2].set_run_id("another");
         }
         world.live(ms(500));
         assert_eq!(world.ready(), 3);
@@ -103,7 +103,7 @@ fn only_one_repair_per_node_is_in_flight() {
     }
     world.settle();
     assert_eq!(commands(&mut world), [2, 2, 1]);
-    world.nodes[2].keys.clear();
+    world.nodes[2].delete_locks();
     for _ in 0..2 {
         world.extended_by_all(grant.lease).unwrap();
     }
@@ -115,7 +115,7 @@ fn late_node_must_join_again_after_a_repair() {
     let mut world = mending(&[0, 0, 0]);
     let grant = confirmed_by_two(&mut world);
     world.settle();
-    world.nodes[2].keys.clear();
+    world.nodes[2].delete_locks();
     extend_by_two_of_three(&mut world, &grant).unwrap_err();
 
     // The node is repaired while this extension is in flight.
@@ -135,7 +135,7 @@ fn repair_does_not_hide_a_loss() {
     for is_denial_late in [false, true] {
         let mut world = mending(&[0, 0, 0]);
         let grant = lost_on_one(&mut world, Fencing::Off);
-        world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        world.nodes.iter_mut().for_each(|node| node.delete_locks());
         if is_denial_late {
             let timed_out = world.extended_by(grant.lease, &[2]);
             assert!(matches!(timed_out, Err(ExtendError::NoQuorum { .. })));
@@ -151,7 +151,7 @@ fn denial_is_forgotten_once_the_repaired_node_votes() {
     let mut world = mending(&[0, 0, 0]);
     let grant = lost_on_one(&mut world, Fencing::Off);
     (0..2).for_each(|_| world.extended_by_all(grant.lease).unwrap());
-    world.nodes[0].keys.clear();
+    world.nodes[0].delete_locks();
     world.extended_by_all(grant.lease).unwrap();
 }
 

@@ -184,6 +184,7 @@ fn a_lost_script_is_sent_in_full_once() {
     let grant = world.acquired("r");
     world.take_logs();
     for node in &mut world.nodes {
+        node.scripts.remove(&Script::Batch.digest()[..]);
         node.scripts.insert(Script::Queue.digest().to_vec());
         node.instead = Some(Box::new(|it| (it[0] == b"SCRIPT").then(|| b"-ERR no\r\n".into())));
     }

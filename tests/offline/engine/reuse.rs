@@ -230,7 +230,7 @@ fn caching_resumes_soon_after_one_try_and_at_once_after_a_waiter() {
 fn expiry_of_an_earlier_queue_does_not_pause_the_cache() {
     let mut world = world();
     let end = world.now.after(ms(300));
-    world.nodes[0].queues.insert(b"lock:r:wait-queue".into(), (Default::default(), end));
+    world.nodes[0].set_queues([(b"lock:r:wait-queue".into(), (Default::default(), end))].into());
     assert!(use_lock(&mut world, "r"));
     world.live(ms(300));
     world.tell(0, "r:wait-queue");
@@ -246,13 +246,13 @@ fn own_clean_up_does_not_pause_the_cache() {
     let mut world = world();
     assert!(use_lock(&mut world, "r"));
     for _ in 0..2 {
-        world.nodes[2].keys.clear();
+        world.nodes[2].delete_locks();
         world.engine.clear_cache(world.now);
         world.acquire(cached(watched("r")));
         world.live_on(&[0, 1], Duration::ZERO);
         let lease = take_grant(&mut world).unwrap().lease;
         world.release(lease);
-        world.nodes[2].queues.clear();
+        world.nodes[2].delete_queues();
         world.nodes[2].scripts.clear();
         world.live(ms(20));
     }

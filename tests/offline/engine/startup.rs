@@ -8,11 +8,11 @@ use quorlock::{
 };
 use test_support::world::{Command, KEY, TTL, World, ms, secs, spec, ttl, votes};
 
-use super::model::bulk;
+use super::model::{bulk, server::EPOCH};
 
 /// Returns the time `millis` after the start of the second in which the servers have started.
 fn at(millis: u64) -> Time {
-    Time::default().after(secs(100) + ms(millis))
+    Time::default().after(EPOCH + secs(100) + ms(millis))
 }
 
 fn true_uptime(now: Time) -> String {
@@ -205,7 +205,7 @@ fn stuck_uptime_on_loopback_is_recorded_before_the_first_grant() {
     while world.events.is_empty() {
         world.live(ms(10));
     }
-    assert_eq!(world.nodes[0].keys.len(), 2, "the lock and the record");
+    assert_eq!(world.nodes[0].locks().len(), 2, "the lock and the record");
 }
 
 #[test]

@@ -145,7 +145,7 @@ fn extension_from_before_the_loss_is_not_sent_again() {
     let mut holder = Holder::new(3, Spec { kind: LockKind::Exclusive, max_holders: 0, ..reader() });
     let world = &mut holder.world;
     world.extended_by_all(holder.grant.lease).unwrap();
-    world.nodes[..2].iter_mut().for_each(|node| node.keys.clear());
+    world.nodes[..2].iter_mut().for_each(|node| node.delete_locks());
     world.nodes[2].scripts.clear();
     world.nodes[2].sources.clear();
     world.extend(holder.grant.lease, TTL).unwrap();
@@ -208,7 +208,7 @@ fn keys_stay_if_the_lock_is_lost_shortly_before_its_notice() {
         holder.world.live(ms(6800));
         holder.set_outage(false);
         // Without a notification, it is the next extension that finds the loss.
-        holder.world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        holder.world.nodes.iter_mut().for_each(|node| node.delete_locks());
         for node in (0..holder.world.nodes.len()).cycle().take(60) {
             holder.world.pass(ms(10));
             holder.world.answer(node);

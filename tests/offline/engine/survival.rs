@@ -171,8 +171,8 @@ fn node_that_missed_a_shorter_extension_counts_for_the_whole_ttl() {
 fn node_repaired_in_quarantine_counts_only_after_it() {
     for_each_kind(|world, spec| {
         let grant = world.acquired_by(spec);
-        world.nodes[2].keys.clear();
-        world.nodes[2].run_id = "another".into();
+        world.nodes[2].delete_locks();
+        world.nodes[2].set_run_id("another");
         world.cut(2);
         world.live(secs(6));
         assert!(world.holders("r")[2].is_some());
@@ -197,7 +197,7 @@ fn forced_release_loses_the_lock_although_it_is_written_back() {
     }
     world.live(secs(1));
     // Only the extension finds the keys gone.
-    world.nodes.iter_mut().for_each(|node| node.keys.clear());
+    world.nodes.iter_mut().for_each(|node| node.delete_locks());
     world.pass(TTL / 4 - secs(1));
     [0, 0, 1, 1, 2, 2].into_iter().for_each(|node| world.answer(node));
     assert_eq!(world.lost(grant.lease), Some(LostReason::Refused));
@@ -232,7 +232,7 @@ fn longer_extension_prolongs_only_later_quarantines() {
     let mut world = repairing(3);
     let grant = world.acquired_by(kept("r", None));
     let restart = |world: &mut World, node: usize| {
-        world.nodes[node].run_id = format!("another-{node}");
+        world.nodes[node].set_run_id(format!("another-{node}"));
         world.cut(node);
         world.live(2 * TTL);
     };
@@ -291,12 +291,11 @@ fn grant_rejected_by_a_cluster_router_is_released_when_the_master_returns() {
     world.serve(0);
     world.nodes[0].outbox.clear();
     world.feed(0, b"-DONE away the master is down\r\n");
-    // The router answers every command, including the one that loads the release's script.
     world.nodes[0].instead =
         Some(Box::new(|_| Some(b"-UNSENT away the master is down\r\n".into())));
     let before = world.nodes[0].commands;
     world.answer(0);
-    assert_eq!(world.nodes[0].commands - before, 2);
+    assert_eq!(world.nodes[0].commands - before, 1);
     world.nodes[0].instead = None;
     world.live(secs(2));
     assert_eq!(world.holders("r"), [None]);
@@ -307,7 +306,7 @@ fn joining_nodes_do_not_displace_a_permits_admitted_nodes() {
     let mut world = repairing(5);
     let permit = Spec { kind: LockKind::Permit, max_holders: 2, ..spec("r") };
     let grant = world.acquired_by(permit);
-    world.nodes[3..].iter_mut().for_each(|node| node.keys.clear());
+    world.nodes[3..].iter_mut().for_each(|node| node.delete_locks());
     // The first extension finds the loss and the second repairs it.
     (0..2).for_each(|_| world.extended_by_all(grant.lease).unwrap());
     let (list, _) = world.nodes[2].keys.get_mut(&b"lock:r"[..]).unwrap();

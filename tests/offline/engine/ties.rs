@@ -77,7 +77,7 @@ fn arbiter_follows_from_the_run_ids_and_not_from_the_list() {
 #[test]
 fn holder_on_a_bare_quorum_costs_two_round_trips_even_if_the_arbiter_is_silent() {
     let token = "a".repeat(40);
-    let list = |heading: &str, rest: &str| format!("{heading} 900000 1 {token}{rest}");
+    let list = |heading: &str, rest: &str| format!("{heading} 1750000900000 1 {token}{rest}");
     for (kind, value) in [
         (LockKind::Exclusive, token.clone()),
         (LockKind::Exclusive, "another library's value".into()),
@@ -156,7 +156,7 @@ fn node_that_restarts_during_a_tie_grants_no_retry() {
     let mut world = occupied(&["", "b", "c"]);
     world.acquire(spec("r"));
     world.live(ms(20));
-    world.nodes[1].wipe(0);
+    world.nodes[1].wipe();
     let info = test_support::model::bulk("run_id:new\r\nuptime_in_seconds:0\r\n");
     world.nodes[1].instead = Some(Box::new(move |it| (it[0] == b"INFO").then(|| info.clone())));
     world.cut(1);
@@ -170,7 +170,8 @@ fn permit_leader_outlasts_a_slow_rival_beside_a_new_holder() {
     let mut world = World::new(3);
     world.live(secs(1));
     let since = world.now.as_nanos() / 1_000_000;
-    let list = |token: &str| format!("permits:1\np 900000 {since} {} limit 2", token.repeat(40));
+    let list =
+        |token: &str| format!("permits:1\np 1750000900000 {since} {} limit 2", token.repeat(40));
     let mut world = occupy(world, &[&list("a"), &list("b"), "c"]);
     world.acquire(Spec { kind: LockKind::Permit, max_holders: 2, ..spec("r") });
     world.live(ms(30));
@@ -184,7 +185,8 @@ fn permit_leader_outlasts_a_slow_rival_beside_a_new_holder() {
 /// Both permits are held, each on another quorum, and all nodes but one have room.
 #[test]
 fn try_does_not_wait_for_permits_that_are_held_on_different_nodes() {
-    let [a, b] = ["a", "b"].map(|token| format!("\np 900000 1 {} limit 2", token.repeat(40)));
+    let [a, b] =
+        ["a", "b"].map(|token| format!("\np 1750000900000 1 {} limit 2", token.repeat(40)));
     let mut lists = [a.clone(), b.clone(), a + &b].map(|lines| format!("permits:1{lines}"));
     for _ in 0..3 {
         let mut world = World::new(3);
@@ -199,7 +201,7 @@ fn try_does_not_wait_for_permits_that_are_held_on_different_nodes() {
 
 #[test]
 fn exclusive_try_does_not_wait_for_a_permit_that_leaves_others_free() {
-    let list = format!("permits:1\np 900000 1 {} limit 5", "a".repeat(40));
+    let list = format!("permits:1\np 1750000900000 1 {} limit 5", "a".repeat(40));
     let mut world = occupied(&["", &list, &list]);
     world.acquire(spec("r"));
     assert_eq!(finish(&mut world, &[0, 1, 2]), (3, ms(4)));
@@ -301,7 +303,8 @@ fn permit_leader_joins_the_queues_while_it_waits_to_confirm() {
     let mut world = World::new(3);
     world.live(secs(1));
     let since = world.now.as_nanos() / 1_000_000;
-    let list = |token: &str| format!("permits:1\np 900000 {since} {} limit 2", token.repeat(40));
+    let list =
+        |token: &str| format!("permits:1\np 1750000900000 {since} {} limit 2", token.repeat(40));
     let mut world = occupy(world, &[&list("a"), "b", "c"]);
     world.acquire(Spec { kind: LockKind::Permit, max_holders: 2, ..spec("r") });
     world.live(ms(5));

@@ -144,7 +144,7 @@ fn lock_that_is_granted_just_after_the_deadline_was_contended() {
     let [_, mut world] = busy_worlds();
     world.acquire(waiter(&world, ms(500)));
     world.live(ms(489));
-    world.nodes.iter_mut().for_each(|node| node.keys.clear());
+    world.nodes.iter_mut().for_each(|node| node.delete_locks());
     world.pass(ms(1));
     world.now = world.now.after(ms(11));
     world.settle();
@@ -261,7 +261,7 @@ fn holder_that_left_before_a_request_began_does_not_explain_its_timeout() {
     let mut last = None;
     for step in 0..100 {
         if step == 20 {
-            world.nodes.iter_mut().for_each(|node| node.keys.clear());
+            world.nodes.iter_mut().for_each(|node| node.delete_locks());
         }
         world.acquire(Spec { node_timeout: secs(1), ..waiter(&world, ms(100)) });
         world.pass(ms(5));

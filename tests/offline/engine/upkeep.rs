@@ -314,7 +314,7 @@ fn failed_reads_are_repeated_at_the_pace_of_one_lock() {
     let commands = world.nodes[0].commands - before;
     assert!(commands < 20, "{commands} commands in a second");
     world.nodes[0].instead = None;
-    world.nodes[0].keys.clear();
+    world.nodes[0].delete_locks();
     run(&mut world, secs(1), |_| {});
     assert_eq!((world.nodes[0].keys.len(), losses(&world)), (FEW, FEW));
 }

@@ -12,6 +12,7 @@ mod model;
 mod nodes;
 mod reduction;
 mod repair;
+mod scripts;
 mod state;
 
 use model::{Broken, Failure, Flaw, Model, Next, Step};

@@ -1,11 +1,11 @@
 //! The nodes' transitions: running commands through the model of the scripts, and failing.
 
 use quorlock::{Vote, internal::command::Verb};
-use test_support::model::scripts::{Answer, Count, Counter, Slot};
 
 use crate::fencing_model::{
     acquisition::LATEST,
     model::{Broken, Failure, Flaw, Model, Next, Step, granted, small},
+    scripts::Slot,
     state::{ATTEMPTS, Acquire, Attempt, Confirm, Node, Phase, State},
 };
 
@@ -17,13 +17,9 @@ impl Model {
             return;
         }
         let run = self.run(&state.nodes[n], &[Flaw::ToldEarlierRun]);
-        let before = slot.counter.number();
-        slot.key = None;
+        let before = slot.count;
         let clock = if self.spread.is_some() { state.nodes[n].lost } else { highest(state) };
-        let Answer::Set(count) = slot.acquire_for(self.holders.into(), a, run, || i64::from(clock))
-        else {
-            panic!("a free key is not granted");
-        };
+        let count = slot.acquire(a, run, self.holders.into(), clock.into());
         let is_uncounted = self.flaw == Some(Flaw::UncountedReader) && state.attempts[a].reads;
         let count = if is_uncounted && before > 0 { before } else { count };
         let spread = self.spread.filter(|_| state.nodes[n].restarted || self.unknown_run);
@@ -37,7 +33,7 @@ impl Model {
         state: &State,
         a: usize,
         n: usize,
-        slot: Slot<usize>,
+        slot: Slot,
         count: u8,
         found: &mut Vec<Next>,
     ) {
@@ -62,7 +58,7 @@ impl Model {
             return;
         }
         let mut next = *state;
-        let Some(count) = self.raise(&mut next, a, n, attempt.number) else {
+        let Some(count) = self.raise(&mut next, n, attempt.number) else {
             return;
         };
         let counts = attempt.phase != Phase::Out && self.counts(attempt, n, count);
@@ -83,7 +79,7 @@ impl Model {
             return;
         }
         let mut next = *state;
-        let Some(count) = self.raise(&mut next, a, n, attempt.stale) else {
+        let Some(count) = self.raise(&mut next, n, attempt.stale) else {
             return;
         };
         let lane = &mut next.attempts[a].lanes[n];
@@ -103,19 +99,13 @@ impl Model {
 
     /// Runs a confirmation on a node that has the key, and returns the new counter. Returns `None`
     /// if the node has restarted since its counter was last incremented.
-    fn raise(&self, state: &mut State, a: usize, n: usize, number: u8) -> Option<u8> {
+    fn raise(&self, state: &mut State, n: usize, number: u8) -> Option<u8> {
         let run = self.run(&state.nodes[n], &[Flaw::ToldEarlierRun, Flaw::ConfirmRestarted]);
         let Node { count, restarted, .. } = state.nodes[n];
         let run = if self.unknown_run && restarted && count > 0 { RUN - 1 } else { run };
-        let mut slot = Slot { key: Some(a), ..slot(state, n) };
-        match slot.confirm(a, run, i64::from(number)) {
-            Answer::Count(count) => {
-                state.nodes[n].count = node(slot).count;
-                Some(small(count))
-            }
-            Answer::Gone => None,
-            answer => panic!("{answer:?}"),
-        }
+        let count = small(slot(state, n).confirm(run, number.into())?);
+        state.nodes[n].count = count;
+        Some(count)
     }
 
     /// Returns the run ID that a script on `node` uses, which is the previous one under any of
@@ -194,18 +184,14 @@ impl Model {
     }
 }
 
-pub fn slot(state: &State, n: usize) -> Slot<usize> {
+pub fn slot(state: &State, n: usize) -> Slot {
     let Node { count, restarted, .. } = state.nodes[n];
     let run = if restarted { RUN - 1 } else { RUN };
-    let counter = Counter::Hash { count: Count::Number(i64::from(count)), run: Some(run) };
-    Slot { key: state.holder(n), counter }
+    Slot { key: state.holder(n), count: count.into(), run }
 }
 
-pub fn node(slot: Slot<usize>) -> Node {
-    let Counter::Hash { count: Count::Number(count), run } = slot.counter else {
-        panic!("{slot:?}");
-    };
-    Node { count: small(count), restarted: run != Some(RUN), lost: 0 }
+pub fn node(slot: Slot) -> Node {
+    Node { count: small(slot.count), restarted: slot.run != RUN, lost: 0 }
 }
 
 /// Returns the highest number in the state. The model assumes that a node's clock is above it.

@@ -17,7 +17,6 @@ use quorlock::{
         time::Time,
     },
 };
-use test_support::model::scripts::Answer;
 
 use crate::fencing_model::{
     model::{Broken, Flaw, Model, Next, Step, ids, set},
@@ -107,7 +106,7 @@ impl Model {
         }
         let mut slot = slot(state, n);
         let token = i64::from(state.attempts[a].number);
-        if slot.repair(a, Some(token)) != Answer::Number(4) {
+        if !slot.repair(a, token) {
             return; // The repair stays in flight and may run later.
         }
         let mut next = *state;

@@ -71,12 +71,12 @@ impl World {
             }
             Fault::CrashLong if self.nodes[n].up => {
                 self.tally.crashes_long += 1;
-                let time = self.plan.longest_life().max(self.plan.counter_lead()) + time;
+                let time = self.plan.longest_life().max(self.plan.counter_lead(self.now)) + time;
                 self.crash(n, time, true);
             }
             Fault::CrashAmnesia if self.nodes[n].up => {
                 self.tally.crashes_amnesia += 1;
-                self.crash(n, self.plan.counter_lead() + time / 16, true);
+                self.crash(n, self.plan.counter_lead(self.now) + time / 16, true);
             }
             Fault::FailOver if self.plan.mode.is_endpoint() => self.promote_replica(n),
             Fault::FailOver if self.nodes[n].up => {

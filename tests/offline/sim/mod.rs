@@ -38,9 +38,10 @@ use std::{
 };
 
 use oracle::{Check, Violation};
-use quorlock::testing::{model, random};
+use quorlock::testing::random;
 use schedule::Mode;
 use tally::Tally;
+use test_support::model;
 use world::{CACHING, COMPANY, STICKY, World};
 
 /// Returns the mode of a seed. Most are `Sound`; the rest add fencing tokens, lost keys or deleted

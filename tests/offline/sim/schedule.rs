@@ -9,7 +9,8 @@ use quorlock::{
 };
 
 use crate::sim::{
-    clock::{Clock, MS},
+    clock::{At, Clock, MS},
+    model::server::EPOCH,
     node::KEYS_MAX,
     random::Random,
 };
@@ -440,14 +441,25 @@ impl Plan {
         }
     }
 
-    /// Returns how far a counter can start ahead of a node's clock. A5 requires that a node that
-    /// loses its counters grants nothing for this long.
-    pub fn counter_lead(&self) -> u64 {
+    /// Returns the date at which the clock of node `n` would show zero. Without fencing or probes,
+    /// the nodes' dates differ as widely as their clocks.
+    pub fn epoch(&self, n: usize) -> Duration {
+        let has_counters = self.mode.is_fenced() || matches!(self.mode, Mode::Store { .. });
+        let offset = if has_counters || self.probes { self.node_clocks[n].offset } else { 0 };
+        EPOCH + Duration::from_millis(self.wall_clocks[n] / MS) - Duration::from_millis(offset / MS)
+    }
+
+    /// Returns how far a counter can start ahead of a node's clock, which drifts until `now`. A5
+    /// requires that a node that loses its counters grants nothing for this long.
+    pub fn counter_lead(&self, now: At) -> u64 {
         if !self.mode.is_fenced() || self.nodes == 1 {
             return 0;
         }
-        let clocks = &self.wall_clocks[..self.nodes];
-        clocks.iter().max().unwrap() - clocks.iter().min().unwrap() + START_LEAD_MAX
+        let date = |n: usize| self.epoch(n).as_nanos() as u64 + self.node_clocks[n].local(now);
+        let dates = (0..self.nodes).map(date);
+        let lead = dates.clone().max().unwrap() - dates.min().unwrap() + START_LEAD_MAX;
+        // The node's own clock can be slow.
+        lead + lead / 100
     }
 
     /// Returns the longest time for one round of an attempt. Distance can raise an adaptive timeout

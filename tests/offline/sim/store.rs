@@ -115,7 +115,7 @@ fn hold(count: u64) {
 
 #[test]
 fn one_round_trip_loses_no_update() {
-    hold(48);
+    hold(128);
 }
 
 #[test]

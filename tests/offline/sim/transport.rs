@@ -1,5 +1,7 @@
 //! The simulated network: establishing connections, carrying bytes and breaking connections.
 
+use std::rc::Rc;
+
 use quorlock::internal::time::Time;
 
 use crate::sim::model::flush_marker::{FlushMarker, MarkerCommand};
@@ -88,8 +90,11 @@ impl World {
         let frame = std::mem::take(&mut self.links[l].frame);
         let Link { client: c, written, .. } = self.links[l];
         let mut rest = &frame[..];
+        let mut start = rest;
         while let Some(words) = RawCommand::next(&mut rest) {
-            self.queue_command(l, &words, written - rest.len() as u64);
+            let bytes = &std::mem::replace(&mut start, rest);
+            let bytes = &bytes[..bytes.len() - rest.len()];
+            self.queue_command(l, &words, bytes, written - rest.len() as u64);
             if std::mem::take(&mut starts_with_nudge) {
                 self.check_nudge(l);
                 self.links[l].asked.push_back(None);
@@ -119,7 +124,7 @@ impl World {
     }
 
     /// Queues a command that ends at `end` in the stream, or the members of a batch.
-    fn queue_command(&mut self, l: usize, words: &[&[u8]], end: u64) {
+    fn queue_command(&mut self, l: usize, words: &[&[u8]], bytes: &[u8], end: u64) {
         let process = process_of(words);
         let is_marking = words.iter().any(|it| it.get(40..49) == Some(b" was lost"));
         let queue = |world: &mut Self, command, call, batch_len| {
@@ -132,13 +137,16 @@ impl World {
             return queue(self, command, None, 1);
         }
         let first = self.calls.len();
+        let bytes = Rc::<[u8]>::from(bytes);
         match Parsed::parse(words) {
-            Parsed::Batch(members) => self.calls.extend(members.into_iter().map(Into::into)),
-            parsed => self.calls.push(parsed.into()),
+            Parsed::Batch(members) => {
+                self.calls.extend(members.into_iter().map(|member| (member.into(), bytes.clone())));
+            }
+            parsed => self.calls.push((parsed.into(), bytes)),
         }
         let calls = first..self.calls.len();
         for call in calls.clone() {
-            let command = Command::of(&self.calls[call], words);
+            let command = Command::of(&self.calls[call].0, words);
             match command {
                 Command::HoldRecord(record) => self.check_hold_record(l, record),
                 Command::ForceRecord(_) | Command::ReleaseRecord => {}
@@ -312,7 +320,7 @@ impl World {
         }
         let is_empty = self.nodes[n].holders(self.now).is_empty();
         assert!(is_empty || self.plan.mode != Mode::Sound, "a key outlived the longest life");
-        self.nodes[n].server.wipe(0);
+        self.nodes[n].server.wipe();
         self.nodes[n].server.flush_marker = FlushMarker::Absent;
         self.nodes[n].marker = None;
         self.check_all_support();

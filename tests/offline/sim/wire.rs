@@ -1,4 +1,4 @@
-//! Summaries of the commands that `src/testing/model` has parsed, for the oracle and the faults.
+//! Summaries of the commands that `tests/support/model` has parsed, for the oracle and the faults.
 //!
 //! In a summary, keys and tokens are numbers, and the scripts of all lock kinds are named by their
 //! role.
@@ -281,14 +281,10 @@ pub fn script_of(parsed: &Parsed) -> Option<(Script, bool)> {
     Some((script, *by_source))
 }
 
-/// Returns the process that a run ID among `words` names. A run ID has the form
-/// `n<node>-<process>`. A promoted server's ends in `+r-<replication ID>`, which takes the place of
-/// that number.
+/// Returns the process that a run ID among `words` names. A run ID starts with `n<node>-<process>`.
 pub fn process_of(words: &[&[u8]]) -> Option<u32> {
     let run = words.iter().find(|word| matches!(word, [b'n', _, b'-', ..]))?;
-    let run = run.split(|byte| *byte == b'=').next()?;
-    let digits = run.rsplit(|byte| *byte == b'-').next()?;
-    Some(u32::try_from(number(digits)).expect("a process"))
+    Some(u32::try_from(number(&run[3..11])).expect("a process"))
 }
 
 /// Returns the index of a key, which is `PREFIX` followed by one letter.

@@ -10,10 +10,7 @@ use crate::sim::{
     clock::{At, MS},
     link::Link,
     model::command::Command,
-    node::{
-        Former, Node,
-        labels::{self, Labels},
-    },
+    node::{Former, Node, labels},
     oracle::{Check, Oracle, Violation},
     random::Random,
     schedule::{Mode, NODES_MAX, Plan},
@@ -87,7 +84,6 @@ pub struct World {
     /// a command.
     pub formers: [Option<Former>; NODES_MAX],
     pub is_at_former: bool,
-    pub labels: [Labels; NODES_MAX],
     pub ids: Vec<NodeId>,
     /// All connections. Only the first `links_used` are in use.
     pub links: Vec<Link>,
@@ -95,8 +91,8 @@ pub struct World {
     /// By client and node, the time until which commands (`[0]`) and replies (`[1]`) are blocked.
     pub blocked: [[[At; 2]; NODES_MAX]; crate::sim::schedule::CLIENTS_MAX],
     pub processes: u32,
-    /// The commands that clients have written, as the model has parsed them.
-    pub calls: Vec<Rc<Command>>,
+    /// The commands that clients have written, each with its bytes. Those of a batch share them.
+    pub calls: Vec<(Rc<Command>, Rc<[u8]>)>,
     pub steps: u32,
     /// Whether faults, delay spikes and random operations are switched off.
     pub calm: bool,
@@ -159,7 +155,6 @@ impl World {
             nodes: Vec::new(),
             formers: Default::default(),
             is_at_former: false,
-            labels: Default::default(),
             ids: NodeId::all(plan.nodes as u8).collect(),
             links: Vec::new(),
             links_used: 0,
@@ -180,7 +175,12 @@ impl World {
         for n in 0..world.plan.nodes {
             let plain = world.plan.plain & (1 << n) != 0;
             world.processes += 1;
-            world.nodes.push(Node::new(world.plan.node_clocks[n], plain, world.processes));
+            world.nodes.push(Node::new(
+                world.plan.node_clocks[n],
+                world.plan.epoch(n),
+                plain,
+                world.processes,
+            ));
             world.nodes[n].server.pubsub.is_denied = world.plan.no_channels & (1 << n) != 0;
             if world.plan.mode.is_endpoint() {
                 world.replace_replica(n);

@@ -13,13 +13,12 @@ use quorlock::{
             encode::command,
         },
         script::Script,
-        time::Time,
     },
     testing::{Answer, Server},
 };
 use test_support::{
     features::{HELLO, lacks},
-    model, pttl,
+    pttl,
 };
 
 #[test]
@@ -177,41 +176,4 @@ fn decoder_reads_replies_to_unrelated_commands() {
     assert_eq!(line.ask(&["EVAL", nested, "0"]), "[:1 [:2 [:3 []]] $text +fine]");
     assert!(line.ask(&["INFO", "server"]).starts_with("=# Server\r\n"));
     assert_eq!(line.ask(&["BLPOP", "none", "0.01"]), "_");
-}
-
-/// Tests without servers rely on the model, so it must behave like a real server.
-#[test]
-fn model_replies_match_a_real_server() {
-    let server = Server::start().unwrap();
-    if lacks(&server, HELLO) {
-        return;
-    }
-    let (mut line, mut model) = (Line::open(&server), model::server::Server::new("model"));
-    line.ask(&["HELLO", "3"]);
-    let [ours, theirs] = ["a", "b"].map(|digit| digit.repeat(40));
-    let set = |token| vec!["SET", "k", token, "NX", "PX", "60000"];
-    let run = |script: Script, rest: &[&'static str]| [&["EVAL", script.source()], rest].concat();
-    let extend = |token| [run(Script::Extend, &["1", "k"]), vec![token, "60000"]].concat();
-    let release = |token| [run(Script::Release, &["1", "k"]), vec![token]].concat();
-    let fenced = run(Script::Acquire, &["2", "k", "counter"]);
-    let mut decoder = Decoder::new(Limits::default());
-    for (words, expected) in [
-        (vec!["PTTL", "k"], ":-2"),
-        (extend(&ours), ":-2"),
-        (set(&ours), "+OK"),
-        (set(&theirs), "_"),
-        ([fenced, vec![&theirs, "60000", "60000", "1", "0", "1", ""]].concat(), "$taken bbbbbbbb"),
-        (extend(&theirs), ":-3"),
-        (extend(&ours), ":2"),
-        (release(&theirs), ":-1"),
-        (release(&ours), ":1"),
-        (release(&ours), ":0"),
-    ] {
-        assert_eq!(line.ask(&words), expected, "{words:?}");
-        let words: Vec<_> = words.iter().map(|word| word.as_bytes()).collect();
-        let command = model::command::Command::parse(&words);
-        decoder.feed(&model.execute(Time::from_nanos(0), &command)).unwrap();
-        let reply = decoder.decode().unwrap().map(shown);
-        assert_eq!(reply.as_deref(), Some(expected), "{command:?}");
-    }
 }

@@ -1,8 +1,6 @@
-//! Compares the Lua scripts with their model, which the simulation and the model checks rely on.
+//! The Lua scripts and their commands on real servers.
 
-mod counters;
-mod exclusive;
-mod lock_kinds;
-mod pool;
-mod queue;
+mod commands;
+mod foreign_values;
+mod runs;
 mod short_paths;

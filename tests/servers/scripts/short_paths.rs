@@ -6,7 +6,7 @@ use quorlock::{
 };
 use test_support::{calls, model::batch, programs, random::Random};
 
-use crate::scripts::counters::{MAX, run_id, split_run, sum_up};
+use crate::scripts::runs::{MAX, run_id, split_run, sum_up};
 
 /// Starts the default server and the other versions that `make test` fetched.
 fn servers() -> impl Iterator<Item = Server> {
@@ -80,7 +80,7 @@ fn batch_has_the_effect_of_its_extensions_and_releases() {
     }
 }
 
-/// Also covers a key of another type under the queue's name, which the model does not know.
+/// Also covers a key of another type under the queue's name.
 #[test]
 fn serving_release_has_the_effect_of_a_release_if_there_is_no_queue() {
     let without_exists = Script::Batch.source().replace("'EXISTS'", "'NO-EXISTS'");

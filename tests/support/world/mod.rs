@@ -22,6 +22,7 @@ use quorlock::{
         Credentials,
         engine::{Engine, Event, SendWindow, Settings},
         handshake::HandshakeConfig,
+        kind::lost::LOST_MARK,
         nodes::NodeId,
         restart::STALE_MASTER_WINDOW,
         time::Time,
@@ -29,7 +30,11 @@ use quorlock::{
     },
 };
 
-use crate::model::{flush_marker::FlushMarker, invalidation, server::Server};
+use crate::model::{
+    flush_marker::FlushMarker,
+    invalidation,
+    server::{EPOCH, Server},
+};
 use node::Node;
 
 pub struct World {
@@ -75,10 +80,15 @@ impl World {
         greetings: Vec<HandshakeConfig>,
         change: impl FnOnce(&mut Settings),
     ) -> Self {
-        let now = Time::from_nanos(1_000_000_000);
+        // The engine and the servers share one clock, which shows a date.
+        let now = Time::default().after(EPOCH);
         let mut settings = Self::settings(greetings.len());
         change(&mut settings);
-        let node = |i| Node::new(Server::new(format!("{i:040}")));
+        let node = |i| {
+            let mut server = Server::new(format!("{i:040}"));
+            server.epoch = Duration::ZERO;
+            Node::new(server)
+        };
         let nodes = (0..greetings.len()).map(node).collect();
         let has_failover_window = settings.restart_guard != RestartGuard::Off
             && matches!(&greetings[..], [only] if only.marker.is_some());
@@ -290,8 +300,7 @@ impl World {
     /// Deletes all data on a node, and queues the notification.
     pub fn flush(&mut self, node: usize) {
         let node = &mut self.nodes[node];
-        let clock = node.clock;
-        node.wipe(clock);
+        node.wipe();
         node.flush_marker = FlushMarker::Absent;
         node.watched.clear();
         node.outbox.extend_from_slice(b">2\r\n$10\r\ninvalidate\r\n_\r\n");
@@ -301,8 +310,8 @@ impl World {
     pub fn restart(&mut self, node: usize) {
         self.flush(node);
         let server = &mut self.nodes[node];
-        server.run += 1;
-        server.run_id = format!("{:020}{node:020}", server.run);
+        let restarts: u64 = server.run_id()[..20].parse().unwrap();
+        server.set_run_id(format!("{:020}{node:020}", restarts + 1));
         server.scripts.clear();
         server.inbox.clear();
         self.cut(node);
@@ -318,11 +327,12 @@ impl World {
     }
 
     /// Returns the value of the resource's key on each node, or `None` if it is absent or expired.
+    /// The mark of a lost guard is left out.
     pub fn holders(&self, resource: &str) -> Vec<Option<String>> {
         let key = [b"lock:", resource.as_bytes()].concat();
         let holder = |node: &Node| {
             let (token, until) = node.keys.get(&key)?;
-            (self.now <= *until).then(|| String::from_utf8(token.clone()).unwrap())
+            (self.now <= *until).then(|| String::from_utf8_lossy(token).replace(LOST_MARK, ""))
         };
         self.nodes.iter().map(holder).collect()
     }

@@ -29,8 +29,14 @@ pub const ENGINE: usize = 0;
 const OTHERS: usize = 1;
 
 /// The scripts that a new node has, so that tests can inject replies to their first calls.
-const CACHED: [Script; 5] =
-    [Script::Acquire, Script::Confirm, Script::Extend, Script::Release, Script::Repair];
+const CACHED: [Script; 6] = [
+    Script::Acquire,
+    Script::Batch,
+    Script::Confirm,
+    Script::Extend,
+    Script::Release,
+    Script::Repair,
+];
 
 /// A node's reply to a nudge.
 pub const NUDGE_REPLY: &[u8] = b"*2\r\n$1\r\n1\r\n$1\r\n0\r\n";
@@ -145,16 +151,16 @@ impl Node {
         };
         let (mut bytes, queue) = (Vec::new(), queue_key(call.key, false).unwrap());
         queue::encode(&mut bytes, call, &queue, peer);
-        let queue_before = self.queues.get(&*queue).cloned();
+        let queue_before = self.keys.get(&*queue).cloned();
         let words = RawCommand::next(&mut bytes.as_slice()).unwrap();
         let before = self.server.live(now, call.key).cloned();
-        let reply = self.server.execute(now, &model::command::Command::parse(&words));
+        let reply = self.server.execute(now, &words);
         self.send_messages();
         let is_changed = self.server.live(now, call.key) != before.as_ref();
         if is_changed && self.watched.remove(call.key) && self.connected {
             self.outbox.extend(invalidation(call.key));
         }
-        let is_changed = self.queues.get(&*queue) != queue_before.as_ref();
+        let is_changed = self.keys.get(&*queue) != queue_before.as_ref();
         if is_changed && self.watched.remove(&*queue) && self.connected {
             self.outbox.extend(invalidation(&queue));
         }
@@ -213,7 +219,7 @@ impl Node {
             }
             [b"INFO", _] => {
                 if let Some(info) = &self.info {
-                    return model::bulk(&format!("run_id:{}\r\n{}", self.run_id, info(now)));
+                    return model::bulk(&format!("run_id:{}\r\n{}", self.run_id(), info(now)));
                 }
             }
             [b"SCRIPT", b"LOAD", source] if source == PROBE.as_bytes() => {}
@@ -231,20 +237,13 @@ impl Node {
             model::command::Command::Track(told) => self.tracking.apply(told).into(),
             // The subscription would end with the connection.
             model::command::Command::Subscribe { .. } if !self.connected => Vec::new(),
-            command => self.execute_tracked(now, words, &command),
+            _ => self.execute_tracked(now, words),
         }
     }
 
-    /// Executes `command`, and reports the changes to tracked keys ahead of its reply.
-    fn execute_tracked(
-        &mut self,
-        now: Time,
-        words: &[&[u8]],
-        command: &model::command::Command,
-    ) -> Vec<u8> {
-        let value = |server: &Server, key: &[u8]| {
-            (server.live(now, key).cloned(), server.queues.get(key).cloned())
-        };
+    /// Executes a command, and reports the changes to tracked keys ahead of its reply.
+    fn execute_tracked(&mut self, now: Time, words: &[&[u8]]) -> Vec<u8> {
+        let value = |server: &Server, key: &[u8]| server.live(now, key).cloned();
         // A command can change only the keys that it names, and those that extend their names.
         let mut before = BTreeMap::new();
         for word in words.iter().filter(|word| !word.is_empty()) {
@@ -252,7 +251,7 @@ impl Node {
                 before.insert(key.clone(), value(&self.server, key));
             }
         }
-        let reply = self.server.execute(now, command);
+        let reply = self.server.execute(now, words);
         before.retain(|key, old| value(&self.server, key) != *old);
         for key in before.into_keys() {
             self.watched.remove(&key);

@@ -87,7 +87,7 @@ impl World {
 
     /// Returns the ticket and the offered token of each waiter in the queue on `node`.
     pub fn entries(&self, node: usize) -> Vec<(Ticket, Option<Token>)> {
-        let entries = self.nodes[node].queues.values().flat_map(|(queue, _)| &queue.entries);
+        let entries = self.nodes[node].queues().into_values().flat_map(|(queue, _)| queue.entries);
         entries.map(|entry| (entry.ticket, entry.offer.as_ref().map(|it| it.token))).collect()
     }
 
@@ -95,7 +95,7 @@ impl World {
     pub fn held_by(&self, token: Token) -> Vec<usize> {
         let holders = self.holders("r");
         (0..holders.len())
-            .filter(|node| holders[*node].as_deref() == Some(token.as_str()))
+            .filter(|node| holders[*node].as_ref().is_some_and(|it| it.starts_with(token.as_str())))
             .collect()
     }
 }

@@ -20,11 +20,7 @@ use quorlock::{
     },
 };
 use test_support::{
-    model::{
-        bulk,
-        command::{Command, RawCommand},
-        server::Server,
-    },
+    model::{bulk, command::RawCommand, server::Server},
     world::{CONNECT_TIMEOUT, NODE_TIMEOUT, TTL, World, ttl},
 };
 
@@ -160,7 +156,7 @@ impl Masters {
                 _ if self.layout == Layout::Migrating && port == OWNER && words.contains(&KEY) => {
                     format!("-ASK {} node:{OTHER}\r\n", slot_of(KEY)).into()
                 }
-                _ => server.execute(self.now, &Command::parse(&words)),
+                _ => server.execute(self.now, &words),
             };
             self.router.handle_input(self.now, *id, &reply);
         }

@@ -57,7 +57,7 @@ fn assert_cancel_serves_queue(mut world: World, id: RequestId) {
     world.engine.sessions_mut()[node].cluster_connected(world.now, capabilities);
     world.set_clusters();
     cancel(&mut world, id);
-    let (queue, _) = world.nodes[0].queues.values().next().unwrap();
+    let (queue, _) = world.nodes[0].queues().into_values().next().unwrap();
     assert!(queue.entries[0].is_called);
 }
 
@@ -74,7 +74,7 @@ fn replied_grant_that_crosses_a_cancel_goes_to_the_next_waiter() {
     // A request for a lock that was just busy starts with an offer.
     let (mut world, earlier) = waiting();
     cancel(&mut world, earlier);
-    world.nodes[0].keys.clear();
+    world.nodes[0].delete_locks();
     world.take_logs();
     let id = request(&mut world);
     world.serve(0);
@@ -108,12 +108,12 @@ fn failed_leaves_are_tested_singly_and_then_repeated_together() {
     world.take_logs();
     world.live(secs(1));
     assert_eq!(take_leaves(&mut world), 4);
-    assert_eq!(world.nodes[0].queues.len(), 3);
+    assert_eq!(world.nodes[0].queues().len(), 3);
 
     world.nodes[0].instead = None;
     world.live(ms(250));
     assert_eq!(take_leaves(&mut world), 3);
-    assert!(world.nodes[0].queues.is_empty());
+    assert!(world.nodes[0].queues().is_empty());
     world.live(secs(60));
     assert_eq!(take_leaves(&mut world), 0);
 }
@@ -139,8 +139,8 @@ fn failed_leave_does_not_remove_a_waiter_that_has_joined_again() {
 
     world.nodes[0].instead = None;
     world.live(secs(1));
-    assert_eq!(world.nodes[0].queues.len(), 1);
-    let (queue, _) = world.nodes[0].queues.values().next().unwrap();
+    assert_eq!(world.nodes[0].queues().len(), 1);
+    let (queue, _) = world.nodes[0].queues().into_values().next().unwrap();
     assert_eq!(queue.entries[0].ticket, ticket);
 }
 

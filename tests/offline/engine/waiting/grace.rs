@@ -91,7 +91,7 @@ fn deletion_of_the_queue_too_does_not_shorten_the_grace() {
     let mut world = untracked(1);
     wait_behind(&mut world, &labelled_value(), HOUR);
     delete(&mut world);
-    world.nodes[0].queues.clear();
+    world.nodes[0].delete_queues();
     assert_granted_after(&mut world, EXTENSION_INTERVAL + GRACE, POLL);
 }
 
@@ -154,7 +154,7 @@ fn missed_release_gets_no_longer_grace() {
     let mut world = untracked(1);
     wait_behind(&mut world, &labelled_value(), HOUR);
     delete(&mut world);
-    world.nodes[0].queues.clear();
+    world.nodes[0].delete_queues();
     world.pass(secs(1));
     world.live(GRACE + ms(1));
     world.granted();
@@ -170,7 +170,7 @@ fn release_that_is_missed_behind_an_unread_reply_gets_no_longer_grace() {
     }
     world.serve(0);
     delete(&mut world);
-    world.nodes[0].queues.clear();
+    world.nodes[0].delete_queues();
     world.now = world.now.after(secs(1));
     world.deliver(0);
     world.live(POLL + GRACE + ms(1));

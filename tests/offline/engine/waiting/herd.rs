@@ -58,9 +58,10 @@ impl Node {
         &mut self,
         now: Time,
         client: usize,
-        command: &Command,
+        words: &[&[u8]],
     ) -> (Vec<u8>, Vec<(usize, Vec<u8>)>) {
         self.commands += 1;
+        let command = &Command::parse(words);
         let is_tracked = self.tracking[client].tracks_next_command();
         let before = self.server.keys.get(KEY).cloned();
         let queue = [KEY, b":wait-queue"].concat();
@@ -68,7 +69,7 @@ impl Node {
         let reply = match command {
             Command::Track(track) => self.tracking[client].apply(*track).into(),
             Command::Subscribe { channel } => self.server.pubsub.subscribe(client, channel),
-            command => self.server.execute(now, command),
+            _ => self.server.execute(now, words),
         };
         assert!(!reply.starts_with(b"-"), "{command:?}: {}", reply.escape_ascii());
         let mut pushes = Vec::new();
@@ -212,7 +213,7 @@ impl Herd {
         node.free_at = node.free_at.max(self.now);
         let mut output = BTreeMap::<usize, Vec<u8>>::new();
         while let Some(words) = RawCommand::next(&mut bytes) {
-            let (reply, pushes) = node.execute(self.now, client, &Command::parse(&words));
+            let (reply, pushes) = node.execute(self.now, client, &words);
             node.free_at =
                 node.free_at.after(COMMAND + PUSH * u32::try_from(pushes.len()).unwrap());
             for (receiver, bytes) in pushes.into_iter().chain([(client, reply)]) {

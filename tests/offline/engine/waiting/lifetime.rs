@@ -82,5 +82,5 @@ fn waiter_with_a_short_recheck_does_not_shorten_the_queue_of_another() {
     world.acquire(patient(&world));
     world.live(secs(1));
     assert_eq!(world.entries(0).len(), 2);
-    assert!(world.nodes[0].queues.values().all(|(_, until)| *until >= end));
+    assert!(world.nodes[0].queues().values().all(|(_, until)| *until >= end));
 }

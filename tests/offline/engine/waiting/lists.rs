@@ -211,12 +211,12 @@ fn grant_that_crosses_a_cancellation_is_released_as_its_kind() {
     for kind in [LockKind::Shared, LockKind::Permit] {
         let mut world = World::new(3);
         let (id, token) = offer(&mut world, listed(kind));
-        let queues = world.nodes[0].queues.clone();
+        let queues = world.nodes[0].queues();
         world.engine.cancel(world.now, id);
         world.carry();
         world.live(Duration::ZERO);
         // The node has missed the removal of the entry.
-        world.nodes[0].queues = queues;
+        world.nodes[0].set_queues(queues);
         world.release_as_other(0);
         assert!(lists(&world, 0, token));
         world.live(Duration::ZERO);

@@ -60,7 +60,7 @@ fn take_joins(world: &mut World) -> usize {
 /// Lets the [`GRACE`] pass if the waiter is queued, and checks that it takes no lock before its end.
 #[track_caller]
 fn pass_grace(world: &mut World) {
-    if world.nodes.iter().any(|node| !node.queues.is_empty()) {
+    if world.nodes.iter().any(|node| !node.queues().is_empty()) {
         let last_moment = Duration::from_nanos(1);
         world.live(GRACE - last_moment);
         assert!(world.events.is_empty(), "{:?}", world.events);

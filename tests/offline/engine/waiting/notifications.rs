@@ -221,7 +221,7 @@ fn joins_within(period: Duration, notice: &str) -> usize {
     world.taken_until(world.now.after(ms(1)));
     world.acquire(patient(&world));
     world.answer(0);
-    world.nodes[0].keys.clear();
+    world.nodes[0].delete_locks();
     world.live(period);
     take_joins(&mut world)
 }
@@ -256,7 +256,7 @@ fn waiter_polls_nodes_that_reject_opt_in_tracking() {
             (0..3).for_each(|node| world.cut(node));
             world.live(ms(1));
             wait_for(&mut world, secs(600));
-            world.nodes.iter_mut().for_each(|node| node.keys.clear());
+            world.nodes.iter_mut().for_each(|node| node.delete_locks());
             world.live(RECHECK / 10);
             world.granted();
         });
@@ -286,7 +286,7 @@ fn waiter_notices_a_release_after_many_extensions() {
 fn missed_notification_costs_at_most_one_recheck_interval() {
     in_both_modes(3, |mut world| {
         wait_for(&mut world, secs(600));
-        world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        world.nodes.iter_mut().for_each(|node| node.delete_locks());
         world.live(RECHECK / 2);
         assert!(world.events.is_empty(), "{:?}", world.events);
         world.live(RECHECK / 2);
@@ -307,7 +307,7 @@ fn missed_notification_after_a_long_local_hold_costs_at_most_one_recheck() {
         world.live(ms(6));
         assert_eq!(attempts(&world), 3);
         world.events.clear();
-        world.nodes.iter_mut().for_each(|node| node.keys.clear());
+        world.nodes.iter_mut().for_each(|node| node.delete_locks());
         world.live(RECHECK);
         world.granted();
     });
@@ -339,7 +339,7 @@ fn waiter_polls_nodes_that_miss_two_notifications() {
         for waited in [RECHECK, RECHECK, ms(250)] {
             assert_eq!(tells(&world), waited == RECHECK);
             for node in &mut world.nodes {
-                node.keys.clear();
+                node.delete_locks();
                 node.watched.clear();
             }
             world.live(waited);
@@ -365,7 +365,7 @@ fn waiter_retries_after_nodes_disconnect_with_an_error() {
     in_both_modes(3, |mut world| {
         wait_for(&mut world, secs(600));
         for node in 0..2 {
-            world.nodes[node].keys.clear();
+            world.nodes[node].delete_locks();
             world.feed(node, b"-ERR going away\r\n");
         }
         world.live(secs(2));

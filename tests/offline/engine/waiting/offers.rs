@@ -395,13 +395,13 @@ fn grant_replaces_a_deferred_attempt() {
 #[track_caller]
 fn assert_late_grant_is_released(release: impl FnOnce(&mut World, Grant)) {
     let (mut world, token) = offered();
-    let queues = world.nodes[2].queues.clone();
+    let queues = world.nodes[2].queues();
     grant_on(&mut world, &[0, 1]);
     let grant = world.granted();
     release(&mut world, grant);
     world.settle();
     // Restoring the queue stands for an offer that a closed connection delivers late.
-    world.nodes[2].queues = queues;
+    world.nodes[2].set_queues(queues);
     grant_on(&mut world, &[2]);
     assert_eq!(world.held_by(token), [2]);
     world.settle();

@@ -17,7 +17,7 @@ use test_support::world::{
 };
 
 use super::{in_both_modes, pass_grace, patient, world_with};
-use crate::engine::model::{NO_SCRIPT, command::RawCommand, scripts::Counter};
+use crate::engine::model::{NO_SCRIPT, command::RawCommand};
 
 /// Runs `world` for `time`, and returns the number of commands that node 0 has run meanwhile.
 fn commands_in(world: &mut World, time: Duration) -> usize {
@@ -79,7 +79,8 @@ fn waiter_does_not_spin_on_nodes_that_never_find_the_script() {
 fn offer_that_a_node_cannot_use_falls_back_to_paced_attempts() {
     let mut world = World::new(3);
     world.taken_until(world.now.after(secs(600)));
-    world.nodes[1].counters.insert(b"lock:r:fencing-counter".into(), Counter::WrongType);
+    let now = world.now;
+    world.nodes[1].hold(now, b"lock:r:fencing-counter", b"no hash", 600_000);
     world.nodes[2].up = false;
     world.cut(2);
     world.acquire(Spec { fencing: Fencing::Confirmed, ..patient(&world) });
@@ -274,8 +275,10 @@ fn polling_waiter_checks_twice_per_call_whatever_its_retry_policy() {
 fn polling_waiter_far_back_in_a_moving_queue_keeps_to_its_retry_policy() {
     let (mut world, mut commands) = (polling_behind(30, RetryPolicy::default()), 0);
     for _ in 0..20 {
-        for (queue, _) in world.nodes.iter_mut().flat_map(|node| node.queues.values_mut()) {
-            queue.entries.remove(0);
+        for node in &mut world.nodes {
+            let mut queues = node.queues();
+            queues.values_mut().for_each(|(queue, _)| _ = queue.entries.remove(0));
+            node.set_queues(queues);
         }
         commands += commands_in(&mut world, ms(50));
     }

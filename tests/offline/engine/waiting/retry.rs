@@ -125,7 +125,7 @@ fn waiter_retries_when_a_quorum_reconnects() {
         for node in 0..3 {
             world.nodes[node].up = false;
             world.cut(node);
-            world.nodes[node].keys.clear();
+            world.nodes[node].delete_locks();
         }
         world.live(secs(3));
         world.take_logs();
@@ -192,8 +192,8 @@ fn waiter_retries_when_the_restart_quarantine_ends() {
         world.live(ms(100));
         for node in 0..3 {
             world.cut(node);
-            world.nodes[node].keys.clear();
-            world.nodes[node].run_id = format!("another {node}");
+            world.nodes[node].delete_locks();
+            world.nodes[node].set_run_id(format!("another {node}"));
         }
         world.live(secs(20));
         assert!(world.events.is_empty(), "{:?}", world.events);
@@ -214,7 +214,7 @@ fn waiter_does_not_retry_on_each_reconnection_to_replicas() {
             world.nodes[node].instead = Some(Box::new(|command| {
                 asks_for_the_lock(command).then(|| b"-READONLY You can't write\r\n".into())
             }));
-            world.nodes[node].keys.clear();
+            world.nodes[node].delete_locks();
             world.cut(node);
         }
         world.nodes.iter_mut().for_each(|node| node.inbox.clear());

@@ -32,8 +32,8 @@ fn waiting_for_a_slot(timeout: Duration, has_pubsub: bool) -> World {
 
 /// Returns the length of the first node's queue for `slot`.
 fn waiters_for(world: &World, slot: &str) -> usize {
-    let queue = world.nodes[0].queues.get(format!("lock:{slot}:wait-queue").as_bytes());
-    queue.map_or(0, |(queue, _)| queue.entries.len())
+    let queue = world.nodes[0].queue(format!("lock:{slot}:wait-queue").as_bytes());
+    queue.map_or(0, |queue| queue.entries.len())
 }
 
 /// An extension looks like a release to the first waiter. If the waiter left the other slot's
@@ -121,7 +121,7 @@ fn claim_of_a_dropped_waiter_leaves_no_entry() {
     free(&mut world, SLOTS[0]);
     assert_eq!(waiters_for(&world, SLOTS[0]), 1);
     for node in 0..3 {
-        world.nodes[node].queues.clear();
+        world.nodes[node].delete_queues();
         world.delete(node, SLOTS[0]);
     }
     world.live(ms(1));

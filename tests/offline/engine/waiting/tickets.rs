@@ -23,7 +23,7 @@ fn connecting() -> World {
 /// Makes `node` run its handshake, with the clock that the queue script reads.
 pub(super) fn serve_handshake(world: &mut World, node: usize) {
     let (seconds, rest) = (micros(world.now) / 1_000_000, micros(world.now) % 1_000_000);
-    let reply = format!("*2\r\n$1\r\n{seconds}\r\n$6\r\n{rest:06}\r\n");
+    let reply = format!("*2\r\n$10\r\n{seconds}\r\n$6\r\n{rest:06}\r\n");
     world.nodes[node].instead =
         Some(Box::new(move |it| (it[0] == b"TIME").then(|| reply.clone().into())));
     world.serve(node);

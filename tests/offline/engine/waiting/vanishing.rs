@@ -504,9 +504,9 @@ fn quiet_waiter() -> World {
 #[test]
 fn withdrawn_offer_does_not_erase_the_expiry_seen_before_a_restart() {
     let mut world = quiet_waiter();
-    world.nodes[0].keys.clear();
-    world.nodes[0].queues.clear();
-    world.nodes[0].run_id = "restarted".into();
+    world.nodes[0].delete_locks();
+    world.nodes[0].delete_queues();
+    world.nodes[0].set_run_id("restarted");
     world.cut(0);
     world.live(secs(58));
     assert!(world.events.is_empty(), "{:?}", world.events);

@@ -1,9 +1,9 @@
-//! The node, which runs the crate's model of the Lua scripts.
+//! The node, which runs the Lua scripts.
 //!
 //! The clock stands still, and a tick moves the stored times back instead, so the node has finitely
 //! many states. They are numbered, and each command runs only once in each of them.
 
-use std::{collections::HashMap, str};
+use std::{collections::HashMap, str, time::Duration};
 
 use quorlock::{
     Token,
@@ -13,17 +13,8 @@ use quorlock::{
         script::Script,
         time::Time,
     },
-    testing::model::{
-        call::Call,
-        command::{self, KeyAndToken},
-        list::List,
-        queue::{
-            Operation, QueueCall, Waiter,
-            waiters::{Mode, Offer, QueuedWaiter},
-        },
-        server::Server,
-    },
 };
+use test_support::model::{list, queue::waiters::QueuedWaiter, server::Server};
 
 use crate::queue_model::sharing::{
     Map,
@@ -34,12 +25,12 @@ use crate::queue_model::sharing::{
 pub const TICK: u64 = 302;
 
 /// The server's clock in milliseconds.
-const NOW: u64 = 1_000_000;
+const NOW: u64 = 1_750_000_000_000;
 /// The TTL of every hold. A tick does not shorten it, as if the holder kept extending it.
 const TTL: u64 = 60_000;
-const KEY: &[u8] = b"lock";
+const MS: u64 = 1_000_000;
+pub const KEY: &[u8] = b"lock";
 const QUEUE: &[u8] = b"lock:wait-queue";
-const RESERVATION: &str = "0000000000000000000000000000000000000000";
 
 /// A command or event, with the client that causes it.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -79,6 +70,7 @@ pub struct Node<'a> {
 impl<'a> Node<'a> {
     pub fn new(model: &'a Model) -> Self {
         let mut server = Server::new("run");
+        server.epoch = Duration::ZERO;
         for c in 0..model.clients.len() {
             server.pubsub.subscribe(c, &channel(c));
         }
@@ -112,7 +104,7 @@ impl<'a> Node<'a> {
         let value = server.keys.get(KEY).map_or(&[][..], |(value, _)| value);
         let mut lines: Vec<_> = str::from_utf8(value).unwrap().lines().collect();
         lines.sort_unstable();
-        let queue = server.queues.get(QUEUE).map(|(queue, _)| queue.to_string());
+        let queue = server.queue(QUEUE).map(|queue| queue.to_string());
         let mut name = lines.concat() + &queue.unwrap_or_default();
         for c in 0..self.model.clients.len() {
             name.push(if server.pubsub.publish(&channel(c), b"") == Some(1) { '+' } else { '-' });
@@ -127,14 +119,14 @@ impl<'a> Node<'a> {
 
 impl Model {
     fn execute(&self, server: &mut Server, command: Command) -> Effect {
-        let (ticket, operation) = match command {
+        let (ticket, operation, c) = match command {
             Command::Acquire(c) => {
-                let reply = server.execute(now(), &self.lock_command(c, true));
+                let reply = execute(server, &self.lock_command(c, true));
                 let is_taken = reply == b"_\r\n" || reply.windows(5).any(|word| word == b"taken");
                 return Effect { is_acquired: !is_taken, ..Effect::default() };
             }
             Command::Release(c) => {
-                server.execute(now(), &self.lock_command(c, false));
+                execute(server, &self.lock_command(c, false));
                 return Effect::default();
             }
             Command::Disconnect(c) => {
@@ -145,13 +137,16 @@ impl Model {
                 tick(server);
                 return Effect::default();
             }
-            Command::Join(c) => (ticket(c), Operation::Join(self.waiter(c, false))),
-            Command::Claim(c) => (ticket(c), Operation::Claim(self.waiter(c, true))),
-            Command::Leave(c) => (ticket(c), Operation::Leave),
-            Command::Serve => (Ticket::NONE, Operation::Leave),
+            Command::Join(c) => (ticket(c), "join", Some(c)),
+            Command::Claim(c) => (ticket(c), "claim", Some(c)),
+            Command::Leave(c) => (ticket(c), "leave", None),
+            Command::Serve => (Ticket::NONE, "leave", None),
         };
-        let call = QueueCall { ticket, operation, ..QueueCall::serving(KEY) };
-        let reply = self.call_queue(server, call);
+        let reply = self.call_queue(server, |limit| {
+            let entry = c.map_or_default(|c| self.entry(c, operation == "claim", limit));
+            let keys = "3 lock lock:wait-queue lock:fencing-counter";
+            format!("{} {keys} {operation} {ticket} run{entry}", eval(Script::Queue))
+        });
         let Ok(Answer::Notice { notice, .. }) = decode(&reply, queue::parse_answer) else {
             panic!("the script has failed: {}", reply.escape_ascii())
         };
@@ -166,7 +161,7 @@ impl Model {
         }
     }
 
-    fn has_split_group(&self, server: &mut Server) -> bool {
+    fn has_split_group(&self, server: &Server) -> bool {
         let room = usize::from(self.limit).saturating_sub(holders(server));
         let entries = entries(server);
         let Some(front) = entries.first().filter(|it| it.is_called && it.mode.kind != 'x') else {
@@ -177,55 +172,45 @@ impl Model {
     }
 
     /// Returns the acquire or the release of client `c`.
-    fn lock_command(&self, c: usize, is_acquire: bool) -> command::Command {
-        let (kind, limit) = (self.clients[c].kind, u64::from(self.limit));
-        let claim = KeyAndToken { key: KEY.into(), token: token(c).as_bytes().into() };
-        let (script, rest) = match (kind, is_acquire) {
-            (Kind::Writer, true) => return command::Command::Set { claim, ttl_ms: TTL },
-            (Kind::Writer, false) => {
-                let (stay_ms, serves, by_source) = (None, false, false);
-                return command::Command::Release { claim, stay_ms, serves, by_source };
+    fn lock_command(&self, c: usize, is_acquire: bool) -> String {
+        let (token, limit) = (token(c), self.limit);
+        let call = |script, args: &str| format!("{} 1 lock {token}{args}", eval(script));
+        match (self.clients[c].kind, is_acquire) {
+            (Kind::Writer, true) => format!("SET lock {token} NX PX {TTL}"),
+            (Kind::Writer, false) => call(Script::Release, ""),
+            (Kind::Reader, true) => call(Script::AcquireShared, &format!(" {TTL} {limit}")),
+            (Kind::Permit, true) => {
+                call(Script::Permit, &format!("~limit~{limit} {TTL} {limit} 0 1"))
             }
-            (Kind::Reader, true) => (Script::AcquireShared, vec![TTL, limit]),
-            (Kind::Permit, true) => (Script::Permit, vec![TTL, limit, 0, 1]),
-            (_, false) => (Script::ReleaseListed, Vec::new()),
-        };
-        command::Command::ScriptCall(Call {
-            serves: false,
-            source: None,
-            step: Default::default(),
-            adopts: false,
-            is_lost: false,
-            script,
-            keys: vec![KEY.into()],
-            counters: Vec::new(),
-            token: token(c).as_str().into(),
-            limit: (kind == Kind::Permit).then_some(self.limit.into()),
-            rest,
-            by_source: false,
-        })
-    }
-
-    fn waiter(&self, c: usize, is_claim: bool) -> Waiter {
-        let (role, token) = (self.clients[c], token(c));
-        let mode = match role.kind {
-            Kind::Writer => Mode { kind: 'x', limit: 1 },
-            Kind::Reader => Mode { kind: 'r', limit: self.limit.into() },
-            Kind::Permit => Mode { kind: 'p', limit: self.limit.into() },
-        };
-        let offer =
-            Offer { token, round: 1, ttl_ms: TTL, fresh_ms: FRESH, block: 0, counter_ttl_ms: 0 };
-        let offer = (role.style == Style::Offers && !is_claim).then_some(offer);
-        Waiter {
-            mode,
-            channel: Some(0),
-            queue_ttl_ms: TTL,
-            label: String::new(),
-            token: (is_claim || offer.is_some()).then_some(token),
-            offer,
-            is_new: true,
+            (_, false) => call(Script::ReleaseListed, ""),
         }
     }
+
+    /// Returns the arguments with which client `c` joins or claims one of `limit` places.
+    fn entry(&self, c: usize, is_claim: bool, limit: usize) -> String {
+        let (role, token) = (self.clients[c], token(c));
+        let mode = match role.kind {
+            Kind::Writer => "x1".into(),
+            Kind::Reader => format!("r{limit}"),
+            Kind::Permit => format!("p{limit}"),
+        };
+        let offer = match role.style {
+            _ if is_claim => token.to_string(),
+            Style::Offers => format!("{token} 1,{TTL},{FRESH},0,0 1"),
+            _ => "-".into(),
+        };
+        format!(" {mode} push {TTL}  {offer}")
+    }
+}
+
+fn eval(script: Script) -> String {
+    format!("EVALSHA {}", script.digest().escape_ascii())
+}
+
+/// Executes the words of `command`, in which `~` stands for a space.
+pub fn execute(server: &mut Server, command: &str) -> Vec<u8> {
+    let words: Vec<_> = command.split(' ').map(|word| word.replace('~', " ")).collect();
+    server.execute(now(), &Vec::from_iter(words.iter().map(String::as_bytes)))
 }
 
 /// How long an offer stays fresh, in milliseconds.
@@ -234,49 +219,57 @@ const FRESH: u64 = 500;
 /// Moves the times in the queue and in its reservation one tick into the past. Times that are
 /// equally overdue become equal.
 fn tick(server: &mut Server) {
-    server.queues.retain(|_, (queue, _)| !queue.entries.is_empty());
-    for entry in entries(server) {
-        if entry.offer.is_some() {
-            entry.seen = (entry.seen - TICK).max(NOW - FRESH - 1);
-        }
-        if entry.due > 0 {
-            entry.due = (entry.due - TICK).max(NOW - 1);
-        }
+    if entries(server).is_empty() {
+        server.delete_queues();
     }
+    change_entries(server, |entries| {
+        for entry in entries {
+            if entry.offer.is_some() {
+                entry.seen = (entry.seen - TICK).max(NOW - FRESH - 1);
+            }
+            if entry.due > 0 {
+                entry.due = (entry.due - TICK).max(NOW - 1);
+            }
+        }
+    });
     shorten_reservation(server, TICK);
 }
 
-/// Takes `millis` off the queue's reservation, which may end it.
+/// Takes `millis` off the queue's reservation, which may end it. It is the first entry of a list.
 pub fn shorten_reservation(server: &mut Server, millis: u64) {
-    let Some((heading, mut list)) = list(server) else {
-        return;
-    };
-    if let Some(reservation) = list.own.take() {
-        if let Some(left) = (reservation.ends - NOW).checked_sub(millis) {
-            list.add(now(), 'w', left, &reservation.rest);
+    let Some((value, until)) = server.keys.get(KEY).cloned() else { return };
+    let Some((heading, rest)) = str::from_utf8(&value).unwrap().split_once("\nw ") else { return };
+    let (ends, rest) = rest.split_once(' ').unwrap();
+    let ends = ends.parse::<u64>().unwrap().checked_sub(millis).filter(|ends| *ends >= NOW);
+    let shortened = match (ends, rest.split_once('\n')) {
+        (Some(ends), holders) => {
+            let until = if holders.is_some() { until } else { Time::from_nanos((ends + 1) * MS) };
+            Some((format!("{heading}\nw {ends} {rest}"), until))
         }
-        server.write(KEY, list.written(&heading));
-    }
+        (None, holders) => holders.map(|(_, holders)| (format!("{heading}\n{holders}"), until)),
+    };
+    server.write(KEY, shortened.map(|(value, until)| (value.into(), until)));
 }
 
 /// Returns the number of readers or permit holders.
 pub fn holders(server: &Server) -> usize {
-    list(server).map_or(0, |(_, list)| list.holders())
+    server.keys.get(KEY).map_or(0, |(value, _)| list::holders(value))
 }
 
-pub fn entries(server: &mut Server) -> &mut [QueuedWaiter] {
-    server.queues.get_mut(QUEUE).map_or(&mut [], |(queue, _)| &mut queue.entries)
+pub fn entries(server: &Server) -> Vec<QueuedWaiter> {
+    server.queue(QUEUE).map_or_default(|queue| queue.entries)
 }
 
-pub fn now() -> Time {
-    Time::from_nanos(NOW * 1_000_000)
+pub fn change_entries(server: &mut Server, change: impl FnOnce(&mut [QueuedWaiter])) {
+    let mut queues = server.queues();
+    if let Some((queue, _)) = queues.get_mut(QUEUE) {
+        change(&mut queue.entries);
+    }
+    server.set_queues(queues);
 }
 
-/// Returns the heading and the entries of the lock's key, if it stores a list.
-fn list(server: &Server) -> Option<(String, List)> {
-    let (value, until) = server.keys.get(KEY)?;
-    let (heading, _) = str::from_utf8(value).unwrap().split_once('\n')?;
-    Some((heading.into(), List::read(now(), (value, *until), RESERVATION)))
+fn now() -> Time {
+    Time::from_nanos(NOW * MS)
 }
 
 fn ticket(c: usize) -> Ticket {

@@ -135,9 +135,8 @@ impl World {
         for c in 0..self.plan.clients {
             let ticket = self.oracle.tickets[c].filter(|it| Some(*it) != contest.spent[c]);
             let has_joined = ticket.is_some_and(|ticket| {
-                self.nodes
-                    .iter()
-                    .all(|node| node.queue(0).is_some_and(|it| it.locate(ticket).is_ok()))
+                let entry = format!("\n{ticket} ");
+                self.nodes.iter().all(|node| node.queue_text(0).contains(&entry))
             });
             let head = contest.waits.iter_mut().find(|wait| wait.client == c);
             if let Some(head) = head.filter(|_| has_joined) {

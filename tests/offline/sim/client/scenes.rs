@@ -63,7 +63,7 @@ fn delete_in_turn() -> Result<(), String> {
     world.keep_alive();
     for n in 0..2 {
         world.pass(200 * MS);
-        world.nodes[n].server.keys.clear();
+        world.nodes[n].server.delete_locks();
         world.changed(n, 0, None);
     }
     world.pass(200 * MS);
@@ -318,7 +318,7 @@ fn change_number_of_permits() -> Result<(), String> {
     world.pass(20 * SECOND);
     require(world.nodes[2].holders(world.now).len() == 3, "a permit that is not repaired")?;
     for node in 0..3 {
-        world.nodes[node].server.keys.clear();
+        world.nodes[node].server.delete_locks();
         world.pass(20 * SECOND);
     }
     require(world.kept_alive().len() == 3, "a permit lost to a larger number")

@@ -227,7 +227,7 @@ impl World {
     pub(super) fn expire_queues(&mut self) {
         for n in 0..self.plan.nodes {
             let server = &mut self.nodes[n].server;
-            server.queues.clear();
+            server.sets.clear();
             server.keys.clear();
             (0..KEYS_MAX as u8).for_each(|key| self.changed(n, key, None));
         }

@@ -1,10 +1,12 @@
-//! Runs a batch as the extensions and serving releases that it replaces, in one step.
+//! Runs a batch, and shows it to the oracle as the extensions and releases that it replaces.
 
 use quorlock::internal::script::Script;
 
+use super::Holder;
 use crate::sim::{
     link::{Reply, Said, Sent},
-    model::{NO_SCRIPT, batch},
+    model::NO_SCRIPT,
+    wire::Command,
     world::{World, trace},
 };
 
@@ -23,23 +25,27 @@ impl World {
             return link.say(error, Said::Courtesy);
         }
         self.tally.batches += 1;
-        let cached = self.nodes[n].scripts;
-        self.nodes[n].scripts |= Script::Extend.bit();
-        let mut replies = Vec::new();
-        for sent in members {
-            let (start, count) = (self.links[l].down.len(), self.links[l].replies.len());
-            self.execute(l, sent);
-            let link = &mut self.links[l];
-            assert_eq!(link.replies.len(), count + 1, "pushes wait until the batch has ended");
-            replies.push((link.down.split_off(start), link.replies.pop_back().unwrap().said));
-        }
-        self.nodes[n].scripts = cached;
-        let link = &mut self.links[l];
-        link.down.extend(batch::reply(replies.iter().map(|(bytes, _)| bytes)));
-        for (index, (_, said)) in replies.into_iter().enumerate() {
-            // Only one of the entries answers the command.
-            link.replies.push_back(Reply { end: link.down.len(), said, is_push: index > 0 });
-        }
+        self.check_process(n, first.process);
+        self.run_on_locks(l, first, true, |world, effect| {
+            let marks = effect.reply.split(|byte| *byte == b' ').nth(1);
+            world.links[l].down.extend(&effect.reply);
+            for (index, sent) in members.into_iter().enumerate() {
+                let Command::Run { script, key, .. } = sent.command else { unreachable!() };
+                let said = match (script, marks.is_none_or(|marks| marks[index] == b'1')) {
+                    (Script::Extend, true) => Said::Extended(sent.token),
+                    (Script::Extend, false) => Said::Denied(sent.token),
+                    (_, true) => Said::Deleted(sent.token),
+                    (_, false) => Said::Absent(sent.token),
+                };
+                let of_key = |holders: &[Holder]| -> Vec<_> {
+                    holders.iter().filter(|holder| holder.key == key).copied().collect()
+                };
+                world.report_effect(l, sent, said, &of_key(&effect.before), &of_key(&effect.after));
+                // Only one of the entries answers the command.
+                let link = &mut world.links[l];
+                link.replies.push_back(Reply { end: link.down.len(), said, is_push: index > 0 });
+            }
+        });
     }
 
     fn batch_error(&mut self, n: usize, members: &[Sent]) -> Option<&'static [u8]> {

@@ -4,7 +4,7 @@ use std::{array, sync::LazyLock};
 
 use quorlock::internal::{lease::COUNTER_SUFFIX, script::Script};
 
-use super::{KEYS_MAX, Node, name};
+use super::{KEYS_MAX, name};
 use crate::sim::{
     link::{Said, Sent},
     model::{bulk, call::Call, command::Command as Parsed},
@@ -13,34 +13,17 @@ use crate::sim::{
     world::{World, trace},
 };
 
-impl Node {
-    /// Returns the count of `key`, or 0.
-    fn count(&self, key: u8) -> i64 {
-        self.server.counters.get(counter_name(key)).map_or(0, |counter| counter.number())
-    }
-}
-
 impl World {
     /// Returns the node's wall clock in microseconds since the Unix epoch.
-    pub(super) fn wall_clock(&self, n: usize) -> i64 {
-        (WALL_CLOCK + (self.now + self.plan.wall_clocks[n]) / 1000) as i64
-    }
-
-    /// Returns the microseconds that node `n` reports in replies to `TIME` and to the queue script.
-    ///
-    /// Schedules without probes report the clock of the expiries, which drifts and differs widely
-    /// between nodes. The others report the clock of the counters, so that proposals are accepted.
-    pub fn reported_clock(&self, n: usize) -> i64 {
-        match self.plan.probes {
-            true => self.wall_clock(n),
-            false => (self.nodes[n].clock.local(self.now) / 1000) as i64,
-        }
+    pub fn wall_clock(&self, n: usize) -> i64 {
+        let node = &self.nodes[n];
+        (node.epoch.as_micros() as u64 + node.clock.local(self.now) / 1000) as i64
     }
 
     /// Replies to `TIME`.
     pub(super) fn say_time(&mut self, l: usize) {
         let (c, n) = (self.links[l].client, self.links[l].node);
-        let micros = (self.reported_clock(n) + self.plan.time_errors[c]).max(0);
+        let micros = (self.wall_clock(n) + self.plan.time_errors[c]).max(0);
         let parts = [micros / 1_000_000, micros % 1_000_000].map(|it| bulk(&it.to_string()));
         self.links[l].say(&[b"*2\r\n", &parts.concat()[..]].concat(), Said::Courtesy);
     }
@@ -74,38 +57,21 @@ impl World {
         }
     }
 
-    /// Runs the model of `align.lua`.
-    pub(super) fn align(&mut self, l: usize, call: &Call) {
+    pub(super) fn align(&mut self, l: usize, sent: Sent, call: &Call) {
         let (n, key) = (self.links[l].node, key_of(&call.keys[0]));
-        let node = &mut self.nodes[n];
-        let before = node.count(key);
-        let reply = call.run(node.time(self.now), &mut node.server);
-        let after = node.count(key);
+        let before = self.nodes[n].server.count(counter_name(key));
+        let reply = self.run_on_server(n, sent);
+        let after = self.nodes[n].server.count(counter_name(key));
         trace!(self, "n{n} aligns counter {key} from {before} to {after}");
         self.tally.alignments += u64::from(after > before);
         self.links[l].say(&reply, Said::Courtesy);
     }
 
-    /// Models `parts/expiry.lua`: renews the counters that have changed since the last call, and
-    /// removes those that have expired.
+    /// Removes the counters that have expired.
     pub(super) fn expire_counters(&mut self, n: usize) {
-        let Some(counter_ttl) = self.plan.counter_ttl else {
-            return;
-        };
-        let clock = self.wall_clock(n);
-        for key in 0..KEYS_MAX as u8 {
-            let node = &mut self.nodes[n];
-            let count = node.count(key);
-            let (known, ends) = &mut node.counter_expiries[usize::from(key)];
-            if count != *known {
-                (*known, *ends) = (count, clock.max(count) + counter_ttl.as_micros() as i64);
-            } else if count > 0 && clock > *ends {
-                *known = 0;
-                node.server.counters.remove(counter_name(key));
-                self.tally.counters_expired += 1;
-                trace!(self, "n{n} expires counter {key} at {count}");
-            }
-        }
+        let now = self.nodes[n].time(self.now);
+        let expired = self.nodes[n].server.hashes.extract_if(.., |_, (_, until)| *until < now);
+        self.tally.counters_expired += expired.count() as u64;
     }
 }
 
@@ -114,6 +80,3 @@ pub(super) fn counter_name(key: u8) -> &'static [u8] {
         LazyLock::new(|| array::from_fn(|key| [name(key as u8), COUNTER_SUFFIX].concat()));
     &NAMES[usize::from(key)]
 }
-
-/// The wall clock at the start of a schedule, in microseconds: a day in 2025.
-const WALL_CLOCK: u64 = 1_750_000_000_000_000;

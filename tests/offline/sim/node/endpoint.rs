@@ -41,7 +41,7 @@ impl Replication {
             true => "slave\r\nslave_read_only:1\r\nconnected_slaves:0",
             false => "master\r\nconnected_slaves:1",
         };
-        format!("role:{role}\r\nmaster_replid:r-{id:08}\r\nmaster_replid2:{previous_id:08}\r\n")
+        format!("role:{role}\r\nmaster_replid:{id:08}\r\nmaster_replid2:{previous_id:08}\r\n")
     }
 }
 
@@ -54,7 +54,7 @@ impl Node {
     /// Makes this server a replica with the current data of `primary`.
     fn copy(&mut self, primary: &Self) {
         self.marker = primary.marker;
-        self.server.pubsub = mem::replace(&mut self.server, primary.server.clone()).pubsub;
+        self.server.pubsub = mem::replace(&mut self.server, primary.server.clone()).memory.pubsub;
         let id = primary.replication.id;
         self.replication = Replication { is_replica: true, id, previous_id: 0, ..self.replication };
         self.refusing = Some(Refusal::ReadOnly);
@@ -71,7 +71,7 @@ impl World {
     pub fn replace_replica(&mut self, n: usize) {
         self.processes += 1;
         let primary = &self.nodes[n];
-        let mut server = Node::new(primary.clock, primary.plain, self.processes);
+        let mut server = Node::new(primary.clock, primary.epoch, primary.plain, self.processes);
         server.server.pubsub.is_denied = primary.server.pubsub.is_denied;
         server.copy(primary);
         self.formers[n] = Some(Former { server, left_at: [0; CLIENTS_MAX] });

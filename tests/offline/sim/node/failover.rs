@@ -41,11 +41,11 @@ impl World {
         }
         for key in 0..KEYS_MAX as u8 {
             if !is_copied && !self.rng.coin() {
-                next.server.counters.remove(counter_name(key));
+                next.server.remove(counter_name(key));
             }
         }
         if let Some(queues) = next.lagging_queues.take().filter(|_| !is_copied && self.rng.coin()) {
-            next.server.queues = queues;
+            next.server.set_queues(queues);
         }
         next.marker = next.marker.filter(|_| is_copied || self.rng.coin());
         let latest = self.now + self.plan.left_within;

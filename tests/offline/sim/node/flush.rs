@@ -1,11 +1,8 @@
 //! Flushes, and the marker by which clients notice them.
 
 use crate::sim::{
-    link::Said,
-    model::{
-        flush_marker::{FlushMarker, MarkerCommand},
-        invalidation,
-    },
+    link::{Said, Sent},
+    model::{flush_marker::FlushMarker, invalidation},
     wire::FLUSH_MARKER,
     world::{World, trace},
 };
@@ -17,7 +14,7 @@ impl World {
         trace!(self, "n{n} is flushed");
         let node = &mut self.nodes[n];
         node.server.keys.clear();
-        node.server.queues.clear();
+        node.server.sets.clear();
         node.server.flush_marker = FlushMarker::Absent;
         self.forget_trackers(n);
         for l in 0..self.links_used {
@@ -28,12 +25,11 @@ impl World {
         }
     }
 
-    /// Runs a `command` for the marker, and notifies the links that track it if that changes it.
-    pub(super) fn use_flush_marker(&mut self, l: usize, command: MarkerCommand) {
+    /// Runs a command for the marker, and notifies the links that track it if that changes it.
+    pub(super) fn use_flush_marker(&mut self, l: usize, sent: Sent) {
         let n = self.links[l].node;
-        let node = &mut self.nodes[n];
-        let before = node.server.flush_marker;
-        let reply = node.server.flush_marker.execute(node.time(self.now), command);
+        let before = self.nodes[n].server.flush_marker;
+        let reply = self.run_on_server(n, sent);
         self.links[l].say(&reply, Said::Courtesy);
         if self.nodes[n].server.flush_marker == before {
             return;

@@ -6,7 +6,7 @@ use super::{KEYS_MAX, Node};
 use crate::sim::{
     clock::{At, MS},
     model::command,
-    wire::{key_of, token_of},
+    wire::token_of,
 };
 
 /// One holder of a key on a node, and the last millisecond of its entry on the node's clock.
@@ -30,7 +30,7 @@ impl Node {
 
     /// Returns the unexpired holders of all keys on this node.
     pub fn holders(&self, now: At) -> Vec<Holder> {
-        let keys = self.server.keys.keys().map(|name| key_of(name));
+        let keys = self.server.keys.keys().filter_map(|name| index_of(name));
         keys.flat_map(|key| self.holders_of(now, key)).collect()
     }
 
@@ -47,15 +47,20 @@ impl Node {
         ends.min()?.map(|ends_ms| self.end_of(ends_ms))
     }
 
-    // The oracle reads every list after every command, so this avoids `List`'s allocations.
+    /// Returns `true` if the value of `key` is an exclusive lock with the usual label.
+    pub(super) fn has_label(&self, key: u8) -> bool {
+        let value = self.server.keys.get(name(key)).map_or_default(|(value, _)| &value[..]);
+        !value.contains(&b'\n') && value.get(40..).is_some_and(|rest| rest.starts_with(b" user@"))
+    }
+
     fn holders_of(&self, now: At, key: u8) -> impl Iterator<Item = Holder> {
         let now = self.time(now);
         let (value, key_ends_ms) = match self.server.live(now, name(key)) {
             Some((value, until)) => (&value[..], until.as_nanos() / MS),
             None => (&[][..], 0),
         };
-        let is_exclusive = value.first().is_some_and(u8::is_ascii_hexdigit);
-        let sole = is_exclusive.then(|| (token_of(value), key_ends_ms));
+        let is_exclusive = !value.is_empty() && !value.contains(&b'\n');
+        let sole = is_exclusive.then(|| (token_of(&value[..40]), key_ends_ms));
         let list = if is_exclusive { &[] } else { value };
         let lines = list.split(|byte| *byte == b'\n').skip(1).filter(|line| line[0] != b'w');
         let lines = lines.filter(|line| !line.ends_with(STAND_IN_SUFFIX));
@@ -63,7 +68,7 @@ impl Node {
             let mut fields = line[2..].splitn(3, |byte| *byte == b' ');
             let ends_ms = match command::number(fields.next().unwrap()) {
                 0 => key_ends_ms,
-                own => own.min(key_ends_ms),
+                own => (own - self.epoch.as_millis() as u64).min(key_ends_ms),
             };
             (token_of(&fields.nth(1).unwrap()[..40]), ends_ms)
         });
@@ -77,6 +82,12 @@ const STAND_IN_SUFFIX: &[u8] = &[b'0'; 32];
 
 /// Returns the name of the key with this index.
 pub fn name(key: u8) -> &'static [u8] {
-    const NAMES: [&[u8]; KEYS_MAX] = [b"k:a", b"k:b", b"k:c", b"k:d"];
     NAMES[usize::from(key)]
 }
+
+/// Returns the index of the key with this `name`, if it is a lock's.
+pub fn index_of(name: &[u8]) -> Option<u8> {
+    NAMES.iter().position(|known| *known == name).map(|index| index as u8)
+}
+
+const NAMES: [&[u8]; KEYS_MAX] = [b"k:a", b"k:b", b"k:c", b"k:d"];

@@ -1,6 +1,6 @@
 //! A simulated server with its own clock, which implements the commands that locks need.
 //!
-//! The model in `src/testing/model` stores the keys and runs the commands. The node adds faults,
+//! The server in `src/testing/memory` stores the keys and runs the scripts. The node adds faults,
 //! key tracking and failovers, and reports each change to the oracle. Like a real server, it
 //! expires keys in whole milliseconds and never before their TTL, and it runs commands that it
 //! received on a connection that has since closed.
@@ -20,12 +20,12 @@ mod watch;
 
 pub use endpoint::Replication;
 pub use failover::{Former, Marker};
-pub use holders::{Holder, name};
+pub use holders::{Holder, index_of, name};
 pub use refusals::Refusal;
 
-use std::collections::HashMap;
+use std::time::Duration;
 
-use quorlock::internal::time::Time;
+use quorlock::testing::memory::Keys;
 
 use crate::sim::{
     clock::{At, Clock, MS},
@@ -38,13 +38,13 @@ use crate::sim::{
 #[derive(Clone, Debug)]
 pub struct Node {
     pub clock: Clock,
-    /// Each counter's latest count, and its expiry on the wall clock.
-    counter_expiries: [(i64, i64); KEYS_MAX],
+    /// The date at which `clock` would show zero, in whole milliseconds.
+    pub epoch: Duration,
     /// The count of each key's latest fenced grant, which the oracle remembers through data loss.
     granted_counts: [u64; KEYS_MAX],
     pub server: Server,
     /// The wait queues before their latest grant, which a lagging replica may still have.
-    lagging_queues: Option<HashMap<Vec<u8>, (Queue, Time)>>,
+    lagging_queues: Option<Keys<Queue>>,
     /// The links that have subscribed to a channel.
     subscribers: Vec<usize>,
     pub scripts: u32,
@@ -81,10 +81,10 @@ pub struct Node {
 pub const KEYS_MAX: usize = 4;
 
 impl Node {
-    pub fn new(clock: Clock, plain: bool, process: u32) -> Self {
+    pub fn new(clock: Clock, epoch: Duration, plain: bool, process: u32) -> Self {
         Self {
             clock,
-            counter_expiries: Default::default(),
+            epoch,
             granted_counts: [0; KEYS_MAX],
             server: Server::new(process),
             lagging_queues: None,
@@ -185,7 +185,6 @@ impl World {
         } else {
             self.run_or_refuse(l, sent, is_remembered);
         }
-        self.expire_counters(n);
         self.notify_queue_trackers(n, l);
         self.replicate(n, 60);
         let link = &mut self.links[l];
@@ -235,7 +234,7 @@ impl World {
         let reply: &[u8] = match sent.command {
             Command::Info => return self.say_who(l),
             Command::Time => return self.say_time(l),
-            Command::FlushMarker(command) => return self.use_flush_marker(l, command),
+            Command::FlushMarker(_) => return self.use_flush_marker(l, sent),
             Command::Mark => return self.mark(l),
             Command::Hello if self.nodes[n].plain => b"-ERR unknown command `HELLO`\r\n",
             Command::Unknown => b"-ERR unknown command\r\n",
@@ -259,7 +258,7 @@ impl World {
                 b"$3\r\nsha\r\n"
             }
             _ => {
-                let call = self.calls[sent.call.expect("the model has parsed it")].clone();
+                let call = self.calls[sent.call.expect("it is parsed")].0.clone();
                 return self.run_call(l, sent, &call);
             }
         };
@@ -268,20 +267,26 @@ impl World {
 
     fn say_who(&mut self, l: usize) {
         let n = self.links[l].node;
-        let Node { clock, started, process, .. } = self.nodes[n];
+        let Node { clock, epoch, started, .. } = self.nodes[n];
         // The node measures its uptime with its own clock.
-        let local = |at| clock.local(at) / 1_000_000_000;
+        let local = |at| (epoch + Duration::from_nanos(clock.local(at))).as_secs();
         let uptime = match started {
             Some(at) => local(self.now) - local(at),
             None => local(self.now) + 1000,
         };
-        let mut info = format!("uptime_in_seconds:{uptime:04}\r\nrun_id:n{n}-{process:08}\r\n");
+        let mut info = format!("uptime_in_seconds:{uptime:04}\r\n{}", self.identity(n));
         if !self.nodes[n].plain {
-            info += &format!("server_time_usec:{:012}\r\n", clock.local(self.now) / 1000);
+            info += &format!("server_time_usec:{}\r\n", self.wall_clock(n));
         }
+        self.links[l].say(&bulk(&info), Said::Courtesy);
+    }
+
+    /// Returns the lines of `INFO` that name the run of node `n`.
+    fn identity(&self, n: usize) -> String {
+        let mut info = format!("run_id:n{n}-{:08}\r\n", self.nodes[n].process);
         if self.plan.mode.is_endpoint() {
             info += &self.nodes[n].replication.info();
         }
-        self.links[l].say(&bulk(&info), Said::Courtesy);
+        info
     }
 }

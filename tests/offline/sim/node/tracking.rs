@@ -1,11 +1,10 @@
 //! Key expiry, and invalidation notifications for tracked keys.
 
-use super::name;
+use super::{index_of, name};
 use crate::sim::{
     clock::MS,
     link::Said,
     model::invalidation,
-    wire::key_of,
     world::{Event, World},
 };
 
@@ -26,9 +25,8 @@ impl World {
     /// Removes the expired keys of node `n`.
     pub fn expire(&mut self, n: usize) {
         let now = self.nodes[n].time(self.now);
-        while let Some((expired, _)) = self.nodes[n].server.keys.iter().find(|(_, it)| it.1 < now) {
-            let key = key_of(expired);
-            self.nodes[n].server.write(name(key), None);
+        let expired = self.nodes[n].server.keys.extract_if(.., |_, (_, until)| *until < now);
+        for key in expired.filter_map(|(name, _)| index_of(&name)).collect::<Vec<_>>() {
             self.changed(n, key, None);
         }
     }

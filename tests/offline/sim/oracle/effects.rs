@@ -12,8 +12,8 @@ use crate::sim::{
 };
 
 impl World {
-    /// Checks the effects of a command that a node has run. `before` are the node's previous
-    /// holders.
+    /// Checks the effects of a command that a node has run. `before` and `after` are the node's
+    /// holders, apart from those that a release lets in.
     pub fn check_command(
         &mut self,
         l: usize,
@@ -21,12 +21,13 @@ impl World {
         call: &Parsed,
         said: Said,
         before: &[Holder],
+        after: &[Holder],
     ) {
         let Some(token) = sent.command.token() else {
             return;
         };
         let (n, t) = (self.links[l].node, sent.token);
-        let (bit, after) = (1 << n, self.nodes[n].holders(self.now));
+        let bit = 1 << n;
         self.tally.repairs += u64::from(matches!(said, Said::Repaired(_)));
         let has = |holders: &[Holder]| holders.iter().any(|holder| holder.token == token);
         let facts = &mut self.oracle.tokens[t];
@@ -36,14 +37,14 @@ impl World {
                 facts.kept |= bit;
                 facts.min_hold |= if facts.release_written != 0 { bit } else { 0 };
             }
-        } else if has(&after) && !has(before) {
+        } else if has(after) && !has(before) {
             facts.rewritten |= if matches!(said, Said::Repaired(_)) { bit } else { 0 };
             self.comes_to(l, t);
             if let Parsed::Extend { .. } = call {
                 self.violated(Check::Extension, format!("n{n}: t{t} comes back to life"));
             }
         } else if facts.min_hold & bit != 0
-            && before.iter().any(|it| it.token == token && !goes_on(it, &after))
+            && before.iter().any(|it| it.token == token && !goes_on(it, after))
         {
             self.violated(Check::Support, format!("n{n}: the minimum hold of t{t} is cut short"));
         }
@@ -54,8 +55,13 @@ impl World {
                 format!("n{n} runs an acquire that was said to be unsent"),
             );
         }
+        if let Command::Run { script: Script::Release, .. } = sent.command
+            && after.iter().any(|new| !before.iter().any(|old| old.token == new.token))
+        {
+            self.violated(Check::Credit, format!("n{n}: a release conceals its grant"));
+        }
         if after != before {
-            self.check_others(l, sent, token, before, &after);
+            self.check_others(l, sent, token, before, after);
             self.check_all_support();
         }
     }
@@ -117,7 +123,7 @@ impl World {
 }
 
 /// Returns `true` if `holder` is among the holders `after` a command, and ends no sooner.
-fn goes_on(holder: &Holder, after: &[Holder]) -> bool {
+pub(super) fn goes_on(holder: &Holder, after: &[Holder]) -> bool {
     let is_same = |other: &&Holder| (other.token, other.key) == (holder.token, holder.key);
     after.iter().find(is_same).is_some_and(|other| other.ends_ms >= holder.ends_ms)
 }

@@ -3,13 +3,18 @@
 use quorlock::internal::{engine::Grant, kind::LockKind};
 
 use super::Check;
-use crate::sim::{link::Link, node::labels::is_dated, wire::HoldRecord, world::World};
+use crate::sim::{
+    link::Link,
+    node::labels::{is_carried, is_dated},
+    wire::HoldRecord,
+    world::World,
+};
 
 impl World {
     /// Checks that the command `call` on link `l` has its client's label wherever it needs one.
     pub fn check_label(&mut self, l: usize, call: usize, words: &[&[u8]]) {
         let Link { client: c, node: n, .. } = self.links[l];
-        if !self.labels[n].record(&self.calls[call], words, self.plan.labels[c]) {
+        if !is_carried(&self.calls[call].0, words, self.plan.labels[c]) {
             self.violated(Check::Label, format!("c{c} sends n{n} the wrong label"));
         }
     }
@@ -17,7 +22,7 @@ impl World {
     /// Counts the first grant of a token that client `c` has created, and checks any date in it.
     pub(super) fn check_date(&mut self, c: usize, grant: &Grant) {
         let has_label = !self.plan.labels[c].is_empty();
-        let has_date = is_dated(&grant.token, self.reported_clock(0) as u64 / 1_000_000);
+        let has_date = is_dated(&grant.token, self.wall_clock(0) as u64 / 1_000_000);
         self.tally.labelled += u64::from(has_label);
         self.tally.dated += u64::from(has_date);
         if has_date && (!has_label || grant.kind == LockKind::Shared) {

@@ -2,7 +2,7 @@
 
 use quorlock::internal::queue::Ticket;
 
-use super::Check;
+use super::{Check, effects::goes_on};
 use crate::sim::{
     link::Link,
     node::{Holder, KEYS_MAX},
@@ -23,21 +23,23 @@ impl World {
         }
     }
 
-    /// Checks that a call of the queue script on node `n` has left the holders `before` it alone,
-    /// and has added only as many as it has announced `grants`.
-    pub fn check_queue_call(&mut self, n: usize, before: &[Holder], grants: usize) {
-        let after = self.nodes[n].holders(self.now);
-        let goes_on = |old: &&Holder| {
-            let is_same = |new: &&Holder| (new.key, new.token) == (old.key, old.token);
-            after.iter().find(is_same).is_some_and(|new| new.ends_ms >= old.ends_ms)
-        };
-        if !before.iter().all(|old| goes_on(&old)) {
+    /// Checks that a call of the queue script on node `n` has left the holders `before` it alone.
+    /// `after` omits those that it has announced, so there must be no others.
+    pub fn check_queue_call(&mut self, n: usize, before: &[Holder], after: &[Holder]) {
+        if !before.iter().all(|old| goes_on(old, after)) {
             self.violated(Check::ForeignDelete, format!("n{n}: the queue ends a holder's lock"));
-        } else if after.len() != before.len() + grants {
+        } else if after.len() != before.len() {
+            self.violated(Check::Credit, format!("n{n}: the queue conceals its grant"));
+        }
+    }
+
+    /// Checks that the queue of node `n` has `admitted` as many holders as it has announced `grants`.
+    pub fn check_admitted(&mut self, n: usize, admitted: &[Holder], grants: usize) {
+        if admitted.len() != grants {
             self.violated(Check::Credit, format!("n{n}: the queue misreports its grant"));
         }
         let last = self.nodes[n].now_ms(self.now) + self.plan.ttls_ms[2];
-        if after.iter().any(|holder| holder.ends_ms > last) {
+        if admitted.iter().any(|holder| holder.ends_ms > last) {
             self.violated(Check::Leftover, format!("n{n}: the queue grants too long a TTL"));
         }
     }
@@ -66,7 +68,7 @@ impl World {
     /// exempt if a fault may have stopped its removal.
     pub(super) fn check_no_entries(&mut self, n: usize) {
         let queues = (0..KEYS_MAX as u8).filter_map(|key| self.nodes[n].queue(key));
-        let mut tickets = queues.flat_map(|queue| &queue.entries).map(|entry| entry.ticket);
+        let mut tickets = queues.flat_map(|queue| queue.entries).map(|entry| entry.ticket);
         if let Some(ticket) = tickets.find(|ticket| !self.may_be_left(n, *ticket)) {
             self.violated(Check::Leftover, format!("{ticket} is still in a queue of n{n}"));
         }

@@ -2,7 +2,7 @@
 //!
 //! Unlike the main schedules, these have exact clocks and lose no message, so that every delay has
 //! a known cause and a bound. [`scenes`] draws the callers and the faults: stopped processes, full
-//! or stalled nodes, slow links and a lasting lag. The nodes are `testing::model` servers.
+//! or stalled nodes, slow links and a lasting lag. The nodes are in-memory servers.
 //!
 //! The [`oracle`] checks that a timeout comes at its deadline, that a free lock is taken promptly,
 //! that no waiter is overtaken for long, and that timeouts on one lock do not delay requests for

@@ -3,19 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorlock::internal::{
-    hash_slot::{SLOTS, slot_of},
-    time::Time,
+use quorlock::{
+    internal::{
+        hash_slot::{SLOTS, slot_of},
+        time::Time,
+    },
+    testing::memory::Hash,
 };
 
 use super::SHARDS;
 use crate::sim::{
-    model::{
-        bulk,
-        command::{Command, RawCommand},
-        scripts::Counter,
-        server,
-    },
+    model::{bulk, command::RawCommand, server},
     random::Random,
 };
 
@@ -42,7 +40,7 @@ pub struct Server {
 }
 
 /// The contents of a key: a lock, a counter or a note.
-type Data = (Option<(Vec<u8>, Time)>, Option<Counter>, Option<String>);
+type Data = (Option<(Vec<u8>, Time)>, Option<(Hash, Time)>, Option<String>);
 
 impl Server {
     pub fn new(place: usize, splits: bool) -> Self {
@@ -65,7 +63,7 @@ impl Server {
     /// Returns the server at `place` as this master's successor, with some keys stale or missing.
     pub fn promoted_copy(&self, place: usize, promotion: u32, random: &mut Random) -> Self {
         let mut copy = Self { place, promotion, ..self.clone() };
-        copy.data.run_id = place.to_string();
+        copy.data.set_run_id(place);
         for key in self.keys().into_iter().filter(|_| random.coin()) {
             copy.give(key);
             copy.data.write(key, self.released.get(key).cloned());
@@ -90,18 +88,18 @@ impl Server {
 
     /// Returns all keys, in an order that does not vary between runs.
     pub fn keys(&self) -> BTreeSet<&Vec<u8>> {
-        self.locks().chain(self.data.counters.keys()).chain(self.notes.keys()).collect()
+        self.locks().chain(self.data.hashes.keys()).chain(self.notes.keys()).collect()
     }
 
     pub fn give(&mut self, key: &[u8]) -> Data {
-        (self.data.keys.remove(key), self.data.counters.remove(key), self.notes.remove(key))
+        (self.data.keys.remove(key), self.data.hashes.remove(key), self.notes.remove(key))
     }
 
     pub fn take(&mut self, now: Time, key: Vec<u8>, (lock, counter, note): Data) {
         let lock = lock.filter(|(_, until)| now <= *until);
         self.data.keys.extend(lock.map(|lock| (key.clone(), lock)));
         self.notes.extend(note.map(|note| (key.clone(), note)));
-        self.data.counters.extend(counter.map(|counter| (key, counter)));
+        self.data.hashes.extend(counter.map(|counter| (key, counter)));
     }
 
     /// Runs a pipeline of whole commands and returns the replies.
@@ -158,7 +156,7 @@ impl Server {
             }
             _ => {
                 let before = keys.first().and_then(|key| self.data.live(now, key).cloned());
-                let reply = self.data.execute(now, &Command::parse(words));
+                let reply = self.data.execute(now, words);
                 if let Some(lock) = before.filter(|_| self.data.live(now, keys[0]).is_none()) {
                     self.released.insert(keys[0].into(), lock);
                 }
@@ -182,7 +180,7 @@ impl Server {
         let (slot, block) = (slot_of(key), block_of(key));
         let is_there = |key: &&&[u8]| {
             self.data.live(now, key).is_some()
-                || self.data.counters.contains_key(**key)
+                || self.data.hashes.contains_key(**key)
                 || self.notes.contains_key(**key)
         };
         let missing = keys.len() - keys.iter().filter(is_there).count();

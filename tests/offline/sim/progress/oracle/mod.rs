@@ -22,7 +22,7 @@ use quorlock::internal::{kind::LockKind, queue::Ticket};
 use self::rates::Rates;
 use super::{
     caller::{Hold, State},
-    plan::{Fault, KEYS_MAX, Lock, MS, Patience, Plan, SECOND, index_of},
+    plan::{Fault, KEYS_MAX, Lock, MS, Patience, Plan, index_of},
     process::Life,
     world::World,
 };
@@ -172,7 +172,8 @@ impl World {
 
     pub fn observe_grant(&mut self, c: usize, hold: &Hold) {
         self.oracle.grants += 1;
-        self.oracle.dated += u64::from(is_dated(&hold.token, self.time().as_nanos() / SECOND));
+        self.oracle.dated +=
+            u64::from(is_dated(&hold.token, self.nodes[0].server.date(self.time()) / 1000));
         let waited = self.callers[c].wait.map_or(0, |wait| self.now - wait.since);
         self.oracle.longest_wait = self.oracle.longest_wait.max(waited);
         self.callers[c].rested_at = self.now;
@@ -232,12 +233,12 @@ impl World {
             return;
         }
         let now = self.time();
-        let keys = self.nodes.iter().flat_map(|node| &node.server.keys);
+        let keys = self.nodes.iter().flat_map(|node| node.server.locks());
         for (name, (value, _)) in keys.filter(|(_, (_, until))| now <= *until) {
             let words = value.split(u8::is_ascii_whitespace);
             let mut owners = words.filter_map(|it| self.oracle.owners.get(it.get(..TOKEN_LEN)?));
             if owners.any(|p| is_stopped(*p)) {
-                self.oracle.keys[index_of(name).unwrap()].stranded_until = self.now + AUDIT;
+                self.oracle.keys[index_of(&name).unwrap()].stranded_until = self.now + AUDIT;
             }
         }
     }

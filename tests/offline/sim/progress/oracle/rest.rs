@@ -54,8 +54,7 @@ impl World {
         for n in 0..self.nodes.len() {
             let (node, now) = (&self.nodes[n], time(self.now));
             let keys = node.server.keys.iter().map(|(name, (_, until))| ("key", name, *until));
-            let queues =
-                node.server.queues.iter().map(|(name, (_, until))| ("queue", name, *until));
+            let tails = node.server.sets.iter().map(|(name, (_, until))| ("tail", name, *until));
             // Only its own leave removes the name of an absent key that a waiter has tracked.
             let is_killed = |l: &usize| {
                 matches!(self.processes[self.links[*l].process].life, Life::Killed { .. })
@@ -67,7 +66,7 @@ impl World {
             let names =
                 names.filter(|it| !(may_be_absent(&it.name) && it.links.iter().all(is_killed)));
             let names = names.map(|tracked| ("tracked name", &tracked.name, now));
-            let left = keys.chain(queues).chain(names);
+            let left = keys.chain(tails).chain(names);
             if let Some((what, name, _)) = left.filter(|(_, _, until)| now <= *until).min() {
                 let what = format!("the {what} {} is left on n{n}", name.escape_ascii());
                 self.violated(Check::Residue, what);

@@ -1,22 +1,10 @@
-//! A model of `lua/queue.lua`, the script that keeps and serves a lock's wait queue.
-//!
-//! This module parses a call, [`waiters`] models the stored value, `script` runs the call, and
-//! `pool` updates the queues of a slot's siblings.
+//! The calls of `lua/queue.lua`, the script that keeps and serves a lock's wait queue.
 
-mod holders;
-mod pool;
-mod script;
 pub mod waiters;
 
+use quorlock::{Token, internal::queue::Ticket};
+
 use super::command::number;
-use crate::{
-    redlock::{
-        kind::COUNTER_SUFFIX,
-        util::hash_slot::sibling_key,
-        wire::queue::{QUEUE_SUFFIX, Ticket},
-    },
-    types::Token,
-};
 use waiters::{Mode, Offer};
 
 /// One call of the queue script.
@@ -26,9 +14,6 @@ pub struct QueueCall {
     pub key: Vec<u8>,
     /// The queue's key.
     pub queue: Vec<u8>,
-    /// The key of the lock's fencing counter, if it can have one.
-    pub counter: Option<Vec<u8>>,
-    pub is_cluster_mode: bool,
     pub ticket: Ticket,
     pub operation: Operation,
     /// Whether a join has no effect if the lock's key has vanished.
@@ -61,20 +46,6 @@ pub struct Waiter {
 }
 
 impl QueueCall {
-    /// Creates the call that `lua/serve.lua` makes after it has released the lock `key`.
-    pub fn serving(key: &[u8]) -> Self {
-        Self {
-            key: key.into(),
-            queue: [key, QUEUE_SUFFIX].concat(),
-            counter: Some([key, COUNTER_SUFFIX].concat()),
-            is_cluster_mode: false,
-            ticket: Ticket::NONE,
-            operation: Operation::Leave,
-            is_rejoin: false,
-            by_source: false,
-        }
-    }
-
     /// Parses the keys and arguments of a call. Panics if they are malformed.
     pub(super) fn parse(keys: &[&[u8]], args: &[&[u8]], by_source: bool) -> Self {
         let [operation, ticket, _run, ref rest @ ..] = *args else {
@@ -90,11 +61,6 @@ impl QueueCall {
         Self {
             key: keys[0].into(),
             queue: keys[1].into(),
-            counter: match keys[1].ends_with(QUEUE_SUFFIX) {
-                true => Some([keys[0], COUNTER_SUFFIX].concat()),
-                false => sibling_key(keys[0], COUNTER_SUFFIX).map(|key| key.to_vec()),
-            },
-            is_cluster_mode: keys.len() < 3,
             ticket: Ticket::parse(text(ticket)).expect("a ticket should have 40 digits"),
             operation,
             is_rejoin,
@@ -117,15 +83,9 @@ impl Waiter {
             panic!("an entry should have five arguments")
         };
         let token = (token != b"-").then(|| text(token).parse().expect("expected a lock token"));
-        let offer = token.zip(rest.first()).map(|(token, terms)| {
-            let terms: Vec<_> = terms.split(|byte| *byte == b',').map(number).collect();
-            let [round, ttl_ms, fresh_ms, block, counter_ttl_ms] = terms[..] else {
-                panic!("an offer should have five numbers")
-            };
-            Offer { token, round, ttl_ms, fresh_ms, block, counter_ttl_ms }
-        });
+        let offer = token.zip(rest.first()).map(|(token, terms)| Offer::parse(token, text(terms)));
         Self {
-            mode: Mode { kind: mode[0].into(), limit: number(&mode[1..]) },
+            mode: Mode::parse(text(mode)),
             channel: if wake == b"push" { Some(0) } else { text(wake).parse().ok() },
             queue_ttl_ms: number(queue_ttl),
             label: text(label).into(),

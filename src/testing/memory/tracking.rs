@@ -1,4 +1,4 @@
-//! A model of the `CLIENT TRACKING` state of one connection.
+//! The `CLIENT TRACKING` state of one connection.
 
 /// A command that changes the `CLIENT TRACKING` state of a connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -1,7 +1,7 @@
-//! A model of `SUBSCRIBE` and `PUBLISH` for RESP3 connections. A channel with a hash tag is a shard
+//! `SUBSCRIBE` and `PUBLISH` for RESP3 connections. A channel with a hash tag is a shard
 //! channel.
 
-use super::{bulk, number};
+use super::resp::bulk;
 
 /// The subscriptions of one server, and the messages that it has yet to send.
 ///
@@ -28,8 +28,8 @@ impl PubSub {
             self.subscriptions.push(subscription);
         }
         let count = self.subscriptions.iter().filter(|(owner, _)| *owner == connection).count();
-        let count = number(count.try_into().expect("the number should be small"));
-        [&b">3\r\n"[..], &kind(channel, "subscribe"), &bulk(channel), &count].concat()
+        let count = format!(":{count}\r\n");
+        [&b">3\r\n"[..], &kind(channel, "subscribe"), &bulk(channel), count.as_bytes()].concat()
     }
 
     /// Ends the subscriptions of a connection that has closed.
@@ -62,12 +62,10 @@ fn is_shard(channel: &str) -> bool {
 
 /// Encodes the first element of a push about `channel`.
 fn kind(channel: &str, name: &str) -> Vec<u8> {
-    if is_shard(channel) { bulk(&format!("s{name}")) } else { bulk(name) }
+    if is_shard(channel) { bulk(format!("s{name}")) } else { bulk(name) }
 }
 
 /// Encodes the push that a subscriber of `channel` receives for a published `payload`.
 pub fn message(channel: &str, payload: &[u8]) -> Vec<u8> {
-    let length = format!("${}\r\n", payload.len());
-    [&b">3\r\n"[..], &kind(channel, "message"), &bulk(channel), length.as_bytes(), payload, b"\r\n"]
-        .concat()
+    [&b">3\r\n"[..], &kind(channel, "message"), &bulk(channel), &bulk(payload)].concat()
 }

@@ -1,17 +1,12 @@
 //! A parser for the commands that a locker sends.
 
-use std::ops::Deref;
-
-use smallvec::SmallVec;
+use quorlock::internal::{
+    command::ExtendStep, kind::lost::LOST_MARK, script::Script, semaphore::split_limit,
+    snapshot::EMPTY_QUEUE,
+};
+pub use quorlock::testing::memory::resp::RawCommand;
 
 use super::{batch, call::Call, flush_marker::MarkerCommand, queue::QueueCall, tracking::Track};
-use crate::{
-    redlock::{
-        kind::{lost::LOST_MARK, script::Script, semaphore::split_limit, stamp::ExtendStep},
-        wire::snapshot::EMPTY_QUEUE,
-    },
-    types::Token,
-};
 
 /// A parsed Redis command from a locker, classified by its purpose. In the variants for script
 /// calls, `by_source` is `true` for `EVAL` and `false` for `EVALSHA`.
@@ -131,14 +126,13 @@ pub struct KeyAndToken {
 }
 
 impl Command {
-    /// Parses a command. Panics if the model does not know it.
-    #[cfg(feature = "internals")]
+    /// Parses a command. Panics if it is unknown.
     pub fn parse(args: &[&[u8]]) -> Self {
         let unknown = || panic!("an unknown command: {}", args.concat().escape_ascii());
         Self::try_parse(args).unwrap_or_else(unknown)
     }
 
-    /// Parses a command, or returns `None` if the model does not know it. May panic if a known
+    /// Parses a command, or returns `None` if it is unknown. May panic if a known
     /// command has malformed arguments.
     pub fn try_parse(args: &[&[u8]]) -> Option<Self> {
         if let Some(command) = MarkerCommand::try_parse(args) {
@@ -184,14 +178,13 @@ impl Command {
             | [b"EVAL" | b"EVALSHA", _, b"1", _]
             | [b"EVAL", _, b"2", _, _] => Self::Probe,
             [eval @ (b"EVAL" | b"EVALSHA"), body, ref rest @ ..] => {
-                Self::parse_script(known_script(body)?, eval == b"EVAL", rest)
+                Self::parse_script(Script::named(body)?, eval == b"EVAL", rest)
             }
             _ => return None,
         })
     }
 
     /// Returns `true` for a repair with the mark of a lost guard.
-    #[cfg(feature = "internals")]
     pub fn is_marking(&self) -> bool {
         matches!(
             self,
@@ -242,12 +235,11 @@ impl Command {
             _ => false,
         };
         let (keys, counters) = keys.split_at(if is_fenced { keys.len() / 2 } else { keys.len() });
-        // The last argument of a fenced acquire or confirmation is the server's run ID, which the
-        // model takes from `Server::run` instead.
+        // The last argument of a fenced acquire or confirmation is the server's run ID.
         let has_run_id = is_fenced && !matches!(script, Script::Align | Script::Repair);
         let adopts = rest.ends_with(&[b"adopts"]);
         let is_lost =
-            rest[0].get(Token::LEN..).is_some_and(|it| it.starts_with(LOST_MARK.as_bytes()));
+            rest[0].get(TOKEN_LEN..).is_some_and(|it| it.starts_with(LOST_MARK.as_bytes()));
         let end = rest.len() - usize::from(has_run_id || adopts);
         let (numbers, step, source) = split_step(&rest[1..end]);
         if !is_one_lock {
@@ -256,7 +248,7 @@ impl Command {
                 script,
                 keys: owned(keys),
                 counters: owned(counters),
-                token: String::from_utf8_lossy(&rest[0][..Token::LEN]).into(),
+                token: String::from_utf8_lossy(&rest[0][..TOKEN_LEN]).into(),
                 limit: split_limit(rest[0]).1,
                 rest: numbers,
                 source,
@@ -332,7 +324,6 @@ impl Command {
 
     /// Returns `true` if the command can create the key of an exclusive lock on one resource.
     /// Always returns `false` for a [`ScriptCall`](Self::ScriptCall).
-    #[cfg(feature = "internals")]
     pub fn sets_the_key(&self) -> bool {
         matches!(self, Self::Repair { .. } | Self::Set { .. } | Self::SetFenced { .. })
     }
@@ -353,46 +344,6 @@ impl KeyAndToken {
     }
 }
 
-/// The name and arguments of one command, borrowed from the input.
-#[derive(Clone, Debug)]
-pub struct RawCommand<'a> {
-    args: SmallVec<&'a [u8], 24>,
-}
-
-impl<'a> RawCommand<'a> {
-    /// Parses one command, an array of bulk strings, and advances `bytes` past it. Returns `None`
-    /// and consumes nothing if the command is incomplete. Panics if it is malformed.
-    #[inline(always)] // Avoids copying the array out; the simulator calls this for every command.
-    pub fn next(bytes: &mut &'a [u8]) -> Option<Self> {
-        let mut rest = *bytes;
-        let mut args = SmallVec::new();
-        for _ in 0..length(&mut rest, b'*')? {
-            let len = length(&mut rest, b'$')?;
-            args.push(rest.get(..len)?);
-            assert!(
-                b"\r\n".starts_with(&rest[len..rest.len().min(len + 2)]),
-                "a bulk ends in CRLF"
-            );
-            rest = rest.get(len + 2..)?;
-        }
-        *bytes = rest;
-        Some(Self { args })
-    }
-
-    #[cfg(feature = "internals")]
-    pub fn to_vecs(&self) -> Vec<Vec<u8>> {
-        self.iter().map(|arg| arg.to_vec()).collect()
-    }
-}
-
-impl<'a> Deref for RawCommand<'a> {
-    type Target = [&'a [u8]];
-
-    fn deref(&self) -> &Self::Target {
-        &self.args
-    }
-}
-
 /// Splits the arguments after a lock token into numbers, an extension's step and a shared token.
 fn split_step(args: &[&[u8]]) -> (Vec<u64>, ExtendStep, Option<String>) {
     let (numbers, step, source) = match args {
@@ -406,24 +357,9 @@ fn split_step(args: &[&[u8]]) -> (Vec<u64>, ExtendStep, Option<String>) {
     (numbers.iter().map(|arg| number(arg)).collect(), step, source)
 }
 
-/// Parses a RESP length line that starts with `sign`.
-fn length(bytes: &mut &[u8], sign: u8) -> Option<usize> {
-    assert_eq!(*bytes.first()?, sign, "only arrays of bulks are ever sent");
-    let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
-    let value = number(&bytes[1..end]);
-    *bytes = &bytes[end + 2..];
-    Some(usize::try_from(value).expect("a length should fit in usize"))
-}
-
 /// Identifies a script by its source or SHA-1 digest, and panics if it is unknown.
-#[cfg(feature = "internals")]
 pub fn script(body: &[u8]) -> Script {
-    known_script(body).unwrap_or_else(|| panic!("an unknown script: {}", body.escape_ascii()))
-}
-
-fn known_script(body: &[u8]) -> Option<Script> {
-    let matches = |script: &Script| script.source().as_bytes() == body || script.digest() == body;
-    Script::ALL.into_iter().find(matches)
+    Script::named(body).unwrap_or_else(|| panic!("an unknown script: {}", body.escape_ascii()))
 }
 
 pub fn number(digits: &[u8]) -> u64 {
@@ -434,3 +370,4 @@ pub fn number(digits: &[u8]) -> u64 {
 /// Number of leading characters of the lock token that some scripts include in their replies, so
 /// that the client can match a reply to its call.
 pub const ID_LEN: usize = 8;
+const TOKEN_LEN: usize = 40;
