@@ -112,27 +112,18 @@ compile_error!("quorlock supports only Unix and Windows");
 #[cfg(all(windows, feature = "cli"))]
 compile_error!("the quorlock command needs Unix; on Windows, disable the `cli` feature or use WSL");
 
-// Rustdoc lists methods in the order of their modules, and `Builder::connect` should come first.
-mod locker;
-
-mod local;
-
+mod api;
 mod callbacks;
 #[cfg(all(unix, feature = "cli"))]
 #[doc(hidden)]
 pub mod cli;
 mod config;
-mod driver;
 mod error;
-mod leader;
-mod lock_request;
+mod inspect;
+mod io;
 pub mod manual;
 #[doc(hidden)]
 mod redlock;
-mod report;
-mod service;
-mod sharded;
-mod status;
 mod telemetry;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -148,10 +139,10 @@ mod types;
 #[doc(hidden)]
 pub mod internal {
     #[cfg(feature = "tls")]
-    pub use crate::driver::CertificateReading;
+    pub use crate::io::driver::CertificateReading;
     pub use crate::{
         config::{Credentials, Secret},
-        driver::{IoCounts, clock},
+        io::driver::{IoCounts, clock},
         redlock::{
             cluster,
             connection::{LateHandshake, Need, redial, session},
@@ -177,6 +168,13 @@ pub mod internal {
     }
 }
 
+pub use api::leader::{Leader, Term};
+pub use api::local::{LocalGuard, LocalLocker};
+pub use api::locker::{
+    Acquire, Extend, LockGuard, Locker, Lost, LostSignal, Release, Wanted, WantedSignal,
+};
+pub use api::request::LockRequest;
+pub use api::sharded::{ShardedBuilder, ShardedLocker};
 #[cfg(feature = "serde")]
 pub use config::Settings;
 #[cfg(feature = "tls")]
@@ -189,15 +187,8 @@ pub use error::{
     AcquireError, Attempt, CloseError, ConfigError, ConnectError, Error, ExtendError,
     InvalidRequest, LostReason, NodeError, ProtocolError, ReleaseError, Vote,
 };
-pub use leader::{Leader, Term};
-pub use local::{LocalGuard, LocalLocker};
-pub use lock_request::LockRequest;
-pub use locker::{
-    Acquire, Extend, LockGuard, Locker, Lost, LostSignal, Release, Wanted, WantedSignal,
-};
-pub use report::{Finding, FindingKind, Report, Severity};
-pub use sharded::{ShardedBuilder, ShardedLocker};
-pub use status::{Locks, NodeStatus, Watch};
+pub use inspect::report::{Finding, FindingKind, Report, Severity};
+pub use inspect::status::{Locks, NodeStatus, Watch};
 pub use types::stats::{Histogram, NodeStats, Stats};
 pub use types::{
     drift::Drift,

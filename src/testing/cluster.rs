@@ -22,7 +22,7 @@ use super::{
     outcome::{Outcome, Rigging},
 };
 use crate::{
-    driver::{
+    io::driver::{
         clock,
         in_process::{self, InputHandler, ReplyBuffer},
     },

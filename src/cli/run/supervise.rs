@@ -34,7 +34,7 @@ use crate::{
             terminal,
         },
     },
-    service::WakerId,
+    io::service::WakerId,
 };
 
 /// Starts the job, and supervises it until it has exited.

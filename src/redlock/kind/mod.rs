@@ -17,7 +17,7 @@
 //! 3. Add the commands that it needs to `wire/acl/mod.rs`. Tests compare that table with the
 //!    scripts and the documented users.
 //! 4. Choose its `Sharing`, by which `lua/queue/front.lua` decides whose turn it is.
-//! 5. Add the constructor to both lockers, and its limits to `lock_request/mod.rs`. If it stores a
+//! 5. Add the constructor to both lockers, and its limits to `api/request/mod.rs`. If it stores a
 //!    new format, teach `wire/queries/key_list.rs` to read it, and document it in
 //!    `docs/formats.md`.
 //! 6. Teach `tests/support/model/command.rs` its calls. Then add the kind to
