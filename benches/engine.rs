@@ -63,15 +63,15 @@ fn pair(world: &mut World) {
 /// calls.
 fn reply_from_all(world: &mut World, reply: &[u8]) {
     let World { engine, now, .. } = world;
-    for node in engine.nodes() {
-        let len = black_box(engine.sessions().outgoing(node)).len();
+    for node in engine.node_ids() {
+        let len = black_box(engine.nodes().outgoing(node)).len();
         assert!(len > 0, "nothing was sent");
-        engine.sessions_mut().wrote(*now, node, len);
+        engine.nodes_mut().wrote(*now, node, len);
     }
     black_box(engine.poll_timeout());
-    for node in engine.nodes() {
+    for node in engine.node_ids() {
         engine.handle_input(*now, node, black_box(reply));
-        assert!(engine.sessions_mut().poll_close().is_none(), "the reply was not understood");
+        assert!(engine.nodes_mut().poll_close().is_none(), "the reply was not understood");
     }
     black_box(engine.poll_timeout());
 }

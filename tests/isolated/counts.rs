@@ -146,17 +146,17 @@ fn local_locker_with_tls_allocates_only_for_records() {
 /// The `paused` node accepts connections but reads nothing. Every other node replies with `reply`.
 fn turn(world: &mut World, paused: Option<NodeId>, reply: &[u8]) {
     let World { engine, now, .. } = world;
-    while engine.sessions_mut().poll_close().is_some() {}
-    while let Some(node) = engine.sessions_mut().poll_connect() {
-        engine.sessions_mut().handle_connected(*now, node);
+    while engine.nodes_mut().poll_close().is_some() {}
+    while let Some(node) = engine.nodes_mut().poll_connect() {
+        engine.nodes_mut().handle_connected(*now, node);
     }
-    for node in engine.nodes().filter(|node| Some(*node) != paused) {
-        engine.sessions_mut().form_batches(*now, node);
-        let len = engine.sessions().outgoing(node).len();
+    for node in engine.node_ids().filter(|node| Some(*node) != paused) {
+        engine.nodes_mut().form_batches(*now, node);
+        let len = engine.nodes().outgoing(node).len();
         assert!(len > 0, "nothing was sent");
         // The first release on a connection follows the loading of its script.
-        let is_loading = engine.sessions().outgoing(node).starts_with(b"*3\r\n$6\r\nSCRIPT\r\n");
-        engine.sessions_mut().wrote(*now, node, len);
+        let is_loading = engine.nodes().outgoing(node).starts_with(b"*3\r\n$6\r\nSCRIPT\r\n");
+        engine.nodes_mut().wrote(*now, node, len);
         if is_loading {
             engine.handle_input(*now, node, b"$2\r\nab\r\n");
         }
@@ -251,11 +251,11 @@ fn send_buffer_of_a_paused_node_is_freed() {
     for _ in 0..2000 {
         use_a_lock(&mut world, Some(paused), Duration::ZERO);
     }
-    let waited = world.engine.sessions().outgoing(paused).len();
+    let waited = world.engine.nodes().outgoing(paused).len();
     assert!(waited > 500_000, "{waited}");
     let region = Region::new(ALLOCATOR);
-    while let len @ 1.. = world.engine.sessions().outgoing(paused).len() {
-        world.engine.sessions_mut().wrote(world.now, paused, len.min(100_000));
+    while let len @ 1.. = world.engine.nodes().outgoing(paused).len() {
+        world.engine.nodes_mut().wrote(world.now, paused, len.min(100_000));
     }
     let freed = region.change().bytes_deallocated;
     assert!(freed >= waited, "{freed} of {waited}");
@@ -270,7 +270,7 @@ fn node_that_is_down_causes_no_allocation_per_lock() {
     world.cut(4);
     world.pass(Duration::ZERO);
     let down = world.id(4);
-    assert!(world.engine.sessions().disconnected_nodes().contains(down));
+    assert!(world.engine.nodes().disconnected_nodes().contains(down));
     assert_allocations(0, "one node down", || use_a_lock(&mut world, Some(down), Duration::ZERO));
 }
 
@@ -286,9 +286,9 @@ fn batch_allocates_nothing() {
         while let Some(Event::Acquired { grant, .. }) = world.engine.poll_event() {
             world.engine.release(world.now, grant.lease, Reporting::Unawaited);
         }
-        assert_eq!(world.engine.releasing(), 3);
+        assert_eq!(world.engine.leases().releasing(), 3);
         turn(&mut world, None, b":6\r\n");
-        assert_eq!(world.engine.releasing(), 0);
+        assert_eq!(world.engine.leases().releasing(), 0);
     });
 }
 

@@ -19,7 +19,7 @@ use super::{
 impl World {
     pub(super) fn process_output(&mut self, c: usize, cause: Cause) {
         self.close(c, cause);
-        while let Some(id) = self.clients[c].engine.sessions_mut().poll_connect() {
+        while let Some(id) = self.clients[c].engine.nodes_mut().poll_connect() {
             let node = &mut self.clients[c].nodes[id.index()];
             assert_eq!(node.link, Link::Down, "a connection in place of one that is not closed");
             node.link = Link::Connecting;
@@ -39,13 +39,13 @@ impl World {
         if !self.is_corked {
             (0..client.nodes.len()).for_each(|node| client.write(now, node, &mut self.coverage));
         }
-        let (_, votes) = client.engine.sessions().connections();
+        let (_, votes) = client.engine.nodes().connections();
         assert_eq!(votes.len(), client.nodes.len());
         for (node, vote) in client.nodes.iter_mut().zip(votes) {
             node.ready = matches!(vote, Vote::Granted);
             node.wire.is_ready = node.ready;
-            self.has_paused |= client.engine.sessions()[node.id].flushes.distrusts(now);
-            node.has_unwritten = !client.engine.sessions().outgoing(node.id).is_empty();
+            self.has_paused |= client.engine.nodes()[node.id].flushes.distrusts(now);
+            node.has_unwritten = !client.engine.nodes().outgoing(node.id).is_empty();
             assert!(!node.ready || node.link == Link::Up, "ready without a connection");
         }
     }
@@ -53,7 +53,7 @@ impl World {
     fn close(&mut self, c: usize, cause: Cause) {
         let Client { engine, nodes, ledger, .. } = &mut self.clients[c];
         let mut closed = 0_u8;
-        while let Some(id) = engine.sessions_mut().poll_close() {
+        while let Some(id) = engine.nodes_mut().poll_close() {
             let node = &mut nodes[id.index()];
             closed |= 1 << id.index();
             match cause {
@@ -152,8 +152,8 @@ impl Client {
     fn write(&mut self, now: Time, node: usize, coverage: &mut Coverage) {
         let Self { engine, nodes, ledger, locks, .. } = self;
         let Node { id, link, wire, window, awaits_reply, .. } = &mut nodes[node];
-        engine.sessions_mut().form_batches(now, *id);
-        let outgoing = engine.sessions().outgoing(*id);
+        engine.nodes_mut().form_batches(now, *id);
+        let outgoing = engine.nodes().outgoing(*id);
         assert!(outgoing.is_empty() || *link == Link::Up, "bytes for no connection");
         let len = outgoing.len().min(*window);
         for sent in wire.wrote(now, &outgoing[..len]) {
@@ -168,7 +168,7 @@ impl Client {
             }
         }
         *awaits_reply = !outgoing.is_empty() || !wire.sent.is_empty();
-        engine.sessions_mut().wrote(now, *id, len);
+        engine.nodes_mut().wrote(now, *id, len);
     }
 
     pub(super) fn lock(&mut self, lease: LeaseId) -> &mut TrackedLock {

@@ -208,9 +208,9 @@ impl World {
             let seed = [flags.wrapping_add(u8::try_from(seed).expect("few clients")); 32];
             let mut engine =
                 Engine::new(settings(count, flags, drift), handshakes(count, flags), seed, now);
-            engine.nodes().for_each(|node| engine.sessions_mut()[node].set_nudges(true));
+            engine.node_ids().for_each(|node| engine.nodes_mut()[node].set_nudges(true));
             Client {
-                nodes: engine.nodes().map(|id| Node::new(id, now)).collect(),
+                nodes: engine.node_ids().map(|id| Node::new(id, now)).collect(),
                 engine,
                 ledger: Ledger::new(count, allowance, flags & 128 != 0, fencing_history.clone()),
                 requests: Vec::new(),

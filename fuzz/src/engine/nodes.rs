@@ -133,7 +133,7 @@ impl World {
         if input.is_empty() {
             return;
         }
-        let has_unwritten = !engine.sessions().outgoing(*id).is_empty();
+        let has_unwritten = !engine.nodes().outgoing(*id).is_empty();
         let legal = wire.receive(&input, |input| {
             let (notice, reply_to) = match input {
                 Input::Reply(sent, meaning) => {
@@ -187,7 +187,7 @@ impl World {
         let Client { engine, nodes, .. } = &mut self.clients[c];
         if nodes[node].link == Link::Connecting {
             match choice % 3 {
-                0 => engine.sessions_mut().handle_resolved(self.now, nodes[node].id),
+                0 => engine.nodes_mut().handle_resolved(self.now, nodes[node].id),
                 1 => self.connect(c, node),
                 _ => {
                     nodes[node].hang_up();
@@ -202,7 +202,7 @@ impl World {
     pub(super) fn connect(&mut self, c: usize, node: usize) {
         let Client { engine, nodes, .. } = &mut self.clients[c];
         nodes[node].link = Link::Up;
-        engine.sessions_mut().handle_connected(self.now, nodes[node].id);
+        engine.nodes_mut().handle_connected(self.now, nodes[node].id);
     }
 }
 

@@ -76,7 +76,7 @@ impl Client {
     fn assert_idle(&self) {
         assert!(self.nodes.iter().all(|node| node.ready), "a node that works is not used");
         assert!(self.locks.iter().all(|lock| lock.report_by.is_none()), "a release without an end");
-        assert_eq!(self.engine.releasing(), 0);
+        assert_eq!(self.engine.leases().releasing(), 0);
         self.ledger.assert_all_released();
         let counts = self.engine.counts();
         assert_eq!(usize::try_from(counts.acquired).ok(), Some(self.locks.len()));

@@ -272,8 +272,8 @@ impl LocalLocker {
     #[cfg(feature = "internals")]
     pub fn set_nudges(&self, is_enabled: bool) {
         let mut driver = self.shared.driver.borrow_mut();
-        for node in driver.engine().nodes() {
-            driver.engine().sessions_mut()[node].set_nudges(is_enabled);
+        for node in driver.engine().node_ids() {
+            driver.engine().nodes_mut()[node].set_nudges(is_enabled);
         }
         drop(driver);
         self.await_nudges();
@@ -285,8 +285,8 @@ impl LocalLocker {
     #[cfg(feature = "internals")]
     pub fn await_nudges(&self) {
         let mut driver = self.shared.driver.borrow_mut();
-        for node in driver.engine().nodes() {
-            while driver.engine().sessions()[node].has_unanswered_nudge() {
+        for node in driver.engine().node_ids() {
+            while driver.engine().nodes()[node].has_unanswered_nudge() {
                 driver.run_once(None);
             }
         }

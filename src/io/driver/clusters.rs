@@ -115,7 +115,7 @@ impl ClusterNode {
     ) {
         if let IoEvent::PasswordChanged(credentials) = event {
             self.router.set_credentials(&credentials);
-            engine.sessions_mut().set_credentials(now, self.node, credentials);
+            engine.nodes_mut().set_credentials(now, self.node, credentials);
         } else if let Some(server) =
             self.links.iter().position(|id| *id == link).and_then(ServerId::at)
         {
@@ -159,7 +159,7 @@ impl ClusterNode {
             }
             IoEvent::Restarted => {
                 self.router.handle_restarted(now, server);
-                engine.sessions_mut().handle_restarted(now, self.node);
+                engine.nodes_mut().handle_restarted(now, self.node);
             }
             IoEvent::Replaced => self.router.handle_disconnected(now, server, NodeError::Timeout),
             IoEvent::Disconnected(error) => self.router.handle_disconnected(now, server, error),
@@ -175,7 +175,7 @@ impl ClusterNode {
     ) {
         self.router.record_late(now, server, late);
         // The session's timeout would close the connections to all servers.
-        engine.sessions_mut().record_late(now, self.node, late);
+        engine.nodes_mut().record_late(now, self.node, late);
     }
 
     /// Opens and closes connections to the cluster's servers, as `self.router` has requested.
@@ -253,7 +253,7 @@ impl ClusterNode {
     /// Passes the replies and connection events from `self.router` to `engine`. To the engine, the
     /// whole cluster looks like one server.
     fn forward_to_engine(&mut self, now: Time, engine: &mut Engine) {
-        engine.sessions_mut().add_missing_scripts(self.node, self.router.take_missing_scripts());
+        engine.nodes_mut().add_missing_scripts(self.node, self.router.take_missing_scripts());
         let restarts = self.router.restarts();
         let has_more_restarts = std::mem::replace(&mut self.restarts, restarts) < restarts;
         if self.router.take_new_process() || has_more_restarts {
@@ -269,13 +269,13 @@ impl ClusterNode {
         }
         match self.router.poll_event() {
             Some(Event::Ready(capabilities)) => {
-                engine.sessions_mut().set_cluster_clock(self.node, self.router.clock_offset());
+                engine.nodes_mut().set_cluster_clock(self.node, self.router.clock_offset());
                 engine.handle_cluster_ready(now, self.node, *capabilities)
             }
             Some(Event::Ended(error)) => engine.handle_disconnected(now, self.node, error),
             None => {}
         }
-        engine.sessions_mut().set_cluster_distance(self.node, self.router.distance());
+        engine.nodes_mut().set_cluster_distance(self.node, self.router.distance());
     }
 
     /// Returns the error for a timeout now, if any server's connection waits for a DNS lookup.

@@ -86,10 +86,10 @@ impl QuorumWait {
     /// Returns the result if the wait for a connected quorum has ended. The wait fails before its
     /// deadline if permanent errors, such as a wrong password, rule out a quorum.
     pub(crate) fn check(&mut self, now: Time, driver: &mut Driver) -> Option<ConnectResult> {
-        let (verdict, votes) = driver.engine.sessions().connections();
+        let (verdict, votes) = driver.engine.nodes().connections();
         match !self.has_quorum && verdict == Verdict::Open && now < self.gives_up_at {
-            true => driver.engine.record_wait(self.gives_up_at),
-            false => driver.engine.end_wait(),
+            true => driver.engine.nodes_mut().record_wait(self.gives_up_at),
+            false => driver.engine.nodes_mut().end_wait(),
         }
         let engine = &driver.engine;
         if !self.has_quorum {
@@ -101,7 +101,7 @@ impl QuorumWait {
                         (Vote::Pending, Some(error)) if now >= self.deadline => Vote::Failed(error),
                         (vote, _) => vote,
                     };
-                    let votes = engine.nodes().zip(votes).map(explain).collect();
+                    let votes = engine.node_ids().zip(votes).map(explain).collect();
                     return Some(Err((engine.names(), votes)));
                 }
             }
@@ -109,10 +109,11 @@ impl QuorumWait {
             let grace = now.since(self.started).min(self.grace);
             self.deadline = self.deadline.min(now.after(grace));
         }
-        let is_connected = now >= self.deadline || !engine.sessions().is_connecting();
+        let is_connected = now >= self.deadline || !engine.nodes().is_connecting();
         let remaining = driver.startup_remaining(now).filter(|_| now < self.startup_deadline);
         if let (Some(remaining), None) = (remaining, self.startup_ends_at) {
-            let is_promotion = engine.nodes().any(|node| engine.is_newly_promoted(now, node));
+            let is_promotion =
+                engine.node_ids().any(|node| engine.nodes().is_newly_promoted(now, node));
             driver.nodes.await_startup(remaining, is_promotion);
         }
         self.startup_ends_at = remaining.map(|it| now.after(it).min(self.startup_deadline));
@@ -125,13 +126,15 @@ impl Driver {
     /// if they do not prevent one.
     fn startup_remaining(&self, now: Time) -> Option<Duration> {
         let remaining = |node| match self.clusters.get(node) {
-            Some(cluster) => cluster.router.startup_remaining(now, self.engine.quarantine_rule()),
-            None => self.engine.startup_remaining(now, node),
+            Some(cluster) => {
+                cluster.router.startup_remaining(now, self.engine.nodes().quarantine_rule())
+            }
+            None => self.engine.nodes().startup_remaining(now, node),
         };
-        let ready = self.engine.nodes().filter(|node| self.engine.sessions()[*node].is_ready());
+        let ready = self.engine.node_ids().filter(|node| self.engine.nodes()[*node].is_ready());
         let mut times: Vec<_> = ready.map(remaining).collect();
         times.sort_unstable();
-        *times.get(self.engine.nodes().len() / 2)?
+        *times.get(self.engine.node_ids().len() / 2)?
     }
 
     /// Runs the event loop until a quorum of nodes is connected and ready. Then waits for the other
@@ -197,25 +200,26 @@ pub(crate) fn unobserved_driver(config: &Config, now: Time) -> Result<Driver, Co
     let handshakes =
         config.nodes.iter().map(|node| handshake_config(node, config, probe_key.clone()));
     let mut engine = Engine::new(settings, handshakes, seed, now);
-    engine.set_default_ttl(Ttl::round_up(config.ttl));
+    engine.nodes_mut().set_default_ttl(Ttl::round_up(config.ttl));
     let timeouts = config.nodes.iter().map(|node| config.connect_timeout_of(node));
-    for (node, timeout) in engine.nodes().zip(timeouts.clone()) {
-        engine.sessions_mut().set_connect_timeout(node, timeout);
+    for (node, timeout) in engine.node_ids().zip(timeouts.clone()) {
+        engine.nodes_mut().set_connect_timeout(node, timeout);
     }
-    for (id, _) in engine.nodes().zip(&config.nodes).filter(|(_, it)| config.adapts_timeout(it)) {
-        engine.sessions_mut().adapt_timeout_to(id);
+    for (id, _) in engine.node_ids().zip(&config.nodes).filter(|(_, it)| config.adapts_timeout(it))
+    {
+        engine.nodes_mut().adapt_timeout_to(id);
     }
-    for (id, node) in engine.nodes().zip(&config.nodes) {
+    for (id, node) in engine.node_ids().zip(&config.nodes) {
         if !node.has_startup_quarantine {
-            engine.skip_startup(id);
+            engine.nodes_mut().skip_startup(id);
         }
     }
     // All addresses of a host name are tried within the shortest connect timeout of any node.
     let shortest = timeouts.min().unwrap_or_default();
     let mut clusters = Clusters::default();
-    for ((id, node), link) in engine.nodes().zip(&config.nodes).zip(&links) {
+    for ((id, node), link) in engine.node_ids().zip(&config.nodes).zip(&links) {
         if let Address::Cluster(seeds) = node.address() {
-            engine.sessions_mut()[id].set_cluster();
+            engine.nodes_mut()[id].set_cluster();
             clusters.add(id, router(node, config, seeds, probe_key.clone()), link.clone());
         }
     }

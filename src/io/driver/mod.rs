@@ -87,7 +87,7 @@ impl Driver {
         connect_timeout: Duration,
         spin: Duration,
     ) -> io::Result<Self> {
-        let mut network = Network::new(engine.nodes().zip(links), connect_timeout)?;
+        let mut network = Network::new(engine.node_ids().zip(links), connect_timeout)?;
         network.watch_password_files()?;
         if telemetry::IS_ENABLED {
             engine.report_attempts();
@@ -103,12 +103,12 @@ impl Driver {
     /// They replace any password file.
     pub(crate) fn set_credentials(&mut self, node: Option<usize>, credentials: &Credentials) {
         let is_selected = |id: &NodeId| node.is_none_or(|node| node == id.index());
-        for id in self.engine.nodes().filter(is_selected) {
+        for id in self.engine.node_ids().filter(is_selected) {
             if let Some(cluster) = self.clusters.get_mut(id) {
                 cluster.set_credentials(credentials, &mut self.network);
             }
             self.network.forget_password_file(id);
-            self.engine.sessions_mut().set_credentials(clock::now(), id, credentials.clone());
+            self.engine.nodes_mut().set_credentials(clock::now(), id, credentials.clone());
         }
     }
 
@@ -120,11 +120,11 @@ impl Driver {
     /// connection with an unanswered acquire is kept, because a resent release could overtake that
     /// acquire.
     pub(crate) fn expedite_releases(&mut self, now: Time, deadline: Time) {
-        if self.engine.releasing() == 0 {
+        if self.engine.leases().releasing() == 0 {
             return;
         }
         self.engine.expedite_releases(now, deadline);
-        for node in self.engine.nodes().filter(|node| !self.engine.sessions().may_take_lock(*node))
+        for node in self.engine.node_ids().filter(|node| !self.engine.nodes().may_take_lock(*node))
         {
             if let Some(cluster) = self.clusters.get_mut(node) {
                 cluster.router.replace_if_idle(now, deadline);
@@ -135,12 +135,12 @@ impl Driver {
     /// Keeps unanswered commands from running after an outage, in case the process exits or drops
     /// the driver now. No connection is reset, because nothing would be sent again.
     pub(crate) fn prepare_exit(&mut self) {
-        for node in self.engine.nodes() {
+        for node in self.engine.node_ids() {
             let closing = self.engine.closing(node).min(Closing::BestEffort);
             match self.clusters.get(node) {
                 None => self.network.set_closing(node, closing),
                 // Only the engine knows which locks are meant to stay.
-                Some(cluster) if self.engine.leaves_lock_on(node) => {
+                Some(cluster) if self.engine.leases().leaves_lock_on(node) => {
                     cluster.set_closings(&mut self.network, closing);
                 }
                 Some(cluster) => cluster.set_closings(&mut self.network, Closing::BestEffort),
@@ -189,7 +189,7 @@ impl Driver {
     /// Returns `true` if a repair has a step that is due as soon as the event loop runs or a reply
     /// arrives.
     pub(crate) fn has_repair_step(&self) -> bool {
-        self.engine.is_spreading()
+        self.engine.leases().is_spreading()
     }
 
     #[cfg(feature = "internals")]
@@ -200,17 +200,17 @@ impl Driver {
     pub(crate) fn stats(&self) -> Stats {
         let mut stats = self.engine.stats();
         let now = clock::now();
-        let nodes = self.engine.nodes();
+        let nodes = self.engine.node_ids();
         for (node, id) in stats.nodes.iter_mut().zip(nodes) {
             if let Some(cluster) = self.clusters.get(id) {
-                let policy = self.engine.quarantine_rule();
+                let policy = self.engine.nodes().quarantine_rule();
                 node.stays_away = cluster.router.quarantine_remaining(now, policy);
                 node.is_dated_on_arrival = cluster.router.is_dated_on_arrival(now);
                 node.restarts = cluster.router.restarts();
                 node.stale_certificates = cluster.stale_certificates(&self.network);
             } else {
-                node.stays_away = self.engine.quarantine_remaining(now, id);
-                node.is_newly_promoted = self.engine.is_newly_promoted(now, id);
+                node.stays_away = self.engine.nodes().quarantine_remaining(now, id);
+                node.is_newly_promoted = self.engine.nodes().is_newly_promoted(now, id);
                 node.stale_certificates = self.network.stale_certificates(id);
                 node.sentinel_warning = self.network.sentinel_warning(id);
             }
@@ -226,11 +226,11 @@ impl Driver {
         let now = clock::now();
         if now.since(self.checked_at) > MAX_POLL_AGE {
             let polled_at = self.checked_at;
-            self.engine.sessions_mut().interrupt_measurements(polled_at);
+            self.engine.nodes_mut().interrupt_measurements(polled_at);
             self.clusters.interrupt_measurements(polled_at);
             self.run_once(Some(now));
             // Input that has waited unread does not show that its connection still works.
-            self.engine.sessions_mut().backdate_input(polled_at);
+            self.engine.nodes_mut().backdate_input(polled_at);
             self.clusters.backdate_input(polled_at);
         }
     }
@@ -301,7 +301,7 @@ impl Driver {
 
     /// Returns `true` if a node has yet to reply to a command.
     pub(crate) fn expects_replies(&self) -> bool {
-        self.engine.sessions().is_awaiting()
+        self.engine.nodes().is_awaiting()
     }
 
     /// Returns `true` if a node may report a waiter for a watched or cached lock.
@@ -333,15 +333,15 @@ impl Driver {
         self.close_abandoned();
         if telemetry::IS_ENABLED {
             self.cache.update(self.engine.counts());
-            while let Some(node) = self.engine.sessions_mut().poll_change() {
+            while let Some(node) = self.engine.nodes_mut().poll_change() {
                 self.nodes.changed(node.index(), &self.stats().nodes[node.index()]);
             }
-            while let Some((node, error)) = self.engine.sessions_mut().poll_queue_error() {
+            while let Some((node, error)) = self.engine.nodes_mut().poll_queue_error() {
                 let stats = &self.engine.counts().nodes[node.index()];
                 self.nodes.queue_failed(clock::now(), node.index(), stats, error);
             }
         }
-        while let Some(node) = self.engine.sessions_mut().poll_connect() {
+        while let Some(node) = self.engine.nodes_mut().poll_connect() {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.open(clock::now()),
                 None => {
@@ -352,6 +352,7 @@ impl Driver {
         self.network.hasten(self.engine.take_latest_need());
         if self.clusters.is_empty() {
             self.engine
+                .nodes_mut()
                 .write_output(clock::now(), |node, bytes, _| self.network.write(node, bytes));
         } else {
             self.write_with_clusters();
@@ -360,8 +361,8 @@ impl Driver {
 
     #[inline(never)] // Keeps `flush` small.
     fn write_with_clusters(&mut self) {
-        let rule = self.engine.quarantine_rule();
-        self.engine.write_output(clock::now(), |node, bytes, key_ttls| {
+        let rule = self.engine.nodes().quarantine_rule();
+        self.engine.nodes_mut().write_output(clock::now(), |node, bytes, key_ttls| {
             match self.clusters.get_mut(node) {
                 Some(cluster) => cluster.router.write(clock::now(), bytes, rule, key_ttls),
                 None => self.network.write(node, bytes),
@@ -373,7 +374,7 @@ impl Driver {
     /// Closes the connections that the engine has abandoned.
     #[inline]
     fn close_abandoned(&mut self) {
-        while let Some(node) = self.engine.sessions_mut().poll_close() {
+        while let Some(node) = self.engine.nodes_mut().poll_close() {
             self.close(node);
         }
     }
@@ -382,10 +383,10 @@ impl Driver {
     fn close(&mut self, node: NodeId) {
         let why = match self.clusters.get_mut(node) {
             Some(cluster) => cluster.close(clock::now(), &mut self.network, &self.engine),
-            None => self.network.close(node, self.engine.sessions().last_closing(node)),
+            None => self.network.close(node, self.engine.nodes().last_closing(node)),
         };
         if let Some(why) = why {
-            self.engine.sessions_mut().explain_silence(node, why);
+            self.engine.nodes_mut().explain_silence(node, why);
         }
     }
 
@@ -427,35 +428,33 @@ impl Driver {
         match event {
             IoEvent::FilesRead(credentials) => {
                 if let Some(credentials) = credentials {
-                    self.engine.sessions_mut().set_credentials(now, node, credentials);
+                    self.engine.nodes_mut().set_credentials(now, node, credentials);
                 }
                 if self.network.resume_after_files(node) {
-                    self.engine.sessions_mut().handle_resolved(now, node);
+                    self.engine.nodes_mut().handle_resolved(now, node);
                 }
             }
             IoEvent::PasswordChanged(credentials) => {
-                self.engine.sessions_mut().set_credentials(now, node, credentials)
+                self.engine.nodes_mut().set_credentials(now, node, credentials)
             }
             IoEvent::MasterChanged(master) => self.engine.set_master(node, &master),
-            IoEvent::Resolved => self.engine.sessions_mut().handle_resolved(now, node),
+            IoEvent::Resolved => self.engine.nodes_mut().handle_resolved(now, node),
             IoEvent::Connected => {
-                self.engine.sessions_mut().set_tenure(node, self.network.tenure(node));
-                self.engine.sessions_mut().set_lookup_error(node, self.network.lookup_error(node));
+                self.engine.nodes_mut().set_tenure(node, self.network.tenure(node));
+                self.engine.nodes_mut().set_lookup_error(node, self.network.lookup_error(node));
                 if let Some(delay) = self.network.tls_delay(node) {
-                    self.engine.sessions_mut().record_late(now, node, LateHandshake::Tls(delay));
+                    self.engine.nodes_mut().record_late(now, node, LateHandshake::Tls(delay));
                 }
-                self.engine
-                    .sessions_mut()
-                    .set_local_address(node, self.network.local_address(node));
-                self.engine.sessions_mut().handle_connected(now, node);
+                self.engine.nodes_mut().set_local_address(node, self.network.local_address(node));
+                self.engine.nodes_mut().handle_connected(now, node);
             }
             IoEvent::Input(len) => self.handle_input(now, node, len),
             IoEvent::AnsweredLate(delay) => {
-                self.engine.sessions_mut().record_late(now, node, LateHandshake::Resp(delay))
+                self.engine.nodes_mut().record_late(now, node, LateHandshake::Resp(delay))
             }
-            IoEvent::Restarted => self.engine.sessions_mut().handle_restarted(now, node),
+            IoEvent::Restarted => self.engine.nodes_mut().handle_restarted(now, node),
             IoEvent::Suspended(why) => {
-                self.engine.sessions_mut().explain_delay(node, why);
+                self.engine.nodes_mut().explain_delay(node, why);
                 self.network.ask_sentinels(node, |since| self.engine.need(now, node, since));
             }
             IoEvent::Replaced => self.engine.handle_replaced(now, node),
@@ -469,7 +468,7 @@ impl Driver {
 
     fn record_round_trip(&mut self, node: NodeId) {
         if let Some(time) =
-            telemetry::IS_ENABLED.then(|| self.engine.sessions_mut().round_trip(node)).flatten()
+            telemetry::IS_ENABLED.then(|| self.engine.nodes_mut().round_trip(node)).flatten()
         {
             self.nodes.record_round_trip(node.index(), time);
         }
@@ -507,16 +506,16 @@ impl Driver {
 
     /// Informs the engine of the nodes that wait for a DNS lookup, so that no timeout blames them.
     fn report_lookups(&mut self) {
-        for node in self.engine.nodes() {
+        for node in self.engine.node_ids() {
             let error = self.pending_lookup(node);
-            self.engine.sessions_mut().set_pending_lookup(node, error);
+            self.engine.nodes_mut().set_pending_lookup(node, error);
         }
     }
 
     /// Returns the error for a timeout now, if `node` is not ready and waits for a DNS lookup.
     fn pending_lookup(&self, node: NodeId) -> Option<NodeError> {
         match self.clusters.get(node) {
-            _ if self.engine.sessions().is_ready(node) => None,
+            _ if self.engine.nodes().is_ready(node) => None,
             Some(cluster) => cluster.pending_lookup(&self.network),
             None => self.network.pending_lookup(node),
         }
@@ -539,7 +538,7 @@ impl Driver {
     /// thread need not sleep and be woken for that reply. Stops early at a socket event, a
     /// deadline, `until`, or when `should_stop` returns `true`.
     pub(crate) fn spin(&mut self, until: Option<Time>, should_stop: impl Fn() -> bool) {
-        if self.spin.is_zero() || !self.engine.sessions().is_awaiting() {
+        if self.spin.is_zero() || !self.engine.nodes().is_awaiting() {
             return;
         }
         let spin_end = clock::now().after(self.spin);
@@ -685,7 +684,7 @@ mod tests {
         }
         acquire(&mut driver);
         let Event::Acquired { grant, .. } = next_event(&mut driver) else { panic!() };
-        while driver.engine().sessions().is_awaiting() {
+        while driver.engine().nodes().is_awaiting() {
             driver.run_once(None);
         }
         servers[..2].iter_mut().for_each(|server| server.kill().unwrap());

@@ -94,7 +94,7 @@ impl Flushes {
 
     /// Returns `true` if a guard of the closing locker still keeps others out.
     pub(super) fn has_guards(&self, driver: &mut Driver) -> bool {
-        !self.guards.is_empty() && driver.engine().has_locks()
+        !self.guards.is_empty() && driver.engine().leases().has_locks()
     }
 
     /// Returns the earliest time at which a wait can end without any input.

@@ -33,9 +33,9 @@ impl Engine {
         if self.settings.max_handoffs > 0 && !self.groups.token_reads.are_common() {
             request.allow_sharing();
         }
-        self.demand.record_call(request.final_deadline().unwrap_or(now));
-        self.quarantines.record_acquire(now, request);
-        if self.quarantines.key_ttls().needs_trim() {
+        self.nodes.demand_mut().record_call(request.final_deadline().unwrap_or(now));
+        self.nodes.quarantines_mut().record_acquire(now, request);
+        if self.nodes.quarantines().key_ttls().needs_trim() {
             self.trim_key_ttls(now);
         }
         let step = self.waiting().request_started(now, id);
@@ -48,7 +48,7 @@ impl Engine {
     pub(super) fn trim_key_ttls(&mut self, now: Time) {
         let requested = self.requests.values().flat_map(|request| request.keys());
         let held = self.leases.values().flat_map(|lease| lease.keys());
-        self.quarantines.key_ttls_mut().trim(now, requested.chain(held));
+        self.nodes.quarantines_mut().key_ttls_mut().trim(now, requested.chain(held));
     }
 
     /// Returns `true` if `kind` is exclusive and `resource` already has local waiters.
@@ -120,7 +120,7 @@ impl Engine {
     #[inline]
     fn grant_locally(&mut self, now: Time, id: RequestId, step: Step) -> bool {
         // A request can start before the nodes are connected and their distance is known.
-        let distance = self.sessions.distance();
+        let distance = self.nodes.distance();
         let request = &mut self.requests[id];
         request.adapt_node_timeout(distance);
         step.asks_nodes()
@@ -147,7 +147,7 @@ impl Engine {
         }
         let slot = self.interrupt_wait(now, id);
         let lease = self.begin_lease(now, id, slot);
-        let nodes = NodeSet::first_n(self.sessions.all.len());
+        let nodes = NodeSet::first_n(self.nodes.sessions().len());
         let targets = self.exclude_quarantined(now, lease, id, nodes);
         self.announce_attempt(now, lease, id, targets);
         self.broadcast(now, lease, self.leases[lease].acquire_verb(), targets);
@@ -163,7 +163,7 @@ impl Engine {
         if self.requests[id].spec().deadline.is_some() {
             self.waiting().drop_placeholder(now, id);
         }
-        self.withdraw_offer(now, id, self.nodes().collect());
+        self.withdraw_offer(now, id, self.nodes.ids().collect());
         self.survey_slots(now, id);
         self.waiting().attempt_started(now, id)
     }
@@ -217,14 +217,18 @@ impl Engine {
         let command = lease.command(id, lease.acquire_verb());
         for node in nodes {
             // All slots of a request count, so that it does not keep choosing a quarantined one.
-            let quarantine =
-                self.quarantines.attempt_error(now, node, lease.is_adopted(), request.keys());
-            let session = &self.sessions[node];
+            let quarantine = self.nodes.quarantines().attempt_error(
+                now,
+                node,
+                lease.is_adopted(),
+                request.keys(),
+            );
+            let session = &self.nodes[node];
             // No attempt waits for the pause of a node that is down.
             let obeys_pause = !lease.is_adopted() && !session.is_disconnected();
             let pause = session.flushes.pause_end(now).filter(|_| obeys_pause);
             if quarantine.is_some() {
-                self.quarantines.plan_contact(now, node);
+                self.nodes.quarantines_mut().plan_contact(now, node);
             }
             match quarantine
                 .or_else(|| self.waiters.forgotten_lock_error(now, request, lease.keys(), node))
@@ -262,7 +266,7 @@ impl Engine {
         verdict: Verdict,
     ) {
         let lease = &mut self.leases[id];
-        let is_complete = verdict == Verdict::Won && lease.try_complete(self.quorum);
+        let is_complete = verdict == Verdict::Won && lease.try_complete(self.nodes.quorum());
         let retries = || lease.retries_admission(now) && !self.requests[by].is_try();
         let needs_round = !is_complete && (verdict == Verdict::Won || retries());
         if needs_round && self.begin_confirmation(now, id, by) {
@@ -355,7 +359,7 @@ impl Engine {
         let lists = self.leases[id].full_lists(self.requests[by].spec().max_holders);
         self.waiting().semaphore_is_full(now, by, lists);
         // After an offer, the request either joins again or leaves.
-        self.nodes().collect()
+        self.nodes.ids().collect()
     }
 
     /// Makes other lockers' caches return the locks that request `id` was refused. A try joins no
@@ -367,7 +371,7 @@ impl Engine {
             request.spec().lease_cache.is_some() && request.is_try() && !request.slots().has_more();
         if self.settings.wait_queue && has_failed && !self.waiting().is_held_here(id) {
             let request = &self.requests[id];
-            for session in &mut self.sessions.all {
+            for session in self.nodes.sessions_mut() {
                 session.serve_queues(now, request.keys(), overdue(now, request, &self.settings));
             }
         }
@@ -429,7 +433,7 @@ impl Engine {
     fn retry_or_fail(&mut self, now: Time, id: RequestId, verdict: Verdict, attempt: Attempt) {
         let request = &mut self.requests[id];
         let waits = request.spec().deadline.is_some()
-            && attempt.permanently_failed() <= self.quorum.spare();
+            && attempt.permanently_failed() <= self.nodes.quorum().spare();
         if waits {
             request.obstacle_mut().update(Obstacle::of(&attempt));
         }
@@ -445,7 +449,7 @@ impl Engine {
         }
         let has_time = !request.is_over(now)
             && (request.shared_deadline().is_none_or(|it| now < it)
-                || !self.sessions.adaptive.is_empty());
+                || !self.nodes.adaptive().is_empty());
         let is_interrupted = verdict == Verdict::NoQuorum && request.is_interrupted() && has_time;
         let awaits_pause =
             request.is_try() && is_decided_by_flush(&attempt) && request.may_await_pause(now);
@@ -475,7 +479,7 @@ impl Engine {
     /// request succeeded, `granted` is the lease that it acquired.
     pub(super) fn end_request(&mut self, now: Time, id: RequestId, granted: Option<LeaseId>) {
         if granted.is_none() {
-            self.demand.record_failure(now);
+            self.nodes.demand_mut().record_failure(now);
         }
         let heir = self.waiting().request_ended(now, id, granted);
         let offer = self.requests[id].replace_offer(None);

@@ -127,9 +127,9 @@ impl Engine {
             Lock::Ended => return Err(ExtendError::Expired),
         };
         if longest_ttl.is_none_or(|longest| ttl > longest) {
-            self.quarantines.record_extension(now, ttl);
+            self.nodes.quarantines_mut().record_extension(now, ttl);
         }
-        let node_timeout = widen(node_timeout, self.sessions.distance(), ttl.duration());
+        let node_timeout = widen(node_timeout, self.nodes.distance(), ttl.duration());
         self.request_extension(now, id, Goal::Ttl(ttl), node_timeout)
     }
 
@@ -195,7 +195,7 @@ impl Engine {
     /// Some nodes may be known to deny the ACL permissions for read locks. If the other nodes
     /// cannot form a quorum, this call fails and the lock stays exclusive.
     pub fn downgrade(&mut self, now: Time, id: LeaseId) -> Result<(), ExtendError> {
-        let votes = self.sessions.all.iter_mut().map(|session| {
+        let votes = self.nodes.sessions_mut().iter_mut().map(|session| {
             let error = session.check_permissions(now, rwlock::READER, Verb::Acquire).err();
             Vote::NotSent(error.unwrap_or(NodeError::LeftOut))
         });
@@ -211,7 +211,7 @@ impl Engine {
             votes,
         };
         let validity = self.valid_until(id).since(now);
-        if attempt.permanently_failed() > self.quorum.spare() && !validity.is_zero() {
+        if attempt.permanently_failed() > self.nodes.quorum().spare() && !validity.is_zero() {
             return Err(ExtendError::NoQuorum { attempt: Box::new(attempt), validity });
         }
         if matches!(self.lock(id), Lock::Own(lease) if lease.kind().is_plain()) {
@@ -321,12 +321,13 @@ impl Engine {
         let release = if let Some((since, _)) = self.tenure(id) {
             self.end_hold(now, id, since, keep_until, reporting);
             id
-        } else if self.end_defence(now, id, keep_until, reporting) || self.is_passed_on(id) {
+        } else if self.end_defence(now, id, keep_until, reporting) || self.leases.is_passed_on(id) {
             id
         } else {
             self.step(now, |engine| {
                 let release = engine.recover(now, owner);
-                engine.leases[release].set_longest_ttl(engine.longest_lost_ttl);
+                let longest_ttl = engine.leases.longest_lost_ttl();
+                engine.leases[release].set_longest_ttl(longest_ttl);
                 engine.leases[release].set_keep_until(keep_until);
                 if now < stopped_by {
                     engine.leases[release].set_stopping();
@@ -339,15 +340,6 @@ impl Engine {
         self.share_hold(now, owner, release, keep_until);
         self.ended.remove(id);
         release
-    }
-
-    /// Returns `true` if the guard `id` has already released its lock, or handed it to the next
-    /// holder. The release that ends a forced defence is not the guard's own.
-    fn is_passed_on(&self, id: LeaseId) -> bool {
-        match self.leases.latest(id) {
-            Some(latest) => !self.leases[latest].is_forced(),
-            None => self.leases.is_reserved(id),
-        }
     }
 
     /// Records the minimum hold of the guard `id` for quarantines. Returns until when its release
@@ -433,7 +425,7 @@ impl Engine {
             Lock::Own(_) => engine.detach_lease(now, id),
             Lock::Shared(_) | Lock::Separating(_) => engine.detach_member(id),
             // The token was passed on before the loss, and a release could follow its adoption.
-            Lock::Ended if engine.is_defending(id) => engine.abandon_defence(now, id),
+            Lock::Ended if engine.leases.is_defending(id) => engine.abandon_defence(now, id),
             Lock::Ended => {}
         });
     }

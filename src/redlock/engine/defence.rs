@@ -7,18 +7,13 @@ use super::{Engine, nodes::upkeep::Chore};
 use crate::{
     redlock::{
         kind::Verb,
-        lease::{Lease, Reporting},
+        lease::Reporting,
         util::{LeaseId, NodeId, NodeSet},
     },
     types::{DEFAULT_TTL, Time},
 };
 
 impl Engine {
-    /// Returns `true` if a request or a lock remains, including one that is only defended.
-    pub fn has_locks(&self) -> bool {
-        self.leases.used() > self.releasing
-    }
-
     /// Reports that a server of `node` was restarted or replaced, and may have lost its keys.
     pub fn handle_restart(&mut self, now: Time, node: NodeId) {
         self.step(now, |engine| engine.node_restarted(now, node));
@@ -26,7 +21,7 @@ impl Engine {
 
     pub(super) fn node_restarted(&mut self, now: Time, node: NodeId) {
         self.leases.change_all(|lease| lease.outlive_restart(now, node));
-        if self.quarantines.is_enabled() {
+        if self.nodes.quarantines().is_enabled() {
             self.waiting().node_restarted(now, node);
         }
     }
@@ -49,12 +44,12 @@ impl Engine {
         }
         let lease = &mut self.leases[id];
         let is_available = |node: &NodeId| {
-            self.sessions.is_ready(*node) && !self.upkeep.is_write_back_postponed(id, *node)
+            self.nodes.is_ready(*node) && !self.upkeep.is_write_back_postponed(id, *node)
         };
         let missing = lease.missing(lease.defended().filter(is_available));
         if lease.is_write_back_due(now, missing) {
             let is_admitted = |node: &NodeId| {
-                self.upkeep.admit(now, id, (*node, &mut self.sessions[*node]), Chore::WriteBack)
+                self.upkeep.admit(now, id, (*node, &mut self.nodes[*node]), Chore::WriteBack)
             };
             let targets = missing.filter(is_admitted).collect();
             self.watches.expect_change(id, targets);
@@ -67,7 +62,7 @@ impl Engine {
     pub(super) fn defend(&mut self, now: Time, id: LeaseId, until: Time) {
         let lease = &mut self.leases[id];
         let is_prolonged = lease.is_prolonged(now);
-        lease.defend(until, lease.is_denied(self.quorum));
+        lease.defend(until, lease.is_denied(self.nodes.quorum()));
         self.backlog.remove_lease(id);
         if is_prolonged {
             // The keys cover only the last validity, which may end before the caller's next call.
@@ -105,7 +100,7 @@ impl Engine {
         reporting: Reporting,
     ) -> bool {
         self.end_host_defence(now, id, keep_until);
-        let is_defending = self.is_defending(id);
+        let is_defending = self.leases.is_defending(id);
         if is_defending {
             self.step(now, |engine| {
                 engine.leases[id].set_keep_until(keep_until);
@@ -134,11 +129,6 @@ impl Engine {
         });
     }
 
-    #[inline]
-    pub(super) fn is_defending(&self, id: LeaseId) -> bool {
-        self.leases.get(id).is_some_and(Lease::is_defending)
-    }
-
     /// Records the release of lock `id` on those of `nodes` that have restarted during its hold. A
     /// waiter that has seen such a restart would otherwise wait for the lock's expiry.
     #[inline]
@@ -151,15 +141,15 @@ impl Engine {
         }
         // A waiter's quarantine outlasts a lock with the default TTL anyway.
         let is_long = lease.latest_expiry().since(now) > DEFAULT_TTL;
-        let age = self.token_age(now, lease.token());
+        let age = self.nodes.token_age(now, lease.token());
         let has_restarted = |node: &NodeId| match age {
             _ if lease.restarted().contains(*node) => is_long,
             Some(age) if lease.is_recovered() || is_long => {
                 // A lock from the second of the server's start may predate it, unless the node's
                 // URL declares that there were no earlier locks.
                 let rounding =
-                    Duration::from_secs(u64::from(!self.quarantines.skips_startup(*node)));
-                self.quarantines.is_younger(now, *node, age + rounding)
+                    Duration::from_secs(u64::from(!self.nodes.quarantines().skips_startup(*node)));
+                self.nodes.quarantines().is_younger(now, *node, age + rounding)
             }
             _ => false,
         };
@@ -167,7 +157,7 @@ impl Engine {
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for node in restarted {
             for key in lease.keys() {
-                self.sessions[node].write_release_record(now, key, overdue);
+                self.nodes[node].write_release_record(now, key, overdue);
             }
         }
     }

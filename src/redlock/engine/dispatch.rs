@@ -84,13 +84,13 @@ impl Engine {
         let mut run_id_len = 0;
         let knows_value = verb == Verb::Release && lease.knows_value(now);
         let mut encoded = None;
-        let batchable = lease.batchable_on(now, verb, targets, self.quorum);
+        let batchable = lease.batchable_on(now, verb, targets, self.nodes.quorum());
         let may_serve = serving == Serving::Included;
         let is_served = may_serve && self.settings.wait_queue;
         let freed = if is_served { lease.frees(verb, targets) } else { NodeSet::default() };
         let is_deletion = lease.is_deletion(now, verb);
         let mut sent = targets;
-        let sessions = &mut self.sessions.all[..];
+        let sessions = self.nodes.sessions_mut();
         for node in targets {
             let session = &mut sessions[node.index()];
             let serves = freed.contains(node) && session.may_queue();
@@ -137,7 +137,7 @@ impl Engine {
     /// Sends the commands that were held back while `node` was connecting or otherwise unavailable,
     /// if they are still needed.
     pub(super) fn send_parked(&mut self, now: Time, node: NodeId) {
-        for command in self.sessions[node].take_parked() {
+        for command in self.nodes[node].take_parked() {
             self.resend(now, node, command);
         }
     }
@@ -148,10 +148,10 @@ impl Engine {
     /// For a cluster node, all of those commands are sent, because a reply from one of its servers
     /// says nothing about the others.
     pub(super) fn retry_parked(&mut self, now: Time, node: NodeId) {
-        if self.sessions[node].is_cluster() {
+        if self.nodes[node].is_cluster() {
             return self.send_parked(now, node);
         }
-        while let Some(command) = self.sessions[node].take_first_parked() {
+        while let Some(command) = self.nodes[node].take_first_parked() {
             if self.resend(now, node, command) {
                 return;
             }
@@ -166,7 +166,7 @@ impl Engine {
         };
         let lease = &self.leases[command.lease];
         let quarantine =
-            self.quarantines.attempt_error(now, node, lease.is_adopted(), lease.keys());
+            self.nodes.quarantines().attempt_error(now, node, lease.is_adopted(), lease.keys());
         if let Some(error) = quarantine
             && command.verb.takes_lock()
         {
@@ -205,7 +205,7 @@ impl Engine {
             _ => Serving::Included,
         };
         let lease = &mut self.leases[command.lease];
-        let session = &mut self.sessions[node];
+        let session = &mut self.nodes[node];
         let step = match stamp {
             Some(stamp) => lease.second_step(stamp),
             None => lease.first_step(command, session, &mut self.random),
@@ -237,7 +237,7 @@ impl Engine {
     pub(super) fn requeue_release(&mut self, now: Time, node: NodeId, command: Command) {
         let lease = &mut self.leases[command.lease];
         if lease.has_reached(node) {
-            record_delivery(lease, node, command, self.sessions[node].park(command));
+            record_delivery(lease, node, command, self.nodes[node].park(command));
         } else {
             self.record_vote(now, node, command, Vote::NotSent(NodeError::Closed));
         }

@@ -13,16 +13,6 @@ use crate::{
 };
 
 impl Engine {
-    /// Returns `true` if there is urgent work to get an automatically extended lock onto more
-    /// nodes. The work, such as writing the lock to a node that lacks it, is due as soon as the
-    /// event loop runs or a reply arrives.
-    ///
-    /// It should not be delayed. Until it is done, the lock can be lost even if only a minority of
-    /// the nodes fails.
-    pub fn is_spreading(&self) -> bool {
-        self.spreading > 0
-    }
-
     /// Starts the lock's next extension if one is due. Postpones the extension if the nodes are
     /// congested, or if commands of other locks are already postponed.
     ///
@@ -39,7 +29,7 @@ impl Engine {
             return;
         };
         let is_first = was_deferred || !self.backlog.has_leases();
-        if !is_first || self.sessions.is_congested(now, node_timeout, reporting) {
+        if !is_first || self.nodes.is_congested(now, node_timeout, reporting) {
             return self.backlog.defer_lease(now, id, lease, node_timeout, reporting);
         }
         if lease.is_in_group() {
@@ -86,7 +76,8 @@ impl Engine {
         verdict: Verdict,
     ) {
         let lease = &mut self.leases[id];
-        let (ended, result) = lease.end_extension(now, until, verdict, self.quorum, &self.settings);
+        let (ended, result) =
+            lease.end_extension(now, until, verdict, self.nodes.quorum(), &self.settings);
         let loss = result.as_ref().err().and_then(ExtendError::lost_reason);
         if lease.is_host() {
             self.host_extended(now, id, &result);
@@ -111,8 +102,8 @@ impl Engine {
     pub(super) fn spread(&mut self, now: Time, id: LeaseId) {
         let missing = self.repair_targets(id).without(self.leases[id].defended());
         let can_vote = |lease: &Lease, node: NodeId| {
-            self.quarantines.remaining(now, node, lease.keys()).is_none()
-                && self.sessions[node].is_ready()
+            self.nodes.quarantines().remaining(now, node, lease.keys()).is_none()
+                && self.nodes[node].is_ready()
         };
         if self.leases[id].spread(now, missing, can_vote) {
             self.broadcast(now, id, Verb::Repair, missing);
@@ -122,10 +113,10 @@ impl Engine {
     /// Returns the connected nodes that lack the held lock `id` and should be repaired.
     fn repair_targets(&self, id: LeaseId) -> NodeSet {
         let lease = &self.leases[id];
-        if !self.settings.repair || !lease.can_repair(self.quorum) {
+        if !self.settings.repair || !lease.can_repair(self.nodes.quorum()) {
             return NodeSet::default();
         }
-        lease.missing(self.nodes().filter(|node| self.sessions[*node].is_ready()))
+        lease.missing(self.nodes.ids().filter(|node| self.nodes[*node].is_ready()))
     }
 
     /// Marks a held lock as lost for good. If it had validity left or its defence is prolonged, its
@@ -141,7 +132,7 @@ impl Engine {
             self.begin_release(now, id, Reporting::Unawaited, NodeSet::default());
             self.waiting().hold_ended(now, id, None);
         } else if lease.is_host() {
-            let denial = lease.denial(now, self.quorum, &self.settings);
+            let denial = lease.denial(now, self.nodes.quorum(), &self.settings);
             self.lose_members(now, id, Time::NEVER, reason, denial.as_ref());
         } else if lease.link().is_some() {
             self.lose_member(now, id, reason);

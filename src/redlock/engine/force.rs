@@ -26,7 +26,7 @@ impl Engine {
     ) {
         let key = [&self.settings.key_prefix, resource].concat();
         let overdue = now.after(self.settings.connect_timeout);
-        for session in &mut self.sessions.all {
+        for session in self.nodes.sessions_mut() {
             let is_cluster_mode = session.identity().is_cluster_mode;
             if let Some(record) = force_record::key(&key, token, is_cluster_mode) {
                 session.write_record(now, &record, ttl, overdue);
@@ -38,7 +38,7 @@ impl Engine {
     /// lost its key. A node that cannot take the read now is asked when the lease next changes.
     pub(super) fn explain_loss(&mut self, now: Time, id: LeaseId) {
         let available =
-            self.nodes().filter(|node| self.sessions[*node].accepts_optional_commands());
+            self.nodes.ids().filter(|node| self.nodes[*node].accepts_optional_commands());
         let available = available.collect();
         for node in self.leases[id].take_unexplained(available) {
             self.read_force_records(now, id, node, None);
@@ -65,7 +65,7 @@ impl Engine {
     /// Reads the record for each key of the lease `id` on `node`, or `only` for one.
     fn read_force_records(&mut self, now: Time, id: LeaseId, node: NodeId, only: Option<&[u8]>) {
         let lease = &self.leases[id];
-        let session = &mut self.sessions[node];
+        let session = &mut self.nodes[node];
         let is_cluster_mode = session.identity().is_cluster_mode;
         let timeout = lease.overdue(now, self.settings.connect_timeout).since(now);
         let read = HolderRead { lease: id, node, topic: HolderTopic::ForceRecord, timeout };

@@ -10,8 +10,8 @@
 //! - `poll_*` methods return work for the driver.
 //!
 //! After a command or `handle_*` call, the driver drains [`poll_event`](Engine::poll_event),
-//! [`poll_close`](Sessions::poll_close), [`poll_connect`](Sessions::poll_connect) and
-//! [`write_output`](Engine::write_output), in this order. Events come first so that a holder
+//! [`poll_close`](Nodes::poll_close), [`poll_connect`](Nodes::poll_connect) and
+//! [`write_output`](Nodes::write_output), in this order. Events come first so that a holder
 //! learns of a shortened lock before the command is written. The driver then sleeps until input
 //! arrives or [`poll_timeout`](Engine::poll_timeout) is reached.
 //!
@@ -64,7 +64,6 @@ mod tokens;
 use self::{
     contention::queue::Offers,
     event::Output,
-    leases::Leases,
     nodes::{backlog::Backlog, upkeep::Upkeep},
     observe::inquiry::Inquiries,
     observe::watch::{Watches, Watching},
@@ -76,8 +75,9 @@ use self::{
 };
 pub use self::{
     event::{Event, Grant},
+    leases::Leases,
     nodes::flush::ReleaseWait,
-    nodes::sessions::Sessions,
+    nodes::state::Nodes,
     observe::inquiry::{Inquiring, Occupancy, Question, Topic},
     stop::StopTerms,
     tokens::shorten::Stamped,
@@ -88,15 +88,12 @@ pub use super::{
 };
 use crate::{
     redlock::{
-        quarantines::Quarantines,
-        quorum::Quorum,
         request::Request,
-        rules::KeyTtls,
         util::{NodeId, RequestTag, Slab, Timers, TokenSource},
         wait::{Waiters, Waiting},
         wire::handshake::HandshakeConfig,
     },
-    types::{Stats, Time, Ttl},
+    types::{Stats, Time},
 };
 
 /// The Redlock state machine of one client: its acquire requests, its locks and the state of its
@@ -104,23 +101,10 @@ use crate::{
 #[derive(Debug)]
 pub struct Engine {
     settings: Settings,
-    quorum: Quorum,
-    sessions: Sessions,
-    quarantines: Quarantines,
+    nodes: Nodes,
     requests: Slab<Request, RequestTag>,
     request_timers: Timers,
     leases: Leases,
-    /// The timers of the leases, and of the members of reader groups.
-    lease_timers: Timers,
-    /// The number of given-up leases that still await replies from nodes.
-    releasing: usize,
-    demand: nodes::need::Demand,
-    /// The number of held locks that need an extension ahead of schedule, or may need one once a
-    /// reply in flight arrives. A repaired or late node can vote only after an extension.
-    spreading: usize,
-    /// The longest TTL of any lost lock. It bounds the life of the keys that the guard of such a
-    /// lock releases after its lease was freed.
-    longest_lost_ttl: Option<Ttl>,
     waiters: Waiters,
     offers: Offers,
     watches: Watches,
@@ -148,24 +132,15 @@ impl Engine {
         seed: [u8; 32],
         now: Time,
     ) -> Self {
-        let handshakes: Vec<_> = handshakes.into_iter().collect();
-        let quarantines = Quarantines::new(&settings, &handshakes, now);
-        let sessions = Sessions::new(&settings, handshakes, now);
+        let nodes = Nodes::new(&settings, handshakes.into_iter().collect(), now);
         let mut random = TokenSource::new(seed);
         let waiters = Waiters::new(&mut random);
         Self {
-            quorum: sessions.quorum,
-            upkeep: Upkeep::new(sessions.all.len()),
-            sessions,
-            quarantines,
+            upkeep: Upkeep::new(nodes.sessions().len()),
+            nodes,
             requests: Slab::new(),
             request_timers: Timers::default(),
             leases: Leases::default(),
-            lease_timers: Timers::default(),
-            releasing: 0,
-            demand: nodes::need::Demand::new(),
-            spreading: 0,
-            longest_lost_ttl: None,
             groups: Groups::new(waiters.locker()),
             waiters,
             offers: Offers::default(),
@@ -190,27 +165,31 @@ impl Engine {
         self.output.includes_attempts = true;
     }
 
-    pub fn sessions(&self) -> &Sessions {
-        &self.sessions
+    pub fn nodes(&self) -> &Nodes {
+        &self.nodes
     }
 
-    pub fn sessions_mut(&mut self) -> &mut Sessions {
-        &mut self.sessions
+    pub fn nodes_mut(&mut self) -> &mut Nodes {
+        &mut self.nodes
+    }
+
+    pub fn leases(&self) -> &Leases {
+        &self.leases
     }
 
     /// Returns the interface for asking whether a key is locked.
     pub fn inquiring(&mut self) -> Inquiring<'_> {
-        let distance = self.sessions.distance();
-        let quorum = self.quorum;
-        let Self { inquiries, leases, watches, waiters, sessions, quarantines, settings, .. } =
-            self;
+        let distance = self.nodes.distance();
+        let quorum = self.nodes.quorum();
+        let Self { inquiries, leases, watches, waiters, nodes, settings, .. } = self;
         let idle_leases = IdleLeases { leases, watches, waiters };
         let events = &mut self.output.events;
+        let (sessions, quarantines, demand) = nodes.parts();
         Inquiring {
             inquiries,
-            demand: &mut self.demand,
+            demand,
             idle_leases,
-            sessions: &mut sessions.all,
+            sessions,
             quarantines,
             events,
             settings,
@@ -225,38 +204,22 @@ impl Engine {
         self.output.events.pop_front()
     }
 
-    /// Calls `write` with the outgoing bytes of each node that has some, after merging its releases
-    /// and extensions into batches. `write` returns the number of bytes that it has written. It
-    /// also gets the TTLs of single keys, which a cluster router needs for its quarantines.
-    #[inline]
-    pub fn write_output(
-        &mut self,
-        now: Time,
-        mut write: impl FnMut(NodeId, &[u8], &KeyTtls) -> usize,
-    ) {
-        for (node, session) in self.nodes().zip(&mut self.sessions.all) {
-            if !session.outgoing().is_empty() {
-                session.form_batches(now);
-                let written = write(node, session.outgoing(), self.quarantines.key_ttls());
-                session.wrote(now, written);
-            }
-        }
-    }
-
-    pub fn nodes(&self) -> impl ExactSizeIterator<Item = NodeId> + Clone + use<> {
-        self.sessions.nodes()
+    pub fn node_ids(&self) -> impl ExactSizeIterator<Item = NodeId> + Clone + use<> {
+        self.nodes.ids()
     }
 
     /// Returns the engine's statistics, including the current state of each connection.
     pub fn stats(&self) -> Stats {
         let mut stats = self.stats.clone();
-        for ((id, session), node) in self.nodes().zip(&self.sessions.all).zip(&mut stats.nodes) {
+        for ((id, session), node) in
+            self.nodes.ids().zip(self.nodes.sessions()).zip(&mut stats.nodes)
+        {
             node.ready = session.is_ready();
             node.tells = session.sends_notifications();
             node.identified = session.identity().can_detect_restart();
             node.is_dated_on_arrival = session.is_dated_on_arrival();
             node.evicts = session.identity().evicts;
-            node.restarts = self.quarantines.restarts_seen(id);
+            node.restarts = self.nodes.quarantines().restarts_seen(id);
             node.missing_rights = session.denied_permissions().map(|it| it.rule().into()).collect();
             node.queue_errors = session.queue_errors.count;
             node.login_error = session.login_error().cloned();
@@ -279,7 +242,7 @@ impl Engine {
     /// buffer.
     #[cfg(feature = "internals")]
     pub fn is_sending(&self) -> bool {
-        !self.backlog.is_empty() || self.sessions.all.iter().any(|it| !it.outgoing().is_empty())
+        !self.backlog.is_empty() || self.nodes.sessions().iter().any(|it| !it.outgoing().is_empty())
     }
 
     /// Returns the number of guards that have ended, and of which the engine keeps a record.
@@ -294,23 +257,23 @@ impl Engine {
     }
 
     fn watching(&mut self) -> Watching<'_> {
-        let Self { watches, inquiries, leases, waiters, sessions, output, settings, .. } = self;
-        let sessions = &mut sessions.all;
+        let Self { watches, inquiries, leases, waiters, nodes, output, settings, .. } = self;
+        let sessions = nodes.sessions_mut();
         let events = &mut output.events;
         let upkeep = &mut self.upkeep;
         Watching { watches, inquiries, leases, waiters, sessions, upkeep, events, settings }
     }
 
     fn waiting(&mut self) -> Waiting<'_> {
-        let Self { waiters, requests, leases, sessions, random, stats, settings, .. } = self;
+        let Self { waiters, requests, leases, nodes, random, stats, settings, .. } = self;
         let timers = &mut self.request_timers;
-        let quarantines = &self.quarantines;
-        let quorum = self.quorum;
+        let quorum = nodes.quorum();
+        let (sessions, quarantines, _) = nodes.parts();
         Waiting {
             waiters,
             requests,
             leases,
-            sessions: &mut sessions.all,
+            sessions,
             quarantines,
             timers,
             random,

@@ -72,8 +72,13 @@ impl Engine {
         let Ownership { kind, resource, min_hold, .. } = owner;
         if let Some(min_hold) = min_hold {
             kind.write_keys(&mut self.scratch, &self.settings.key_prefix, resource, b"");
-            self.quarantines.record_min_hold(now, kind.split(&self.scratch), since, min_hold);
-            if self.quarantines.key_ttls().needs_trim() {
+            self.nodes.quarantines_mut().record_min_hold(
+                now,
+                kind.split(&self.scratch),
+                since,
+                min_hold,
+            );
+            if self.nodes.quarantines().key_ttls().needs_trim() {
                 self.trim_key_ttls(now);
             }
         }
@@ -82,7 +87,7 @@ impl Engine {
     /// Creates a lease for a lock that the engine does not know, so that it can be released.
     pub(super) fn recover(&mut self, now: Time, owner: Ownership<'_>) -> LeaseId {
         // A release has no validity to protect, so no TTL limits its timeout.
-        let node_timeout = widen(owner.node_timeout, self.sessions.distance(), Duration::MAX);
+        let node_timeout = widen(owner.node_timeout, self.nodes.distance(), Duration::MAX);
         let (id, lease) = self.leases.allocate();
         lease.recover(now, Ownership { node_timeout, ..owner }, &self.settings);
         id
@@ -90,35 +95,20 @@ impl Engine {
 
     /// Detaches the held lease `id`.
     pub(super) fn detach_lease(&mut self, now: Time, id: LeaseId) {
-        let lease = &mut self.leases[id];
-        lease.detach();
+        let lease = self.leases.detach(id);
         self.stats.holds.add(now.since(lease.held_since()));
-        self.releasing += 1;
         self.leave_queue(now, id);
         self.backlog.remove_lease(id);
         self.waiting().hold_ended(now, id, None);
     }
 
-    /// Iterates over the given-up leases that still await replies from nodes.
-    pub fn releases(&self) -> impl Iterator<Item = LeaseId> {
-        self.leases.select(|lease| lease.phase().is_given_up())
-    }
-
-    /// Returns the number of given-up leases that still await replies from nodes.
-    pub fn releasing(&self) -> usize {
-        self.releasing
-    }
-
-    /// Returns the nodes whose replies a given-up lease still awaits.
-    pub fn pending_nodes(&self, id: LeaseId) -> NodeSet {
-        self.leases.get(id).map_or_default(Lease::pending_nodes)
-    }
-
     /// Returns `true` if a release is pending on a node that is connected or connecting. The
     /// unanswered commands of a detached lock count as releases.
     pub fn has_pending_release(&self) -> bool {
-        let disconnected = self.sessions.disconnected_nodes();
-        self.releases().any(|id| !self.pending_nodes(id).without(disconnected).is_empty())
+        let disconnected = self.nodes.disconnected_nodes();
+        self.leases
+            .releases()
+            .any(|id| !self.leases.pending_nodes(id).without(disconnected).is_empty())
     }
 
     /// Starts to release a lock, or the keys of a failed attempt, on every node that may have them.
@@ -150,8 +140,7 @@ impl Engine {
                 true
             }
         };
-        lease.give_up(reporting);
-        self.releasing += 1;
+        let lease = self.leases.give_up(id, reporting);
         if lease.may_have_unseen_grants() {
             self.offers.release(*lease.token(), lease.kind(), lease.keep_until());
             if was_held {
@@ -185,8 +174,7 @@ impl Engine {
         let lease = &mut self.leases[id];
         let node_timeout = lease.node_timeout();
         self.backlog.remove_lease(id);
-        if reporting == Reporting::Awaited
-            && self.sessions.is_congested(now, node_timeout, reporting)
+        if reporting == Reporting::Awaited && self.nodes.is_congested(now, node_timeout, reporting)
         {
             self.backlog.defer_lease(now, id, lease, node_timeout, reporting);
         } else {
@@ -222,7 +210,7 @@ impl Engine {
         }
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for node in nodes {
-            let session = &mut self.sessions[node];
+            let session = &mut self.nodes[node];
             if session.may_queue() && !session.sends_notifications() {
                 lease.keys().for_each(|key| session.write_short_hold_record(now, key, overdue));
             }

@@ -56,7 +56,7 @@ impl Engine {
         let mut lease = &self.leases[id];
         // A confirmation does not wait for a silent node if others have granted the lock since.
         if let Phase::Confirming { request } = lease.phase() {
-            if lease.reconfirm_at(self.quorum).is_some_and(|at| at <= now) {
+            if lease.reconfirm_at(self.nodes.quorum()).is_some_and(|at| at <= now) {
                 self.begin_confirmation(now, id, request);
                 lease = &self.leases[id];
             }
@@ -66,7 +66,7 @@ impl Engine {
             }
             lease = &self.leases[id];
         }
-        match (lease.phase(), lease.verdict(self.quorum)) {
+        match (lease.phase(), lease.verdict(self.nodes.quorum())) {
             (
                 Phase::Acquiring { request } | Phase::Confirming { request },
                 Some(Verdict::Contended),
@@ -83,7 +83,9 @@ impl Engine {
             }
             (_, Some(verdict)) => self.settle_release(now, id, verdict),
             // Denials count whenever they arrive, even after their extension has ended.
-            (Phase::Held, None) if now < lease.valid_until() && lease.is_denied(self.quorum) => {
+            (Phase::Held, None)
+                if now < lease.valid_until() && lease.is_denied(self.nodes.quorum()) =>
+            {
                 self.lose(now, id, LostReason::Refused);
             }
             (Phase::Acquiring { request }, None) if self.is_split(now, lease, request) => {
@@ -112,7 +114,7 @@ impl Engine {
     #[cold]
     fn awaits_late_entry(&mut self, now: Time, id: LeaseId) -> bool {
         let lease = &mut self.leases[id];
-        let Some(at) = lease.plan_repeat(now, self.quorum) else {
+        let Some(at) = lease.plan_repeat(now, self.nodes.quorum()) else {
             return false;
         };
         if at <= now {
@@ -170,41 +172,27 @@ impl Engine {
     /// `by`, and the request should go on waiting instead of timing out the other nodes.
     fn is_split(&self, now: Time, lease: &Lease, by: RequestId) -> bool {
         let is_unresponsive =
-            |node: NodeId| self.sessions[node].is_unresponsive(now, lease.node_timeout());
-        lease.is_stalled(self.quorum, is_unresponsive)
+            |node: NodeId| self.nodes[node].is_unresponsive(now, lease.node_timeout());
+        lease.is_stalled(self.nodes.quorum(), is_unresponsive)
             && !lease.is_adopted()
             && self.requests[by].latest_retry(now).is_some()
     }
 
     /// Sets the timer of a lock's lease, or frees the lease if it is no longer needed.
-    ///
-    /// A lost lock is freed at once. A lock that was released or detached is freed when no caller
-    /// waits for the result and no reply from a node is awaited.
     fn rearm(&mut self, id: LeaseId) {
-        let lease = &mut self.leases[id];
-        let (was_spreading, is_spreading) = lease.update_spreading();
-        self.spreading = self.spreading + usize::from(is_spreading) - usize::from(was_spreading);
-        let is_done = lease.is_finished();
-        if is_done || lease.phase() == Phase::Lost {
-            self.releasing -= usize::from(is_done);
-            if !is_done {
-                self.longest_lost_ttl = self.longest_lost_ttl.max(lease.longest_ttl());
-            }
-            if lease.is_offer() {
-                self.offers.remove(lease.token());
-            }
-            if !self.resent.is_empty() {
-                self.resent.remove(id, lease);
-            }
-            if !lease.kind().is_exclusive() {
-                self.groups.forget(id);
-            }
-            self.lease_timers.reset(id.slot());
-            self.leases.free(id);
-        } else if let Some(due) = lease.due(self.quorum) {
-            self.lease_timers.set(id.slot(), due);
-        } else {
-            self.lease_timers.clear(id.slot());
+        if !self.leases.rearm(id, self.nodes.quorum()) {
+            return;
         }
+        let lease = &self.leases[id];
+        if lease.is_offer() {
+            self.offers.remove(lease.token());
+        }
+        if !self.resent.is_empty() {
+            self.resent.remove(id, lease);
+        }
+        if !lease.kind().is_exclusive() {
+            self.groups.forget(id);
+        }
+        self.leases.free(id);
     }
 }

@@ -15,15 +15,15 @@ use crate::{
 impl Engine {
     /// Returns when to call [`handle_timeout`](Self::handle_timeout) if no input arrives.
     pub fn poll_timeout(&self) -> Option<Time> {
-        let mut earliest = self.lease_timers.next().unwrap_or(Time::NEVER);
+        let mut earliest = self.leases.next_due().unwrap_or(Time::NEVER);
         earliest = earliest.min(self.request_timers.next().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.watches.next_due().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.inquiries.next_due().unwrap_or(Time::NEVER));
-        earliest = earliest.min(self.quarantines.next_check().unwrap_or(Time::NEVER));
+        earliest = earliest.min(self.nodes.quarantines().next_check().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.waiters.resume_at().unwrap_or(Time::NEVER));
         earliest = earliest.min(self.upkeep.due());
         let is_holding = !self.watches.is_empty();
-        for session in &self.sessions.all {
+        for session in self.nodes.sessions() {
             earliest = earliest.min(session.timeout()).min(session.nudge_at());
             earliest = earliest.min(session.marker_due(is_holding).unwrap_or(Time::NEVER));
         }
@@ -32,17 +32,17 @@ impl Engine {
 
     /// Runs every timer that is due. Afterwards the next timeout is later than `now`.
     pub fn handle_timeout(&mut self, now: Time) {
-        for node in self.nodes() {
+        for node in self.nodes.ids() {
             self.session_timeout(now, node);
         }
-        while let Some((node, check)) = self.quarantines.pop_check(now) {
+        while let Some((node, check)) = self.nodes.quarantines_mut().pop_check(now) {
             self.check_quarantined(now, node, check);
         }
         let mut has_extended = false;
         // One timer can make another due, for example by starting an attempt at its deadline.
         loop {
-            if let Some(slot) = self.lease_timers.pop_due(now) {
-                has_extended |= self.lock_timeout(now, self.leases.id_in(slot));
+            if let Some(id) = self.leases.pop_due(now) {
+                has_extended |= self.lock_timeout(now, id);
             } else if std::mem::take(&mut has_extended) {
                 self.start_nearly_due_extensions(now);
             } else if let Some(slot) = self.watches.pop_due(now) {
@@ -60,7 +60,7 @@ impl Engine {
                 break;
             }
         }
-        for session in &mut self.sessions.all {
+        for session in self.nodes.sessions_mut() {
             session.poll_flush_marker(now, !self.watches.is_empty());
         }
         // Nudges come last, because a command that a timer has queued makes one unnecessary.
@@ -77,7 +77,7 @@ impl Engine {
             if lease.take_due_notice(now) {
                 engine.output.emit(Event::Expiring { lease: id });
                 // An extension in flight still has time for its replies.
-                if lease.due(engine.quorum).is_none_or(|due| now < due) {
+                if lease.due(engine.nodes.quorum()).is_none_or(|due| now < due) {
                     return;
                 }
             }
@@ -93,8 +93,7 @@ impl Engine {
     /// Starts the keep-alive extensions that are next in line and nearly due, so that they share a
     /// write and a batch with the one that has just started.
     fn start_nearly_due_extensions(&mut self, now: Time) {
-        while let Some(slot) = self.lease_timers.first() {
-            let id = self.leases.id_in(slot);
+        while let Some(id) = self.leases.first_timer() {
             let is_due = match self.leases.get_unmarked(id) {
                 Some(lease) => lease.join_other_extensions(now),
                 None => self.groups.join_other_extensions(now, id),
@@ -118,15 +117,15 @@ impl Engine {
         };
         let node_timeout = lease.node_timeout();
         let patience = |node: NodeId| match request {
-            _ if !self.sessions.adaptive.contains(node) => now,
+            _ if !self.nodes.adaptive().contains(node) => now,
             Some(request) if request.is_interrupted() => now,
             // The release of a failed attempt must follow it on the same connection.
-            Some(_) => self.sessions[node].reply_deadline().before(node_timeout),
+            Some(_) => self.nodes[node].reply_deadline().before(node_timeout),
             None => Time::NEVER,
         };
-        let is_excused = lease.tie_resumes_at(self.quorum).is_some()
-            || lease.repeat_at(self.quorum).is_some()
-            || lease.await_stalled(now, self.quorum, request, patience)
+        let is_excused = lease.tie_resumes_at(self.nodes.quorum()).is_some()
+            || lease.repeat_at(self.nodes.quorum()).is_some()
+            || lease.await_stalled(now, self.nodes.quorum(), request, patience)
             || lease.excuse(now, request.and_then(Request::final_deadline));
         if lease.phase().excludes_others() && lease.take_due_watch(now) {
             self.watch_for_deletion(id);

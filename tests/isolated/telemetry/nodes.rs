@@ -31,7 +31,7 @@ fn lines(address: &str, port: &str) -> (usize, usize) {
 /// Reports connection changes as the driver does in each loop iteration, and returns their number.
 fn look(world: &mut World, nodes: &mut Nodes) -> usize {
     let mut changes = 0;
-    while let Some(node) = world.engine.sessions_mut().poll_change() {
+    while let Some(node) = world.engine.nodes_mut().poll_change() {
         nodes.changed(node.index(), &world.engine.stats().nodes[node.index()]);
         changes += 1;
     }

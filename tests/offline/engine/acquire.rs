@@ -80,7 +80,7 @@ fn a_late_grant_belongs_to_the_lock_and_is_released_with_it() {
     world.release(grant.lease);
     world.settle();
     assert_eq!(world.holders("r"), [None, None, None]);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -246,6 +246,6 @@ fn acquire_cancelled_at_any_step_leaves_no_keys() {
         world.pass(ms(1));
         world.settle();
         assert_eq!(world.holders("r"), [None, None, None], "after {steps} steps");
-        assert_eq!(world.engine.releasing(), 0, "after {steps} steps");
+        assert_eq!(world.engine.leases().releasing(), 0, "after {steps} steps");
     }
 }

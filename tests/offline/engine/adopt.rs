@@ -42,7 +42,7 @@ fn detached_lock_is_neither_extended_nor_released() {
     world.take_logs();
     world.live(TTL * 2);
     assert!(world.take_logs().iter().all(Vec::is_empty));
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
     assert_eq!(world.engine.stats().lost, 0);
 }
 
@@ -54,9 +54,12 @@ fn detached_lock_still_reaches_late_nodes() {
     (0..2).for_each(|node| world.answer(node));
     let grant = world.granted();
     world.engine.detach(world.now, grant.lease);
-    assert_eq!(world.engine.pending_nodes(grant.lease), [world.id(2)].into_iter().collect());
+    assert_eq!(
+        world.engine.leases().pending_nodes(grant.lease),
+        [world.id(2)].into_iter().collect()
+    );
     world.settle();
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
     assert_eq!(world.holders("r"), vec![Some(grant.token.to_string()); 3]);
 }
 
@@ -82,7 +85,7 @@ fn detached_acquire_is_resent_unless_its_token_was_released() {
         }));
         world.settle();
         assert_eq!(world.held_by(token).len(), if is_released { 0 } else { 3 });
-        assert_eq!(world.engine.releasing(), 0);
+        assert_eq!(world.engine.leases().releasing(), 0);
     }
 }
 
@@ -93,17 +96,20 @@ fn flush_waits_for_an_extension_in_flight_after_detach() {
     world.live(WATCH_DELAY);
     world.pass(TTL / 4 - WATCH_DELAY);
     world.engine.detach(world.now, grant.lease);
-    assert_eq!(world.engine.pending_nodes(grant.lease).len(), 3);
+    assert_eq!(world.engine.leases().pending_nodes(grant.lease).len(), 3);
     (0..2).for_each(|node| world.answer(node));
-    assert_eq!(world.engine.pending_nodes(grant.lease), [world.id(2)].into_iter().collect());
+    assert_eq!(
+        world.engine.leases().pending_nodes(grant.lease),
+        [world.id(2)].into_iter().collect()
+    );
     world.answer(2);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
     // The flush waits only until the lock expires.
     let grant = world.acquired("other");
     world.extend(grant.lease, ms(200)).unwrap();
     world.engine.detach(world.now, grant.lease);
     world.pass(ms(200));
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -114,7 +120,7 @@ fn detached_lock_is_forgotten_when_it_expires() {
     let grant = world.granted();
     world.engine.detach(world.now, grant.lease);
     world.pass(TTL);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -168,7 +174,7 @@ fn adopt_without_a_quorum_fails_as_not_held_and_releases_nothing() {
     let AcquireError::NotHeld(attempt) = world.not_acquired() else { panic!() };
     assert_eq!(votes(&attempt)[..2], ["refused", "refused"]);
     assert_eq!(world.holders("r")[2], Some(token.to_string()));
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -353,7 +359,7 @@ fn repeated_adoption_shares_the_wait_for_a_late_entry() {
     let member = format!("{:0>40}", "5a7e").parse().unwrap();
     for closes_after in [ms(300), ms(30), ms(0)] {
         let mut world = World::new(3);
-        world.engine.nodes().for_each(|node| world.engine.sessions_mut().adapt_timeout_to(node));
+        world.engine.node_ids().for_each(|node| world.engine.nodes_mut().adapt_timeout_to(node));
         let start = world.now;
         adopt(&mut world, member, Spec { kind: LockKind::Shared, ..watched("r") });
         // Only the first node refuses before the other connections close.

@@ -306,7 +306,7 @@ fn batch_that_is_lost_with_its_connection_is_sent_again() {
     world.live(secs(1));
     assert_eq!(outcomes(&mut world, &grants), "rrrr");
     assert!(world.nodes.iter().all(|node| node.keys.is_empty()));
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]

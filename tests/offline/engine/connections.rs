@@ -55,7 +55,7 @@ fn stuck_handshake_ends_at_the_connect_timeout() {
     world.nodes[0].up = false;
     world.pass(ms(1));
     assert!(!world.nodes[0].connected);
-    let (_, votes) = world.engine.sessions().connections();
+    let (_, votes) = world.engine.nodes().connections();
     assert!(matches!(
         votes[0],
         Vote::Pending | Vote::Failed(NodeError::Timeout | NodeError::Io(_))
@@ -78,10 +78,10 @@ fn client_pause_does_not_count_as_a_node_timeout() {
     let mut world = World::unconnected(1);
     world.nodes[0].up = false;
     world.engine.handle_timeout(world.now);
-    let node = world.engine.sessions_mut().poll_connect().unwrap();
+    let node = world.engine.nodes_mut().poll_connect().unwrap();
     world.now = world.now.after(Duration::from_secs(60));
     world.nodes[0].connected = true;
-    world.engine.sessions_mut().handle_connected(world.now, node);
+    world.engine.nodes_mut().handle_connected(world.now, node);
     world.engine.handle_timeout(world.now);
     world.carry();
     assert!(world.nodes[0].connected);
@@ -100,13 +100,13 @@ fn connection_to_a_demoted_server_closes_after_its_last_reply() {
         }));
         let grant = world.acquired("r");
         assert!(!world.nodes[0].connected, "{reply}");
-        let (_, votes) = world.engine.sessions().connections();
+        let (_, votes) = world.engine.nodes().connections();
         let Vote::Failed(NodeError::Server(words)) = &votes[0] else { panic!("{votes:?}") };
         assert_eq!(**words, *reply);
         world.release(grant.lease);
         world.live(ms(100));
         assert_eq!(world.ready(), 3);
-        assert_eq!(world.engine.releasing(), 0);
+        assert_eq!(world.engine.leases().releasing(), 0);
     }
 }
 
@@ -166,9 +166,9 @@ fn reconnection_to_replicas_backs_off_and_finds_a_new_master() {
     assert!((60..=130).contains(&first) && (60..=120).contains(&second), "{first}, {second}");
     assert!(world.events.is_empty());
     // New attempts start all the time, but each is done after the next reconnect.
-    let pending: Vec<_> = world.engine.releases().collect();
+    let pending: Vec<_> = world.engine.leases().releases().collect();
     world.live(secs(1));
-    let is_done = world.engine.releases().all(|id| !pending.contains(&id));
+    let is_done = world.engine.leases().releases().all(|id| !pending.contains(&id));
     assert!(is_done, "what was never set needs no release");
     demoted.set(false);
     world.live(secs(2));
@@ -209,7 +209,7 @@ fn unanswered_commands_decide_how_a_connection_is_closed() {
     // The caller times out long before the connection does.
     world.extend(third, secs(60)).unwrap();
     world.pass(CONNECT_TIMEOUT);
-    assert_eq!(world.engine.sessions().last_closing(node), Closing::Reset);
+    assert_eq!(world.engine.nodes().last_closing(node), Closing::Reset);
 }
 
 #[test]

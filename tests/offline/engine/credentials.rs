@@ -29,7 +29,7 @@ fn world(password: &'static str) -> World {
 
 fn set(world: &mut World, password: &str) {
     let node = world.id(0);
-    world.engine.sessions_mut().set_credentials(world.now, node, credentials(password));
+    world.engine.nodes_mut().set_credentials(world.now, node, credentials(password));
     world.carry();
 }
 

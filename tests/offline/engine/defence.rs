@@ -345,7 +345,7 @@ fn lost_lock_is_written_back_until_its_release() {
             matches!(events, [Event::Released { result: Err(ReleaseError::NotHeld(_)), .. }]),
             "{events:?}"
         );
-        assert!(is_free(&world) && !world.engine.has_locks());
+        assert!(is_free(&world) && !world.engine.leases().has_locks());
     });
 }
 
@@ -509,9 +509,9 @@ fn defence_ends_with_the_last_validity() {
         flush_all(&mut world);
         world.live(valid_until.since(world.now) - ms(1));
         assert_eq!(stored(&world, grant.token), before);
-        assert!(world.engine.has_locks());
+        assert!(world.engine.leases().has_locks());
         world.live(ms(1));
-        assert!(!world.engine.has_locks());
+        assert!(!world.engine.leases().has_locks());
         flush_all(&mut world);
         assert!(is_free(&world));
     });
@@ -567,7 +567,7 @@ fn assert_nothing_comes_back(end: impl Fn(&mut World, Spec<'_>, &Grant)) {
                 assert!(is_free(&world), "after {steps} steps, lacks_script: {lacks_script}");
                 (0..nodes).for_each(|node| world.flush(node));
             }
-            assert!(!world.engine.has_locks());
+            assert!(!world.engine.leases().has_locks());
         });
     }
 }
@@ -601,7 +601,7 @@ fn nothing_comes_back_after_a_detach() {
             assert!(!is_free(&world), "a release could follow the adoption");
             flush_all(&mut world);
             world.live(secs(1));
-            assert!(is_free(&world) && !world.engine.has_locks());
+            assert!(is_free(&world) && !world.engine.leases().has_locks());
         });
     }
 }
@@ -702,7 +702,7 @@ fn group_of_readers_is_defended_until_its_last_guard_is_dropped() {
             assert!(world.holders("r").iter().all(Option::is_some));
             drop_guard(&mut world, member);
         }
-        assert!(is_free(&world) && !world.engine.has_locks());
+        assert!(is_free(&world) && !world.engine.leases().has_locks());
     }
 }
 
@@ -717,7 +717,7 @@ fn lost_group_frees_its_entry_with_its_last_validity() {
     flush_all(&mut world);
     assert_eq!(world.lost(member.lease), Some(LostReason::Refused));
     world.live(TTL - secs(2));
-    assert!(is_free(&world) && !world.engine.has_locks());
+    assert!(is_free(&world) && !world.engine.leases().has_locks());
 }
 
 #[test]
@@ -765,9 +765,9 @@ fn closing_locker_defends_and_extends_its_locks() {
         world.flush(0);
         world.live(TTL / 2);
         assert_eq!(stored(&world, grant.token), before);
-        assert!(world.engine.has_locks());
+        assert!(world.engine.leases().has_locks());
         drop_guard(&mut world, &grant);
-        assert!(is_free(&world) && !world.engine.has_locks());
+        assert!(is_free(&world) && !world.engine.leases().has_locks());
     });
 }
 

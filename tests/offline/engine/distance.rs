@@ -15,7 +15,7 @@ fn unconnected(adaptive: &[usize]) -> World {
     let mut world = World::unconnected(3);
     for node in adaptive {
         let id = world.id(*node);
-        world.engine.sessions_mut().adapt_timeout_to(id);
+        world.engine.nodes_mut().adapt_timeout_to(id);
     }
     world.pass(Duration::ZERO);
     world
@@ -113,7 +113,7 @@ fn reply_that_waited_unread_is_not_measured() {
         world.granted();
         let polled_at = world.now;
         world.now = world.now.after(ms(800));
-        world.engine.sessions_mut().interrupt_measurements(polled_at);
+        world.engine.nodes_mut().interrupt_measurements(polled_at);
         world.settle();
     }
     assert_eq!(timeout(&mut world, spec("r")), STALL);

@@ -162,7 +162,7 @@ fn marker_error_is_classified_as_transient_or_permanent() {
         }));
         world.cut(0);
         world.live(ms(1));
-        let (_, votes) = world.engine.sessions().connections();
+        let (_, votes) = world.engine.nodes().connections();
         let error = votes[0].error().unwrap();
         assert_eq!((&*error.to_string(), error.is_permanent()), (expected, is_permanent));
     }

@@ -146,7 +146,7 @@ fn late_grant_replaces_a_node_that_fails_between_rounds() {
     let grant = world.granted();
     assert_eq!(token(&grant), 4, "node 0 was raised to that in the first");
     assert!(matches!(grant.attempt.votes().nth(1), Some((_, Vote::Unknown(NodeError::Closed)))));
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 /// Replies to an earlier confirmation round carry a lower count, but still show that the node holds
@@ -207,7 +207,7 @@ fn attempt_fails_and_is_released_if_keys_vanish_before_confirmation() {
     }
     world.settle();
     assert_eq!(world.holders("r"), [None, None, None], "also where the late one granted it");
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -321,7 +321,7 @@ fn cancel_between_rounds_leaves_no_keys() {
     world.settle();
     assert!(world.events.is_empty(), "{:?}", world.events);
     assert_eq!(world.holders("r"), [None, None, None]);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn simultaneous_releases_share_one_command_and_a_drop_needs_none() {
     world.live(ms(1));
     assert_eq!(results(&mut world), ["ok"; 100]);
     assert_eq!(world.nodes[0].take_log().len(), 1);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
     world.extend(members[99].lease, TTL).unwrap();
     world.live(ms(1));
     world.extended().unwrap();

@@ -88,7 +88,7 @@ fn previous_holder_cannot_affect_the_lock_after_handoff() {
     world.extended_by_all(next.lease).unwrap();
     assert!(!is_silent(&mut world, next.lease));
     assert_eq!(world.holders("r"), [None, None, None]);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 /// A waiter never gets more validity than it requested. It gets much less only if keep-alive will
@@ -324,7 +324,7 @@ fn handoff_releases_the_waiters_own_attempt() {
     world.settle();
     let token = Some(next.token.to_string());
     assert_eq!(world.holders("r"), [token.clone(), token, None]);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
     world.live(Duration::ZERO);
     world.extended_by(next.lease, &[0, 1]).unwrap();
 }

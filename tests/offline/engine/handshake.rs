@@ -52,7 +52,7 @@ fn handshake(
     }));
     world.pass(Duration::ZERO);
     world.settle();
-    let (_, votes) = world.engine.sessions().connections();
+    let (_, votes) = world.engine.nodes().connections();
     (said.take().into_iter().filter(|line| !line.starts_with("SCRIPT")).collect(), votes, world)
 }
 
@@ -278,7 +278,7 @@ fn disconnect_at_hello_suggests_tls_only_for_plaintext_connections() {
         world.pass(Duration::ZERO);
         let (node, now) = (world.id(0), world.now);
         world.engine.handle_disconnected(now, node, NodeError::Closed);
-        let (_, votes) = world.engine.sessions().connections();
+        let (_, votes) = world.engine.nodes().connections();
         let said = votes[0].to_string();
         assert!(said.starts_with("closed the connection at HELLO without a reply; "), "{said}");
         assert_eq!(said.contains("TLS"), !uses_tls, "{said}");
@@ -294,7 +294,7 @@ fn disconnects_at_an_address_that_has_worked_are_reported_without_a_guess() {
     for _ in 0..4 {
         world.nodes[0].inbox.clear();
         world.cut(0);
-        let (_, votes) = world.engine.sessions().connections();
+        let (_, votes) = world.engine.nodes().connections();
         assert!(!votes[0].to_string().contains("without a reply"), "{}", votes[0]);
         while world.nodes[0].inbox.is_empty() {
             world.pass(Duration::from_millis(1));
@@ -324,7 +324,7 @@ fn one_server_under_two_addresses_has_one_vote() {
     world.pass(Duration::ZERO);
     world.settle();
     assert_eq!(world.ready(), 2);
-    let (_, votes) = world.engine.sessions().connections();
+    let (_, votes) = world.engine.nodes().connections();
     assert_eq!(votes[2].to_string(), "the same server as node-0; list each server once");
 }
 
@@ -389,7 +389,7 @@ fn nodes_that_replicate_each_other_are_rejected() {
         (0..2).for_each(|node| says(&mut world, node, infos[node]));
         world.pass(Duration::ZERO);
         world.settle();
-        let (_, votes) = world.engine.sessions().connections();
+        let (_, votes) = world.engine.nodes().connections();
         for (vote, expected) in votes.iter().zip(expected) {
             match expected {
                 None => assert!(matches!(vote, Vote::Granted), "{infos:?}: {vote}"),

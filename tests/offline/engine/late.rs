@@ -207,7 +207,7 @@ fn detached_lock_is_not_committed() {
             world.settle();
             assert_expiries(world, [SHORT, SHORT, TTL]);
             assert!(!world.nodes[2].has_stamp());
-            assert_eq!(world.engine.releasing(), 0);
+            assert_eq!(world.engine.leases().releasing(), 0);
         });
     }
 }

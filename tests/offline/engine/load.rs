@@ -106,7 +106,7 @@ fn all_releases_are_confirmed() {
     work(&mut world, &[0, 1, 2]);
     let released = |event: &Event| matches!(event, Event::Released { result: Ok(()), .. });
     assert_eq!(world.events.iter().filter(|event| released(event)).count(), 5_000);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn a_lock_that_was_forgotten_can_be_released() {
         world.events[..],
         [Event::Released { result: Err(ReleaseError::NotHeld(_)), .. }]
     ));
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 /// Time during which the client was suspended does not count against the node timeout.

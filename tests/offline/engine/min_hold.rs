@@ -48,7 +48,7 @@ fn keys_remain_for_the_rest_of_the_min_hold() {
     let_go(&mut world, &grant);
     world.settle();
     assert!(matches!(world.events.remove(0), Event::Released { result: Ok(()), .. }));
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
     world.live(secs(26));
     assert_eq!(is_held(&world), [true; 3]);
     world.live(ms(1));
@@ -74,7 +74,7 @@ fn late_release_does_not_prolong_the_min_hold() {
         assert_eq!(is_held(&world), [held; 3]);
         world.live(secs(10));
         assert_eq!(is_held(&world), [false; 3]);
-        assert_eq!(world.engine.releasing(), 0);
+        assert_eq!(world.engine.leases().releasing(), 0);
     }
 }
 
@@ -189,7 +189,7 @@ fn min_hold_lengthens_the_quarantine_only_for_its_resources() {
     [spec("r"), all(&held), permit].into_iter().for_each(|spec| hold(&mut world, spec, HOUR));
     restart(&mut world);
     assert!(!is_quarantined(&mut world, spec("free")));
-    assert_eq!(world.engine.quarantine_remaining(world.now, world.id(0)), None);
+    assert_eq!(world.engine.nodes().quarantine_remaining(world.now, world.id(0)), None);
     let affected = [spec("r"), spec("b"), all(&overlapping), permit];
     world.live(HOUR - 3 * TTL);
     assert_eq!(affected.map(|spec| is_quarantined(&mut world, spec)), [true; 4]);

@@ -123,7 +123,7 @@ fn extension_is_nudged_only_if_a_caller_waits_for_it() {
         world.carry();
         world.live(WATCH_DELAY);
         world.pass(TTL / 4 - WATCH_DELAY + ms(22));
-        assert!(world.engine.sessions().is_awaiting(), "an extension is unanswered");
+        assert!(world.engine.nodes().is_awaiting(), "an extension is unanswered");
         assert_eq!(world.nodes[0].nudges, 0, "{kind:?}");
         world.settle();
         world.extend(leases[holders - 1], TTL).unwrap();
@@ -142,7 +142,7 @@ fn nothing_waits_for_an_unanswered_nudge() {
     world.deliver(0);
     assert_eq!(world.nodes[0].nudges, 1);
     assert!(!world.engine.has_pending_release());
-    assert!(!world.engine.sessions().is_awaiting());
+    assert!(!world.engine.nodes().is_awaiting());
     assert_eq!(world.engine.closing(world.id(0)), Closing::Graceful);
     assert_eq!(world.engine.poll_timeout(), None);
     world.events.clear();

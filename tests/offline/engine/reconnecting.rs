@@ -272,10 +272,10 @@ impl Outage {
             self.world.engine.handle_replaced(now, node);
         }
         self.world.engine.handle_timeout(now);
-        if self.world.engine.sessions_mut().poll_close().is_some() {
+        if self.world.engine.nodes_mut().poll_close().is_some() {
             self.close();
         }
-        if self.world.engine.sessions_mut().poll_connect().is_some() {
+        if self.world.engine.nodes_mut().poll_connect().is_some() {
             self.redial.begin_attempt(now, false, |since| self.world.engine.need(now, node, since));
             self.redial.take_expired(now);
             self.link = Link::Resumed;
@@ -285,7 +285,7 @@ impl Outage {
         }
         let is_sooner = self.redial.hasten(now, self.world.engine.take_latest_need());
         if is_sooner && self.link == Link::Resumed && self.redial.is_socket_due(now) {
-            self.world.engine.sessions_mut().handle_restarted(now, node);
+            self.world.engine.nodes_mut().handle_restarted(now, node);
             self.connect();
         }
         self.world.carry();
@@ -306,7 +306,7 @@ impl Outage {
             self.link = Link::Closed;
             let node = self.world.id(0);
             if self.transport == Plain {
-                self.world.engine.sessions_mut().handle_connected(now, node);
+                self.world.engine.nodes_mut().handle_connected(now, node);
             }
             let reset = io::Error::from(io::ErrorKind::ConnectionReset).into();
             self.world.engine.handle_disconnected(now, node, reset);
@@ -332,11 +332,11 @@ impl Outage {
         let node = self.world.id(0);
         self.redial.record_open(now, started_at);
         if let Some(delay) = self.redial.tls_delay {
-            self.world.engine.sessions_mut().record_late(now, node, LateHandshake::Tls(delay));
+            self.world.engine.nodes_mut().record_late(now, node, LateHandshake::Tls(delay));
         }
         self.link = Link::Open { answers_at: self.answer_time() };
         self.world.nodes[0].connected = true;
-        self.world.engine.sessions_mut().handle_connected(now, node);
+        self.world.engine.nodes_mut().handle_connected(now, node);
     }
 
     fn read(&mut self) {
@@ -348,7 +348,7 @@ impl Outage {
         if let Some(opened_at) = answered(&self.redial, Stage::Canary) {
             self.redial.end_silence();
             let late = LateHandshake::Resp(now.since(opened_at));
-            self.world.engine.sessions_mut().record_late(now, node, late);
+            self.world.engine.nodes_mut().record_late(now, node, late);
         }
         match (self.link, answered(&self.redial, Stage::TlsHandshake)) {
             (Link::Resumed | Link::Handshaking, Some(started_at)) => self.open(started_at),

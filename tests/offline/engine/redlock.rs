@@ -9,8 +9,8 @@ use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, spec};
 /// Returns five connected nodes. Wait queues and nudges are off, because Redlock has neither.
 fn five_nodes() -> World {
     let mut world = World::with_settings(World::greetings(5), |it| it.wait_queue = false);
-    for node in world.engine.nodes() {
-        world.engine.sessions_mut()[node].set_nudges(false);
+    for node in world.engine.node_ids() {
+        world.engine.nodes_mut()[node].set_nudges(false);
     }
     world.connected()
 }

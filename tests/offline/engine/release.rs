@@ -23,7 +23,7 @@ fn release_of_a_missing_lock_reports_not_held() {
         panic!("{:?}", world.events)
     };
     assert_eq!(attempt.refused(), 2);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 /// The failure of a disconnected node is known before any other node replies.
@@ -57,12 +57,12 @@ fn release_lost_with_its_connection_is_resent() {
     world.answer(1);
     world.answer(2);
     assert!(matches!(world.events.remove(0), Event::Released { result: Ok(()), .. }));
-    assert_eq!(world.engine.releasing(), 1);
+    assert_eq!(world.engine.leases().releasing(), 1);
     assert!(world.holders("r")[0].is_some());
     world.pass(ms(1));
     world.settle();
     assert_eq!(world.holders("r"), [None, None, None]);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn unsent_set_is_reported_as_not_sent_and_needs_no_release() {
     world.release(grant.lease);
     world.settle();
     assert!(world.nodes[0].take_log().is_empty());
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -114,14 +114,14 @@ fn silent_connection_times_out_and_keeps_its_pending_releases() {
     world.nodes[0].up = false;
     world.pass(CONNECT_TIMEOUT);
     assert_eq!(world.ready(), 2);
-    assert_eq!(world.engine.releasing(), 1);
+    assert_eq!(world.engine.leases().releasing(), 1);
     // The node resumes and runs the `SET` and the release that it had received.
     world.nodes[0].up = true;
     world.serve(0);
     world.live(CONNECT_TIMEOUT * 3);
     assert_eq!(world.ready(), 3);
     assert_eq!(world.holders("r"), [None, None, None]);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn release_fails_fast_on_down_nodes_and_stays_pending() {
     world.nodes.iter_mut().for_each(|node| node.up = true);
     world.live(Duration::from_secs(3));
     assert_eq!(world.holders("r"), [None, None, None]);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 /// The failed confirmation replaces the node's grant in the attempt's record, and the denial is
@@ -207,7 +207,7 @@ fn deferred_release_runs_when_the_node_recovers() {
         world.release(grant.lease);
         world.settle();
         assert!(matches!(world.events.remove(0), Event::Released { result: Ok(()), .. }));
-        assert_eq!(world.engine.releasing(), 1);
+        assert_eq!(world.engine.leases().releasing(), 1);
         assert_eq!(world.take_logs()[0].len(), 2, "not asked again and again");
         world.nodes[0].instead = None;
         let other = world.acquired("other");
@@ -215,7 +215,7 @@ fn deferred_release_runs_when_the_node_recovers() {
         assert_eq!(world.holders("r"), [None, None, None], "{reply}");
         world.release(other.lease);
         world.settle();
-        assert_eq!(world.engine.releasing(), 0);
+        assert_eq!(world.engine.leases().releasing(), 0);
     }
 }
 
@@ -232,13 +232,13 @@ fn release_rejected_by_a_replica_is_sent_to_the_next_master() {
     world.settle();
     assert!(!world.nodes[0].connected);
     world.live(Duration::from_secs(10));
-    assert_eq!(world.engine.releasing(), 1);
+    assert_eq!(world.engine.leases().releasing(), 1);
     let tries = world.take_logs()[0].len();
     assert!((6..=20).contains(&tries), "{tries} in ten seconds");
     world.nodes[0].instead = None;
     world.live(Duration::from_secs(3));
     assert_eq!(world.holders("r"), [None, None, None]);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn deferred_release_is_retried_without_other_traffic() {
     for resource in ["a", "b", "c"] {
         assert_eq!(world.holders(resource), [None, None, None]);
     }
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
     assert_eq!(world.engine.poll_timeout(), None);
 }
 
@@ -281,7 +281,7 @@ fn any_non_transient_reply_resumes_the_deferred_releases() {
         world.live(ms(250));
         let left = ["a", "b", "c"].map(|resource| world.holders(resource)[0].is_some());
         assert_eq!(left, [true, false, false], "{answer}");
-        assert_eq!(world.engine.releasing(), 0);
+        assert_eq!(world.engine.leases().releasing(), 0);
         assert_eq!(world.engine.poll_timeout(), None);
     }
 }
@@ -363,12 +363,12 @@ fn close_fails_waiters_and_keeps_a_lock_until_its_release() {
         |event: &&Event| matches!(event, Event::NotAcquired { error: AcquireError::Closed, .. });
     assert_eq!(world.events.iter().filter(closed).count(), 3);
     world.live(secs(1));
-    assert!(world.holders("held").iter().all(Option::is_some) && world.engine.has_locks());
+    assert!(world.holders("held").iter().all(Option::is_some) && world.engine.leases().has_locks());
     world.release(grant.lease);
     world.settle();
-    assert!(!world.engine.has_locks());
+    assert!(!world.engine.leases().has_locks());
     assert_eq!(world.holders("held"), [None, None, None]);
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
     world.pass(NODE_TIMEOUT);
 }
 

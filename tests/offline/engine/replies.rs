@@ -52,7 +52,7 @@ fn reply_of_the_wrong_type_closes_the_connection() {
         assert!(matches!(vote, Vote::Unknown(NodeError::Protocol(_))), "{reply:?}");
         world.live(ms(100));
         assert_eq!(world.holders("r"), [None]);
-        assert_eq!(world.engine.releasing(), 0);
+        assert_eq!(world.engine.leases().releasing(), 0);
     }
 }
 
@@ -145,11 +145,11 @@ fn reply_to_an_unwritten_handshake_is_a_protocol_error() {
         world.cut(0);
         let id = world.id(0);
         world.engine.handle_timeout(world.now);
-        assert_eq!(world.engine.sessions_mut().poll_connect(), Some(id));
-        world.engine.sessions_mut().handle_connected(world.now, id);
-        world.engine.sessions_mut().wrote(world.now, id, written);
+        assert_eq!(world.engine.nodes_mut().poll_connect(), Some(id));
+        world.engine.nodes_mut().handle_connected(world.now, id);
+        world.engine.nodes_mut().wrote(world.now, id, written);
         world.engine.handle_input(world.now, id, &replies);
-        assert_eq!(world.engine.sessions_mut().poll_close(), Some(id), "{written}");
+        assert_eq!(world.engine.nodes_mut().poll_close(), Some(id), "{written}");
         assert_eq!(world.engine.counts().protocol_errors, 1, "{written}");
         assert_eq!(world.ready(), 0);
     }
@@ -171,10 +171,10 @@ fn reply_to_an_unwritten_handshake_is_a_protocol_error() {
     let mut world = World::unconnected(1);
     let id = world.id(0);
     world.engine.handle_timeout(world.now);
-    assert_eq!(world.engine.sessions_mut().poll_connect(), Some(id));
-    world.engine.sessions_mut().handle_connected(world.now, id);
+    assert_eq!(world.engine.nodes_mut().poll_connect(), Some(id));
+    world.engine.nodes_mut().handle_connected(world.now, id);
     world.feed(0, b"-ERR max number of clients reached\r\n");
-    let (_, votes) = world.engine.sessions().connections();
+    let (_, votes) = world.engine.nodes().connections();
     assert_eq!(votes[0].to_string(), "ERR max number of clients reached");
 }
 

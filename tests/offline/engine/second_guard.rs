@@ -77,7 +77,7 @@ fn seconds_kept<const N: usize>(world: &mut World, resources: [&str; N]) -> [u64
             }
         }
     }
-    assert_eq!((world.engine.releasing(), world.engine.ended_guards()), (0, 0));
+    assert_eq!((world.engine.leases().releasing(), world.engine.ended_guards()), (0, 0));
     kept
 }
 

@@ -39,7 +39,7 @@ fn late_reply_keeps_a_connection_open_and_is_forgotten() {
     world.pass(ms(200));
     (0..2).for_each(|_| world.answer(0));
     assert_eq!(handshakes_during(&mut world, secs(5)), 0);
-    assert!(world.engine.sessions().is_awaiting());
+    assert!(world.engine.nodes().is_awaiting());
     world.live(secs(40));
     world.acquire(spec("other"));
     assert_eq!(handshakes_during(&mut world, CONNECT_TIMEOUT), 1);

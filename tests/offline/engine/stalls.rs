@@ -13,7 +13,7 @@ use test_support::world::{NODE_TIMEOUT, TTL, World, ms, secs, spec, ttl, votes};
 
 fn with_defaults(nodes: usize) -> World {
     let mut world = World::new(nodes);
-    world.engine.nodes().for_each(|node| world.engine.sessions_mut().adapt_timeout_to(node));
+    world.engine.node_ids().for_each(|node| world.engine.nodes_mut().adapt_timeout_to(node));
     world
 }
 
@@ -37,8 +37,8 @@ fn short_lock_outlasts_a_stall_or_a_slow_handshake() {
         for mut world in [World::new(nodes), World::unconnected(nodes)] {
             world
                 .engine
-                .nodes()
-                .for_each(|node| world.engine.sessions_mut().adapt_timeout_to(node));
+                .node_ids()
+                .for_each(|node| world.engine.nodes_mut().adapt_timeout_to(node));
             world.acquire(short());
             world.pass(ms(190));
             world.settle();

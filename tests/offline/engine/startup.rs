@@ -61,11 +61,11 @@ impl Client {
         let greetings = World::greetings(self.nodes);
         let mut world = World::with_settings(greetings, |it| it.restart_guard = self.guard);
         world.now = self.connects_at;
-        world.engine.set_default_ttl(ttl(self.default_ttl));
+        world.engine.nodes_mut().set_default_ttl(ttl(self.default_ttl));
         for node in 0..self.nodes {
             if self.is_local {
                 let id = world.id(node);
-                world.engine.sessions_mut().set_local_address(id, Some("[::1]:5000".into()));
+                world.engine.nodes_mut().set_local_address(id, Some("[::1]:5000".into()));
                 world.nodes[node].instead = Some(Box::new(answer_as_local));
             }
             world.nodes[node].info = Some(Box::new(self.info));
@@ -79,7 +79,7 @@ impl Client {
 }
 
 fn remaining(world: &World) -> Option<Duration> {
-    world.engine.startup_remaining(world.now, world.id(0))
+    world.engine.nodes().startup_remaining(world.now, world.id(0))
 }
 
 /// Checks that a try fails until `end`, and that a waiter gets the lock then.
@@ -225,7 +225,7 @@ fn lagging_uptime_does_not_end_the_startup_quarantine() {
         let info = format!("run_id:new\r\nuptime_in_seconds:{}\r\n", reported.get());
         (command[0] == b"INFO").then(|| bulk(&info))
     }));
-    world.engine.set_default_ttl(ttl(TTL));
+    world.engine.nodes_mut().set_default_ttl(ttl(TTL));
     let mut world = world.connected();
     world.acquire(Spec { deadline: Some(world.now.after(secs(30))), ..spec("r") });
     world.live(ms(1100));
@@ -245,7 +245,7 @@ fn second_restart_does_not_make_the_uptime_seem_false() {
         let info = format!("run_id:{}\r\nuptime_in_seconds:0\r\n", reported.get());
         (command[0] == b"INFO").then(|| bulk(&info))
     }));
-    world.engine.set_default_ttl(ttl(TTL));
+    world.engine.nodes_mut().set_default_ttl(ttl(TTL));
     let mut world = world.connected();
     world.live(ms(700));
     run.set(2);

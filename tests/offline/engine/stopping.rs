@@ -104,7 +104,9 @@ fn prolonged_defence_lasts_until_the_release() {
         assert!(!holder.release());
         assert!(holder.is_free());
         work.run(&mut holder, TTL, live);
-        assert!(work.calls.is_empty() && holder.is_free() && !holder.world.engine.has_locks());
+        assert!(
+            work.calls.is_empty() && holder.is_free() && !holder.world.engine.leases().has_locks()
+        );
     });
 }
 
@@ -114,7 +116,7 @@ fn prolonged_defence_ends_a_ttl_after_the_last_call() {
         lose(&mut holder);
         Work::until(Time::NEVER).run(&mut holder, 2 * TTL, locked);
         holder.assert_freed_after(TTL / 2, TTL / 2);
-        assert!(!holder.world.engine.has_locks());
+        assert!(!holder.world.engine.leases().has_locks());
     });
 }
 
@@ -126,7 +128,7 @@ fn prolonged_defence_ends_at_its_limit() {
             let mut work = Work::until(holder.world.now.after(time));
             work.run(&mut holder, time - SLACK, locked);
             work.run(&mut holder, 2 * SLACK, live);
-            assert!(holder.is_free() && !holder.world.engine.has_locks());
+            assert!(holder.is_free() && !holder.world.engine.leases().has_locks());
         });
     }
 }
@@ -260,7 +262,7 @@ fn keys_of_cancelled_work_stay_until_it_has_stopped() {
             }
             cancel(&mut holder);
             holder.assert_freed_after(STOP_TIME, ms(2));
-            assert!(!holder.world.engine.has_locks());
+            assert!(!holder.world.engine.leases().has_locks());
         });
     }
 }
@@ -316,7 +318,7 @@ fn closing_locker_reports_each_guard_once() {
                 locked,
             );
             assert_eq!(holder.release(), !is_lost);
-            assert!(holder.is_free() && !holder.world.engine.has_locks());
+            assert!(holder.is_free() && !holder.world.engine.leases().has_locks());
         });
     }
 }
@@ -393,7 +395,7 @@ fn forced_holder_is_told_and_keeps_others_out_for_the_stop_time() {
                 assert_eq!(endings(&holder), REFUSED_THEN_FORCED);
             }
             holder.assert_freed_after(STOP_TIME - ms(21), ms(22));
-            assert!(!holder.world.engine.has_locks());
+            assert!(!holder.world.engine.leases().has_locks());
             assert!(!holder.release());
         });
     }
@@ -423,7 +425,7 @@ fn force_ends_a_prolonged_defence() {
                 force(&mut holder);
                 work.run(&mut holder, secs(5) - ms(1), locked);
                 work.run(&mut holder, ms(50), live);
-                assert!(holder.is_free() && !holder.world.engine.has_locks());
+                assert!(holder.is_free() && !holder.world.engine.leases().has_locks());
             },
         );
     }

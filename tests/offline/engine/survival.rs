@@ -87,11 +87,11 @@ fn lock_is_spreading_while_a_repair_is_in_flight() {
         occupy_last(world);
         world.acquired_by(spec);
         world.delete(2, "r");
-        assert!(!world.engine.is_spreading(), "the next repair waits for its backoff");
+        assert!(!world.engine.leases().is_spreading(), "the next repair waits for its backoff");
         world.pass(ms(2));
-        assert!(world.engine.is_spreading());
+        assert!(world.engine.leases().is_spreading());
         world.live(ms(1));
-        assert!(!world.engine.is_spreading());
+        assert!(!world.engine.leases().is_spreading());
     });
 }
 
@@ -217,7 +217,7 @@ fn early_extension_does_not_prevent_a_local_handoff() {
     world.acquire(fenced);
     let first = world.acquired_by(fenced);
     world.pass(ms(1));
-    assert!(world.engine.sessions().is_awaiting(), "the extension is in flight");
+    assert!(world.engine.nodes().is_awaiting(), "the extension is in flight");
     world.engine.release(world.now, first.lease, Reporting::Unawaited);
     world.carry();
     let second = world.granted();
@@ -242,7 +242,7 @@ fn longer_extension_prolongs_only_later_quarantines() {
         world.live(ms(1));
     }
     restart(&mut world, 1);
-    let quarantine = |node| world.engine.quarantine_remaining(world.now, world.id(node));
+    let quarantine = |node| world.engine.nodes().quarantine_remaining(world.now, world.id(node));
     assert_eq!(
         [0, 1].map(|node| quarantine(node).map(|left| left.as_secs() / 60)),
         [None, Some(60)]

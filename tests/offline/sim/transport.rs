@@ -52,14 +52,14 @@ impl World {
     /// Writes all or part of the engine's pending output to the link.
     pub fn write(&mut self, l: usize) {
         let Link { client: c, node: n, .. } = self.links[l];
-        let is_empty = self.clients[c].engine.sessions().outgoing(self.ids[n]).is_empty();
+        let is_empty = self.clients[c].engine.nodes().outgoing(self.ids[n]).is_empty();
         let is_busy = self.clients[c].holds_writes || self.clients[c].sleeps(self.now);
         if is_empty || self.links[l].full || is_busy {
             return;
         }
         let local = Time::from_nanos(self.clients[c].clock.local(self.now));
-        self.clients[c].engine.sessions_mut().form_batches(local, self.ids[n]);
-        let bytes = self.clients[c].engine.sessions().outgoing(self.ids[n]);
+        self.clients[c].engine.nodes_mut().form_batches(local, self.ids[n]);
+        let bytes = self.clients[c].engine.nodes().outgoing(self.ids[n]);
         let mut len = bytes.len();
         let partial = !self.calm && len > 1 && self.rng.permille(self.plan.partial_permille);
         if partial {
@@ -70,8 +70,8 @@ impl World {
         }
         self.links[l].frame.extend_from_slice(&bytes[..len]);
         self.links[l].written += len as u64;
-        let has_nudge = self.clients[c].engine.sessions()[self.ids[n]].is_writing_nudge();
-        self.clients[c].engine.sessions_mut().wrote(local, self.ids[n], len);
+        let has_nudge = self.clients[c].engine.nodes()[self.ids[n]].is_writing_nudge();
+        self.clients[c].engine.nodes_mut().wrote(local, self.ids[n], len);
         self.read_frames(l, has_nudge);
         let to = self.links[l].written;
         self.send_up(l, to);

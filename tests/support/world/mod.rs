@@ -93,8 +93,8 @@ impl World {
         let has_failover_window = settings.restart_guard != RestartGuard::Off
             && matches!(&greetings[..], [only] if only.marker.is_some());
         let mut engine = Engine::new(settings, greetings, [7; 32], now);
-        for node in engine.nodes() {
-            engine.sessions_mut()[node].set_nudges(true);
+        for node in engine.node_ids() {
+            engine.nodes_mut()[node].set_nudges(true);
         }
         Self { engine, now, nodes, events: vec![], has_failover_window }
     }
@@ -133,33 +133,33 @@ impl World {
     }
 
     pub fn ready(&self) -> usize {
-        let (_, votes) = self.engine.sessions().connections();
+        let (_, votes) = self.engine.nodes().connections();
         votes.iter().filter(|vote| matches!(vote, quorlock::Vote::Granted)).count()
     }
 
     /// Performs the I/O that the engine requests (close, connect, write) and collects its events.
     pub fn carry(&mut self) {
-        while let Some(node) = self.engine.sessions_mut().poll_close() {
+        while let Some(node) = self.engine.nodes_mut().poll_close() {
             self.nodes[node.index()].hang_up();
         }
-        while let Some(node) = self.engine.sessions_mut().poll_connect() {
+        while let Some(node) = self.engine.nodes_mut().poll_connect() {
             if self.nodes[node.index()].up {
                 self.nodes[node.index()].connected = true;
-                self.engine.sessions_mut().handle_connected(self.now, node);
+                self.engine.nodes_mut().handle_connected(self.now, node);
             } else {
                 let refused = io::Error::from(io::ErrorKind::ConnectionRefused).into();
                 self.engine.handle_disconnected(self.now, node, refused);
             }
         }
-        for id in self.engine.nodes() {
+        for id in self.engine.node_ids() {
             if self.nodes[id.index()].connected {
-                self.engine.sessions_mut().form_batches(self.now, id);
+                self.engine.nodes_mut().form_batches(self.now, id);
             }
-            let bytes = self.engine.sessions().outgoing(id).to_vec();
+            let bytes = self.engine.nodes().outgoing(id).to_vec();
             if self.nodes[id.index()].connected && !bytes.is_empty() {
-                let has_nudge = self.engine.sessions()[id].is_writing_nudge();
+                let has_nudge = self.engine.nodes()[id].is_writing_nudge();
                 self.nodes[id.index()].receive(&bytes, has_nudge);
-                self.engine.sessions_mut().wrote(self.now, id, bytes.len());
+                self.engine.nodes_mut().wrote(self.now, id, bytes.len());
             }
         }
         while let Some(event) = self.engine.poll_event() {
@@ -269,7 +269,7 @@ impl World {
     }
 
     pub fn id(&self, node: usize) -> NodeId {
-        self.engine.nodes().nth(node).unwrap()
+        self.engine.node_ids().nth(node).unwrap()
     }
 
     pub fn take_logs(&mut self) -> Vec<Vec<Command>> {

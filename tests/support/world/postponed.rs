@@ -10,9 +10,9 @@ use crate::model::command::RawCommand;
 impl World {
     /// Makes the engine treat every node as a cluster.
     pub fn set_clusters(&mut self) {
-        for node in self.engine.nodes() {
-            self.engine.sessions_mut()[node].set_cluster();
-            self.engine.sessions_mut()[node].set_nudges(false);
+        for node in self.engine.node_ids() {
+            self.engine.nodes_mut()[node].set_cluster();
+            self.engine.nodes_mut()[node].set_nudges(false);
         }
     }
 

@@ -50,11 +50,11 @@ fn drive(driver: &mut Driver, locks: &mut [Progress<'_>], deadline: Time) -> Res
         if clock::now() >= deadline {
             return Err(NodeError::Timeout);
         }
-        if !engine.nodes().all(|node| engine.sessions().is_ready(node)) {
+        if !engine.node_ids().all(|node| engine.nodes().is_ready(node)) {
             return Err(NodeError::Closed);
         }
         // Once no reply is outstanding, each waiter has joined its queue or begun to poll.
-        if !engine.sessions().is_awaiting() {
+        if !engine.nodes().is_awaiting() {
             if locks.iter().all(|it| it.lock.result.is_some()) {
                 return Ok(());
             }

@@ -851,7 +851,7 @@ mod tests {
             std::thread::yield_now();
         }
         inbox.send(Message::Detach { lease });
-        while !inbox.is_empty() || core.driver.engine().releasing() > 0 {
+        while !inbox.is_empty() || core.driver.engine().leases().releasing() > 0 {
             core.iterate(&inbox, Iteration::InRuntime, || false).unwrap();
         }
         let left = servers[0].command(&["TTL", "r"]).unwrap();
@@ -926,7 +926,7 @@ mod tests {
         before_dispatch(core.driver.engine());
         core.dispatch_events();
         core.handle_message(Message::Cancel { acquisition: answer });
-        run_while(&mut core, |engine| engine.releasing() > 0);
+        run_while(&mut core, |engine| engine.leases().releasing() > 0);
         let is_free = |server: &Server| server.get("r").unwrap().is_none();
         assert!(servers.iter().all(is_free));
         assert!(core.holders.into_iter().all(|holder| holder.is_none()));

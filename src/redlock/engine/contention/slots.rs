@@ -23,7 +23,7 @@ impl Engine {
             let overdue = overdue(now, request, &self.settings);
             let slots = (0..).zip(request.keys());
             for (slot, key) in slots.filter(|(slot, _)| request.slots().is_open((*slot).into())) {
-                for session in &mut self.sessions.all {
+                for session in self.nodes.sessions_mut() {
                     session.query_occupants(now, Purpose::Slot(id, slot), key, overdue);
                 }
             }
@@ -38,7 +38,7 @@ impl Engine {
         slot: u8,
         occupants: &Occupants,
     ) {
-        let disconnected = self.sessions.disconnected_nodes();
+        let disconnected = self.nodes.disconnected_nodes();
         let Some(request) = self.requests.get_mut(id) else {
             return; // The request has ended while the reply was in flight.
         };
@@ -55,7 +55,11 @@ impl Engine {
         if occupants.ids.is_empty() && is_open {
             return;
         }
-        request.slots_mut().record_taken(slot.into(), disconnected | node.into(), self.quorum);
+        request.slots_mut().record_taken(
+            slot.into(),
+            disconnected | node.into(),
+            self.nodes.quorum(),
+        );
         if request.slots().current() == Some(slot.into()) {
             self.handle_occupants(node, attempt, occupants);
         }

@@ -26,9 +26,9 @@ impl Engine {
         id: LeaseId,
         by: RequestId,
     ) -> TieStep {
-        let distance = self.sessions.distance();
-        let nodes = self.nodes();
-        let sessions = &self.sessions;
+        let distance = self.nodes.distance();
+        let nodes = self.nodes.ids();
+        let sessions = &self.nodes;
         let lease = &mut self.leases[id];
         let request = &self.requests[by];
         if !request.is_try() {
@@ -43,7 +43,7 @@ impl Engine {
             (run_id.is_none(), run_id)
         };
         let role = lease.role(now, nodes.filter(is_responsive).collect(), order);
-        let step = lease.next_tie_step(now, request, role, distance, self.quorum);
+        let step = lease.next_tie_step(now, request, role, distance, self.nodes.quorum());
         match step {
             TieStep::Fail => {}
             TieStep::Wait(nodes) => {
@@ -97,7 +97,7 @@ impl Engine {
         for node in lease.join_for_tie(nodes) {
             for key in lease.keys() {
                 let call = Call { key, ticket, operation };
-                self.sessions[node].call_queue(now, call, Caller::None, overdue);
+                self.nodes[node].call_queue(now, call, Caller::None, overdue);
             }
         }
     }
@@ -116,7 +116,7 @@ impl Engine {
         let ticket = Ticket::of_try(self.waiters.locker(), id.slot().into());
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for node in nodes {
-            let session = &mut self.sessions[node];
+            let session = &mut self.nodes[node];
             session.leave_queues(now, lease.keys(), ticket, Caller::None, overdue);
         }
     }
@@ -135,7 +135,7 @@ impl Engine {
         let lease = &self.leases[id];
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for (node, key) in nodes.filter_map(|node| Some((node, lease.refused_key(node)?))) {
-            self.sessions[node].query_occupants(now, Purpose::Occupants(id), key, overdue);
+            self.nodes[node].query_occupants(now, Purpose::Occupants(id), key, overdue);
         }
     }
 
@@ -150,7 +150,7 @@ impl Engine {
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for node in lease.granted_without_queue() {
             for key in lease.keys() {
-                self.sessions[node].query_waiters(now, id, key, overdue);
+                self.nodes[node].query_waiters(now, id, key, overdue);
             }
         }
     }

@@ -52,19 +52,19 @@ impl Engine {
             return;
         }
         let request = &self.requests[id];
-        let votes = self.nodes().zip(attempt.votes.iter());
+        let votes = self.nodes.ids().zip(attempt.votes.iter());
         let causes = votes
             .filter(|(_, vote)| matches!(vote.error(), Some(NodeError::Restarted { .. })))
             .map(|(node, _)| {
-                let (cause, ttl) = self.quarantines.cause(now, node, request.keys());
+                let (cause, ttl) = self.nodes.quarantines().cause(now, node, request.keys());
                 let forgotten =
                     self.waiters.forgotten_lock_error(now, request, request.keys(), node);
                 match cause {
                     _ if forgotten.is_some() => (QuarantineCause::ForgottenLock, ttl),
-                    QuarantineCause::Ttl if self.is_newly_promoted(now, node) => {
+                    QuarantineCause::Ttl if self.nodes.is_newly_promoted(now, node) => {
                         (QuarantineCause::Promotion, ttl)
                     }
-                    QuarantineCause::Ttl if self.quarantines.is_starting(node) => {
+                    QuarantineCause::Ttl if self.nodes.quarantines().is_starting(node) => {
                         (QuarantineCause::Start, ttl)
                     }
                     cause => (cause, ttl),
@@ -72,7 +72,7 @@ impl Engine {
             });
         if let Some((cause, ttl)) = causes.max_by_key(|(_, ttl)| *ttl) {
             let millis = u32::try_from(ttl.millis()).unwrap_or(u32::MAX);
-            attempt.ending = self.quarantines.ending(cause, millis);
+            attempt.ending = self.nodes.quarantines().ending(cause, millis);
         }
     }
 
@@ -159,7 +159,7 @@ impl Engine {
         if verdict == Verdict::Contended && attempt.granted() >= attempt.quorum() {
             return verdict;
         }
-        self.sessions.explain_unconnected(attempt);
+        self.nodes.explain_unconnected(attempt);
         let request = &self.requests[id];
         if !request.is_over(now) {
             return verdict;
@@ -168,7 +168,7 @@ impl Engine {
             Vote::Unknown(NodeError::Timeout) if !self.is_overdue(now, node, id) => Vote::Pending,
             vote => vote.clone(),
         };
-        let votes = self.nodes().zip(attempt.votes.iter()).map(excuse).collect();
+        let votes = self.nodes.ids().zip(attempt.votes.iter()).map(excuse).collect();
         let excused = Attempt { votes, ..attempt.clone() };
         if excused.lacks_quorum() {
             return verdict;
@@ -240,7 +240,7 @@ impl Engine {
     fn is_overdue(&self, now: Time, node: NodeId, id: RequestId) -> bool {
         let request = &self.requests[id];
         let node_timeout = request.spec().node_timeout;
-        let session = &self.sessions[node];
+        let session = &self.nodes[node];
         session.is_unresponsive(now, node_timeout - node_timeout / 4)
             || session.has_postponed(id, request.lease())
     }
@@ -252,9 +252,10 @@ impl Engine {
         let state = |(node, connection): (NodeId, Vote)| match connection {
             Vote::Granted if self.is_overdue(now, node, id) => Vote::Unknown(NodeError::Timeout),
             Vote::Granted => self
-                .quarantines
+                .nodes
+                .quarantines()
                 .error(now, node, request.keys())
-                .or_else(|| self.sessions[node].flushes.pause_end(now).map(|_| NodeError::Flushed))
+                .or_else(|| self.nodes[node].flushes.pause_end(now).map(|_| NodeError::Flushed))
                 .map_or(Vote::Pending, Vote::NotSent),
             vote => Vote::NotSent(vote.error().cloned().unwrap_or(NodeError::Connecting)),
         };
@@ -265,9 +266,9 @@ impl Engine {
             number: request.attempts(),
             permit_mismatch: None,
             taken: None,
-            votes: self.nodes().zip(self.sessions.connections().1).map(state).collect(),
+            votes: self.nodes.ids().zip(self.nodes.connections().1).map(state).collect(),
         };
-        self.sessions.explain_unconnected(&mut states);
+        self.nodes.explain_unconnected(&mut states);
         states
     }
 }

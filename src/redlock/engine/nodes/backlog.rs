@@ -81,7 +81,7 @@ impl Engine {
     /// Returns `true` if the nodes are too congested for an attempt of `request`, or were just flushed.
     #[inline]
     fn is_held_up(&self, now: Time, request: &Request) -> bool {
-        self.sessions.is_congested(now, request.spec().node_timeout, Reporting::Awaited)
+        self.nodes.is_congested(now, request.spec().node_timeout, Reporting::Awaited)
             || self.pause_end_for(now, request).is_some()
     }
 
@@ -90,7 +90,7 @@ impl Engine {
     #[inline]
     fn pause_end_for(&self, now: Time, request: &Request) -> Option<Time> {
         let is_repeat = || request.is_try() && request.attempts() > 0;
-        self.sessions.blocking_pause_end(now, is_repeat).filter(|_| request.may_await_pause(now))
+        self.nodes.blocking_pause_end(now, is_repeat).filter(|_| request.may_await_pause(now))
     }
 
     fn defer_request(&mut self, now: Time, id: RequestId) {
@@ -151,7 +151,7 @@ impl Engine {
         let send = lease.deferred().expect("a lease in the backlog is deferred");
         let reporting =
             if send.recheck_at.is_some() { Reporting::Awaited } else { Reporting::Unawaited };
-        if self.sessions.is_congested(now, send.node_timeout, reporting) {
+        if self.nodes.is_congested(now, send.node_timeout, reporting) {
             return false;
         }
         self.step(now, |engine| engine.resume_deferred_lease(now));

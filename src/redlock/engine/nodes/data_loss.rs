@@ -19,8 +19,8 @@ impl Engine {
         if self.settings.restart_guard == RestartGuard::Off {
             return self.upkeep.plan_sweep(node);
         }
-        let is_defending = self.settings.repair && self.is_holding();
-        let session = &mut self.sessions[node];
+        let is_defending = self.settings.repair && self.leases.is_holding();
+        let session = &mut self.nodes[node];
         // A distant holder has no time to read the marker first, so the server compares it.
         if is_defending && let Some(intact) = session.flushes.marker() {
             let pause = prolonged_pause(session.distance(), self.leases.used());
@@ -35,8 +35,8 @@ impl Engine {
 
     /// Handles a reading of the flush marker of `node`.
     pub(super) fn handle_marker(&mut self, now: Time, node: NodeId, marker: Marker) {
-        let is_wary = self.quarantines.guard(node) != RestartGuard::AfterChange;
-        let session = &mut self.sessions[node];
+        let is_wary = self.nodes.quarantines().guard(node) != RestartGuard::AfterChange;
+        let session = &mut self.nodes[node];
         let was_suspected = session.flushes.is_suspected();
         let finding = session.record_flush_marker(now, marker, is_wary);
         if finding.needs_write {
@@ -53,7 +53,7 @@ impl Engine {
 
     /// Handles the reply of `node` to the creation of its flush marker.
     pub(super) fn handle_marker_creation(&mut self, now: Time, node: NodeId, creation: Creation) {
-        if self.sessions[node].record_marker_creation(now, creation) {
+        if self.nodes[node].record_marker_creation(now, creation) {
             self.node_lost_data(now, node, DataLoss::Partial);
         }
     }
@@ -70,14 +70,10 @@ impl Engine {
 
     /// Keeps `node` paused until the held locks, if any, are back on it.
     pub(super) fn begin_recovery(&mut self, now: Time, node: NodeId, loss: DataLoss) {
-        if self.is_holding() {
+        if self.leases.is_holding() {
             self.upkeep.begin_recovery(now, node, self.leases.slots(), loss);
-            self.upkeep.review_memory(now, node, &mut self.sessions[node]);
+            self.upkeep.review_memory(now, node, &mut self.nodes[node]);
         }
-    }
-
-    fn is_holding(&self) -> bool {
-        self.leases.values().any(|lease| lease.phase().excludes_others())
     }
 
     /// Asks all clients to leave the flushed `node` alone for a while. Returns when to repeat that.
@@ -85,7 +81,7 @@ impl Engine {
     /// This client keeps the pause for itself only while it `is_sweeping`. After that, a node that
     /// rejects writes should fail its requests rather than postpone them.
     pub(super) fn prolong_pause(&mut self, now: Time, node: NodeId, is_sweeping: bool) -> Time {
-        let session = &mut self.sessions[node];
+        let session = &mut self.nodes[node];
         let pause = prolonged_pause(session.distance(), self.leases.used());
         if self.settings.repair {
             session.prolong_flush_pause(now, self.random.id(), pause, None);

@@ -44,12 +44,12 @@ impl ReleaseWait {
     /// A node in backoff may be back, so it is tried once more if there is time.
     pub fn new(now: Time, deadline: Time, engine: &mut Engine) -> Self {
         let timeout = deadline.since(now);
-        let unconfirmed = engine.releases().collect::<Releases>();
+        let unconfirmed = engine.leases.releases().collect::<Releases>();
         if timeout > PATIENCE_MIN {
-            let pending = unconfirmed.iter().map(|id| engine.pending_nodes(*id));
+            let pending = unconfirmed.iter().map(|id| engine.leases.pending_nodes(*id));
             for node in pending.fold(NodeSet::default(), |all, nodes| all | nodes) {
-                if !engine.sessions[node].last_error().is_permanent() {
-                    engine.sessions[node].skip_backoff(now);
+                if !engine.nodes[node].last_error().is_permanent() {
+                    engine.nodes[node].skip_backoff(now);
                 }
             }
         }
@@ -64,7 +64,7 @@ impl ReleaseWait {
     /// Starts to wait until every node that is connected or connecting has acknowledged the
     /// releases, whether or not that confirms them.
     pub fn lingering(deadline: Time, engine: &Engine) -> Self {
-        let lagging = engine.releases().collect();
+        let lagging = engine.leases.releases().collect();
         let patience = Duration::MAX;
         Self { deadline, unconfirmed: Releases::new(), lagging, confirmed_at: None, patience }
     }
@@ -114,12 +114,12 @@ impl ReleaseWait {
         let (nodes, patience) = match engine.leases.get(id) {
             Some(lease) => (lease.pending_nodes() | unwritten(lease), self.patience_for(lease)),
             None if engine.groups.share(id)?.awaits_separation() => {
-                (engine.nodes().collect(), Duration::MAX)
+                (engine.nodes.ids().collect(), Duration::MAX)
             }
             None => return None,
         };
         let confirmed_at = self.confirmed_at.unwrap_or(now);
-        let waits_since = |node: NodeId| match &engine.sessions[node] {
+        let waits_since = |node: NodeId| match &engine.nodes[node] {
             session if session.is_disconnected() && !session.is_due(now) => None,
             session => Some(session.silent_since().unwrap_or(confirmed_at)),
         };
@@ -151,7 +151,8 @@ fn unwritten(lease: &Lease) -> NodeSet {
 fn unconfirmed_until(now: Time, id: LeaseId, engine: &Engine) -> Option<Time> {
     let lease = engine.leases.get(id)?;
     let expiry = lease.keys_expire_by(engine.settings.drift);
-    (lease.pending_nodes().count() > engine.quorum.spare() && now < expiry).then_some(expiry)
+    (lease.pending_nodes().count() > engine.nodes.quorum().spare() && now < expiry)
+        .then_some(expiry)
 }
 
 /// The share of a caller's timeout that a failed minority of the nodes may cost.

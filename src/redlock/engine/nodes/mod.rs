@@ -12,5 +12,5 @@ pub(super) mod need;
 pub(super) mod nudges;
 mod recovery;
 mod restarts;
-pub(super) mod sessions;
+pub(super) mod state;
 pub(super) mod upkeep;

@@ -17,10 +17,10 @@ use crate::{
 impl Engine {
     /// Queues the nudges that are due.
     pub(in crate::redlock::engine) fn nudge(&mut self, now: Time) {
-        for node in self.nodes() {
-            if self.sessions[node].nudge_at() <= now {
+        for node in self.nodes.ids() {
+            if self.nodes[node].nudge_at() <= now {
                 let is_routine = self.is_routine(node);
-                self.sessions[node].nudge(now, is_routine);
+                self.nodes[node].nudge(now, is_routine);
             }
         }
     }
@@ -39,7 +39,7 @@ impl Engine {
             Purpose::ScriptLoad | Purpose::Tracking => true,
             _ => false,
         };
-        self.sessions[node].is_ready() && self.sessions[node].unanswered().all(is_routine)
+        self.nodes[node].is_ready() && self.nodes[node].unanswered().all(is_routine)
     }
 
     /// Returns `true` if the lease `id` is extended automatically, and no caller waits for that.

@@ -307,7 +307,7 @@ impl Engine {
     fn resume_lane(&mut self, now: Time, node: NodeId, chore: Chore) {
         while let lane = self.upkeep.nodes[node.index()].lane(chore)
             && lane.pace.opens_at() <= now
-            && has_room(&mut self.sessions[node], chore)
+            && has_room(&mut self.nodes[node], chore)
             && let Some(slot) = lane.pop()
         {
             if let Some(id) = self.leases.id_at(slot) {
@@ -331,13 +331,13 @@ impl Engine {
             upkeep.sweep = 0..self.leases.slots().try_into().unwrap_or(u32::MAX);
             upkeep.rests_until = now.after(REST_PER_LOCK.saturating_mul(locks).min(REST_MAX));
         }
-        while has_room(&mut self.sessions[node], Chore::Read)
+        while has_room(&mut self.nodes[node], Chore::Read)
             && let Some(slot) = self.upkeep.nodes[node.index()].sweep.next()
         {
             if let Some(id) = self.leases.id_at(slot)
                 && self.step(now, |engine| engine.check_on(id, node))
             {
-                self.upkeep.await_reply(node, &self.sessions[node]);
+                self.upkeep.await_reply(node, &self.nodes[node]);
                 if self.leases.get(id).is_some_and(|lease| lease.restarted().contains(node))
                     && let Some(recovery) = &mut self.upkeep.nodes[node.index()].recovery
                 {
@@ -354,7 +354,7 @@ impl Engine {
         let Some(recovery) = &mut upkeep.recovery else {
             return;
         };
-        let is_sweeping = !upkeep.sweep.is_empty() || !recovery.has_replies(&self.sessions[node]);
+        let is_sweeping = !upkeep.sweep.is_empty() || !recovery.has_replies(&self.nodes[node]);
         let is_missing = |id| self.leases.get(id).is_some_and(|it| it.awaits_write_back(node));
         if !is_sweeping && !has_write_backs && !recovery.is_blocked(now, is_missing) {
             upkeep.recovery = None;

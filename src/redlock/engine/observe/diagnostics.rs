@@ -3,10 +3,6 @@
 //! The age is a date inside the token. That costs no command, and older clients see an ordinary
 //! token. Locks without a label record nothing.
 
-use std::time::Duration;
-
-use smallvec::SmallVec;
-
 use crate::{
     redlock::{
         engine::Engine,
@@ -26,7 +22,7 @@ impl Engine {
         if self.settings.label.is_empty() || request.kind().sharing() == Sharing::Readers {
             return token;
         }
-        self.date(now).map_or(token, |date| token.with_date(date))
+        self.nodes.date(now).map_or(token, |date| token.with_date(date))
     }
 
     /// Returns `true` if request `id` has an offer without a grant, whose date is too old for a lock
@@ -40,7 +36,10 @@ impl Engine {
             return false;
         };
         lease.offering().is_some_and(|offering| offering.granted().is_empty())
-            && self.date(now).is_some_and(|date| date.saturating_sub(offered) >= OFFER_AGE_MAX_SECS)
+            && self
+                .nodes
+                .date(now)
+                .is_some_and(|date| date.saturating_sub(offered) >= OFFER_AGE_MAX_SECS)
     }
 
     /// Writes the hold records of the lock `id` to `nodes`, if its release leaves it there.
@@ -59,27 +58,9 @@ impl Engine {
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for node in nodes {
             for key in lease.keys() {
-                self.sessions[node].write_hold_record(now, key, lease.token(), rest, overdue);
+                self.nodes[node].write_hold_record(now, key, lease.token(), rest, overdue);
             }
         }
-    }
-
-    /// Returns a lower bound on the time since `token` was generated, if it has a date.
-    pub(in crate::redlock::engine) fn token_age(
-        &self,
-        now: Time,
-        token: &Token,
-    ) -> Option<Duration> {
-        let secs = self.date(now)?.checked_sub(token.date()?.saturating_add(1))?;
-        Some(Duration::from_secs(secs.into()))
-    }
-
-    /// Returns the median of the nodes' clocks in Unix seconds, or `None` if none has been read.
-    fn date(&self, now: Time) -> Option<u32> {
-        let clocks = self.sessions.all.iter().filter_map(|session| session.clock_on_arrival(now));
-        let mut clocks: SmallVec<u64, 15> = clocks.collect();
-        clocks.sort_unstable();
-        (clocks.get(clocks.len() / 2)? / 1_000_000).try_into().ok()
     }
 }
 

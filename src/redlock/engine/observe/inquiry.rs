@@ -18,7 +18,7 @@ use crate::{
     redlock::{
         connection::session::{InquiryRead, ReadScope, Session},
         engine::{
-            Event, Settings, nodes::need::Demand, observe::watch::POLL_INTERVAL,
+            Event, Settings, nodes::state::Demand, observe::watch::POLL_INTERVAL,
             reuse::cache::IdleLeases,
         },
         quarantines::Quarantines,

@@ -50,25 +50,25 @@ impl Engine {
         next: Option<RequestId>,
     ) -> ReuseRule<'_> {
         let lease = &self.leases[id];
-        let session = |node: &NodeId| &self.sessions[*node];
+        let session = |node: &NodeId| &self.nodes[*node];
         let is_usable = |node: &NodeId| {
             session(node).is_ready()
                 && !session(node).is_silent(now, lease.node_timeout())
                 && !session(node).flushes.distrusts(now)
-                && self.quarantines.remaining(now, *node, lease.keys()).is_none()
+                && self.nodes.quarantines().remaining(now, *node, lease.keys()).is_none()
         };
         let watched = self.watches.get(id);
         ReuseRule {
             now,
             lease,
             next: next.map(|next| &self.requests[next]),
-            usable: self.nodes().filter(is_usable).collect(),
-            notifying: self.nodes().filter(|node| session(node).can_report_waiters()).collect(),
+            usable: self.nodes.ids().filter(is_usable).collect(),
+            notifying: self.nodes.ids().filter(|node| session(node).can_report_waiters()).collect(),
             watch: watched.map(|it| it.watch),
             absent: self.watches.absent(id),
             idle_until: if lease.is_idle() { watched.map(|it| it.idle_until) } else { None },
             fits_cache: self.cache.fits(now, lease, &self.stats),
-            quorum: self.quorum,
+            quorum: self.nodes.quorum(),
             settings: &self.settings,
         }
     }

@@ -13,7 +13,8 @@ use crate::{
 impl Engine {
     /// Chooses the start that the attempt `id` proposes for a new counter.
     pub(in crate::redlock::engine) fn propose_counter_start(&mut self, now: Time, id: LeaseId) {
-        let clocks = self.sessions.all.iter().filter_map(|session| session.clock_on_arrival(now));
+        let clocks =
+            self.nodes.sessions().iter().filter_map(|session| session.clock_on_arrival(now));
         self.leases[id].set_counter_start(propose_start(&clocks.collect::<SmallVec<u64, 16>>()));
     }
 
@@ -27,7 +28,7 @@ impl Engine {
         };
         let overdue = lease.overdue(now, self.settings.connect_timeout);
         for node in nodes {
-            let session = &mut self.sessions[node];
+            let session = &mut self.nodes[node];
             let in_slots = lease.counter_key_in_slots(session);
             let counters = in_slots.as_deref().unwrap_or_else(|| lease.counter_key());
             let keys = lease.kind().split(lease.key()).chain(lease.kind().split(counters));
@@ -35,6 +36,6 @@ impl Engine {
                 encode_alignment(out, keys, lease.token(), highest, self.settings.counter_ttl);
             });
         }
-        self.sessions.all.iter_mut().for_each(|session| session.read_clock(now, overdue));
+        self.nodes.sessions_mut().iter_mut().for_each(|session| session.read_clock(now, overdue));
     }
 }

@@ -40,7 +40,7 @@ impl Engine {
         let Some(command) = self.answered(command) else {
             return;
         };
-        self.step(now, |engine| match engine.sessions[node].is_ready() {
+        self.step(now, |engine| match engine.nodes[node].is_ready() {
             true => engine.send_commit(now, Stamped { command, ..stamped }),
             false => {
                 engine.command_interrupted(now, node, command, Vote::Unknown(NodeError::Closed))

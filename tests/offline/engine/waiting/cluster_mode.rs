@@ -54,7 +54,7 @@ fn assert_cancel_serves_queue(mut world: World, id: RequestId) {
     let mut capabilities = NodeCapabilities::default();
     capabilities.identity.is_cluster_mode = true;
     let node = world.id(0);
-    world.engine.sessions_mut()[node].cluster_connected(world.now, capabilities);
+    world.engine.nodes_mut()[node].cluster_connected(world.now, capabilities);
     world.set_clusters();
     cancel(&mut world, id);
     let (queue, _) = world.nodes[0].queues().into_values().next().unwrap();
@@ -152,7 +152,7 @@ fn repetitions_beside_join(key: &[u8]) -> usize {
     let deadline = world.now.after(secs(1));
     let join = Call { key, ticket, operation: Operation::Join(ENTRY, None) };
     let node = world.id(0);
-    let session = &mut world.engine.sessions_mut()[node];
+    let session = &mut world.engine.nodes_mut()[node];
     session.leave_queues(world.now, [KEY], ticket, Caller::None, deadline);
     assert!(session.call_queue(world.now, join, Caller::None, deadline));
     world.carry();

@@ -83,7 +83,7 @@ fn timeout_costs_a_join_a_leave_and_a_release() {
             let entries = world.entries(0);
             time_out_twice(&mut world, spec);
             assert_eq!(world.nodes[0].take_log().len(), 3, "{spec:?}");
-            assert_eq!((world.entries(0), world.engine.releasing()), (entries, 0));
+            assert_eq!((world.entries(0), world.engine.leases().releasing()), (entries, 0));
         }
     }
 }

@@ -22,8 +22,8 @@ fn connecting() -> World {
     let mut greetings = World::greetings(3);
     greetings.iter_mut().for_each(|it| it.probe_key = Some(b"nobody".as_slice().into()));
     let mut world = World::with_settings(greetings, |it| it.connect_timeout = secs(10));
-    for node in world.engine.nodes() {
-        world.engine.sessions_mut().adapt_timeout_to(node);
+    for node in world.engine.node_ids() {
+        world.engine.nodes_mut().adapt_timeout_to(node);
     }
     world.pass(Duration::ZERO);
     world.taken_until(world.now.after(secs(60)));

@@ -139,7 +139,7 @@ impl Herd {
             held: Vec::new(),
         };
         (0..clients).for_each(|client| herd.turn(client));
-        herd.run_until(|herd| herd.clients.iter().all(|engine| !engine.sessions().is_connecting()));
+        herd.run_until(|herd| herd.clients.iter().all(|engine| !engine.nodes().is_connecting()));
         herd
     }
 
@@ -165,19 +165,19 @@ impl Herd {
         if engine.poll_timeout().is_some_and(|due| due <= self.now) {
             engine.handle_timeout(self.now);
         }
-        assert!(engine.sessions_mut().poll_close().is_none(), "nothing is wrong");
-        while let Some(node) = engine.sessions_mut().poll_connect() {
-            engine.sessions_mut().handle_connected(self.now, node);
+        assert!(engine.nodes_mut().poll_close().is_none(), "nothing is wrong");
+        while let Some(node) = engine.nodes_mut().poll_connect() {
+            engine.nodes_mut().handle_connected(self.now, node);
         }
         while let Some(event) = engine.poll_event() {
             if let Event::Acquired { grant, .. } = event {
                 self.held.push((client, grant));
             }
         }
-        for id in self.clients[client].nodes() {
-            let bytes = self.clients[client].sessions().outgoing(id).to_vec();
+        for id in self.clients[client].node_ids() {
+            let bytes = self.clients[client].nodes().outgoing(id).to_vec();
             if !bytes.is_empty() {
-                self.clients[client].sessions_mut().wrote(self.now, id, bytes.len());
+                self.clients[client].nodes_mut().wrote(self.now, id, bytes.len());
                 self.send(self.now, true, client, id.index(), bytes);
             }
         }

@@ -222,7 +222,7 @@ fn grant_that_precedes_the_release_costs_no_second_release() {
     world.engine.release(world.now, lease, Reporting::Unawaited);
     world.carry();
     world.feed(2, &notice);
-    assert_eq!(world.engine.releasing(), 1);
+    assert_eq!(world.engine.leases().releasing(), 1);
     world.settle();
     assert_eq!(world.held_by(token), [0; 0]);
 }
@@ -453,6 +453,6 @@ fn only_a_waiter_with_a_label_replaces_its_token_as_it_ages() {
             assert!((90..=101).contains(&(date(granted) - date(first))), "{first} {granted}");
             assert!(tokens.len() <= 11, "{tokens:?}");
         }
-        assert_eq!(world.engine.releasing(), 0);
+        assert_eq!(world.engine.leases().releasing(), 0);
     }
 }

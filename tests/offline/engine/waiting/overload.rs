@@ -630,7 +630,7 @@ fn free_locks_tries_extensions_and_releases_take_one_round_trip() {
 fn lasting_overload_is_not_mistaken_for_a_distance() {
     let mut world = overloaded();
     (0..400).for_each(|_| measure(&mut world, LATE));
-    assert_eq!(world.engine.sessions()[world.id(0)].distance(), LATE);
+    assert_eq!(world.engine.nodes()[world.id(0)].distance(), LATE);
     give_up(&mut world, LATE);
     assert_eq!(joins_of_a_surge(&mut world, secs(10)), 1);
 }

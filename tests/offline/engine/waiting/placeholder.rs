@@ -116,7 +116,7 @@ fn cancelled_request_removes_its_placeholder() {
         let tickets: Vec<_> = world.entries(node).into_iter().map(|entry| entry.0).collect();
         assert_eq!(tickets, [Rival::older().ticket, rival.ticket]);
     }
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 #[test]

@@ -310,7 +310,7 @@ fn cancelled_waiter_neither_blocks_the_queue_nor_leaves_keys() {
                 }
                 assert_eq!(served, 2, "{cancelled} after {steps}");
                 assert_eq!(world.holders("r"), [None, None, None]);
-                assert_eq!(world.engine.releasing(), 0);
+                assert_eq!(world.engine.leases().releasing(), 0);
             });
         }
     }

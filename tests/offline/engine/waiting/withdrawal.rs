@@ -135,14 +135,14 @@ fn grant_for_a_cancelled_request_is_released() {
     world.engine.cancel(world.now, id);
     world.carry();
     world.settle();
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
     world.nodes[2].instead = None;
     world.join_as(Rival::younger(), 2);
     grant_on(&mut world, &[2]);
     assert_eq!(world.held_by(token), [2]);
     world.settle();
     assert_eq!(world.held_by(Rival::younger().token), [2], "the next waiter is served");
-    assert_eq!((world.engine.releasing(), world.events.len()), (0, 0));
+    assert_eq!((world.engine.leases().releasing(), world.events.len()), (0, 0));
 }
 
 /// Node 2 keeps the entry, and then grants its offer or, if that is stale, calls the waiter.
@@ -206,7 +206,7 @@ fn detached_lock_does_not_wait_for_a_withdrawal_that_was_lost() {
     world.carry();
     world.cut(2);
     world.live(ms(100));
-    assert_eq!(world.engine.releasing(), 0);
+    assert_eq!(world.engine.leases().releasing(), 0);
 }
 
 /// Only the silent nodes could complete a quorum. Keeping two nodes until they time out would block
@@ -275,7 +275,7 @@ fn withdrawal_that_a_replica_rejects_is_repeated() {
         world.live(secs(1));
         assert_eq!(world.entries(2).len(), 0);
         assert_eq!(world.held_by(token), [0; 0]);
-        assert_eq!(world.engine.releasing(), 0);
+        assert_eq!(world.engine.leases().releasing(), 0);
     }
 }
 

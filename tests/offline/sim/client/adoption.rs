@@ -29,7 +29,7 @@ impl World {
         self.oracle.tokens[hold.token].orphan = true;
         // The oracle cannot tell two leases of one client apart, so such a client flushes first.
         let engine = &self.clients[c].engine;
-        if to != c || engine.pending_nodes(hold.lease).is_empty() && !engine.is_sending() {
+        if to != c || engine.leases().pending_nodes(hold.lease).is_empty() && !engine.is_sending() {
             self.adopt(to, hold);
         }
         true

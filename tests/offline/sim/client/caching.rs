@@ -89,7 +89,7 @@ impl World {
         // A link that an earlier fault has broken unnoticed would make the hung node the second.
         if !self.clients[0]
             .engine
-            .sessions()
+            .nodes()
             .connections()
             .1
             .iter()

@@ -295,8 +295,8 @@ impl World {
     fn log_in(&mut self, c: usize, now: Time) {
         let password = Some(Secret::new(b"pw".to_vec()));
         let engine = &mut self.clients[c].engine;
-        for node in engine.nodes().take(1) {
-            engine.sessions_mut().set_credentials(
+        for node in engine.node_ids().take(1) {
+            engine.nodes_mut().set_credentials(
                 now,
                 node,
                 Credentials { user: None, password: password.clone() },

@@ -22,7 +22,7 @@ impl World {
         let id = self.ids[self.links[l].node];
         let now = self.clients[c].time(self.now);
         if std::mem::take(&mut self.links[l].accepted) {
-            self.clients[c].engine.sessions_mut().handle_connected(now, id);
+            self.clients[c].engine.nodes_mut().handle_connected(now, id);
             self.carry(c);
         }
         if self.links[l].client_open && self.links[l].here > self.links[l].fed {
@@ -47,7 +47,7 @@ impl World {
         } else if self.rng.permille(50) {
             let split = fed + self.rng.below((here - fed) as u64) as usize;
             wrong = self.read(c, l, split);
-            if self.clients[c].engine.sessions_mut().poll_close().is_some() {
+            if self.clients[c].engine.nodes_mut().poll_close().is_some() {
                 self.close(c, l);
             }
         }
@@ -69,7 +69,7 @@ impl World {
         let mut wrong = false;
         while let Some(reply) = next(&self.links[l]) {
             wrong |= self.read(c, l, reply.end);
-            if self.clients[c].engine.sessions_mut().poll_close().is_some() {
+            if self.clients[c].engine.nodes_mut().poll_close().is_some() {
                 if let Said::Granted(t) | Said::Counted(t, _) | Said::Repaired(t) = reply.said {
                     self.oracle.tokens[t].discard_grant(self.links[l].node);
                 }
@@ -92,12 +92,12 @@ impl World {
 
     /// Performs the I/O that the engine requests, handles its events and schedules its next timer.
     pub fn carry(&mut self, c: usize) {
-        while let Some(id) = self.clients[c].engine.sessions_mut().poll_close() {
+        while let Some(id) = self.clients[c].engine.nodes_mut().poll_close() {
             if let Some(l) = self.clients[c].links[id.index()] {
                 self.close(c, l);
             }
         }
-        while let Some(id) = self.clients[c].engine.sessions_mut().poll_connect() {
+        while let Some(id) = self.clients[c].engine.nodes_mut().poll_connect() {
             self.connect(c, id.index());
         }
         for n in 0..self.plan.nodes {

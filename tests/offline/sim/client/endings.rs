@@ -220,7 +220,7 @@ impl World {
         match self.rng.below(3) {
             0 => {}
             1 => {
-                while self.clients[0].engine.releasing() == 0 && self.now < last {
+                while self.clients[0].engine.leases().releasing() == 0 && self.now < last {
                     self.pass(self.plan.latency / 2);
                 }
             }

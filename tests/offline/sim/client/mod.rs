@@ -237,12 +237,12 @@ impl Client {
     /// Returns `true` if every node is connected and no command is unsent or unanswered. A nudge
     /// does not count, because it has no deadline and a crashed node never answers it.
     pub fn is_at_rest(&self, links: &[Link]) -> bool {
-        let count = self.engine.nodes().len();
+        let count = self.engine.node_ids().len();
         let at_rest = |l: &Option<usize>| {
             l.is_some_and(|l| links[l].client_open && links[l].asked.iter().all(Option::is_none))
         };
         self.links[..count].iter().all(at_rest)
-            && !self.engine.sessions().is_connecting()
+            && !self.engine.nodes().is_connecting()
             && !self.engine.is_sending()
     }
 }
@@ -295,7 +295,7 @@ fn engine(plan: &Plan, c: usize, rng: &mut Random, now: At) -> Engine {
         Time::from_nanos(plan.client_clocks[c].local(now)),
     );
     if plan.adaptive {
-        engine.nodes().for_each(|node| engine.sessions_mut().adapt_timeout_to(node));
+        engine.node_ids().for_each(|node| engine.nodes_mut().adapt_timeout_to(node));
     }
     engine
 }

@@ -37,7 +37,7 @@ impl World {
         let Some(&hold) = self.clients[c].old_holds.last() else {
             return;
         };
-        let is_flushed = self.clients[c].engine.releasing() == 0;
+        let is_flushed = self.clients[c].engine.leases().releasing() == 0;
         let Some(to) = self.recipient(c).filter(|_| is_flushed) else {
             return;
         };

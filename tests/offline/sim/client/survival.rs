@@ -90,7 +90,7 @@ impl World {
                 client.links[..self.plan.nodes].iter().all(works)
                     && client
                         .engine
-                        .sessions()
+                        .nodes()
                         .connections()
                         .1
                         .iter()

@@ -119,7 +119,7 @@ impl World {
             return;
         };
         let hold = self.clients[c].holds[i];
-        let (_, ready) = self.clients[c].engine.sessions().connections();
+        let (_, ready) = self.clients[c].engine.nodes().connections();
         let is_near =
             |n: &usize| matches!(ready[*n], Vote::Granted) && self.can_be_put_back(c, *n, hold);
         let near: Vec<_> = (0..self.plan.nodes).filter(is_near).collect();
@@ -203,7 +203,7 @@ impl World {
 
     /// Sends new traffic if releases are pending, which makes the engine retry deferred ones.
     fn nudge(&mut self, c: usize) {
-        if self.clients[c].engine.releasing() > 0 {
+        if self.clients[c].engine.leases().releasing() > 0 {
             let ttl = self.ttl();
             self.clients[c].last = None;
             self.ask(c, Lock::on(0), ttl, None, Duration::ZERO, Supervision::Holder);

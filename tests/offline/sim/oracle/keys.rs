@@ -48,11 +48,11 @@ impl World {
     /// locks.
     pub fn check_let_go(&mut self) {
         for c in 0..self.plan.clients {
-            let releasing = self.clients[c].engine.releasing();
+            let releasing = self.clients[c].engine.leases().releasing();
             if releasing > 0 {
                 self.violated(Check::Leftover, format!("c{c} still owes {releasing} releases"));
             }
-            if self.clients[c].engine.is_spreading() {
+            if self.clients[c].engine.leases().is_spreading() {
                 self.violated(Check::Leftover, format!("c{c} spreads a lock but holds none"));
             }
         }

@@ -185,7 +185,7 @@ impl World {
             link.replies.pop_front();
             if let Said::Refused(t) | Said::SetFailed(t) | Said::Denied(t) = reply.said {
                 let queued =
-                    self.clients[link.client].engine.sessions().outgoing(self.ids[n]).len() as u64;
+                    self.clients[link.client].engine.nodes().outgoing(self.ids[n]).len() as u64;
                 // A batch among those commands may be preceded by its script.
                 let end = link.written + queued + Script::Batch.source().len() as u64 + 64;
                 link.queued_before_denial.extend((queued > 0).then_some((t, end)));

@@ -262,7 +262,7 @@ impl World {
 
     fn is_connected(&mut self, p: usize) -> bool {
         let engine = self.engine(p);
-        engine.nodes().all(|node| engine.sessions().is_ready(node))
+        engine.node_ids().all(|node| engine.nodes().is_ready(node))
     }
 
     fn requester(&self, p: usize, request: RequestId) -> usize {

@@ -89,9 +89,9 @@ impl World {
         let handshake = HandshakeConfig { tracking: true, probe_key, ..HandshakeConfig::default() };
         let handshakes = vec![handshake; self.nodes.len()];
         let mut engine = Engine::new(settings, handshakes, self.random.bytes(), self.time());
-        engine.nodes().for_each(|node| engine.sessions_mut()[node].set_nudges(true));
+        engine.node_ids().for_each(|node| engine.nodes_mut()[node].set_nudges(true));
         if self.plan.processes[p].is_adaptive {
-            engine.nodes().for_each(|node| engine.sessions_mut().adapt_timeout_to(node));
+            engine.node_ids().for_each(|node| engine.nodes_mut().adapt_timeout_to(node));
         }
         engine.handle_timeout(self.time());
         self.processes[p].engine = Some(Box::new(engine));
@@ -106,7 +106,7 @@ impl World {
         let process = &mut self.processes[p];
         let life = std::mem::replace(&mut process.life, Life::Running { since: self.now });
         if let (Life::Frozen { since }, Some(engine)) = (life, &mut process.engine) {
-            engine.sessions_mut().interrupt_measurements(time(since));
+            engine.nodes_mut().interrupt_measurements(time(since));
         }
         // A driver reads all available input before it runs a timer.
         let mut events = std::mem::take(&mut process.postponed);
@@ -128,10 +128,10 @@ impl World {
             return;
         }
         let engine = self.engine(p);
-        let node = engine.nodes().nth(n).unwrap();
+        let node = engine.node_ids().nth(n).unwrap();
         match bytes {
             Some(bytes) => engine.handle_input(now, node, bytes),
-            None => engine.sessions_mut().handle_connected(now, node),
+            None => engine.nodes_mut().handle_connected(now, node),
         }
     }
 
@@ -154,10 +154,10 @@ impl World {
             self.deliver(p, event);
         }
         self.observe_tickets(p);
-        while let Some(node) = self.engine(p).sessions_mut().poll_close() {
+        while let Some(node) = self.engine(p).nodes_mut().poll_close() {
             self.close(p, node.index());
         }
-        while let Some(node) = self.engine(p).sessions_mut().poll_connect() {
+        while let Some(node) = self.engine(p).nodes_mut().poll_connect() {
             let l = self.links.len();
             self.links.push(Link::new(p, node.index()));
             self.processes[p].links[node.index()] = Some(l);

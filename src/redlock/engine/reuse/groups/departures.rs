@@ -121,7 +121,7 @@ impl Engine {
         reporting: Reporting,
     ) {
         self.stats.released += 1;
-        self.lease_timers.clear(id.slot());
+        self.leases.clear_timer(id);
         let group = self.groups.of(id);
         let is_last = group.len() == 1 && group.lost == 0;
         let is_awaited = reporting == Reporting::Awaited;
@@ -151,8 +151,7 @@ impl Engine {
             let (lease, host) = self.leases.pair(id, group.host);
             lease.follow(host);
             lease.set_keep_until(keep_until);
-            lease.give_up(reporting);
-            self.releasing += 1;
+            let lease = self.leases.give_up(id, reporting);
             self.backlog.remove_lease(id);
             if is_awaited {
                 // It is sent at its timer, so that it serves all members that leave until then.

@@ -79,7 +79,7 @@ impl Engine {
         let lease = &self.leases[host];
         let token = self.random.token().for_member_of(lease.token());
         let share = Share::new(now, token, self.requests[by].spec(), lease, self.settings.drift);
-        self.lease_timers.set(id.slot(), share.due());
+        self.leases.set_timer(id, share.due());
         let group = self.groups.seat_beside(id, host);
         group.add(id, share);
         (id, group.share(id))

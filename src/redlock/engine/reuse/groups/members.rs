@@ -98,7 +98,7 @@ impl Engine {
             }
             None => {}
         }
-        self.lease_timers.set(id.slot(), group.share(id).due());
+        self.leases.set_timer(id, group.share(id).due());
     }
 
     /// Ends the members' extensions with the `result` of the one of `host`.
@@ -110,7 +110,7 @@ impl Engine {
     ) {
         let group = self.groups.of(host);
         let members = group.end_extension();
-        group.has_denied_keep_alive = self.leases[host].is_denied(self.quorum)
+        group.has_denied_keep_alive = self.leases[host].is_denied(self.nodes.quorum())
             && members.iter().any(|id| group.share(*id).awaited_extensions() == 0);
         for id in members {
             self.end_share_extension(now, id, result);
@@ -149,7 +149,7 @@ impl Engine {
     ) {
         let group = self.groups.of(id);
         if let Some(next) = group.next_separation(id) {
-            self.lease_timers.set(next.slot(), now);
+            self.leases.set_timer(next, now);
         }
         if result.is_err() {
             return;
@@ -286,7 +286,7 @@ impl Engine {
         let Some(share) = &mut group.member(id).share else {
             return self.report_loss(now, id, reason);
         };
-        self.longest_lost_ttl = self.longest_lost_ttl.max(Some(share.longest_ttl));
+        self.leases.record_loss(share.longest_ttl);
         self.stats.holds.add(now.since(share.held_since));
         self.stats.record_loss(reason);
         self.output.emit(Event::Lost { lease: id, reason });
@@ -308,7 +308,7 @@ impl Engine {
     ) {
         let group = self.groups.of(id);
         if let Some(next) = group.next_separation(id) {
-            self.lease_timers.set(next.slot(), now);
+            self.leases.set_timer(next, now);
         }
         group.remove(id);
         let host = group.host;
@@ -333,7 +333,6 @@ impl Engine {
     pub(super) fn free_member(&mut self, id: LeaseId) {
         if self.leases.is_reserved(id) {
             self.groups.forget(id);
-            self.lease_timers.reset(id.slot());
             self.leases.free(id);
         }
     }

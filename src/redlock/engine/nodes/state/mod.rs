@@ -1,10 +1,16 @@
-//! The engine's sessions, and the calls about them that cannot affect a request or a lease.
+//! The state of the nodes, and the calls about them that cannot affect a request or a lease.
+
+mod demand;
+mod quarantine;
 
 use std::{
     ops::{Index, IndexMut},
     time::Duration,
 };
 
+use smallvec::SmallVec;
+
+pub(in crate::redlock::engine) use self::demand::Demand;
 use crate::{
     config::{Credentials, RestartGuard},
     error::{Attempt, NodeError, Vote},
@@ -15,59 +21,98 @@ use crate::{
         },
         engine::{SendWindow, Settings},
         lease::Reporting,
+        quarantines::Quarantines,
         quorum::{Quorum, Tally, Verdict},
+        rules::KeyTtls,
         util::{NodeId, NodeSet},
         wire::handshake::{HandshakeConfig, Identity},
     },
-    types::Time,
+    types::{Time, Token},
 };
 
-/// One session for each node, and the connections that the driver must open or close.
+/// The session and the quarantine of each node, their quorum, and the connections that the driver must
+/// open or close.
 #[derive(Debug)]
-pub struct Sessions {
-    pub(in crate::redlock::engine) all: Vec<Session>,
-    pub(in crate::redlock::engine) quorum: Quorum,
+pub struct Nodes {
+    sessions: Vec<Session>,
+    quorum: Quorum,
+    quarantines: Quarantines,
+    demand: Demand,
     send_window: SendWindow,
     /// The nodes without a configured node timeout. Their distance can raise the default, and they
     /// are awaited through a short stall.
-    pub(in crate::redlock::engine) adaptive: NodeSet,
+    adaptive: NodeSet,
     /// For each node whose connection attempt waits for a DNS lookup, the error that says so.
-    pub(in crate::redlock::engine) lookups: Vec<Option<NodeError>>,
-    pub(in crate::redlock::engine) connects: NodeSet,
-    pub(in crate::redlock::engine) closes: NodeSet,
+    lookups: Vec<Option<NodeError>>,
+    connects: NodeSet,
+    closes: NodeSet,
     /// The nodes whose connection state has changed.
-    pub(in crate::redlock::engine) changes: NodeSet,
+    changes: NodeSet,
 }
 
-impl Sessions {
+impl Nodes {
     pub(in crate::redlock::engine) fn new(
         settings: &Settings,
-        handshakes: impl IntoIterator<Item = HandshakeConfig>,
+        handshakes: Vec<HandshakeConfig>,
         now: Time,
     ) -> Self {
+        let quarantines = Quarantines::new(settings, &handshakes, now);
         let timeout = settings.connect_timeout;
-        let mut all: Vec<_> =
+        let mut sessions: Vec<_> =
             handshakes.into_iter().map(|config| Session::new(config, timeout, now)).collect();
         if settings.restart_guard != RestartGuard::Off {
-            all.iter_mut().for_each(|session| session.enable_flush_marker(&settings.key_prefix));
+            sessions
+                .iter_mut()
+                .for_each(|session| session.enable_flush_marker(&settings.key_prefix));
         }
-        assert_eq!(all.len(), settings.names.len(), "each node needs one handshake");
+        assert_eq!(sessions.len(), settings.names.len(), "each node needs one handshake");
         Self {
-            quorum: Quorum::of(u8::try_from(all.len()).expect("the configuration caps the nodes")),
+            quorum: Quorum::of(
+                u8::try_from(sessions.len()).expect("the configuration caps the nodes"),
+            ),
+            quarantines,
+            demand: Demand::new(),
             send_window: settings.send_window,
             adaptive: NodeSet::default(),
-            lookups: vec![None; all.len()],
+            lookups: vec![None; sessions.len()],
             connects: NodeSet::default(),
             closes: NodeSet::default(),
             changes: NodeSet::default(),
-            all,
+            sessions,
         }
     }
 
-    pub(in crate::redlock::engine) fn nodes(
+    pub(in crate::redlock::engine) fn ids(
         &self,
     ) -> impl ExactSizeIterator<Item = NodeId> + Clone + use<> {
-        NodeId::all(u8::try_from(self.all.len()).unwrap_or(u8::MAX))
+        NodeId::all(u8::try_from(self.sessions.len()).unwrap_or(u8::MAX))
+    }
+
+    #[inline]
+    pub(in crate::redlock::engine) fn quorum(&self) -> Quorum {
+        self.quorum
+    }
+
+    #[inline]
+    pub(in crate::redlock::engine) fn sessions(&self) -> &[Session] {
+        &self.sessions
+    }
+
+    #[inline]
+    pub(in crate::redlock::engine) fn sessions_mut(&mut self) -> &mut [Session] {
+        &mut self.sessions
+    }
+
+    /// Borrows the parts that waiters and inquiries use at the same time.
+    pub(in crate::redlock::engine) fn parts(
+        &mut self,
+    ) -> (&mut [Session], &Quarantines, &mut Demand) {
+        (&mut self.sessions, &self.quarantines, &mut self.demand)
+    }
+
+    /// Returns the nodes without a configured node timeout.
+    pub(in crate::redlock::engine) fn adaptive(&self) -> NodeSet {
+        self.adaptive
     }
 
     /// Sets the connect timeout of `node`, overriding the timeout shared by all nodes.
@@ -96,12 +141,12 @@ impl Sessions {
     /// Reports that the event loop has not run since `polled_at`. Replies may have waited unread,
     /// so the round trips in progress cannot be measured.
     pub fn interrupt_measurements(&mut self, polled_at: Time) {
-        self.all.iter_mut().for_each(|session| session.interrupt_measurement(polled_at));
+        self.sessions.iter_mut().for_each(|session| session.interrupt_measurement(polled_at));
     }
 
     /// Dates the input that has been read so far to `time` at the latest.
     pub(crate) fn backdate_input(&mut self, time: Time) {
-        self.all.iter_mut().for_each(|session| session.backdate_input(time));
+        self.sessions.iter_mut().for_each(|session| session.backdate_input(time));
     }
 
     /// Returns the round-trip time from which the default node timeout is derived.
@@ -199,13 +244,13 @@ impl Sessions {
             error.cloned().map_or_else(|| vote.clone(), Vote::NotSent)
         };
         if is_outage || self.lookups.iter().any(Option::is_some) {
-            attempt.votes = self.nodes().zip(attempt.votes.iter()).map(explain).collect();
+            attempt.votes = self.ids().zip(attempt.votes.iter()).map(explain).collect();
         }
     }
 
     /// Takes the latest error of the wait queue's script on any node, if there is a new one.
     pub fn poll_queue_error(&mut self) -> Option<(NodeId, NodeError)> {
-        self.nodes().find_map(|node| Some((node, self[node].queue_errors.untraced.take()?)))
+        self.ids().find_map(|node| Some((node, self[node].queue_errors.untraced.take()?)))
     }
 
     /// Takes the round-trip time of `node`, if one was measured since the last call.
@@ -220,7 +265,7 @@ impl Sessions {
     /// other node is `Failed` with its last error. The `Verdict` counts only permanent errors
     /// against the quorum.
     pub fn connections(&self) -> (Verdict, Vec<Vote>) {
-        let votes = self.all.iter().map(|session| match session.last_error() {
+        let votes = self.sessions.iter().map(|session| match session.last_error() {
             _ if session.is_ready() => Vote::Granted,
             error if session.is_disconnected() => Vote::Failed(error.clone()),
             _ => session.disconnect_reason().cloned().map_or(Vote::Pending, Vote::Failed),
@@ -236,7 +281,7 @@ impl Sessions {
 
     /// Returns the nodes that are neither connected nor connecting.
     pub fn disconnected_nodes(&self) -> NodeSet {
-        self.nodes().filter(|node| self[*node].is_disconnected()).collect()
+        self.ids().filter(|node| self[*node].is_disconnected()).collect()
     }
 
     /// Returns `true` if the connection to `node` has an unanswered command that acquires, adopts
@@ -253,7 +298,7 @@ impl Sessions {
 
     /// Returns `true` if any node is connecting or in its handshake.
     pub fn is_connecting(&self) -> bool {
-        self.all.iter().any(|session| !session.is_ready() && !session.is_disconnected())
+        self.sessions.iter().any(|session| !session.is_ready() && !session.is_disconnected())
     }
 
     /// Returns another connected node that has the same identifier as `node`, if any.
@@ -269,7 +314,7 @@ impl Sessions {
             let is_ready = self[*other].is_ready();
             *other != node && is_ready && value_of(*other) == Some(own)
         };
-        self.nodes().find(is_twin)
+        self.ids().find(is_twin)
     }
 
     /// Reports the [clock offset](crate::redlock::cluster::Cluster::clock_offset) of a cluster node.
@@ -293,7 +338,7 @@ impl Sessions {
         reporting: Reporting,
     ) -> bool {
         let least = self.send_window.bytes_min;
-        self.all.iter().any(|session| session.is_full(least))
+        self.sessions.iter().any(|session| session.is_full(least))
             && self.lacks_free_quorum(now, node_timeout, reporting)
     }
 
@@ -304,7 +349,7 @@ impl Sessions {
         let window = millis.saturating_mul(bytes_per_ms).clamp(bytes_min, bytes_max);
         let mut free = 0;
         let mut full = 0;
-        for session in self.all.iter().filter(|session| !session.is_disconnected()) {
+        for session in self.sessions.iter().filter(|session| !session.is_disconnected()) {
             let is_hung =
                 || reporting == Reporting::Awaited && session.is_silent(now, node_timeout);
             *if session.is_full(window) && !is_hung() { &mut full } else { &mut free } += 1;
@@ -324,7 +369,7 @@ impl Sessions {
         now: Time,
         needs_all: impl FnOnce() -> bool,
     ) -> Option<Time> {
-        let reachable = self.all.iter().filter(|session| !session.is_disconnected());
+        let reachable = self.sessions.iter().filter(|session| !session.is_disconnected());
         let pauses = reachable.clone().filter_map(|session| session.flushes.pause_end(now));
         let end = pauses.clone().min()?;
         let needed = usize::from(self.quorum.needed());
@@ -335,7 +380,76 @@ impl Sessions {
 
     /// Returns `true` if a reply from any node is outstanding, not counting handshakes.
     pub fn is_awaiting(&self) -> bool {
-        self.all.iter().any(Session::has_pending_replies)
+        self.sessions.iter().any(Session::has_pending_replies)
+    }
+
+    /// Returns a lower bound on the time since `token` was generated, if it has a date.
+    pub(in crate::redlock::engine) fn token_age(
+        &self,
+        now: Time,
+        token: &Token,
+    ) -> Option<Duration> {
+        let secs = self.date(now)?.checked_sub(token.date()?.saturating_add(1))?;
+        Some(Duration::from_secs(secs.into()))
+    }
+
+    /// Returns the median of the nodes' clocks in Unix seconds, or `None` if none has been read.
+    pub(in crate::redlock::engine) fn date(&self, now: Time) -> Option<u32> {
+        let clocks = self.sessions.iter().filter_map(|session| session.clock_on_arrival(now));
+        let mut clocks: SmallVec<u64, 15> = clocks.collect();
+        clocks.sort_unstable();
+        (clocks.get(clocks.len() / 2)? / 1_000_000).try_into().ok()
+    }
+
+    /// Starts a connection attempt, which the driver must make.
+    pub(in crate::redlock::engine) fn connect(&mut self, now: Time, node: NodeId) {
+        debug_assert!(self[node].is_disconnected(), "a node has one connection at a time");
+        self[node].start_connecting(now);
+        self.connects.insert(node);
+    }
+
+    /// Asks the driver to close the connection to `node`.
+    pub(in crate::redlock::engine) fn close(&mut self, node: NodeId) {
+        self.closes.insert(node);
+    }
+
+    /// Records that the connection to `node`, or the attempt to make one, has ended.
+    pub(in crate::redlock::engine) fn record_end(&mut self, node: NodeId) {
+        self.connects.remove(node);
+        self.changes.insert(node);
+    }
+
+    /// Records that `node` has connected or answered a login.
+    pub(in crate::redlock::engine) fn record_change(&mut self, node: NodeId) {
+        self.changes.insert(node);
+    }
+
+    /// Records that the connection to `node` has timed out, and returns the error that says why.
+    pub(in crate::redlock::engine) fn record_timeout(
+        &mut self,
+        now: Time,
+        node: NodeId,
+    ) -> NodeError {
+        self[node].record_timeout(now);
+        self.lookups[node.index()].take().unwrap_or(NodeError::Timeout)
+    }
+
+    /// Calls `write` with the outgoing bytes of each node that has some, after merging its releases
+    /// and extensions into batches. `write` returns the number of bytes that it has written. It
+    /// also gets the TTLs of single keys, which a cluster router needs for its quarantines.
+    #[inline]
+    pub fn write_output(
+        &mut self,
+        now: Time,
+        mut write: impl FnMut(NodeId, &[u8], &KeyTtls) -> usize,
+    ) {
+        for (node, session) in self.ids().zip(&mut self.sessions) {
+            if !session.outgoing().is_empty() {
+                session.form_batches(now);
+                let written = write(node, session.outgoing(), self.quarantines.key_ttls());
+                session.wrote(now, written);
+            }
+        }
     }
 
     /// Returns a node whose connection, if it has one, the driver must close.
@@ -345,7 +459,9 @@ impl Sessions {
 
     /// Returns a node that the driver must connect to.
     pub fn poll_connect(&mut self) -> Option<NodeId> {
-        self.connects.pop()
+        let node = self.connects.pop()?;
+        debug_assert!(!self[node].is_disconnected(), "an attempt that has ended is withdrawn");
+        Some(node)
     }
 
     /// Returns a node that has connected, failed or answered a login, for telemetry.
@@ -354,10 +470,10 @@ impl Sessions {
     }
 }
 
-/// The three steps of [`write_output`](crate::redlock::engine::Engine::write_output) for one node,
+/// The three steps of [`write_output`](Self::write_output) for one node,
 /// between which a simulated network can act.
 #[cfg(feature = "internals")]
-impl Sessions {
+impl Nodes {
     /// Merges the releases and extensions that are queued for `node` into batches.
     pub fn form_batches(&mut self, now: Time, node: NodeId) {
         self[node].form_batches(now);
@@ -374,19 +490,19 @@ impl Sessions {
     }
 }
 
-impl Index<NodeId> for Sessions {
+impl Index<NodeId> for Nodes {
     type Output = Session;
 
     #[inline]
     fn index(&self, node: NodeId) -> &Session {
-        &self.all[node.index()]
+        &self.sessions[node.index()]
     }
 }
 
-impl IndexMut<NodeId> for Sessions {
+impl IndexMut<NodeId> for Nodes {
     #[inline]
     fn index_mut(&mut self, node: NodeId) -> &mut Session {
-        &mut self.all[node.index()]
+        &mut self.sessions[node.index()]
     }
 }
 
