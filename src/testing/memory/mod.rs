@@ -2,7 +2,7 @@
 //!
 //! It has no clock and no connections. `testing::Cluster` and the crate's simulations supply the
 //! time, and keep the state of each connection.
-#![expect(clippy::exhaustive_structs, clippy::exhaustive_enums, reason = "not a public API")]
+#![cfg_attr(feature = "internals", expect(clippy::exhaustive_enums, reason = "not a public API"))]
 
 mod commands;
 mod lua;

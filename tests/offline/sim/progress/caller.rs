@@ -113,7 +113,7 @@ impl World {
     /// Ends a short-lived process whose release is complete, and schedules its next run.
     pub fn exit_if_finished(&mut self, p: usize) {
         if self.plan.processes[p].is_short_lived
-            && self.engine(p).releasing() == 0
+            && self.engine(p).leases().releasing() == 0
             && let Some(c) = self.find(p, |state| matches!(state, State::Exiting))
         {
             self.exit(p);

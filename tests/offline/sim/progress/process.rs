@@ -164,7 +164,7 @@ impl World {
             self.send(l, Event::Connected(l));
         }
         let (now, mut writes) = (self.time(), [const { None }; 5]);
-        self.engine(p).write_output(now, |node, bytes, _| {
+        self.engine(p).nodes_mut().write_output(now, |node, bytes, _| {
             writes[node.index()] = Some(bytes.to_vec());
             bytes.len()
         });
