@@ -4,7 +4,7 @@
 QUORLOCK_SERVER ?= $(shell cat .tools/server 2>/dev/null)
 export QUORLOCK_SERVER
 
-.PHONY: replay search setup setup-tests setup-all demo check test-quick test test-all compat interop matrix fuzz bench bench-contention bench-test load soak mutants cargo-mutants examples release-check
+.PHONY: replay search setup setup-tests setup-all demo check test-quick test test-all compat fresh interop matrix fuzz bench bench-contention bench-test load soak mutants cargo-mutants examples release-check
 
 setup:
 	scripts/setup.sh
@@ -38,6 +38,10 @@ test-all: test
 # fixtures of every stored format.
 compat:
 	scripts/compat.sh
+
+# Checks that the library and the command compile with the newest dependencies, whatever Cargo.lock says.
+fresh:
+	scripts/release.sh fresh
 
 setup-tests: setup
 	scripts/setup.sh nextest

@@ -4,7 +4,7 @@
 #
 #   scripts/release.sh [STEP …]
 #
-# Steps: msrv minimal features docs package install macos freebsd aarch64 windows relay deny repeat.
+# Steps: msrv fresh minimal features docs package install macos freebsd aarch64 windows relay deny repeat.
 # What they build is in target/release-check.
 set -uo pipefail
 cd "$(dirname "$0")/.."
@@ -32,6 +32,12 @@ msrv() {
         forged "$home" "rust=$version" || return 75
         PATH=$home/bin:$PATH cargo "${check[@]}"
     fi
+}
+
+# The newest version of each dependency, as a new user gets it. The copy has no Cargo.lock.
+fresh() {
+    local tree=$CARGO_TARGET_DIR/fresh
+    copy "$tree" && cargo check --quiet --all-features --lib --bins --manifest-path "$tree/Cargo.toml"
 }
 
 # The lowest version of each direct dependency that Cargo.toml allows. The tree is a copy, as its Cargo.lock is written.
@@ -150,7 +156,7 @@ forged() { # directory, packages
         micromamba create --yes --quiet --prefix "$1" --override-channels --channel conda-forge "${@:2}"; } >&2
 }
 
-[ $# -gt 0 ] || set -- msrv minimal features docs package install macos freebsd aarch64 windows relay deny repeat
+[ $# -gt 0 ] || set -- msrv fresh minimal features docs package install macos freebsd aarch64 windows relay deny repeat
 for step in "$@"; do
     printf '\n== %s\n' "$step"
     begun=$SECONDS
