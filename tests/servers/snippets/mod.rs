@@ -4,7 +4,7 @@
 
 mod copies;
 
-use quorlock::testing::Servers;
+use quorlock::testing::{Answer, Servers};
 use test_support::markdown::Page;
 
 #[test]
@@ -49,6 +49,30 @@ fn readme_command_prints_what_it_shows() {
     let output = std::process::Command::new("sh").args(arguments).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(String::from_utf8(output.stdout).unwrap(), shown);
+}
+
+#[test]
+fn redis_fencing_recipe_rejects_the_previous_token() {
+    let page = Page::read("src/manual/fencing.md");
+    let script = page.code("lua").next().unwrap();
+    let servers = Servers::start(1).unwrap();
+    let run = |token: &str, fields: &[&str]| {
+        let command = [&["EVAL", script, "1", "order", token], fields].concat();
+        servers[0].command(&command).unwrap()
+    };
+    let hash = |fence: &str, state: &str| {
+        let words = ["fence", fence, "state", state];
+        Answer::Array(words.map(|word| Answer::Text(word.to_owned())).to_vec())
+    };
+    // Lua's `tostring` rounds both of these down to one number.
+    let (old, new) = ("1799539200000011", "1799539200000012");
+    let fenced = Answer::Error("FENCED a later holder has used this key".to_owned());
+
+    assert_eq!(run(old, &["state", "new"]), hash(old, "new"));
+    assert_eq!(run(new, &[]), hash(new, "new"));
+    assert_eq!(run(old, &["state", "lost"]), fenced);
+    assert_eq!(run(old, &[]), fenced);
+    assert_eq!(run(new, &["state", "paid"]), hash(new, "paid"));
 }
 
 /// Returns the URL of a server that replaces [`LOCAL_NODE`] and runs until the test ends.
