@@ -1,8 +1,8 @@
 //! An exhaustive model check of fencing tokens, over all event orders of a few nodes and attempts.
 //!
-//! Clients use the crate's own `redlock::rules::fence` and `redlock::lease`. Nodes use a Rust model
-//! of the Lua scripts, which `tests/servers/scripts` compares with real servers. The tests verify the
-//! guaranteed properties, and require a counterexample whenever one of the rules is removed.
+//! Clients use the crate's own `redlock::rules::fence` and `redlock::lease`. Nodes are a small model
+//! of the counter's scripts, because the search copies its states. The tests verify the guaranteed
+//! properties, and require a counterexample whenever one of the rules is removed.
 //!
 //! `make search` prints the numbers of states.
 

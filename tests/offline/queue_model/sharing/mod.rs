@@ -1,7 +1,7 @@
 //! An exhaustive model check of the wait queue for readers, writers and permits, on one node.
 //!
-//! The node runs `quorlock::testing::model`, which `tests/servers/scripts` compares with the Lua
-//! scripts. `tests/offline/holders_model` checks how the votes of several nodes combine.
+//! The node is the in-memory server, which runs the Lua scripts. `tests/offline/holders_model`
+//! checks how the votes of several nodes combine.
 //!
 //! Time passes in ticks of about one call's length, and only after every live client has done what
 //! is due. Waiters lack the slow timer that makes up for lost notifications, so no property relies
