@@ -7,7 +7,7 @@ use std::{
 
 use test_support::{
     eager_url,
-    fake::{Act, Fake},
+    fake::{self, Act, Fake},
     features::{require_replicas, scripts_ignore_min_replicas},
     proxy::{Accept, Plan, Proxy},
 };
@@ -75,12 +75,12 @@ fn start_holder(args: &[&str], url: &str, node_timeout: &str) -> Running {
     running
 }
 
-/// Runs a holder whose connection dies unnoticed, and answers its release with `act`. `meanwhile`
+/// Runs a holder whose connection dies unnoticed, and answers its commands with `act`. `meanwhile`
 /// runs before the release. New connections work.
 fn release_on_dead_connection(
     args: &[&str],
     node_timeout: &str,
-    act: fn() -> Act,
+    act: fn(&fake::Command) -> Act,
     meanwhile: fn(&mut Server),
 ) -> Output {
     let mut server = Server::start().expect("a server starts");
@@ -90,7 +90,7 @@ fn release_on_dead_connection(
         if command[0] == b"HELLO" || command[0] == b"INFO" {
             shared.store(false, Ordering::SeqCst);
         }
-        if shared.load(Ordering::SeqCst) { act() } else { Act::Forward }
+        if shared.load(Ordering::SeqCst) { act(command) } else { Act::Forward }
     });
     let fake = fake.expect("a fake starts");
     let running = start_holder(args, &eager_url(fake.url()), node_timeout);
@@ -104,16 +104,21 @@ fn release_on_dead_connection(
 fn release_that_is_cut_off_by_a_restart_shows_the_loss() {
     for args in HOLDERS {
         let restart = |server: &mut Server| server.restart(Data::Wipe).unwrap();
-        assert_code(&release_on_dead_connection(args, "10s", || Act::Close, restart), 75);
+        assert_code(&release_on_dead_connection(args, "10s", |_| Act::Close, restart), 75);
     }
 }
 
 /// The missing key does not show a loss, because the first release may have deleted it.
 #[test]
 fn release_that_is_cut_off_without_a_restart_causes_no_warning() {
+    // Commands for the flush marker and the script cache follow the grant. If one of those were cut
+    // off, the holder would reconnect ahead of its release, and rightly report the loss.
+    let cut_release = |command: &fake::Command| {
+        if command.iter().any(|word| word == b"r") { Act::Close } else { Act::Forward }
+    };
     for args in HOLDERS {
         let delete = |server: &mut Server| drop(server.command(&["DEL", "r"]).unwrap());
-        let ended = release_on_dead_connection(args, "10s", || Act::Close, delete);
+        let ended = release_on_dead_connection(args, "10s", cut_release, delete);
         assert_code(&ended, 0);
         assert_eq!(stderr(&ended), "", "{args:?}");
     }
@@ -128,7 +133,7 @@ fn release_that_is_resent_to_a_restarted_server_causes_a_warning() {
             // The locker replaces a silent connection only if it has been idle for a second.
             std::thread::sleep(Duration::from_millis(1100));
         };
-        let ended = release_on_dead_connection(args, "0.4s", || Act::Ignore, restart);
+        let ended = release_on_dead_connection(args, "0.4s", |_| Act::Ignore, restart);
         assert_code(&ended, 0);
         assert!(stderr(&ended).contains("release not confirmed"), "{args:?}: {ended:?}");
     }
