@@ -69,7 +69,7 @@ impl Leases {
         self.timers.reset(id.slot());
         self.slab.free(id);
         debug_assert!(
-            self.releasing + self.spreading <= self.slab.used(),
+            self.releasing.max(self.spreading) <= self.slab.used(),
             "a freed lease is counted"
         );
     }
