@@ -129,7 +129,12 @@ mod telemetry;
 pub mod testing;
 // `quorlock demo` starts real servers.
 #[cfg(all(feature = "cli", not(feature = "testing")))]
-#[expect(dead_code, unreachable_pub, reason = "the demo uses only a part of this API")]
+#[expect(
+    dead_code,
+    unreachable_pub,
+    unused_imports,
+    reason = "the demo uses only a part of this API"
+)]
 mod testing;
 mod text;
 mod types;
