@@ -61,18 +61,19 @@ fn redis_fencing_recipe_rejects_the_previous_token() {
         servers[0].command(&command).unwrap()
     };
     let hash = |fence: &str, state: &str| {
-        let words = ["fence", fence, "state", state];
+        let words = ["state", state, "fence", fence];
         Answer::Array(words.map(|word| Answer::Text(word.to_owned())).to_vec())
     };
     // Lua's `tostring` rounds both of these down to one number.
     let (old, new) = ("1799539200000011", "1799539200000012");
     let fenced = Answer::Error("FENCED a later holder has used this key".to_owned());
 
+    assert!(matches!(run("", &["state", "unfenced"]), Answer::Error(_)));
     assert_eq!(run(old, &["state", "new"]), hash(old, "new"));
     assert_eq!(run(new, &[]), hash(new, "new"));
     assert_eq!(run(old, &["state", "lost"]), fenced);
     assert_eq!(run(old, &[]), fenced);
-    assert_eq!(run(new, &["state", "paid"]), hash(new, "paid"));
+    assert_eq!(run(new, &["state", "paid", "fence", "0"]), hash(new, "paid"));
 }
 
 /// Returns the URL of a server that replaces [`LOCAL_NODE`] and runs until the test ends.
