@@ -61,7 +61,7 @@ impl World {
     }
 
     /// Reads one reply at a time, so that the oracle counts none that the client discards when it
-    /// finds a failover. Returns `true` if one of them must close the connection.
+    /// finds a failover or a paused node. Returns `true` if one of them must close the connection.
     fn read_singly(&mut self, c: usize, l: usize) -> bool {
         let next = |link: &Link| {
             link.replies.front().copied().filter(|it| it.end <= link.here && link.client_open)
@@ -69,10 +69,16 @@ impl World {
         let mut wrong = false;
         while let Some(reply) = next(&self.links[l]) {
             wrong |= self.read(c, l, reply.end);
-            if self.clients[c].engine.nodes_mut().poll_close().is_some() {
-                if let Said::Granted(t) | Said::Counted(t, _) | Said::Repaired(t) = reply.said {
-                    self.oracle.tokens[t].discard_grant(self.links[l].node);
-                }
+            let n = self.links[l].node;
+            let now = self.clients[c].time(self.now);
+            let nodes = self.clients[c].engine.nodes_mut();
+            let is_closed = nodes.poll_close().is_some();
+            if (is_closed || nodes[self.ids[n]].flushes.distrusts(now))
+                && let Said::Granted(t) | Said::Counted(t, _) | Said::Repaired(t) = reply.said
+            {
+                self.oracle.tokens[t].discard_grant(n);
+            }
+            if is_closed {
                 self.close(c, l);
             }
         }

@@ -212,7 +212,8 @@ pub struct Token {
     heard_stamped: u8,
     /// Those of them whose stamp answers an extension from before the adoption.
     stamped_before_adoption: u8,
-    /// The nodes whose grant the client may have rejected, because it took them for replicas.
+    /// The nodes whose grant the client may have rejected, because it took them for replicas or
+    /// found them paused.
     discarded: u8,
     /// For each node, the latest link that has carried the adoption, and the number of attempts on
     /// that link for which neither a grant nor an error has been read.
@@ -275,7 +276,7 @@ impl Token {
         *self = Self { id, orphan, deleted, written, granted, late, let_go, kept, ..adopted };
     }
 
-    /// Records that the client has closed its connection on reading the grant of node `n`.
+    /// Records that the client has not counted the grant of node `n`.
     pub fn discard_grant(&mut self, n: usize) {
         self.discarded |= 1 << n;
     }
