@@ -639,7 +639,6 @@ fn long_alone_blocking_caller_wakes_no_other_thread() {
         assert_eq!(cost("sendto"), 2 * NODES * MORE, "one write a node for each of the two");
         cost("futex") + cost("write")
     });
-    calls(1); // The first locker also creates the flush marker.
     // On a busy machine the background thread occasionally takes over from the caller.
     assert!(wakes.any(|wakes| wakes < MORE / 10), "each pair wakes another thread");
 }
@@ -697,6 +696,7 @@ fn long_alone_system_calls_of_a_pair_in_a_runtime() {
     }
     let servers = Servers::start(1).unwrap();
     let calls = |pairs| system_calls(&servers.tcp_urls(), pairs);
+    calls(1); // The first locker also creates the flush marker.
     // On a busy machine the background thread occasionally takes over from the runtime.
     let is_cheap = |_| {
         let (few, many) = (calls(100), calls(300));
