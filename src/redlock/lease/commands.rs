@@ -399,6 +399,7 @@ impl Lease {
             }
             Phase::Detached => {
                 self.acquire.expire(reached);
+                self.change.expire(self.nodes.changing());
                 self.nodes.all().for_each(|node| self.offer_not_stored(node));
                 self.nodes.setting_settled(self.nodes.all());
                 self.nodes.change_settled(self.nodes.all());

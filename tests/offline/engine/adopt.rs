@@ -1,5 +1,7 @@
 //! Detaching a lock without releasing it, and adopting it by its token.
 
+use std::{cell::Cell, rc::Rc};
+
 use quorlock::{
     AcquireError, ExtendError, Fencing, LostReason,
     internal::{
@@ -85,6 +87,37 @@ fn detached_acquire_is_resent_unless_its_token_was_released() {
         }));
         world.settle();
         assert_eq!(world.held_by(token).len(), if is_released { 0 } else { 3 });
+        assert_eq!(world.engine.leases().releasing(), 0);
+    }
+}
+
+/// The resent extension would follow the release, and could prolong its minimum hold.
+#[test]
+fn detached_extension_is_resent_unless_its_token_was_released() {
+    for is_released in [false, true] {
+        let mut world = World::new(3);
+        let Grant { lease, token, .. } = world.acquired_by(kept("r", None));
+        world.live(WATCH_DELAY);
+        world.pass(TTL / 4 - WATCH_DELAY);
+        world.live_on(&[0, 1], ms(1));
+        world.events.clear();
+        world.engine.detach(world.now, lease);
+        adopt(&mut world, token, watched("r"));
+        world.live_on(&[0, 1], ms(1));
+        let adopted = world.granted().lease;
+        if is_released {
+            world.release(adopted);
+        }
+        let resends = Rc::new(Cell::new(0));
+        let counter = Rc::clone(&resends);
+        let mut has_missed = false;
+        world.nodes[2].instead = Some(Box::new(move |command| {
+            counter.update(|count| count + usize::from(command[0] == b"EVAL"));
+            let misses = command[0] == b"EVALSHA" && !std::mem::replace(&mut has_missed, true);
+            misses.then(|| b"-NOSCRIPT No matching script\r\n".into())
+        }));
+        world.settle();
+        assert_eq!(resends.get(), usize::from(!is_released));
         assert_eq!(world.engine.leases().releasing(), 0);
     }
 }
