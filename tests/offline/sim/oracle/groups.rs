@@ -23,7 +23,10 @@ impl World {
     pub(super) fn has_lost_mark(&self, t: usize) -> bool {
         let tokens = &self.oracle.tokens;
         let mut hosts = self.entries_of(t).skip(1).peekable();
-        if tokens[t].written == 0 && hosts.peek().is_some() {
+        // A reader that has separated has its own entry without having sent an acquire.
+        let copies = tokens[t].granted_on.iter().flatten().count();
+        let has_own_entry = tokens[t].written != 0 || copies >= self.quorum() as usize;
+        if !has_own_entry && hosts.peek().is_some() {
             return hosts.all(|host| tokens[host].is_marked);
         }
         tokens[t].is_marked
