@@ -32,7 +32,7 @@ use crate::{
 /// assert!(both.iter().all(|guard| guard.is_valid()));
 ///
 /// cluster.set(Outcome::LostAfter(Duration::from_millis(10)));
-/// let request = locker.lock("other").ttl(Duration::from_millis(300));
+/// let request = locker.lock("other").ttl(Duration::from_secs(3));
 /// let guard = request.try_acquire()?;
 /// assert_eq!(guard.lost_signal().wait(), LostReason::Refused);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
