@@ -211,9 +211,9 @@ impl Engine {
     /// Returns the engine's statistics, including the current state of each connection.
     pub fn stats(&self) -> Stats {
         let mut stats = self.stats.clone();
-        for ((id, session), node) in
-            self.nodes.ids().zip(self.nodes.sessions()).zip(&mut stats.nodes)
-        {
+        for id in self.nodes.ids() {
+            let session = &self.nodes[id];
+            let node = &mut stats.nodes[id.index()];
             node.ready = session.is_ready();
             node.tells = session.sends_notifications();
             node.identified = session.identity().can_detect_restart();

@@ -249,7 +249,8 @@ impl Engine {
     /// other nodes are pending.
     fn node_states(&self, now: Time, id: RequestId) -> Attempt {
         let request = &self.requests[id];
-        let state = |(node, connection): (NodeId, Vote)| match connection {
+        let (_, connections) = self.nodes.connections();
+        let state = |node: NodeId| match &connections[node.index()] {
             Vote::Granted if self.is_overdue(now, node, id) => Vote::Unknown(NodeError::Timeout),
             Vote::Granted => self
                 .nodes
@@ -266,7 +267,7 @@ impl Engine {
             number: request.attempts(),
             permit_mismatch: None,
             taken: None,
-            votes: self.nodes.ids().zip(self.nodes.connections().1).map(state).collect(),
+            votes: self.nodes.ids().map(state).collect(),
         };
         self.nodes.explain_unconnected(&mut states);
         states
