@@ -3,6 +3,7 @@
 use crate::sim::{
     clock::At,
     link::{Link, Said},
+    model::flush_marker::FlushMarker,
     oracle::Check,
     world::{self, World, trace},
 };
@@ -73,7 +74,10 @@ impl World {
             let now = self.clients[c].time(self.now);
             let nodes = self.clients[c].engine.nodes_mut();
             let is_closed = nodes.poll_close().is_some();
-            if (is_closed || nodes[self.ids[n]].flushes.distrusts(now))
+            // Only a node that has lost its marker gives a client cause to pause it.
+            let is_paused = self.nodes[n].server.flush_marker != FlushMarker::Old
+                && nodes[self.ids[n]].flushes.distrusts(now);
+            if (is_closed || is_paused)
                 && let Said::Granted(t) | Said::Counted(t, _) | Said::Repaired(t) = reply.said
             {
                 self.oracle.tokens[t].discard_grant(n);
