@@ -132,9 +132,14 @@ impl Driver {
         }
     }
 
-    /// Keeps unanswered commands from running after an outage, in case the process exits or drops
-    /// the driver now. No connection is reset, because nothing would be sent again.
+    /// Lets unanswered releases run after an outage, and keeps other commands from doing so, in case
+    /// the process exits or drops the driver now. No connection is reset, because nothing would be
+    /// sent again.
     pub(crate) fn prepare_exit(&mut self) {
+        if self.engine.has_pending_release() {
+            self.engine.copy_unanswered_releases(clock::now());
+            self.write();
+        }
         for node in self.engine.node_ids() {
             let closing = self.engine.closing(node).min(Closing::BestEffort);
             match self.clusters.get(node) {
@@ -350,6 +355,12 @@ impl Driver {
             }
         }
         self.network.hasten(self.engine.take_latest_need());
+        self.write();
+    }
+
+    /// Writes the queued commands, without blocking.
+    #[inline]
+    fn write(&mut self) {
         if self.clusters.is_empty() {
             self.engine
                 .nodes_mut()

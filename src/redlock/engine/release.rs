@@ -5,12 +5,12 @@ use std::time::Duration;
 use super::{Engine, Event, dispatch::Serving};
 use crate::{
     redlock::{
-        kind::Verb,
+        kind::{Verb, stamp::ExtendStep},
         lease::{Lease, Ownership, Phase, Reporting},
         quorum::Verdict,
         util::{LeaseId, NodeSet},
         wait::Step,
-        wire::queue::SHORT_HOLD,
+        wire::{command::Invocation, queue::SHORT_HOLD},
     },
     types::{Stats, Time, node_timeout::widen},
 };
@@ -109,6 +109,22 @@ impl Engine {
         self.leases
             .releases()
             .any(|id| !self.leases.pending_nodes(id).without(disconnected).is_empty())
+    }
+
+    /// Sends each unanswered release again with its script's source. A process that is about to
+    /// exit could not do that after a `NOSCRIPT` reply.
+    pub fn copy_unanswered_releases(&mut self, now: Time) {
+        for node in self.nodes.ids() {
+            let session = &mut self.nodes[node];
+            for command in session.releases_by_digest() {
+                if let Some(lease) = self.leases.get(command.lease) {
+                    let form = (Invocation::Source, ExtendStep::Raise);
+                    lease.encode(&mut self.scratch, now, command, form, session, &self.settings);
+                    let overdue = lease.overdue(now, self.settings.connect_timeout);
+                    session.send_copy(now, &self.scratch, overdue);
+                }
+            }
+        }
     }
 
     /// Starts to release a lock, or the keys of a failed attempt, on every node that may have them.

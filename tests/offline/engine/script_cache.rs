@@ -41,6 +41,24 @@ fn cold_node_is_sent_the_script_for_a_release_behind_the_acquire() {
 }
 
 #[test]
+fn unanswered_release_is_copied_once_before_an_exit() {
+    let mut world = World::new(1);
+    let grant = world.acquired("r");
+    world.nodes[0].scripts.clear();
+    world.release(grant.lease);
+    world.engine.copy_unanswered_releases(world.now);
+    world.engine.copy_unanswered_releases(world.now);
+    let outgoing = world.engine.nodes().outgoing(world.id(0));
+    assert_eq!(String::from_utf8_lossy(outgoing).matches("$4\r\nEVAL\r\n").count(), 1);
+
+    // A locker can outlive the thread whose end has caused the copy.
+    world.settle();
+    assert_eq!(world.holders("r"), [None]);
+    assert_eq!(world.engine.leases().releasing(), 0);
+    assert!(world.engine.nodes().is_ready(world.id(0)));
+}
+
+#[test]
 fn each_flush_costs_one_copy_of_the_queue_script() {
     let mut world = World::new(1);
     for names in [0..1, 1..2, 2..14] {

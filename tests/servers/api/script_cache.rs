@@ -50,6 +50,23 @@ fn release_before_an_exit_runs_on_a_cold_server() {
     }
 }
 
+/// The process is gone when the server replies `NOSCRIPT`.
+#[test]
+fn release_before_an_exit_runs_on_a_server_that_has_lost_its_scripts() {
+    let servers = Servers::start(1).unwrap();
+    for kind in 0..KINDS {
+        let locker = unhurried().nodes(servers.tcp_urls()).connect_local().unwrap();
+        lock(&locker, kind).release().unwrap();
+        let guard = lock(&locker, kind);
+        await_marker(|name| locker.is_locked(name));
+        servers[0].command(&["SCRIPT", "FLUSH"]).unwrap();
+        servers[0].pause().unwrap();
+        drop((guard, locker));
+        servers[0].resume().unwrap();
+        eventually("the lock is free", || servers[0].get("r").unwrap().is_none());
+    }
+}
+
 /// The reply to the earlier command resets the closed connection, and the server then stops reading
 /// at its next reply.
 #[test]

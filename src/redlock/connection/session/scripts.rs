@@ -4,10 +4,12 @@
 //! after a `NOSCRIPT`. Its source then accompanies the next call in the same write, and the misses
 //! of the calls that were already in flight are ignored.
 
-use super::{Purpose, Session};
+use bytes::BytesMut;
+
+use super::{Command, Purpose, Session};
 use crate::{
     redlock::{
-        kind::script::Script,
+        kind::{Verb, script::Script},
         wire::{acl::Permission, command::Invocation, handshake::NodeCapabilities},
     },
     types::Time,
@@ -77,6 +79,32 @@ impl Session {
             && self.can_serve_in_release(now)
         {
             self.load_script(Script::Batch, deadline);
+        }
+    }
+
+    /// Returns the unanswered releases that would fail if the server had lost its scripts, and that
+    /// have no copy from [`send_copy`](Self::send_copy) behind them.
+    pub(crate) fn releases_by_digest(&self) -> Vec<Command> {
+        let mut releases = Vec::new();
+        for expected in self.connection.pending() {
+            match (expected.purpose, expected.by) {
+                (Purpose::ReleaseCopy, _) => releases.clear(),
+                (Purpose::Command(command), Invocation::Digest | Invocation::Serving)
+                    if command.verb == Verb::Release =>
+                {
+                    releases.push(command);
+                }
+                _ => {}
+            }
+        }
+        releases
+    }
+
+    /// Sends the `EVAL` form of an unanswered release, if the node is available.
+    pub(crate) fn send_copy(&mut self, now: Time, release: &[u8], deadline: Time) {
+        if !self.is_denied(Permission::Eval) && self.begin_optional_command(now) {
+            let write = |out: &mut BytesMut| out.extend_from_slice(release);
+            self.expect(Purpose::ReleaseCopy, Invocation::Source, deadline, write);
         }
     }
 
