@@ -193,6 +193,8 @@ impl World {
         let stops = |(_, fault): &(u64, Fault)| [Fault::Freeze(p), Fault::Kill(p)].contains(fault);
         if self.plan.faults.iter().any(stops) {
             let tokens = words.iter().skip(2).filter_map(|word| word.get(..TOKEN_LEN));
+            // A long label is no token, and other processes can have the same one.
+            let tokens = tokens.filter(|token| token.iter().all(u8::is_ascii_hexdigit));
             // The queue's own reservation has a token of zeros.
             let tokens = tokens.filter(|token| token.iter().any(|digit| *digit != b'0'));
             self.oracle.owners.extend(tokens.map(|token| (token.to_vec(), p)));
