@@ -259,6 +259,9 @@ impl ClusterNode {
         if self.router.take_new_process() || has_more_restarts {
             engine.handle_restart(now, self.node);
         }
+        if let Some(flushed_at) = self.router.take_flush() {
+            engine.handle_earlier_flush(self.node, flushed_at);
+        }
         let replies = self.router.replies();
         if !replies.is_empty() {
             engine.handle_input(now, self.node, replies);

@@ -126,6 +126,9 @@ pub struct Cluster {
     is_interrupted: bool,
     /// Whether a master's handshake has shown a new process since the driver last asked.
     has_new_process: bool,
+    /// The latest time at which a flush may have deleted a master's failover marker, if the driver
+    /// has yet to ask for it.
+    flushed_at: Option<Time>,
     /// The time of the latest failover that this client has found on any master. It comes from the
     /// failover marker.
     latest_failover: Option<Moment>,
@@ -349,6 +352,13 @@ impl Cluster {
     /// [`restarts`](Self::restarts) counts that only when the master accepts a probe.
     pub fn take_new_process(&mut self) -> bool {
         std::mem::take(&mut self.has_new_process)
+    }
+
+    /// Returns, once, the latest time at which a master may have been flushed before this client
+    /// read its failover marker. The caller must process this ahead of the
+    /// [`replies`](Self::replies).
+    pub fn take_flush(&mut self) -> Option<Time> {
+        self.flushed_at.take()
     }
 
     /// Returns the bit set of the scripts that a master's handshake has not found since the last

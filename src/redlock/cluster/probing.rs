@@ -161,6 +161,11 @@ impl Cluster {
             findings.marker = None;
             server.connection.handshake_mut().set_replication(findings.replication.clone());
         }
+        if let Some(marker) = &findings.marker
+            && !marker.is_unflushed
+        {
+            self.flushed_at = self.flushed_at.max(Some(now.before(marker.age)));
+        }
         let identity = &server.connection.capabilities().identity;
         server.history.update(findings, identity, sent_at..=now, self.settings.restart_guard);
         if !server.history.has_marker && server.probe.keys.is_some() {

@@ -1,11 +1,17 @@
-//! What a holder writes to a quarantined master that has lost its lock.
+//! How a holder keeps others out after a master has lost its lock.
 
-use quorlock::{Fencing, LockGuard, Locker, internal::hash_slot::slot_of, testing::Data};
+use std::time::Instant;
+
+use quorlock::{
+    Fencing, LockGuard, Locker,
+    internal::{flush_marker, hash_slot::slot_of},
+    testing::Data,
+};
 use test_support::{
     cluster::Cluster,
     eventually,
     features::{TRACKING, lacks},
-    secs, unhurried,
+    guarded, ms, secs, unhurried,
 };
 
 /// Connects with a TTL, and so a quarantine, that no test outlasts.
@@ -73,4 +79,37 @@ fn release_is_recorded_on_a_restarted_master() {
     guard.release().unwrap_err();
     let records = cluster.servers[0].command(&["KEYS", "*:released"]).unwrap();
     assert!(format!("{records:?}").contains(&name), "{records:?}");
+}
+
+/// A holder needs that moment to prolong the pause on the master that has the flush marker.
+#[test]
+fn flush_of_any_master_pauses_connected_and_new_clients() {
+    let cluster = Cluster::start(3, &[]);
+    if lacks(&cluster.servers[0], TRACKING) {
+        return;
+    }
+    let connect = || guarded().node(cluster.url()).connect().unwrap();
+    let marker_master = cluster.owner(slot_of(flush_marker::NAME));
+    let master = (marker_master + 1) % 3;
+    let name = cluster.name_at(master);
+    let lock = |locker: &Locker| locker.lock(&name).acquire().unwrap().release().unwrap();
+    let flush = || {
+        let started = Instant::now();
+        cluster.servers[master].command(&["FLUSHALL"]).unwrap();
+        started
+    };
+
+    let connected = connect();
+    lock(&connected);
+    // Only the second flush finds a client that has read the marker.
+    for _ in 0..2 {
+        let started = flush();
+        lock(&connected);
+        assert!(started.elapsed() >= ms(100), "connected: {:?}", started.elapsed());
+    }
+    drop(connected);
+
+    let started = flush();
+    lock(&connect());
+    assert!(started.elapsed() >= ms(100), "new: {:?}", started.elapsed());
 }

@@ -33,6 +33,16 @@ impl Engine {
         }
     }
 
+    /// Reports that a master of the cluster `node` may have been flushed as late as `flushed_at`,
+    /// before this client could get its notice.
+    pub fn handle_earlier_flush(&mut self, node: NodeId, flushed_at: Time) {
+        let guard = self.nodes.quarantines().guard(node);
+        if !matches!(guard, RestartGuard::AfterChange | RestartGuard::Off) {
+            let session = &mut self.nodes[node];
+            session.flushes.pause(flushed_at.after(moment(session.distance(), true)));
+        }
+    }
+
     /// Handles a reading of the flush marker of `node`.
     pub(super) fn handle_marker(&mut self, now: Time, node: NodeId, marker: Marker) {
         let is_wary = self.nodes.quarantines().guard(node) != RestartGuard::AfterChange;
