@@ -81,7 +81,8 @@ fn order_is_kept_while_a_restarted_node_is_quarantined(nodes: &mut Nodes) {
     nodes.server_mut(2).restart(Data::Wipe).unwrap();
     holder.release();
     waiters.assert_served_in_order();
-    nodes.assert_keys(&[]);
+    // The release leaves a record if the holder has reconnected and seen the restart by then.
+    nodes.assert_keys(&[&format!("{KEY}:wait-queue:released")]);
 }
 
 on_nodes!(waiters_restore_their_places_in_a_rolling_restart: plain);
