@@ -57,6 +57,26 @@ fn release_that_keeps_failing_causes_a_warning() {
     assert!(stderr(&ended).contains("release not confirmed"), "{ended:?}");
 }
 
+/// quorlock replaces the silent connection before it exits, and never reads the `NOSCRIPT`.
+#[test]
+fn release_runs_on_a_hung_server_that_has_lost_its_scripts() {
+    let servers = servers(1);
+    let scratch = Scratch::new("hung");
+    let job = format!("echo >{}; {}", scratch.text("on"), scratch.until_end());
+    let mut command = run_giving(&servers, "0.2s", &["-t", "1h", "r", "-c", &job]);
+    let running = start(command.env("QUORLOCK_CONNECT_TIMEOUT", "1s"));
+    scratch.line("on");
+    // The marker follows the scripts that quorlock loads.
+    let markers = || servers[0].command(&["KEYS", "quorlock:flush:*"]).unwrap();
+    eventually("the flush marker", || markers() != Answer::Array(Vec::new()));
+    servers[0].command(&["SCRIPT", "FLUSH"]).unwrap();
+    servers[0].pause().unwrap();
+    scratch.end();
+    assert_code(&running.output(), 0);
+    servers[0].resume().unwrap();
+    eventually("the lock is free", || servers[0].get("r").unwrap().is_none());
+}
+
 /// The subcommands that release their lock at the end of their input.
 const HOLDERS: [&[&str]; 3] =
     [&["run", "r", "cat"], &["run", "--at-least", "1h", "r", "cat"], &["hold", "r"]];

@@ -50,7 +50,7 @@ use crate::{
         connection::{Closing, LateHandshake},
         engine::{Engine, Event},
         kind::LockKind,
-        util::NodeId,
+        util::{NodeId, NodeSet},
     },
     telemetry::{self, CacheTelemetry, Nodes},
     types::{Stats, Time},
@@ -136,10 +136,7 @@ impl Driver {
     /// the process exits or drops the driver now. No connection is reset, because nothing would be
     /// sent again.
     pub(crate) fn prepare_exit(&mut self) {
-        if self.engine.has_pending_release() {
-            self.engine.copy_unanswered_releases(clock::now());
-            self.write();
-        }
+        self.copy_releases(clock::now(), self.engine.node_ids().collect());
         for node in self.engine.node_ids() {
             let closing = self.engine.closing(node).min(Closing::BestEffort);
             match self.clusters.get(node) {
@@ -150,6 +147,15 @@ impl Driver {
                 }
                 Some(cluster) => cluster.set_closings(&mut self.network, Closing::BestEffort),
             }
+        }
+    }
+
+    /// Lets the unanswered releases on `nodes` run without their cached scripts, before those
+    /// connections close.
+    fn copy_releases(&mut self, now: Time, nodes: NodeSet) {
+        if !nodes.is_empty() && self.engine.leases().releasing() > 0 {
+            self.engine.copy_unanswered_releases(now, nodes);
+            self.write();
         }
     }
 
@@ -501,6 +507,7 @@ impl Driver {
         self.handle_arrived_input();
         if self.is_timer_due() {
             self.report_lookups();
+            self.copy_releases(self.checked_at, self.engine.nodes().overdue(self.checked_at));
             self.engine.handle_timeout(self.checked_at);
             self.close_abandoned();
         }

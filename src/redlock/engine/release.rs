@@ -111,10 +111,10 @@ impl Engine {
             .any(|id| !self.leases.pending_nodes(id).without(disconnected).is_empty())
     }
 
-    /// Sends each unanswered release again with its script's source. A process that is about to
-    /// exit could not do that after a `NOSCRIPT` reply.
-    pub fn copy_unanswered_releases(&mut self, now: Time) {
-        for node in self.nodes.ids() {
+    /// Sends each unanswered release on `nodes` again with its script's source. Their connections
+    /// are about to close, so a `NOSCRIPT` reply would go unread.
+    pub fn copy_unanswered_releases(&mut self, now: Time, nodes: NodeSet) {
+        for node in nodes {
             let session = &mut self.nodes[node];
             for command in session.releases_by_digest() {
                 if let Some(lease) = self.leases.get(command.lease) {

@@ -46,8 +46,9 @@ fn unanswered_release_is_copied_once_before_an_exit() {
     let grant = world.acquired("r");
     world.nodes[0].scripts.clear();
     world.release(grant.lease);
-    world.engine.copy_unanswered_releases(world.now);
-    world.engine.copy_unanswered_releases(world.now);
+    let nodes = world.engine.node_ids().collect();
+    world.engine.copy_unanswered_releases(world.now, nodes);
+    world.engine.copy_unanswered_releases(world.now, nodes);
     let outgoing = world.engine.nodes().outgoing(world.id(0));
     assert_eq!(String::from_utf8_lossy(outgoing).matches("$4\r\nEVAL\r\n").count(), 1);
 

@@ -115,6 +115,13 @@ impl Nodes {
         self.adaptive
     }
 
+    /// Returns the connected nodes whose reply deadline has passed.
+    pub(crate) fn overdue(&self, now: Time) -> NodeSet {
+        self.ids()
+            .filter(|node| self[*node].is_ready() && !self[*node].is_responsive(now))
+            .collect()
+    }
+
     /// Sets the connect timeout of `node`, overriding the timeout shared by all nodes.
     pub fn set_connect_timeout(&mut self, node: NodeId, timeout: Duration) {
         self[node].set_connect_timeout(timeout);
