@@ -30,7 +30,8 @@ fn long_work_never_overlaps_with_the_defaults() {
 #[ignore = "long: `make test-all`"]
 fn long_alone_held_locks_are_defended_on_every_kind_of_server() {
     if !is_server_too_old() {
-        report(sized::check_all(Scene::SMALL, sized::SMALL_AT_ONCE));
+        // This build is not optimized. More scenes would starve the holders of CPU time.
+        report(sized::check_all(Scene::SMALL, sized::SMALL_AT_ONCE / 2));
     }
 }
 

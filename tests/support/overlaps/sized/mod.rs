@@ -43,7 +43,7 @@ use crate::{
 /// has one extension of each lock.
 const PERIOD: Duration = secs(5);
 
-/// The number of [`Scene::SMALL`] that two cores can play at once.
+/// The number of [`Scene::SMALL`] that two cores can play at once in an optimized build.
 pub const SMALL_AT_ONCE: usize = 8;
 
 /// Plays `scenes`, at most `at_once` at a time, and prints the figures of each to stderr.
