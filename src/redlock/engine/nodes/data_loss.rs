@@ -36,16 +36,21 @@ impl Engine {
     /// Reports that a master of the cluster `node` may have been flushed as late as `flushed_at`,
     /// before this client could get its notice.
     pub fn handle_earlier_flush(&mut self, node: NodeId, flushed_at: Time) {
-        let guard = self.nodes.quarantines().guard(node);
-        if !matches!(guard, RestartGuard::AfterChange | RestartGuard::Off) {
+        if self.is_wary(node) {
             let session = &mut self.nodes[node];
             session.flushes.pause(flushed_at.after(moment(session.distance(), true)));
         }
     }
 
+    /// Returns `true` if this client allows for a flush of `node` from before it has connected.
+    fn is_wary(&self, node: NodeId) -> bool {
+        let guard = self.nodes.quarantines().guard(node);
+        !matches!(guard, RestartGuard::AfterChange | RestartGuard::Off)
+    }
+
     /// Handles a reading of the flush marker of `node`.
     pub(super) fn handle_marker(&mut self, now: Time, node: NodeId, marker: Marker) {
-        let is_wary = self.nodes.quarantines().guard(node) != RestartGuard::AfterChange;
+        let is_wary = self.is_wary(node);
         let session = &mut self.nodes[node];
         let was_suspected = session.flushes.is_suspected();
         let finding = session.record_flush_marker(now, marker, is_wary);
