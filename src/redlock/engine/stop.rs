@@ -73,8 +73,16 @@ impl Engine {
         }
         let next = now.after(lease.ttl().duration() / 3);
         self.step(now, |engine| {
-            let targets = engine.leases[entry].prolong_defence(now, limit, engine.settings.drift);
-            engine.send_extension(now, entry, targets);
+            let drift = engine.settings.drift;
+            let lease = &mut engine.leases[entry];
+            if lease.is_defending() {
+                let targets = lease.prolong_defence(now, limit, drift);
+                engine.send_extension(now, entry, targets);
+            } else if entry == id {
+                lease.plan_defence(lease.prolonged_end(now, limit, drift));
+            } else {
+                engine.groups.plan_defence(entry, id, lease.prolonged_end(now, limit, drift));
+            }
         });
         Some(next)
     }

@@ -93,18 +93,25 @@ impl Lease {
         }
     }
 
-    /// Keeps others out for another TTL, but not beyond `limit`. Returns the nodes whose keys must
-    /// be extended for that. Those of a held lock are extended when its defence begins.
+    /// Returns the end of a defence that lasts for another TTL, but not beyond `limit`.
+    pub fn prolonged_end(&self, now: Time, limit: Time, drift: Drift) -> Time {
+        self.ttl.capped_at(limit.since(now)).map_or_default(|ttl| valid_until(now, ttl, drift))
+    }
+
+    /// Makes the defence of this held lock last `until` that time. Its keys are extended when the
+    /// defence begins.
+    pub fn plan_defence(&mut self, until: Time) {
+        let defence = self.defence.force();
+        defence.until = defence.until.max(until);
+    }
+
+    /// Prolongs the running defence to its [`prolonged_end`](Self::prolonged_end). Returns the nodes
+    /// whose keys must be extended for that.
     pub fn prolong_defence(&mut self, now: Time, limit: Time, drift: Drift) -> NodeSet {
         let Some(ttl) = self.ttl.capped_at(limit.since(now)) else {
             return NodeSet::default();
         };
         let until = valid_until(now, ttl, drift);
-        if !self.is_defending() {
-            let defence = self.defence.force();
-            defence.until = defence.until.max(until);
-            return NodeSet::default();
-        }
         // Each reader of a group prolongs the same entry, and one command serves them all. The
         // last step up to the limit can be short, and no later call would make up for it.
         let needless = match ttl < self.ttl {

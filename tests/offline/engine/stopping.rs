@@ -243,6 +243,31 @@ fn expired_member_is_defended_after_a_longer_lived_one_has_left() {
     }
 }
 
+#[test]
+fn bare_member_is_not_defended_for_the_work_of_one_that_has_left() {
+    for is_denied in [false, true] {
+        let mut holder = Holder::member(3, reader());
+        let bare = holder.world.acquired_by(reader());
+        assert!(bare.is_member);
+        let mut work = Work::until(Time::NEVER);
+        holder.set_outage(true);
+        let rest = holder.validity() - secs(1);
+        work.run(&mut holder, rest, locked);
+        assert!(!work.calls.is_empty());
+        drop_guard(&mut holder.world, &holder.grant);
+        if is_denied {
+            flush_all(&mut holder.world);
+        } else {
+            holder.world.live(secs(1));
+        }
+        let reason = if is_denied { LostReason::Refused } else { LostReason::Expired };
+        assert_eq!(holder.world.lost(bare.lease), Some(reason));
+        holder.set_outage(false);
+        holder.world.live(secs(1) + SLACK);
+        assert!(holder.is_free() && !holder.world.engine.leases().has_locks());
+    }
+}
+
 /// Releases the lock of work that was cancelled just now.
 fn cancel(holder: &mut Holder<'_>) {
     let owner = holder.owner();

@@ -201,7 +201,8 @@ impl World {
     fn linger(&mut self, is_denied: bool) {
         let holds = &self.clients[0].holds;
         let last = holds.iter().map(|hold| hold.stops_by).max().expect("client 0 has a guard");
-        let may_add_up = |hold: &Hold| hold.lock.kind == LockKind::Permit && hold.work.has_keep_alive;
+        let may_add_up =
+            |hold: &Hold| hold.lock.kind == LockKind::Permit && hold.work.has_keep_alive;
         let has_minorities = self.plan.nodes > 2 && holds.len() > 1 && holds.iter().all(may_add_up);
         if holds.iter().all(|hold| hold.lost) && self.rng.coin() {
             self.keep_rivals_out(last + self.plan.ttls_ms[2] * MS / 20);

@@ -141,9 +141,7 @@ impl World {
             };
             work.defended_until = client.clock.at(latest.min(work.limit).as_nanos());
             let at = client.clock.at(next.as_nanos());
-            let (t, until) = (*token, work.defended_until);
-            trace!(self, "c{c} prolongs the defence of t{t}");
-            self.record_prolonging(t, until);
+            trace!(self, "c{c} prolongs the defence of t{token}");
             self.tally.prolonged += 1;
             self.plan_prolonging(c, i, at);
         }

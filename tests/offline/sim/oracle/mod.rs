@@ -220,8 +220,6 @@ pub struct Token {
     ungranted_adoptions: [(usize, u8); NODES_MAX],
     /// Whether a repair has carried the mark of a lost guard.
     is_marked: bool,
-    /// The time beyond which no call so far can have prolonged its defence.
-    prolonged_until: At,
     /// The number of attempts of the adoption that each node was sent.
     adoption_attempts: [u32; NODES_MAX],
     /// The nodes that have answered the latest attempt of the adoption with an error, and have not

@@ -7,7 +7,6 @@ use quorlock::internal::ids::LeaseId;
 use super::Check;
 use crate::sim::{
     client::{Hold, Notice},
-    clock::At,
     world::World,
 };
 
@@ -112,17 +111,13 @@ impl World {
         }
     }
 
-    /// Records that the defence of token `t` may last `until` then. So may that of an entry that `t`
-    /// shares, even after that reader has left.
-    pub fn record_prolonging(&mut self, t: usize, until: At) {
-        for entry in self.entries_of(t).collect::<Vec<_>>() {
-            let token = &mut self.oracle.tokens[entry];
-            token.prolonged_until = token.prolonged_until.max(until);
-        }
-    }
-
-    pub(super) fn is_prolonged(&self, t: usize) -> bool {
-        self.now < self.oracle.tokens[t].prolonged_until
+    /// Returns `true` if client `c` may be prolonging the defence of token `t`, which can be the
+    /// entry that a reader shares.
+    pub(super) fn is_prolonged(&self, c: usize, t: usize) -> bool {
+        let mut holds = self.clients[c].holds.iter();
+        holds.any(|hold| {
+            self.now < hold.work.defended_until && self.entries_of(hold.token).any(|it| it == t)
+        })
     }
 
     /// Checks that `hold` conflicts with no lock whose cancelled work still runs.

@@ -154,7 +154,7 @@ impl World {
         let out =
             token.heard_refused | token.heard_failed | token.heard_denied & !token.host_repaired;
         // A prolonged defence also extends the keys that it is writing back.
-        let follows_write_back = token.repair_written & (1 << n) != 0 && self.is_prolonged(t);
+        let follows_write_back = token.repair_written & (1 << n) != 0 && self.is_prolonged(c, t);
         if out & (1 << n) != 0 && !was_decided_earlier && !follows_write_back {
             let what = format!("c{c} extends t{t} on n{n}, which does not have it");
             return self.violated(Check::Extension, what);
@@ -165,7 +165,7 @@ impl World {
         }
         let hold = self.clients[c].holds.iter().find(|hold| hold.token == t);
         let over = hold.is_some_and(|hold| !hold.is_believed(self.now));
-        if over && !self.is_prolonged(t) {
+        if over && !self.is_prolonged(c, t) {
             self.violated(Check::Extension, format!("c{c} extends t{t} after its end"));
         }
     }

@@ -123,7 +123,7 @@ impl Engine {
         self.stats.released += 1;
         self.leases.clear_timer(id);
         let group = self.groups.of(id);
-        let is_last = group.len() == 1 && group.lost == 0;
+        let is_last = group.len() == 1 && group.lost.is_empty();
         let is_awaited = reporting == Reporting::Awaited;
         // A minimum hold goes to the nodes at once, so that it outlasts this process.
         let needs_check =

@@ -9,7 +9,7 @@ use std::{
 use super::departures::Departures;
 use crate::{
     redlock::{lease::Share, util::LeaseId},
-    types::Ttl,
+    types::{Time, Ttl},
 };
 
 /// The readers that share the entry of one host.
@@ -32,9 +32,9 @@ pub(super) struct Group {
     copying: BTreeSet<LeaseId>,
     /// The members whose separations have had to wait for one of those, oldest first.
     postponed: VecDeque<LeaseId>,
-    /// The number of lost members whose guards have yet to be released. The host's entry keeps
-    /// writers out for them.
-    pub(super) lost: usize,
+    /// The lost members whose guards have yet to be released, each with its
+    /// [`Member::prolonged_until`]. The host's entry keeps writers out for them.
+    pub(super) lost: BTreeMap<LeaseId, Time>,
     watching: BTreeSet<LeaseId>,
     /// Those of `watching` that have not heard of a waiter.
     unsignalled: BTreeSet<LeaseId>,
@@ -58,6 +58,8 @@ pub(super) struct Member {
     is_postponed: bool,
     /// Set if the guard has ended before the member has got its own entry.
     pub(super) ending: Option<GuardEnding>,
+    /// The time until which the member's caller has prolonged its defence.
+    pub(super) prolonged_until: Time,
 }
 
 /// The way in which a member's guard has ended. It takes effect once the member has its own entry.
@@ -80,7 +82,7 @@ impl Group {
             separating: BTreeSet::new(),
             copying: BTreeSet::new(),
             postponed: VecDeque::new(),
-            lost: 0,
+            lost: BTreeMap::new(),
             watching: BTreeSet::new(),
             unsignalled: BTreeSet::new(),
             has_denied_keep_alive: false,
@@ -114,7 +116,9 @@ impl Group {
         let ttl = share.ttl;
         let share = Some(share);
         self.by_ttl.insert((ttl, id));
-        self.members.insert(id, Member { share, ttl, is_postponed: false, ending: None });
+        let prolonged_until = Time::default();
+        self.members
+            .insert(id, Member { share, ttl, is_postponed: false, ending: None, prolonged_until });
     }
 
     pub(super) fn remove(&mut self, id: LeaseId) {

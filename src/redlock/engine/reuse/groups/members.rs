@@ -271,8 +271,12 @@ impl Engine {
         id: LeaseId,
         reason: LostReason,
     ) {
-        let host = self.groups.of(id).host;
-        if self.leases[host].needs_defence(now, reason) && self.groups.has_guard(id) {
+        let group = self.groups.of(id);
+        let needs_defence = match reason {
+            LostReason::Expired => now < group.member(id).prolonged_until,
+            _ => self.leases[group.host].needs_defence(now, reason),
+        };
+        if needs_defence && self.groups.has_guard(id) {
             self.groups.add_lost(id);
         }
         self.report_lost_member(now, id, reason);
@@ -315,7 +319,8 @@ impl Engine {
         let lease = &mut self.leases[group.host];
         lease.set_keep_until(lease.keep_until().max(keep_until));
         match group.longest_ttl() {
-            None if group.lost > 0 => {
+            None if let Some(&prolonged_until) = group.lost.values().max() => {
+                lease.plan_defence(prolonged_until);
                 let until = lease.excludes_until();
                 lease.lose(now);
                 self.defend(now, host, until);

@@ -98,7 +98,8 @@ impl Groups {
         &self,
         host: LeaseId,
     ) -> impl Iterator<Item = LeaseId> {
-        self.lost.keys().copied().filter(move |id| self.host_of_lost(*id) == Some(host))
+        let group = self.find(host).filter(|group| group.host == host);
+        group.into_iter().flat_map(|group| group.lost.keys().copied())
     }
 
     /// Iterates over the shares of the members that rely on `id`. There are none unless it is a host.
@@ -156,7 +157,25 @@ impl Groups {
     fn add_lost(&mut self, id: LeaseId) {
         let key = self.seats.at(id.slot()).group.expect("the reader has a seat in a group");
         self.lost.insert(id, key);
-        self.of(id).lost += 1;
+        let group = self.of(id);
+        let prolonged_until = group.member(id).prolonged_until;
+        group.lost.insert(id, prolonged_until);
+    }
+
+    /// Records that the caller of the held or lost member `id` of `host` needs a defence `until` that
+    /// time. The host takes that over when its own defence begins, unless the member has left.
+    pub(in crate::redlock::engine) fn plan_defence(
+        &mut self,
+        host: LeaseId,
+        id: LeaseId,
+        until: Time,
+    ) {
+        let group = self.of(host);
+        let planned = match group.lost.get_mut(&id) {
+            Some(planned) => planned,
+            None => &mut group.member(id).prolonged_until,
+        };
+        *planned = until.max(*planned);
     }
 
     /// Forgets the guard `id`, if it is a lost member's. Returns its host, and `true` if it was
@@ -167,8 +186,8 @@ impl Groups {
         id: LeaseId,
     ) -> Option<(LeaseId, bool)> {
         let group = self.groups.get_mut(&self.lost.remove(&id)?)?;
-        group.lost -= 1;
-        Some((group.host, group.lost == 0))
+        group.lost.remove(&id);
+        Some((group.host, group.lost.is_empty()))
     }
 
     /// Forgets the reader `id`, which is about to be freed or has separated.
