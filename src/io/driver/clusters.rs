@@ -18,7 +18,7 @@ use crate::{
         cluster::{Cluster, Endpoint, Event, IoAction, ServerId},
         connection::{Closing, LateHandshake},
         engine::Engine,
-        util::NodeId,
+        util::{NodeId, NodeSet},
     },
     types::Time,
 };
@@ -65,6 +65,12 @@ impl Clusters {
         self.0.iter().map(|cluster| cluster.router.poll_timeout()).fold(None, Time::earliest)
     }
 
+    /// Returns the nodes whose routers will stop waiting for some replies in a flush at `now`.
+    pub(super) fn overdue(&self, now: Time) -> NodeSet {
+        let overdue = self.0.iter().filter(|cluster| cluster.router.is_giving_up(now));
+        overdue.map(|cluster| cluster.node).collect()
+    }
+
     /// Handles the timeouts of each Redis Cluster node. Then closes connections, opens connections
     /// and writes commands as that node's `router` requests. Never blocks.
     pub(super) fn flush(&mut self, now: Time, network: &mut Network, engine: &Engine) {
@@ -74,6 +80,9 @@ impl Clusters {
             }
             cluster.router.set_urgent(engine.is_urgent());
             if cluster.router.poll_timeout().is_some_and(|due| due <= now) {
+                // A timeout can close a connection, which would discard the copies of releases.
+                cluster.apply_actions(network, engine);
+                cluster.write(network);
                 cluster.router.set_routine(engine.is_routine(cluster.node));
                 cluster.router.handle_timeout(now);
             }

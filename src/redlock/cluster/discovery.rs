@@ -305,7 +305,7 @@ impl Cluster {
     /// There is such a deadline while the connection is being set up. There is also one if the
     /// oldest unanswered command is one that `Cluster` itself created or has given up on. The
     /// node's `Session` times out all other commands.
-    fn deadline(&self, server: &Server) -> Option<Time> {
+    pub(super) fn deadline(&self, server: &Server) -> Option<Time> {
         let since = server.connecting_since().or_else(|| server.awaited_since())?;
         let deadline = since.after(self.settings.connect_timeout);
         Some(if server.awaits_transport() { deadline } else { server.patience.extend(deadline) })

@@ -48,6 +48,15 @@ impl Cluster {
         due.min()
     }
 
+    /// Returns `true` if the next [`handle_timeout`](Self::handle_timeout) will stop waiting for a
+    /// server's replies.
+    pub(crate) fn is_giving_up(&self, now: Time) -> bool {
+        let ready = self.servers.iter().filter(|server| server.is_ready());
+        let closes = ready.filter_map(|server| self.deadline(server));
+        let abandonment = self.next_abandonment().map(|(_, due)| due);
+        closes.chain(self.next_replacement()).chain(abandonment).any(|due| due <= now)
+    }
+
     /// Returns when [`abandon_stalled`](Self::abandon_stalled) next has work.
     pub(super) fn next_stall(&self) -> Option<Time> {
         Time::earliest(self.next_abandonment().map(|(_, due)| due), self.next_postponement())

@@ -111,8 +111,8 @@ impl Engine {
             .any(|id| !self.leases.pending_nodes(id).without(disconnected).is_empty())
     }
 
-    /// Sends each unanswered release on `nodes` again with its script's source. Their connections
-    /// are about to close, so a `NOSCRIPT` reply would go unread.
+    /// Sends each unanswered release on `nodes` again with its script's source. Their replies
+    /// are about to be given up, so a `NOSCRIPT` would go unread.
     pub fn copy_unanswered_releases(&mut self, now: Time, nodes: NodeSet) {
         for node in nodes {
             let session = &mut self.nodes[node];

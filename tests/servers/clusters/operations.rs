@@ -97,6 +97,27 @@ fn silent_master_fails_only_its_own_resources() {
     eventually("the abandoned acquire is released", || locker.lock(&silent).try_acquire().is_ok());
 }
 
+/// The router gives up on the release by itself, because it holds up the other master's replies.
+#[test]
+fn release_runs_on_a_hung_master_that_has_lost_its_scripts() {
+    let cluster = Cluster::patient(&Server::builder(), 2);
+    let builder = unhurried().node_timeout(secs(1)).connect_timeout(secs(4)).ttl(secs(600));
+    let locker: Locker = builder.node(cluster.url()).connect().unwrap();
+    let [silent, healthy] = [0, 1].map(|master| cluster.name_at(master));
+    let guard = locker.lock(&silent).timeout(secs(30)).acquire().unwrap();
+    cluster.servers[0].command(&["SCRIPT", "FLUSH"]).unwrap();
+    cluster.servers[0].pause().unwrap();
+    drop(guard);
+    eventually("the router has closed the connection", || {
+        let _ = locker.lock(&healthy).try_acquire();
+        let error = locker.lock(&silent).try_acquire().unwrap_err();
+        said(error.attempt().unwrap())[0].contains("timed out")
+    });
+    drop(locker);
+    cluster.servers[0].resume().unwrap();
+    eventually("the lock is free", || cluster.get(&silent).is_none());
+}
+
 #[test]
 fn fragmented_slot_map_is_read() {
     let slots = |master: usize| (0..SLOTS).skip(master).step_by(3).collect();
