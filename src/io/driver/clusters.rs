@@ -65,6 +65,13 @@ impl Clusters {
         self.0.iter().map(|cluster| cluster.router.poll_timeout()).fold(None, Time::earliest)
     }
 
+    /// Informs each router whether its session gets notices, before that writes.
+    pub(super) fn set_notified(&mut self, engine: &Engine) {
+        for cluster in &mut self.0 {
+            cluster.router.set_notified(engine.nodes()[cluster.node].sends_notifications());
+        }
+    }
+
     /// Returns the nodes whose routers will stop waiting for some replies in a flush at `now`.
     pub(super) fn overdue(&self, now: Time) -> NodeSet {
         let overdue = self.0.iter().filter(|cluster| cluster.router.is_giving_up(now));
@@ -268,8 +275,11 @@ impl ClusterNode {
         if self.router.take_new_process() || has_more_restarts {
             engine.handle_restart(now, self.node);
         }
+        if self.router.take_flush_notice() {
+            engine.handle_cluster_flush(now, self.node);
+        }
         if let Some(flushed_at) = self.router.take_flush() {
-            engine.handle_earlier_flush(self.node, flushed_at);
+            engine.handle_earlier_flush(self.node, flushed_at, self.router.supports_tracking());
         }
         let replies = self.router.replies();
         if !replies.is_empty() {

@@ -380,6 +380,7 @@ impl Driver {
     fn write_with_clusters(&mut self) {
         let overdue = self.clusters.overdue(self.checked_at);
         self.engine.copy_unanswered_releases(self.checked_at, overdue);
+        self.clusters.set_notified(&self.engine);
         let rule = self.engine.nodes().quarantine_rule();
         self.engine.nodes_mut().write_output(clock::now(), |node, bytes, key_ttls| {
             match self.clusters.get_mut(node) {

@@ -352,7 +352,10 @@ impl Cluster {
         };
         let servers = self.servers.iter().filter_map(|server| match server.connection.state() {
             State::Disconnected { retry_at } => server.is_master().then_some(retry_at),
-            _ => Time::earliest(self.deadline(server), server.next_contact()),
+            _ => {
+                let read_at = Time::earliest(server.next_contact(), server.probe.flush_check.due);
+                Time::earliest(self.deadline(server), read_at)
+            }
         });
         self.due = servers.chain(stage).chain(self.next_waiting()).min();
     }

@@ -13,6 +13,7 @@
 mod commands;
 mod dating;
 mod discovery;
+mod flushes;
 mod history;
 mod ids;
 mod map;
@@ -53,6 +54,7 @@ use crate::{
         wire::{
             cluster::{map::parse_shards, probe::Step},
             handshake::{HandshakeConfig, NodeCapabilities, Progress},
+            resp::decode::ReplyKind,
         },
     },
     types::{
@@ -129,6 +131,10 @@ pub struct Cluster {
     /// The latest time at which a flush may have deleted a master's failover marker, if the driver
     /// has yet to ask for it.
     flushed_at: Option<Time>,
+    /// Whether the router must find flushes itself, because the session gets no notices.
+    checks_flushes: bool,
+    /// Whether it has found one since the driver last asked.
+    has_flush_notice: bool,
     /// The time of the latest failover that this client has found on any master. It comes from the
     /// failover marker.
     latest_failover: Option<Moment>,
@@ -510,6 +516,18 @@ impl Cluster {
             }
             Input::Reply { reply, entry: Some(entry), handshake } => match entry.purpose {
                 Purpose::Discard => server.complete_oldest(now),
+                Purpose::FlushCheck(slot) => {
+                    let is_error =
+                        matches!(reply.kind(), ReplyKind::Error(_) | ReplyKind::BulkError(_));
+                    let found = match reply.kind() {
+                        ReplyKind::Bulk(value) => Some(value.into()),
+                        _ => None,
+                    };
+                    server.complete_oldest(now);
+                    self.has_flush_notice |=
+                        !is_error && server.record_flush_check(now, slot, found);
+                    self.is_timer_stale = true;
+                }
                 Purpose::Subscribe => {
                     let is_lasting =
                         [&b"-ERR"[..], b"-NOPERM"].iter().any(|it| reply.raw().starts_with(it));

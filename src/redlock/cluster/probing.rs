@@ -4,6 +4,7 @@ use std::{mem, ops::RangeInclusive};
 
 use super::{
     Cluster,
+    flushes::FlushCheck,
     ids::ServerId,
     server::{Purpose, Server},
 };
@@ -45,6 +46,7 @@ pub(super) struct Probe {
     /// The hash slots that appear to be migrating, because the server redirected an access to one
     /// of `self.keys` there. New names for `self.keys` avoid these slots.
     pub(super) migrating: Vec<u16>,
+    pub(super) flush_check: FlushCheck,
 }
 
 impl Probe {
@@ -75,6 +77,7 @@ impl Probe {
         };
         if keys != self.keys {
             self.keys = keys;
+            self.flush_check = FlushCheck::default();
             self.last = None;
             self.stores_record = true;
         }
@@ -115,6 +118,10 @@ impl Cluster {
         if server.next_contact().is_some_and(|at| at <= now) {
             server.probe.request_since(now);
         }
+        if server.probe.flush_check.due.is_some_and(|at| at <= now) {
+            server.check_for_flush(now);
+            self.is_timer_stale = true;
+        }
         let is_needed = server.has_master_handshake || server.probe.needed_since.is_some();
         if !(server.is_ready() && is_needed && server.probe.is_due()) {
             return;
@@ -128,6 +135,9 @@ impl Cluster {
             server.send(now, Purpose::Probe(step), args);
         });
         server.probe.keys = keys;
+        if reads_marker && self.checks_flushes {
+            server.check_for_flush(now);
+        }
         self.is_timer_stale = true;
     }
 

@@ -60,6 +60,7 @@ impl Cluster {
     /// Sends a newly parsed command to its destination, or queues or rejects it.
     pub(super) fn route(&mut self, now: Time, number: CommandNumber) {
         self.commands.get(number).is_tracked = self.prefix.is_some();
+        self.follow_poll(now, number);
         let target = self.commands.get(number).target;
         match target {
             Target::WithNext => self.prefix = Some(number),
@@ -157,6 +158,9 @@ impl Cluster {
                 }
                 None => self.not_sent(now, number, &reason),
             };
+        }
+        if effect == Effect::Acquires {
+            self.guard_against_flush(now, to);
         }
         let channel = self.commands.get(number).joiner.and_then(|it| self.subscribe(now, to, it));
         let server = &mut self.servers[to.index()];

@@ -105,6 +105,8 @@ pub(super) enum Purpose {
     Command(CommandNumber),
     /// A command whose reply is discarded.
     Discard,
+    /// A read of the failover marker in this slot, which shows whether the server was flushed.
+    FlushCheck(u16),
     /// A request for the slot map, sent at the given time.
     Map(Time),
     /// One command of a probe.

@@ -1,11 +1,11 @@
 //! How a holder keeps others out after a master has lost its lock.
 
-use std::time::Instant;
+use std::{thread, time::Instant};
 
 use quorlock::{
     Fencing, LockGuard, Locker,
     internal::{flush_marker, hash_slot::slot_of},
-    testing::Data,
+    testing::{Data, Server},
 };
 use test_support::{
     cluster::Cluster,
@@ -112,4 +112,64 @@ fn flush_of_any_master_pauses_connected_and_new_clients() {
     let started = flush();
     lock(&connect());
     assert!(started.elapsed() >= ms(100), "new: {:?}", started.elapsed());
+}
+
+/// Starts a cluster without tracking. Returns it with a master that lacks the flush marker.
+fn untracked_cluster() -> (Cluster, usize) {
+    let cluster = Cluster::patient(&Server::builder(), 3);
+    for server in &cluster.servers {
+        // A server that rejects this has no tracking either.
+        server.command(&["ACL", "SETUSER", "default", "-client"]).unwrap();
+    }
+    let master = (cluster.owner(slot_of(flush_marker::NAME)) + 1) % 3;
+    (cluster, master)
+}
+
+#[test]
+fn flush_of_any_master_admits_no_rival_without_tracking() {
+    let (cluster, master) = untracked_cluster();
+    let connect = || guarded().node(cluster.url()).ttl(secs(600)).connect().unwrap();
+    let name = cluster.name_at(master);
+    let holder = connect();
+    let connected = connect();
+    for is_new in [false, true, false] {
+        let guard = holder.lock(&name).timeout(secs(30)).acquire().unwrap();
+        assert!(connected.lock(&name).try_acquire().unwrap_err().is_contended());
+        cluster.servers[master].command(&["FLUSHALL"]).unwrap();
+        let rival = if is_new { connect() } else { connected.clone() };
+        eventually("the holder is told", || {
+            rival.lock(&name).try_acquire().unwrap_err();
+            !guard.is_valid()
+        });
+        rival.lock(&name).timeout(ms(1500)).acquire().unwrap_err();
+        drop(guard);
+        rival.lock(&name).timeout(secs(30)).acquire().unwrap().release().unwrap();
+    }
+}
+
+#[test]
+fn idle_client_without_tracking_stops_checking_for_a_flush() {
+    let (cluster, master) = untracked_cluster();
+    let locker = guarded().node(cluster.url()).connect().unwrap();
+    let name = cluster.name_at((master + 1) % 3);
+    // A young master is also probed, with one `GET` and one `TIME` each.
+    let reads = || {
+        let stats = cluster.servers[master].command(&["INFO", "commandstats"]).unwrap();
+        let stats = format!("{stats:?}");
+        let calls = |command| {
+            let (_, calls) = stats.split_once(&format!("cmdstat_{command}:calls=")).unwrap();
+            calls.split_once(',').unwrap().0.parse::<i64>().unwrap()
+        };
+        calls("get") - calls("time")
+    };
+    let lock = || locker.lock(&name).timeout(secs(30)).acquire().unwrap().release().unwrap();
+    lock();
+    let (started, before) = (Instant::now(), reads());
+    (0..200).for_each(|_| lock());
+    thread::sleep(secs(2));
+    let after = reads();
+    let most = started.elapsed().as_secs().cast_signed() + 1;
+    assert!((1..=most).contains(&(after - before)), "{before} to {after}");
+    thread::sleep(secs(2));
+    assert_eq!(reads(), after);
 }

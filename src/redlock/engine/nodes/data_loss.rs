@@ -33,12 +33,17 @@ impl Engine {
         }
     }
 
+    /// Reports that the router of the cluster `node` has found a master flushed.
+    pub fn handle_cluster_flush(&mut self, now: Time, node: NodeId) {
+        self.step(now, |engine| engine.handle_flush_notice(now, node));
+    }
+
     /// Reports that a master of the cluster `node` may have been flushed as late as `flushed_at`,
-    /// before this client could get its notice.
-    pub fn handle_earlier_flush(&mut self, node: NodeId, flushed_at: Time) {
+    /// before this client could notice that. `are_told` is `false` if its holders have to poll.
+    pub fn handle_earlier_flush(&mut self, node: NodeId, flushed_at: Time, are_told: bool) {
         if self.is_wary(node) {
             let session = &mut self.nodes[node];
-            session.flushes.pause(flushed_at.after(moment(session.distance(), true)));
+            session.flushes.pause(flushed_at.after(moment(session.distance(), are_told)));
         }
     }
 

@@ -1,0 +1,108 @@
+//! Finds the flush of a master for a session that gets no notice of it.
+//!
+//! The flush marker is on one master only. The router therefore reads each master's failover marker
+//! wherever a session would read the flush marker of a plain node: ahead of an acquire, and at each
+//! poll of a holder. A flush deletes that marker, and the next probe writes it with a later time.
+
+use std::mem;
+
+use super::{
+    Cluster,
+    ids::{CommandNumber, ServerId},
+    parse::ParsedCommand,
+    server::{Purpose, Server},
+};
+use crate::{
+    config::RestartGuard,
+    redlock::{rules::flush::POLL_INTERVAL, util::hash_slot::slot_of},
+    types::Time,
+};
+
+/// The reads of one master's failover marker under its current name.
+#[derive(Debug, Default)]
+pub(super) struct FlushCheck {
+    /// The value of the latest read, if that has found one.
+    value: Option<Box<[u8]>>,
+    /// When the latest read was sent, and the offset in the outgoing stream at which it starts.
+    sent: Option<(Time, u64)>,
+    /// When to send the read that a poll has asked for.
+    pub(super) due: Option<Time>,
+}
+
+impl Server {
+    /// Reads the failover marker ahead of the next command.
+    pub(super) fn check_for_flush(&mut self, now: Time) {
+        self.probe.flush_check.due = None;
+        if let Some(key) = self.probe.keys.as_ref().map(|keys| keys.marker.clone())
+            && self.is_ready()
+        {
+            self.probe.flush_check.sent = Some((now, self.connection.position()));
+            self.send(now, Purpose::FlushCheck(slot_of(&key)), &[b"GET", &key]);
+        }
+    }
+
+    /// Records the value that a read of the marker in `slot` has `found`. Returns `true` if that
+    /// shows a flush.
+    pub(super) fn record_flush_check(
+        &mut self,
+        now: Time,
+        slot: u16,
+        found: Option<Box<[u8]>>,
+    ) -> bool {
+        if self.probe.keys.as_ref().is_none_or(|keys| slot_of(&keys.marker) != slot) {
+            return false;
+        }
+        // The next probe writes an absent marker again.
+        self.history.has_marker &= found.is_some();
+        let known = &mut self.probe.flush_check.value;
+        let is_flushed = known.is_some() && *known != found;
+        *known = found;
+        if is_flushed {
+            self.probe.request_since(now);
+        }
+        is_flushed
+    }
+}
+
+impl Cluster {
+    /// Sets whether the session gets the servers' notices of a flush.
+    pub(crate) fn set_notified(&mut self, is_notified: bool) {
+        self.checks_flushes = !is_notified && self.settings.restart_guard != RestartGuard::Off;
+    }
+
+    /// Returns `true` if all connected servers can send notices.
+    pub(crate) fn supports_tracking(&self) -> bool {
+        let mut ready = self.servers.iter().filter(|server| server.is_ready());
+        ready.all(|server| server.connection.capabilities().supports_tracking)
+    }
+
+    /// Returns `true`, once, if a read has shown a flush. The caller must process this ahead of the
+    /// [`replies`](Self::replies).
+    pub(crate) fn take_flush_notice(&mut self) -> bool {
+        mem::take(&mut self.has_flush_notice)
+    }
+
+    /// Checks the server `id` ahead of a command that can take a lock, unless the same write does.
+    pub(super) fn guard_against_flush(&mut self, now: Time, id: ServerId) {
+        let server = &mut self.servers[id.index()];
+        let written = server.connection.written();
+        if self.checks_flushes && server.probe.flush_check.sent.is_none_or(|(_, at)| at < written) {
+            server.check_for_flush(now);
+            self.is_timer_stale = true;
+        }
+    }
+
+    /// Plans a check of each master if the command `number` is for the flush marker. A master is
+    /// checked once per [`POLL_INTERVAL`] that way, however often the session reads.
+    pub(super) fn follow_poll(&mut self, now: Time, number: CommandNumber) {
+        let command = || ParsedCommand::read(self.commands.bytes(number));
+        if !(self.checks_flushes && command().is_some_and(|it| it.is_for_flush_marker())) {
+            return;
+        }
+        for server in self.servers.iter_mut().filter(|it| it.is_master() && it.is_ready()) {
+            let check = &mut server.probe.flush_check;
+            check.due = Some(check.sent.map_or(now, |(at, _)| at.after(POLL_INTERVAL)));
+        }
+        self.is_timer_stale = true;
+    }
+}
