@@ -4,12 +4,13 @@
 //! wherever a session would read the flush marker of a plain node: ahead of an acquire, and at each
 //! poll of a holder. A flush deletes that marker, and the next probe writes it with a later time.
 
-use std::mem;
+use std::{mem, time::Duration};
 
 use super::{
     Cluster,
     ids::{CommandNumber, ServerId},
     parse::ParsedCommand,
+    routing::Answer,
     server::{Purpose, Server},
 };
 use crate::{
@@ -21,7 +22,7 @@ use crate::{
 /// The reads of one master's failover marker under its current name.
 #[derive(Debug, Default)]
 pub(super) struct FlushCheck {
-    /// The value of the latest read, if that has found one.
+    /// The reply to the latest read, if that has found the marker.
     value: Option<Box<[u8]>>,
     /// When the latest read was sent, and the offset in the outgoing stream at which it starts.
     sent: Option<(Time, u64)>,
@@ -41,17 +42,24 @@ impl Server {
         }
     }
 
-    /// Records the value that a read of the marker in `slot` has `found`. Returns `true` if that
-    /// shows a flush.
-    pub(super) fn record_flush_check(
-        &mut self,
-        now: Time,
-        slot: u16,
-        found: Option<Box<[u8]>>,
-    ) -> bool {
+    /// Records the `answer` to a read of the marker in `slot`. Returns `true` if it shows a flush.
+    pub(super) fn record_flush_check(&mut self, now: Time, slot: u16, answer: Answer) -> bool {
         if self.probe.keys.as_ref().is_none_or(|keys| slot_of(&keys.marker) != slot) {
             return false;
         }
+        let found = match answer {
+            Answer::Redirected(_) => {
+                // No reply counts until a probe has read the marker under another name.
+                self.probe.last = None;
+                self.history.has_marker = false;
+                self.probe.request_since(now);
+                return false;
+            }
+            Answer::Reply(reply) if reply.starts_with(b"-") => return false,
+            Answer::Reply(reply) => {
+                (!matches!(&reply[..], b"$-1\r\n" | b"_\r\n")).then(|| reply[..].into())
+            }
+        };
         // The next probe writes an absent marker again.
         self.history.has_marker &= found.is_some();
         let known = &mut self.probe.flush_check.value;
@@ -80,6 +88,13 @@ impl Cluster {
     /// [`replies`](Self::replies).
     pub(crate) fn take_flush_notice(&mut self) -> bool {
         mem::take(&mut self.has_flush_notice)
+    }
+
+    /// Records that a probe has found a marker of this `age` on a server that may have been flushed.
+    pub(super) fn record_marker_age(&mut self, now: Time, age: Duration) {
+        self.flushed_at = self.flushed_at.max(Some(now.before(age)));
+        // No read covers the time between a migration of the marker and the probe that renames it.
+        self.has_flush_notice |= self.checks_flushes && self.is_open() && age < 2 * POLL_INTERVAL;
     }
 
     /// Checks the server `id` ahead of a command that can take a lock, unless the same write does.

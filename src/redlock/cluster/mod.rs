@@ -54,7 +54,6 @@ use crate::{
         wire::{
             cluster::{map::parse_shards, probe::Step},
             handshake::{HandshakeConfig, NodeCapabilities, Progress},
-            resp::decode::ReplyKind,
         },
     },
     types::{
@@ -517,15 +516,9 @@ impl Cluster {
             Input::Reply { reply, entry: Some(entry), handshake } => match entry.purpose {
                 Purpose::Discard => server.complete_oldest(now),
                 Purpose::FlushCheck(slot) => {
-                    let is_error =
-                        matches!(reply.kind(), ReplyKind::Error(_) | ReplyKind::BulkError(_));
-                    let found = match reply.kind() {
-                        ReplyKind::Bulk(value) => Some(value.into()),
-                        _ => None,
-                    };
+                    let answer = Answer::read(reply, &server.endpoint);
                     server.complete_oldest(now);
-                    self.has_flush_notice |=
-                        !is_error && server.record_flush_check(now, slot, found);
+                    self.has_flush_notice |= server.record_flush_check(now, slot, answer);
                     self.is_timer_stale = true;
                 }
                 Purpose::Subscribe => {

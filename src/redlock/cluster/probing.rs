@@ -174,8 +174,9 @@ impl Cluster {
         if let Some(marker) = &findings.marker
             && !marker.is_unflushed
         {
-            self.flushed_at = self.flushed_at.max(Some(now.before(marker.age)));
+            self.record_marker_age(now, marker.age);
         }
+        let server = &mut self.servers[id.index()];
         let identity = &server.connection.capabilities().identity;
         server.history.update(findings, identity, sent_at..=now, self.settings.restart_guard);
         if !server.history.has_marker && server.probe.keys.is_some() {

@@ -148,6 +148,27 @@ fn flush_of_any_master_admits_no_rival_without_tracking() {
 }
 
 #[test]
+fn flush_after_a_migration_of_the_marker_admits_no_rival_without_tracking() {
+    // The holder has renamed the marker by the second of these times.
+    for delay in [ms(0), secs(3)] {
+        let (cluster, master) = untracked_cluster();
+        let connect = || guarded().node(cluster.url()).ttl(secs(600)).connect().unwrap();
+        let name = cluster.name_at(master);
+        let holder = connect();
+        let guard = holder.lock(&name).timeout(secs(30)).acquire().unwrap();
+        let rival = connect();
+        assert!(rival.lock(&name).try_acquire().unwrap_err().is_contended());
+        cluster.move_slots(&[cluster.marker_slot(master)], (master + 1) % 3);
+        thread::sleep(delay);
+        cluster.servers[master].command(&["FLUSHALL"]).unwrap();
+        eventually("the holder is told", || {
+            rival.lock(&name).try_acquire().unwrap_err();
+            !guard.is_valid()
+        });
+    }
+}
+
+#[test]
 fn idle_client_without_tracking_stops_checking_for_a_flush() {
     let (cluster, master) = untracked_cluster();
     let locker = guarded().node(cluster.url()).connect().unwrap();
