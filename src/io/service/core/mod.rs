@@ -538,7 +538,11 @@ impl Core {
                 Event::Closing { lease } => self.await_guard(lease),
                 Event::Expiring { lease } => self.expiring(lease),
                 Event::Forced { lease } => self.forced(lease),
-                Event::Lost { lease, reason } => self.lost(lease, reason),
+                Event::Lost { lease, reason } => {
+                    // The write-back goes first, because a woken thread can take the core of this one.
+                    self.driver.flush();
+                    self.lost(lease, reason);
+                }
                 Event::Wanted { lease } => {
                     if let Some(holder) = self.holder(lease) {
                         holder.held.set_wanted();
@@ -691,6 +695,7 @@ mod tests {
     use std::{
         sync::OnceLock,
         task::{Context, Wake},
+        thread,
     };
 
     use super::*;
@@ -781,6 +786,33 @@ mod tests {
         }
     }
 
+    #[test]
+    fn write_back_is_sent_before_the_holder_is_told() {
+        let servers = Servers::start(1).unwrap();
+        let mut core = connect(&servers, Builder::new().connect_timeout(TTL / 60));
+        let (mut message, acquired) = acquire(Some(clock::now().after(TTL)));
+        if let Message::Acquire { spec, .. } = &mut message
+            && let Supervision::Engine { keep_alive: Some(params) } = &mut spec.supervision
+        {
+            // A server without tracking reveals the loss only to an extension.
+            params.interval = Duration::from_millis(200);
+        }
+        core.handle_message(message);
+        run_while(&mut core, |_| !acquired.answer().is_done());
+        servers[0].command(&["DEL", "r"]).unwrap();
+        while core.holders.as_mut_slice().iter().any(Option::is_some) {
+            core.driver.flush();
+            core.driver.poll_now();
+            core.handle_io(|| false);
+            thread::sleep(Duration::from_millis(1));
+        }
+        let is_back = (0..2000).any(|_| {
+            thread::sleep(Duration::from_millis(5));
+            servers[0].get("r").unwrap().is_some()
+        });
+        assert!(is_back);
+    }
+
     /// Here a node grants a fenced lock after the quorum has been reached. That node can vote only
     /// once the lock has been extended, so its reply must be read promptly. `Core::is_awaited` must
     /// return `true`, or no thread would watch the sockets for a while after the caller returns.
@@ -848,7 +880,7 @@ mod tests {
         core.dispatch_events();
         core.driver.flush();
         while !servers[0].get("r").unwrap().unwrap().contains(" stamp ") {
-            std::thread::yield_now();
+            thread::yield_now();
         }
         inbox.send(Message::Detach { lease });
         while !inbox.is_empty() || core.driver.engine().leases().releasing() > 0 {
