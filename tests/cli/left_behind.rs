@@ -207,6 +207,58 @@ fn job_of_a_stopped_quorlock_ends_before_its_lock() {
     }
 }
 
+/// Runs a worker under `quorlock run -t 4`, and lets `stop` suspend quorlock. Asserts that the worker
+/// is dead when the next job gets the lock.
+fn assert_killed_in_time(stop: impl Fn(&Servers, &Running)) {
+    let servers = servers(1);
+    let scratch = Scratch::new("late");
+    write_worker(&scratch);
+    let line = "exec setsid quorlock run -t 4 r sh -c 'sh worker &'";
+    let running = start_telling(&mut shell(&servers, &scratch, line), &scratch);
+    let worker = scratch.pid("pid");
+    stop(&servers, &running);
+    while keys(&servers) > 0 {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    let has_outlived = is_running(worker);
+    running.signal(Signal::CONT);
+    assert_code(&running.output(), 75);
+    assert!(!has_outlived);
+}
+
+#[test]
+fn timer_that_reads_its_deadline_late_kills_in_time() {
+    assert_killed_in_time(|servers, running| {
+        let children = format!("/proc/{0}/task/{0}/children", running.child.as_ref().unwrap().id());
+        let is_timer = |pid: &&str| {
+            fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|it| it.ends_with(b"__sweep\0"))
+        };
+        let find_timer = || {
+            let children = fs::read_to_string(&children).unwrap();
+            Pid::from_raw(children.split_whitespace().find(is_timer)?.parse().unwrap())
+        };
+        eventually("the timer", || find_timer().is_some());
+        let timer = find_timer().unwrap();
+        kill_process(timer, Signal::STOP).unwrap();
+        wait_until_extended(servers, 2);
+        running.signal(Signal::STOP);
+        std::thread::sleep(Duration::from_secs(1));
+        kill_process(timer, Signal::CONT).unwrap();
+    });
+}
+
+#[test]
+#[ignore = "long: `make test-all`"]
+fn long_alone_timer_kills_in_time_among_many_processes() {
+    // Each `cat` exits when the pipe closes.
+    let (input, open) = std::io::pipe().unwrap();
+    let spawn = |_| Command::new("cat").stdin(input.try_clone().unwrap()).spawn().unwrap();
+    let others: Vec<_> = (0..2000).map(spawn).collect();
+    assert_killed_in_time(|_, running| running.signal(Signal::STOP));
+    drop(open);
+    others.into_iter().for_each(|mut other| _ = other.wait());
+}
+
 /// A scan occupies the thread that follows the job.
 #[test]
 fn slow_scan_does_not_get_a_healthy_job_killed() {

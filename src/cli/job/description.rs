@@ -1,7 +1,8 @@
 //! The description of a job that quorlock sends to its watchdog.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use super::mark::Mark;
@@ -13,11 +14,27 @@ pub(super) enum Description {
     Tracked(TrackedJob),
 }
 
-/// The order to kill a job after a delay.
+/// The order to kill a job at a deadline.
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) struct Alarm {
     pub(super) job: Description,
-    pub(super) delay: Duration,
+    /// The deadline on the system's monotonic clock, because the reader may get the order late.
+    at: Duration,
+}
+
+impl Alarm {
+    pub(super) fn new(job: Description, deadline: Instant) -> Self {
+        Self { job, at: monotonic_time() + deadline.saturating_duration_since(Instant::now()) }
+    }
+
+    /// Returns the time until the deadline.
+    pub(super) fn remaining(&self) -> Duration {
+        self.at.saturating_sub(monotonic_time())
+    }
+}
+
+fn monotonic_time() -> Duration {
+    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
 }
 
 /// A job on a system with `/proc`.

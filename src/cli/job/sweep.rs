@@ -11,6 +11,7 @@ use std::{
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::retry_on_intr,
+    process::getppid,
 };
 
 pub(crate) use super::watchdog::SWEEP as SUBCOMMAND;
@@ -29,8 +30,10 @@ pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
         })?),
         None => await_alarm().map_err(Failure::system)?,
     };
+    // The timer is a child of quorlock, which is still alive at an alarm.
+    let reaper = if args.is_empty() { getppid() } else { None };
     match job {
-        Some(Description::Marked(job)) => with_proc::kill(&job),
+        Some(Description::Marked(job)) => with_proc::kill(&job, reaper),
         Some(Description::Tracked(job)) => with_ps::kill(&job),
         None => {}
     }
@@ -44,12 +47,12 @@ fn await_alarm() -> io::Result<Option<Description>> {
     loop {
         let mut line = String::new();
         input.read_line(&mut line)?;
-        let Ok(Alarm { job, delay }) = serde_json::from_str(&line) else { return Ok(None) };
-        // `poll` reports waiting input even after the delay, as when this process was stopped.
-        let timeout = Timespec::try_from(delay).map_err(io::Error::other)?;
+        let Ok(alarm) = serde_json::from_str::<Alarm>(&line) else { return Ok(None) };
+        // `poll` reports waiting input even after the deadline, as when this process was stopped.
+        let timeout = Timespec::try_from(alarm.remaining()).map_err(io::Error::other)?;
         let wait = || poll(&mut [PollFd::new(input.get_ref(), PollFlags::IN)], Some(&timeout));
         if input.buffer().is_empty() && retry_on_intr(wait)? == 0 {
-            return Ok(Some(job));
+            return Ok(Some(alarm.job));
         }
     }
 }

@@ -99,7 +99,7 @@ impl Watchdog {
         if let Some(Timer { helper, deadline }) = &mut self.timer
             && let Some(job) = self.job.clone()
         {
-            let alarm = Alarm { job, delay: deadline.saturating_duration_since(Instant::now()) };
+            let alarm = Alarm::new(job, *deadline);
             helper.send(&serde_json::to_string(&alarm).expect("an alarm has only numbers"));
         }
     }

@@ -52,7 +52,10 @@ pub(super) struct ProcTracker {
 }
 
 /// Kills `job`, whose quorlock cannot, including the processes that it starts meanwhile.
-pub(super) fn kill(job: &MarkedJob) {
+///
+/// `reaper` is that quorlock, unless it has died. The search then starts with its descendants,
+/// because the lock could expire during a scan of all processes on a busy host.
+pub(super) fn kill(job: &MarkedJob, reaper: Option<Pid>) {
     let mut membership = Membership::new(job.command, &job.sessions);
     membership.daemon_sessions.extend(&job.daemon_sessions);
     let is_known = |process: &Process| {
@@ -61,11 +64,11 @@ pub(super) fn kill(job: &MarkedJob) {
     };
     let mut seen = BTreeSet::new();
     let mut quiet_scans = 0;
-    for _ in 0..SCANS_MAX {
+    let children = || job.children.iter().copied().filter_map(Pid::from_raw).collect();
+    let full_scans = (0..SCANS_MAX).map(|_| processes::all_with_hidden(children()));
+    for scan in reaper.and_then(processes::tree_of).into_iter().chain(full_scans) {
         quiet_scans += 1;
-        let children = job.children.iter().copied().filter_map(Pid::from_raw).collect();
-        let all = processes::all_with_hidden(children);
-        for member in membership.select(&all, is_known).members {
+        for member in membership.select(&scan, is_known).members {
             let pid = member.process.pid;
             if seen.insert(raw(pid)) && kill_process(pid, Signal::KILL).is_ok() {
                 quiet_scans = 0;
@@ -239,7 +242,7 @@ impl ProcTracker {
             self.membership.sessions().all(is_in_tree)
         };
         // Only a full scan can show that a session has ended.
-        let scan = match processes::own_tree() {
+        let scan = match processes::tree_of(getpid()) {
             Some(tree) if has_sessions(&tree) => tree,
             _ => self.scan(),
         };

@@ -58,9 +58,9 @@ pub(crate) fn all() -> Vec<Process> {
 pub(crate) fn all_with_hidden(children: Vec<Pid>) -> Vec<Process> {
     let mut all = all();
     let visible: BTreeSet<_> = all.iter().map(|process| raw(process.pid)).collect();
-    for (pid, parent) in descend(children) {
+    for (pid, parent) in descend(getpid(), children) {
         if !visible.contains(&raw(pid)) {
-            all.extend(find(pid).or_else(|| Process::hidden(pid, parent)));
+            all.extend(find_child(pid, parent));
         }
     }
     all
@@ -92,19 +92,26 @@ pub(crate) fn listed_children() -> Option<Vec<Pid>> {
     children_of_thread(Path::new(&format!("/proc/self/task/{}", raw(getpid()))))
 }
 
-/// Returns this process and its descendants without a scan of all processes, or `None` if the
-/// kernel does not list children. It can miss a process whose parent or sibling exits meanwhile.
-pub(crate) fn own_tree() -> Option<Vec<Process>> {
-    let mut tree = vec![find(getpid())?];
-    tree.extend(descend(listed_children()?).into_iter().filter_map(|(pid, _)| find(pid)));
+/// Returns `root` and its descendants without a scan of all processes, or `None` if the kernel does
+/// not list children. It can miss a process whose parent or sibling exits meanwhile.
+pub(crate) fn tree_of(root: Pid) -> Option<Vec<Process>> {
+    let children = children_of_thread(Path::new(&format!("/proc/{0}/task/{0}", raw(root))))?;
+    let mut tree = vec![find(root)?];
+    tree.extend(
+        descend(root, children).into_iter().filter_map(|(pid, parent)| find_child(pid, parent)),
+    );
     Some(tree)
 }
 
-/// Returns `children` and the descendants that the kernel lists for them, each with its parent.
-/// This process counts as the parent of `children`.
-fn descend(children: Vec<Pid>) -> Vec<(Pid, Pid)> {
-    let this = getpid();
-    let mut pending: Vec<_> = children.into_iter().map(|child| (child, this)).collect();
+/// Returns the child `pid` of `parent`, even if `/proc` hides it.
+fn find_child(pid: Pid, parent: Pid) -> Option<Process> {
+    find(pid).or_else(|| Process::hidden(pid, parent))
+}
+
+/// Returns the `children` of `root` and the descendants that the kernel lists for them, each with
+/// its parent.
+fn descend(root: Pid, children: Vec<Pid>) -> Vec<(Pid, Pid)> {
+    let mut pending: Vec<_> = children.into_iter().map(|child| (child, root)).collect();
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
     while let Some((pid, parent)) = pending.pop() {
@@ -244,7 +251,7 @@ impl Process {
         self.state == b'D'
     }
 
-    /// Describes a descendant of this process without its entry. Returns `None` if it has exited.
+    /// Describes a process of the job without its entry. Returns `None` if it has exited.
     fn hidden(pid: Pid, parent: Pid) -> Option<Self> {
         let this = find(getpid())?;
         let mut process = Self {
