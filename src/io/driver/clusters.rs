@@ -72,27 +72,28 @@ impl Clusters {
         }
     }
 
-    /// Returns the nodes whose routers will stop waiting for some replies in a flush at `now`.
+    /// Returns the nodes whose routers will stop waiting for some replies at `now`.
     pub(super) fn overdue(&self, now: Time) -> NodeSet {
         let overdue = self.0.iter().filter(|cluster| cluster.router.is_giving_up(now));
         overdue.map(|cluster| cluster.node).collect()
     }
 
-    /// Handles the timeouts of each Redis Cluster node. Then closes connections, opens connections
-    /// and writes commands as that node's `router` requests. Never blocks.
-    pub(super) fn flush(&mut self, now: Time, network: &mut Network, engine: &Engine) {
+    /// Handles the routers' expired timers. The next [`flush`](Self::flush) applies the results.
+    pub(super) fn handle_timeouts(&mut self, now: Time, network: &Network, engine: &Engine) {
         for cluster in &mut self.0 {
-            for (server, link) in cluster.router.servers().zip(&cluster.links) {
-                cluster.router.set_pending_lookup(server, network.pending_lookup(*link));
-            }
-            cluster.router.set_urgent(engine.is_urgent());
+            cluster.update_router(network, engine);
             if cluster.router.poll_timeout().is_some_and(|due| due <= now) {
-                // A timeout can close a connection, which would discard the copies of releases.
-                cluster.apply_actions(network, engine);
-                cluster.write(network);
                 cluster.router.set_routine(engine.is_routine(cluster.node));
                 cluster.router.handle_timeout(now);
             }
+        }
+    }
+
+    /// Closes connections, opens connections and writes commands as each node's `router` requests.
+    /// Never blocks.
+    pub(super) fn flush(&mut self, network: &mut Network, engine: &Engine) {
+        for cluster in &mut self.0 {
+            cluster.update_router(network, engine);
             cluster.apply_actions(network, engine);
             cluster.write(network);
             if cluster.router.has_output() {
@@ -119,6 +120,14 @@ impl Clusters {
 }
 
 impl ClusterNode {
+    /// Informs the router of the pending DNS lookups, and of whether a caller is waiting.
+    fn update_router(&mut self, network: &Network, engine: &Engine) {
+        for (server, link) in self.router.servers().zip(&self.links) {
+            self.router.set_pending_lookup(server, network.pending_lookup(*link));
+        }
+        self.router.set_urgent(engine.is_urgent());
+    }
+
     /// Passes an I/O event from the connection `link` to `self.router`, and the router's output to
     /// `engine`. Afterwards, `engine` may have new events for the caller to handle.
     pub(super) fn handle_io_event(
@@ -278,8 +287,10 @@ impl ClusterNode {
         if self.router.take_flush_notice() {
             engine.handle_cluster_flush(now, self.node);
         }
-        if let Some(flushed_at) = self.router.take_flush() {
-            engine.handle_earlier_flush(self.node, flushed_at, self.router.supports_tracking());
+        if engine.nodes().is_ready(self.node)
+            && let Some(flushed_at) = self.router.take_flush()
+        {
+            engine.handle_earlier_flush(self.node, flushed_at);
         }
         let replies = self.router.replies();
         if !replies.is_empty() {
@@ -292,7 +303,7 @@ impl ClusterNode {
         match self.router.poll_event() {
             Some(Event::Ready(capabilities)) => {
                 engine.nodes_mut().set_cluster_clock(self.node, self.router.clock_offset());
-                engine.handle_cluster_ready(now, self.node, *capabilities)
+                engine.handle_cluster_ready(now, self.node, *capabilities, self.router.take_flush())
             }
             Some(Event::Ended(error)) => engine.handle_disconnected(now, self.node, error),
             None => {}

@@ -378,8 +378,6 @@ impl Driver {
 
     #[inline(never)] // Keeps `flush` small.
     fn write_with_clusters(&mut self) {
-        let overdue = self.clusters.overdue(self.checked_at);
-        self.engine.copy_unanswered_releases(self.checked_at, overdue);
         self.clusters.set_notified(&self.engine);
         let rule = self.engine.nodes().quarantine_rule();
         self.engine.nodes_mut().write_output(clock::now(), |node, bytes, key_ttls| {
@@ -388,7 +386,7 @@ impl Driver {
                 None => self.network.write(node, bytes),
             }
         });
-        self.clusters.flush(self.checked_at, &mut self.network, &self.engine);
+        self.clusters.flush(&mut self.network, &self.engine);
     }
 
     /// Closes the connections that the engine has abandoned.
@@ -494,7 +492,7 @@ impl Driver {
         }
     }
 
-    /// Starts the connection attempts that are due and handles the engine's expired timers. Returns
+    /// Starts the connection attempts that are due and handles the expired timers. Returns
     /// `true` if the engine may have new events.
     ///
     /// Call this only after all pending input has been handled, so that a buffered reply is not
@@ -502,17 +500,17 @@ impl Driver {
     fn handle_timeouts(&mut self) -> bool {
         self.network.connect_due();
         if !self.is_timer_due() {
-            // The next flush runs the routers' timers, which must not miss a reply either.
-            let is_router_due = self.clusters.timeout().is_some_and(|due| due <= self.checked_at);
-            return is_router_due && self.handle_arrived_input();
+            return false;
         }
         // More replies may have arrived while the previous ones were being handled.
         self.handle_arrived_input();
         if self.is_timer_due() {
             self.report_lookups();
-            self.copy_releases(self.checked_at, self.engine.nodes().overdue(self.checked_at));
-            self.engine.handle_timeout(self.checked_at);
+            let now = self.checked_at;
+            self.copy_releases(now, self.engine.nodes().overdue(now) | self.clusters.overdue(now));
+            self.engine.handle_timeout(now);
             self.close_abandoned();
+            self.clusters.handle_timeouts(now, &self.network, &self.engine);
         }
         true
     }
@@ -544,7 +542,8 @@ impl Driver {
 
     fn is_timer_due(&mut self) -> bool {
         self.checked_at = clock::now();
-        self.engine.poll_timeout().is_some_and(|due| due <= self.checked_at)
+        let due = Time::earliest(self.engine.poll_timeout(), self.clusters.timeout());
+        due.is_some_and(|due| due <= self.checked_at)
     }
 
     /// Blocks until a socket event arrives, the next deadline passes or `until` is reached. May

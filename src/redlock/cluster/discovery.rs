@@ -234,6 +234,7 @@ impl Cluster {
             }
         }
         self.stage = Stage::Open;
+        self.first_opened_at.get_or_insert(now);
         self.note_unreachable(now);
         self.event = Some(Event::Ready(Box::new(capabilities)));
     }

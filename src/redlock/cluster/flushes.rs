@@ -15,19 +15,49 @@ use super::{
 };
 use crate::{
     config::RestartGuard,
-    redlock::{rules::flush::POLL_INTERVAL, util::hash_slot::slot_of},
+    redlock::{
+        rules::flush::POLL_INTERVAL,
+        util::hash_slot::slot_of,
+        wire::{
+            cluster::endpoint::Endpoint,
+            resp::decode::{Reply, ReplyKind},
+        },
+    },
     types::Time,
 };
 
 /// The reads of one master's failover marker under its current name.
 #[derive(Debug, Default)]
 pub(super) struct FlushCheck {
-    /// The reply to the latest read, if that has found the marker.
-    value: Option<Box<[u8]>>,
+    /// The result of the latest successful read.
+    latest: Reading,
     /// When the latest read was sent, and the offset in the outgoing stream at which it starts.
     sent: Option<(Time, u64)>,
     /// When to send the read that a poll has asked for.
     pub(super) due: Option<Time>,
+}
+
+/// The state of a failover marker, according to one read.
+#[derive(Debug, Default, Eq, PartialEq)]
+pub(super) enum Reading {
+    #[default]
+    Unknown,
+    /// The marker's slot is migrating, or has another master.
+    Moved,
+    Absent,
+    Present(Box<[u8]>),
+}
+
+impl Reading {
+    /// Parses the `reply` of the server `by` to a read.
+    pub(super) fn parse(reply: Reply<'_>, by: &Endpoint) -> Self {
+        match reply.kind() {
+            ReplyKind::Null => Self::Absent,
+            ReplyKind::Bulk(value) => Self::Present(value.into()),
+            _ if matches!(Answer::read(reply, by), Answer::Redirected(_)) => Self::Moved,
+            _ => Self::Unknown,
+        }
+    }
 }
 
 impl Server {
@@ -42,29 +72,27 @@ impl Server {
         }
     }
 
-    /// Records the `answer` to a read of the marker in `slot`. Returns `true` if it shows a flush.
-    pub(super) fn record_flush_check(&mut self, now: Time, slot: u16, answer: Answer) -> bool {
+    /// Records a `reading` of the marker in `slot`. Returns `true` if it shows a flush.
+    pub(super) fn record_flush_check(&mut self, now: Time, slot: u16, reading: Reading) -> bool {
         if self.probe.keys.as_ref().is_none_or(|keys| slot_of(&keys.marker) != slot) {
             return false;
         }
-        let found = match answer {
-            Answer::Redirected(_) => {
+        match reading {
+            Reading::Unknown => return false,
+            Reading::Moved => {
                 // No reply counts until a probe has read the marker under another name.
                 self.probe.last = None;
                 self.history.has_marker = false;
                 self.probe.request_since(now);
                 return false;
             }
-            Answer::Reply(reply) if reply.starts_with(b"-") => return false,
-            Answer::Reply(reply) => {
-                (!matches!(&reply[..], b"$-1\r\n" | b"_\r\n")).then(|| reply[..].into())
-            }
-        };
-        // The next probe writes an absent marker again.
-        self.history.has_marker &= found.is_some();
-        let known = &mut self.probe.flush_check.value;
-        let is_flushed = known.is_some() && *known != found;
-        *known = found;
+            // The next probe writes the marker again.
+            Reading::Absent => self.history.has_marker = false,
+            Reading::Present(_) => {}
+        }
+        let latest = &mut self.probe.flush_check.latest;
+        let is_flushed = matches!(latest, Reading::Present(_)) && *latest != reading;
+        *latest = reading;
         if is_flushed {
             self.probe.request_since(now);
         }
@@ -78,23 +106,21 @@ impl Cluster {
         self.checks_flushes = !is_notified && self.settings.restart_guard != RestartGuard::Off;
     }
 
-    /// Returns `true` if all connected servers can send notices.
-    pub(crate) fn supports_tracking(&self) -> bool {
-        let mut ready = self.servers.iter().filter(|server| server.is_ready());
-        ready.all(|server| server.connection.capabilities().supports_tracking)
-    }
-
     /// Returns `true`, once, if a read has shown a flush. The caller must process this ahead of the
     /// [`replies`](Self::replies).
     pub(crate) fn take_flush_notice(&mut self) -> bool {
         mem::take(&mut self.has_flush_notice)
     }
 
-    /// Records that a probe has found a marker of this `age` on a server that may have been flushed.
-    pub(super) fn record_marker_age(&mut self, now: Time, age: Duration) {
-        self.flushed_at = self.flushed_at.max(Some(now.before(age)));
-        // No read covers the time between a migration of the marker and the probe that renames it.
-        self.has_flush_notice |= self.checks_flushes && self.is_open() && age < 2 * POLL_INTERVAL;
+    /// Records that a probe has found a marker of this `age` on the server `id`, which may have been
+    /// flushed.
+    pub(super) fn record_marker_age(&mut self, now: Time, id: ServerId, age: Duration) {
+        let written_at = now.before(age);
+        self.flushed_at = self.flushed_at.max(Some(written_at));
+        // A marker with a new name or master has no earlier reading that would show the flush.
+        let is_unread = self.servers[id.index()].probe.flush_check.latest == Reading::Unknown;
+        let is_new = self.first_opened_at.is_some_and(|at| at < written_at);
+        self.has_flush_notice |= self.checks_flushes && is_unread && is_new;
     }
 
     /// Checks the server `id` ahead of a command that can take a lock, unless the same write does.

@@ -130,6 +130,8 @@ pub struct Cluster {
     /// The latest time at which a flush may have deleted a master's failover marker, if the driver
     /// has yet to ask for it.
     flushed_at: Option<Time>,
+    /// When the router first accepted commands. An earlier flush has deleted none of its locks.
+    first_opened_at: Option<Time>,
     /// Whether the router must find flushes itself, because the session gets no notices.
     checks_flushes: bool,
     /// Whether it has found one since the driver last asked.
@@ -516,9 +518,9 @@ impl Cluster {
             Input::Reply { reply, entry: Some(entry), handshake } => match entry.purpose {
                 Purpose::Discard => server.complete_oldest(now),
                 Purpose::FlushCheck(slot) => {
-                    let answer = Answer::read(reply, &server.endpoint);
+                    let reading = flushes::Reading::parse(reply, &server.endpoint);
                     server.complete_oldest(now);
-                    self.has_flush_notice |= server.record_flush_check(now, slot, answer);
+                    self.has_flush_notice |= server.record_flush_check(now, slot, reading);
                     self.is_timer_stale = true;
                 }
                 Purpose::Subscribe => {

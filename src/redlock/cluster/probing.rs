@@ -174,7 +174,7 @@ impl Cluster {
         if let Some(marker) = &findings.marker
             && !marker.is_unflushed
         {
-            self.record_marker_age(now, marker.age);
+            self.record_marker_age(now, id, marker.age);
         }
         let server = &mut self.servers[id.index()];
         let identity = &server.connection.capabilities().identity;

@@ -160,7 +160,8 @@ impl Session {
         was_rejected
     }
 
-    fn flush_moment(&self) -> Duration {
+    /// Returns the time in which the holders on this node notice a flush.
+    pub fn flush_moment(&self) -> Duration {
         flush::moment(self.distance(), self.sends_notifications())
     }
 

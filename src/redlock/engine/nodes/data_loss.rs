@@ -39,11 +39,11 @@ impl Engine {
     }
 
     /// Reports that a master of the cluster `node` may have been flushed as late as `flushed_at`,
-    /// before this client could notice that. `are_told` is `false` if its holders have to poll.
-    pub fn handle_earlier_flush(&mut self, node: NodeId, flushed_at: Time, are_told: bool) {
+    /// before this client could notice that. The node must be ready.
+    pub fn handle_earlier_flush(&mut self, node: NodeId, flushed_at: Time) {
         if self.is_wary(node) {
             let session = &mut self.nodes[node];
-            session.flushes.pause(flushed_at.after(moment(session.distance(), are_told)));
+            session.flushes.pause(flushed_at.after(session.flush_moment()));
         }
     }
 
