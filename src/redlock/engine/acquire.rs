@@ -424,6 +424,7 @@ impl Engine {
         self.output.emit(Event::Acquired { request: by, grant });
         if is_queue_grant {
             self.waiting().offer_completed(by);
+            self.leave_silent_queues(now, id);
         }
         self.end_request(now, by, Some(id));
     }

@@ -211,6 +211,20 @@ fn late_grant_joins_the_lock() {
     world.extended_by(lease, &[1, 2]).unwrap();
 }
 
+/// The holder of another permit would take that entry for a waiter.
+#[test]
+fn permit_leaves_the_queue_of_a_node_that_cannot_grant_it() {
+    let mut greetings = World::greetings(3);
+    greetings[2].tracking = false;
+    let mut world = World::with_greetings(greetings).connected();
+    offer(&mut world, Spec { kind: LockKind::Permit, max_holders: 2, ..watched("r") });
+    assert_eq!(world.entries(2).len(), 1);
+    grant_on(&mut world, &[0, 1]);
+    world.settle();
+    world.granted();
+    assert_eq!(world.entries(2), []);
+}
+
 #[test]
 fn grant_that_precedes_the_release_costs_no_second_release() {
     let (mut world, token) = offered();
