@@ -73,14 +73,11 @@ impl Engine {
         self.write_back(now, id);
     }
 
-    /// Ends the defence of the lease `id`, whose time is up. No guard could release a host later, and
-    /// the keys of a forced lock may have been written back for much longer.
+    /// Ends the defence of the lease `id`, whose time is up. Its keys are released, because an early
+    /// write-back may have given them a later expiry.
     pub(super) fn defence_timeout(&mut self, now: Time, id: LeaseId) {
-        if self.leases[id].is_host() || self.leases[id].is_forced() {
-            self.release_lease(now, id, Reporting::Unawaited);
-        } else {
-            self.abandon_defence(now, id);
-        }
+        self.leases[id].time_out_defence();
+        self.release_lease(now, id, Reporting::Unawaited);
     }
 
     /// Stops defending the lease `id`, and leaves its keys to expire.

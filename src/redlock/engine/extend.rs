@@ -149,7 +149,7 @@ impl Engine {
         }
         let lease = &mut self.leases[id];
         let until = lease.excludes_until();
-        let is_needed = lease.needs_defence(now, reason);
+        let is_needed = lease.needs_defence(reason, lease.is_prolonged(now));
         let failed_extensions = lease.lose(now);
         let is_supervised = lease.is_supervised();
         // A member relies on its host's entry, which the host defends.

@@ -248,10 +248,10 @@ impl Leases {
     }
 
     /// Returns `true` if the guard `id` has already released its lock, or handed it to the next
-    /// holder. The release that ends a forced defence is not the guard's own.
+    /// holder. The release that follows the timeout of a defence is not the guard's own.
     pub(super) fn is_passed_on(&self, id: LeaseId) -> bool {
         match self.latest(id) {
-            Some(latest) => !self[latest].is_forced(),
+            Some(latest) => !self[latest].has_defence_timed_out(),
             None => self.is_reserved(id),
         }
     }

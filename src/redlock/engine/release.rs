@@ -152,7 +152,8 @@ impl Engine {
                 true
             }
             Phase::Defending | Phase::Lost => {
-                self.stats.released += u64::from(!lease.is_host());
+                self.stats.released +=
+                    u64::from(!lease.is_host() && !lease.has_defence_timed_out());
                 true
             }
         };

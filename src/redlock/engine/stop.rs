@@ -72,16 +72,17 @@ impl Engine {
             return None;
         }
         let next = now.after(lease.ttl().duration() / 3);
+        let drift = self.settings.drift;
+        let until = lease.prolonged_end(now, limit, drift);
         self.step(now, |engine| {
-            let drift = engine.settings.drift;
             let lease = &mut engine.leases[entry];
             if lease.is_defending() {
-                let targets = lease.prolong_defence(now, limit, drift);
+                let targets = lease.prolong_defence(now, until, drift);
                 engine.send_extension(now, entry, targets);
             } else if entry == id {
-                lease.plan_defence(lease.prolonged_end(now, limit, drift));
+                lease.plan_defence(until);
             } else {
-                engine.groups.plan_defence(entry, id, lease.prolonged_end(now, limit, drift));
+                engine.groups.plan_defence(entry, id, until);
             }
         });
         Some(next)

@@ -50,6 +50,7 @@ pub(super) struct Defence {
     /// The nodes that have lost the key since they were asked for the record of a forced release.
     unexplained: NodeSet,
     is_forced: bool,
+    has_timed_out: bool,
     /// The end of the defence: that of the guard's last validity, unless it is prolonged or forced.
     until: Time,
     timer: RepairTimer,
@@ -66,11 +67,12 @@ impl Lease {
         self.valid_until.max(self.defence.read(|it| it.until))
     }
 
-    /// Returns `true` if the keys must go on keeping others out after a loss for `reason`.
-    pub fn needs_defence(&self, now: Time, reason: LostReason) -> bool {
+    /// Returns `true` if the keys must go on keeping others out after a guard's loss for `reason`.
+    /// `is_prolonged` says whether that guard's caller has prolonged its defence.
+    pub fn needs_defence(&self, reason: LostReason, is_prolonged: bool) -> bool {
         match reason {
             LostReason::Forced | LostReason::Refused => self.is_supervised(),
-            LostReason::Expired => self.is_prolonged(now),
+            LostReason::Expired => is_prolonged,
             _ => false,
         }
     }
@@ -105,18 +107,14 @@ impl Lease {
         defence.until = defence.until.max(until);
     }
 
-    /// Prolongs the running defence to its [`prolonged_end`](Self::prolonged_end). Returns the nodes
-    /// whose keys must be extended for that.
-    pub fn prolong_defence(&mut self, now: Time, limit: Time, drift: Drift) -> NodeSet {
-        let Some(ttl) = self.ttl.capped_at(limit.since(now)) else {
-            return NodeSet::default();
-        };
-        let until = valid_until(now, ttl, drift);
+    /// Prolongs the running defence `until` its [`prolonged_end`](Self::prolonged_end). Returns the
+    /// nodes whose keys must be extended for that.
+    pub fn prolong_defence(&mut self, now: Time, until: Time, drift: Drift) -> NodeSet {
         // Each reader of a group prolongs the same entry, and one command serves them all. The
         // last step up to the limit can be short, and no later call would make up for it.
-        let needless = match ttl < self.ttl {
+        let needless = match until < self.prolonged_end(now, Time::NEVER, drift) {
             true => self.ttl.duration().saturating_sub(self.ttl.validity(drift)),
-            false => ttl.duration() / 6,
+            false => self.ttl.duration() / 6,
         };
         if until.since(self.excludes_until()) <= needless {
             return NodeSet::default();
@@ -172,6 +170,16 @@ impl Lease {
         let defence = self.defence.force();
         defence.is_forced = true;
         defence.until = defence.until.min(until);
+    }
+
+    /// Records that the time of the defence is up.
+    pub fn time_out_defence(&mut self) {
+        self.defence.force().has_timed_out = true;
+    }
+
+    /// Returns `true` if the end of the defence has released the lock, rather than its guard.
+    pub fn has_defence_timed_out(&self) -> bool {
+        self.defence.read(|it| it.has_timed_out)
     }
 
     /// Removes and returns those of `nodes` that must be asked whether the release was forced.

@@ -492,7 +492,7 @@ fn fixed_lease_is_written_back_for_its_remaining_time() {
         let before = stored(&world, grant.token);
         world.live(TTL / 2);
         world.flush(0);
-        world.live(grant.valid_until.since(world.now));
+        world.live(grant.valid_until.since(world.now) - ms(1));
         assert_eq!(stored(&world, grant.token), before);
         world.live(TTL / 50);
         assert!(is_free(&world));
@@ -513,6 +513,24 @@ fn defence_ends_with_the_last_validity() {
         world.live(ms(1));
         assert!(!world.engine.leases().has_locks());
         flush_all(&mut world);
+        assert!(is_free(&world));
+    });
+}
+
+/// The first write-back comes while the lock is still kept alive, and so has the full TTL.
+#[test]
+fn early_write_back_ends_with_the_defence() {
+    for_each_kind(&[3], |nodes, spec| {
+        let (mut world, grant) = holding(nodes, spec);
+        let valid_until = world.engine.valid_until(grant.lease);
+        for node in 0..nodes {
+            world.flush(node);
+            world.live(Duration::ZERO);
+        }
+        world.live(valid_until.since(world.now) - ms(1));
+        assert!(world.lost(grant.lease).is_some());
+        assert!(!stored(&world, grant.token).contains(&0));
+        world.live(ms(1));
         assert!(is_free(&world));
     });
 }

@@ -195,21 +195,13 @@ impl World {
     ///
     /// Unless a lost lock `is_denied`, it has expired because its written-back nodes have no vote. Its
     /// failed extensions have then renewed the keys for another TTL.
-    ///
-    /// A kept-alive lock is written back for a full TTL until a quorum has denied it. That reaches only
-    /// a minority, but the minorities of several permits can add up.
     fn linger(&mut self, is_denied: bool) {
         let holds = &self.clients[0].holds;
         let last = holds.iter().map(|hold| hold.stops_by).max().expect("client 0 has a guard");
-        let may_add_up =
-            |hold: &Hold| hold.lock.kind == LockKind::Permit && hold.work.has_keep_alive;
-        let has_minorities = self.plan.nodes > 2 && holds.len() > 1 && holds.iter().all(may_add_up);
         if holds.iter().all(|hold| hold.lost) && self.rng.coin() {
             self.keep_rivals_out(last + self.plan.ttls_ms[2] * MS / 20);
             if !is_denied {
                 self.pass(self.plan.ttls_ms[2] * MS);
-            } else if has_minorities {
-                self.pass(self.plan.ttls_ms[2] * MS / 3);
             }
             self.expect_rival("has outlasted its last validity");
             return;

@@ -272,10 +272,8 @@ impl Engine {
         reason: LostReason,
     ) {
         let group = self.groups.of(id);
-        let needs_defence = match reason {
-            LostReason::Expired => now < group.member(id).prolonged_until,
-            _ => self.leases[group.host].needs_defence(now, reason),
-        };
+        let is_prolonged = now < group.member(id).prolonged_until;
+        let needs_defence = self.leases[group.host].needs_defence(reason, is_prolonged);
         if needs_defence && self.groups.has_guard(id) {
             self.groups.add_lost(id);
         }
