@@ -162,7 +162,9 @@ impl Client {
                 ledger.wrote(node, &sent);
                 if let Command::Release { claim, .. } = sent.as_exclusive() {
                     let lock = locks.iter().find(|lock| lock.key == *claim);
-                    let has_ended = |lock: &TrackedLock| lock.released || lock.is_forced;
+                    let has_ended = |lock: &TrackedLock| {
+                        lock.released || lock.is_forced || lock.lost && lock.promised_until <= now
+                    };
                     assert!(lock.is_none_or(has_ended), "a held lock is released");
                 }
             }
@@ -191,6 +193,7 @@ impl Client {
             Ok(until) => {
                 assert!(!ended, "a lock is extended that was lost");
                 assert!(until > now, "an extension that is over");
+                lock.promised_until = until;
                 match is_min_hold {
                     true => self.ledger.min_hold_written(&key, until),
                     false => self.ledger.extended(&key, until),
@@ -228,6 +231,7 @@ impl Client {
         let lock = self.lock(lease);
         assert!(!lock.released, "a released lock was shortened");
         assert!(!lock.extending.is_empty(), "a lock was shortened without an extension");
+        lock.promised_until = until;
         assert!(self.engine.valid_until(lease) <= until);
     }
 
@@ -277,6 +281,7 @@ impl Client {
             key,
             watched: tracked.watched,
             keep_alive_interval: tracked.keep_alive_interval,
+            promised_until: valid_until,
             lost: false,
             is_forced: false,
             released: false,

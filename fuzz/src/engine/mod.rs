@@ -158,6 +158,8 @@ struct TrackedLock {
     watched: bool,
     /// The longest interval that the lock's keep-alive may have, if it has one.
     keep_alive_interval: Option<Duration>,
+    /// The end of the latest validity that an event has reported. Work may go on until then.
+    promised_until: Time,
     lost: bool,
     /// Whether the engine has reported that its release was forced.
     is_forced: bool,
