@@ -207,6 +207,24 @@ fn job_of_a_stopped_quorlock_ends_before_its_lock() {
     }
 }
 
+#[test]
+fn watchdog_ends_a_chain_of_short_processes() {
+    for signal in [Signal::STOP, Signal::KILL] {
+        let servers = servers(1);
+        let scratch = Scratch::new("chain");
+        install(&scratch, "job", "echo $$ >>steps; sleep 0.01; [ -e job ] && job &");
+        let line = "exec setsid quorlock run -t 4 r job";
+        let running = start_telling(&mut shell(&servers, &scratch, line), &scratch);
+        let steps = || fs::read_to_string(scratch.path("steps")).map_or(0, |it| it.lines().count());
+        eventually("some steps", || steps() > 5);
+        running.signal(signal);
+        assert_code(&output(&mut run(&servers, &["r", "true"])), 0);
+        let before = steps();
+        std::thread::sleep(Duration::from_millis(300));
+        assert_eq!(steps(), before, "after {signal:?}");
+    }
+}
+
 /// Runs a worker under `quorlock run -t 4`, and lets `stop` suspend quorlock. Asserts that the worker
 /// is dead when the next job gets the lock.
 fn assert_killed_in_time(stop: impl Fn(&Servers, &Running)) {
