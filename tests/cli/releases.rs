@@ -144,14 +144,15 @@ fn release_that_is_cut_off_without_a_restart_causes_no_warning() {
     }
 }
 
-/// A host that crashes does not close its connections, so the first release times out.
+/// A host that crashes does not close its connections, so the release times out.
 #[test]
-fn release_that_is_resent_to_a_restarted_server_causes_a_warning() {
+fn unanswered_release_to_a_restarted_server_causes_a_warning() {
     for args in HOLDERS {
         let restart = |server: &mut Server| {
-            server.restart(Data::Wipe).unwrap();
-            // The locker replaces a silent connection only if it has been idle for a second.
+            // The fake closes the connection if the server dies with a forwarded command unread. The
+            // holder would then reconnect, and rightly report the loss.
             std::thread::sleep(Duration::from_millis(1100));
+            server.restart(Data::Wipe).unwrap();
         };
         let ended = release_on_dead_connection(args, "0.4s", |_| Act::Ignore, restart);
         assert_code(&ended, 0);
