@@ -203,9 +203,15 @@ impl Membership {
         self.sessions.contains(&process.session_or_group())
     }
 
-    fn is_daemon(&self, process: &Process, this: Option<&Process>) -> bool {
+    /// Returns `true` if `process` is in the command's session or in that of `this` process. Such a
+    /// descendant is no daemon, whatever its ancestors are.
+    pub(super) fn is_in_our_session(&self, process: &Process, this: Option<&Process>) -> bool {
         let ours = [this.and_then(|this| this.session), self.command];
-        let has_left = process.session.is_some() && !ours.contains(&process.session);
+        process.session.is_none() || ours.contains(&process.session)
+    }
+
+    fn is_daemon(&self, process: &Process, this: Option<&Process>) -> bool {
+        let has_left = !self.is_in_our_session(process, this);
         let is_detached = process.terminal.is_none()
             || self.daemon_sessions.contains(&process.session_or_group());
         has_left && is_detached && !self.is_in_switched_session(process)

@@ -11,7 +11,7 @@ use std::{
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     io::retry_on_intr,
-    process::getppid,
+    process::{Pid, getppid},
 };
 
 pub(crate) use super::watchdog::SWEEP as SUBCOMMAND;
@@ -22,22 +22,25 @@ use super::{
 use crate::cli::exit::{Exit, Failure};
 
 pub(crate) fn main(args: &[OsString]) -> Result<Exit, Failure> {
-    let job = match args.first() {
-        Some(job) => Some(serde_json::from_slice(job.as_bytes()).map_err(|_| {
+    if let Some(job) = args.first() {
+        let job = serde_json::from_slice(job.as_bytes()).map_err(|_| {
             Failure::usage(format_args!(
                 "{SUBCOMMAND} is an internal subcommand; use `quorlock run`"
             ))
-        })?),
-        None => await_alarm().map_err(Failure::system)?,
-    };
-    // The timer is a child of quorlock, which is still alive at an alarm.
-    let reaper = if args.is_empty() { getppid() } else { None };
-    match job {
-        Some(Description::Marked(job)) => with_proc::kill(&job, reaper),
-        Some(Description::Tracked(job)) => with_ps::kill(&job),
-        None => {}
+        })?;
+        kill(&job, None);
+    } else if let Some(job) = await_alarm().map_err(Failure::system)? {
+        // The timer is a child of quorlock, which is still alive at an alarm.
+        kill(&job, getppid());
     }
     Ok(Exit::Code(0))
+}
+
+fn kill(job: &Description, reaper: Option<Pid>) {
+    match job {
+        Description::Marked(job) => with_proc::kill(job, reaper),
+        Description::Tracked(job) => with_ps::kill(job),
+    }
 }
 
 /// Reads alarms from standard input, each of which replaces the previous one. Returns the job of
