@@ -1,7 +1,9 @@
 //! `run` and `hold` notice the deletion of their lock without an extension, and keep others out
 //! until the job has stopped.
 
+use quorlock::internal::{flush_marker, hash_slot::slot_of};
 use test_support::{
+    cluster::Cluster,
     secs,
     stalls::{assert_order, repeat_if_stalled},
 };
@@ -115,4 +117,32 @@ fn check_waiting_job(delete: fn(&Servers)) {
             assert_order(log == "first\nstopped\nsecond", log);
         });
     }
+}
+
+/// The master's marker has a new name after the migration, so no earlier reading shows the flush.
+#[test]
+fn stopped_holder_without_tracking_notices_a_flush_across_a_migration() {
+    let cluster = Cluster::patient(&Server::builder(), 3);
+    let master = (cluster.owner(slot_of(flush_marker::NAME)) + 1) % 3;
+    let name = cluster.name_at(master);
+    let run = |args: &[&str]| {
+        let mut command = quorlock(args);
+        command.env("QUORLOCK_NODES", test_support::eager_url(cluster.url()));
+        command.env("QUORLOCK_TRACKING", "false").env("QUORLOCK_TTL", "10m");
+        command
+    };
+    let scratch = Scratch::new("migrated");
+    let job = format!("echo >{}; exec sleep 30", scratch.text("on"));
+    let running = start(&mut run(&["run", &name, "-c", &job]));
+    scratch.line("on");
+    running.signal(Signal::STOP);
+    cluster.move_slots(&[cluster.marker_slot(master)], (master + 1) % 3);
+    cluster.servers[master].command(&["FLUSHALL"]).unwrap();
+    // Another client creates the marker, which is no longer young when the holder finds it.
+    assert_code(&output(&mut run(&["run", &format!("{{{name}}}other"), "true"])), 0);
+    std::thread::sleep(secs(3));
+    running.signal(Signal::CONT);
+    let ended = running.output();
+    assert_code(&ended, 75);
+    assert!(stderr(&ended).contains("terminating the command"), "{ended:?}");
 }

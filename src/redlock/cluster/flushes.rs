@@ -29,33 +29,37 @@ use crate::{
 /// The reads of one master's failover marker under its current name.
 #[derive(Debug, Default)]
 pub(super) struct FlushCheck {
-    /// The result of the latest successful read.
-    latest: Reading,
+    /// The result of the latest successful read, if there was one.
+    latest: Option<Marker>,
     /// When the latest read was sent, and the offset in the outgoing stream at which it starts.
     sent: Option<(Time, u64)>,
     /// When to send the read that a poll has asked for.
     pub(super) due: Option<Time>,
 }
 
-/// The state of a failover marker, according to one read.
-#[derive(Debug, Default, Eq, PartialEq)]
-pub(super) enum Reading {
-    #[default]
-    Unknown,
-    /// The marker's slot is migrating, or has another master.
-    Moved,
+/// The state of a failover marker.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum Marker {
     Absent,
     Present(Box<[u8]>),
+}
+
+/// The reply to one read of a failover marker.
+pub(super) enum Reading {
+    Failed,
+    /// The marker's slot is migrating, or has another master.
+    Moved,
+    Found(Marker),
 }
 
 impl Reading {
     /// Parses the `reply` of the server `by` to a read.
     pub(super) fn parse(reply: Reply<'_>, by: &Endpoint) -> Self {
         match reply.kind() {
-            ReplyKind::Null => Self::Absent,
-            ReplyKind::Bulk(value) => Self::Present(value.into()),
+            ReplyKind::Null => Self::Found(Marker::Absent),
+            ReplyKind::Bulk(value) => Self::Found(Marker::Present(value.into())),
             _ if matches!(Answer::read(reply, by), Answer::Redirected(_)) => Self::Moved,
-            _ => Self::Unknown,
+            _ => Self::Failed,
         }
     }
 }
@@ -77,8 +81,8 @@ impl Server {
         if self.probe.keys.as_ref().is_none_or(|keys| slot_of(&keys.marker) != slot) {
             return false;
         }
-        match reading {
-            Reading::Unknown => return false,
+        let marker = match reading {
+            Reading::Failed => return false,
             Reading::Moved => {
                 // No reply counts until a probe has read the marker under another name.
                 self.probe.last = None;
@@ -86,13 +90,13 @@ impl Server {
                 self.probe.request_since(now);
                 return false;
             }
-            // The next probe writes the marker again.
-            Reading::Absent => self.history.has_marker = false,
-            Reading::Present(_) => {}
-        }
+            Reading::Found(marker) => marker,
+        };
+        // The next probe writes an absent marker again.
+        self.history.has_marker &= marker != Marker::Absent;
         let latest = &mut self.probe.flush_check.latest;
-        let is_flushed = matches!(latest, Reading::Present(_)) && *latest != reading;
-        *latest = reading;
+        let is_flushed = matches!(latest, Some(known @ Marker::Present(_)) if *known != marker);
+        *latest = Some(marker);
         if is_flushed {
             self.probe.request_since(now);
         }
@@ -118,7 +122,7 @@ impl Cluster {
         let written_at = now.before(age);
         self.flushed_at = self.flushed_at.max(Some(written_at));
         // A marker with a new name or master has no earlier reading that would show the flush.
-        let is_unread = self.servers[id.index()].probe.flush_check.latest == Reading::Unknown;
+        let is_unread = self.servers[id.index()].probe.flush_check.latest.is_none();
         let is_new = self.first_opened_at.is_some_and(|at| at < written_at);
         self.has_flush_notice |= self.checks_flushes && is_unread && is_new;
     }
