@@ -25,7 +25,6 @@ pub struct Case {
 }
 
 impl Case {
-    /// Every case, each long enough for a p99.
     pub const ALL: [Self; 7] = [
         Self::new("distant", 1, 200, Condition::Distant, 10_000),
         Self::new("one-200", 1, 200, Condition::Healthy, 5200),

@@ -93,8 +93,10 @@ impl Report {
         section
     }
 
-    /// Adds the median, the p99 if the case has a delay or a fault, and the CPU time if it has no
-    /// fault. `scripts/bench-chart.sh` and `scripts/bench-readme.sh` find rows by their labels.
+    /// Adds the median, the p99 for a distant or stopped node, and the CPU time without a fault. The
+    /// tail under packet loss needs more samples, so `tail.rs` measures it.
+    ///
+    /// `scripts/bench-chart.sh` and `scripts/bench-readme.sh` find rows by their labels.
     fn add_rows(&mut self, case: &Case, all: &[Figures]) {
         let row = |suffix: &str, cell: fn(&Figures) -> String| {
             let mut row = vec![case.label() + suffix];
@@ -102,7 +104,7 @@ impl Report {
             row
         };
         self.acquire_rows.push(row(": median", |it| it.acquires.format_median(millis)));
-        if case.condition != Condition::Healthy {
+        if matches!(case.condition, Condition::Distant | Condition::Stopped) {
             self.acquire_rows.push(row(": p99", |it| it.acquires.format_p99(millis)));
         }
         if matches!(case.condition, Condition::Healthy | Condition::Distant) {
