@@ -4,7 +4,10 @@ use std::{ffi::OsString, os::unix::ffi::OsStrExt};
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 
-use crate::{LockRequest, Locker, cli::escape::quoted};
+use crate::{
+    InvalidRequest, LockRequest, Locker, cli::escape::quoted,
+    redlock::wire::reserved::is_helper_key,
+};
 
 /// The resources to lock and the mode to lock them in.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -53,16 +56,10 @@ pub(crate) fn parse(resource: OsString) -> Result<OsString, String> {
     const LEN_MAX: usize = 4096;
     match resource.len() {
         0 => Err(String::from("a resource cannot be empty")),
-        _ if RESERVED_SUFFIXES.iter().any(|end| resource.as_bytes().ends_with(end)) => {
-            Err(String::from(
-                "a resource cannot end in \":fencing-counter\" or \":somebody-waits\", because quorlock uses these suffixes for its own keys",
-            ))
+        _ if is_helper_key(resource.as_bytes()) => {
+            Err(InvalidRequest::ResourceReserved.to_string())
         }
         1..=LEN_MAX => Ok(resource),
         len => Err(format!("a resource of {len} bytes is too long (at most {LEN_MAX})")),
     }
 }
-
-/// Suffixes of the auxiliary keys that are stored next to a lock. The library also rejects the
-/// suffix `quorlock:run`, but only if a node can fail over.
-const RESERVED_SUFFIXES: [&[u8]; 2] = [b":fencing-counter", b":somebody-waits"];

@@ -31,9 +31,15 @@ pub enum InvalidRequest {
     /// a semaphore permit, a numbered slot, a multi-resource lock or a [leader
     /// election](crate::LockRequest::campaign).
     NotShared,
-    /// The resource name ends in a suffix that quorlock uses for its own keys. `:fencing-counter`
-    /// and `:somebody-waits` are always reserved. `quorlock:run` is reserved if any node is a
-    /// Sentinel service or a cluster.
+    /// The resource name ends like one of quorlock's own keys:
+    ///
+    /// - `:fencing-counter` or `:somebody-waits`
+    /// - `:wait-queue`, `:wait-queue:tail` or `:wait-queue:released`
+    /// - `:quorlock-hold:` and three hex digits, or `:quorlock-forced:` and eight
+    /// - `quorlock:run`, `quorlock:backup` or `quorlock:slots`, if any node is a Sentinel service or a
+    ///   cluster
+    ///
+    /// The forms with a hash tag that these keys have in a cluster are reserved too.
     ResourceReserved,
     /// The resource name is longer than 4 KiB. Contains its length in bytes.
     ResourceTooLong(usize),
@@ -95,7 +101,7 @@ impl fmt::Display for InvalidRequest {
                 write!(f, "the minimum validity {min:?} exceeds the ttl minus the drift allowance; lower it or raise the ttl")
             }
             Self::ResourceReserved => f.write_str(
-                "the resource name ends in a reserved suffix (\":fencing-counter\", \":somebody-waits\" or \"quorlock:run\"); choose another name",
+                "the resource name ends in a suffix of quorlock's own keys, such as \":wait-queue\" or \":fencing-counter\"; choose another name",
             ),
             Self::ResourceTooLong(len) => {
                 write!(f, "the resource name is {len} bytes long (at most {RESOURCE_LEN_MAX})")

@@ -82,7 +82,7 @@ impl Token {
 // The tokens of a reader group.
 impl Token {
     /// The number of leading digits that all tokens of a group have in common.
-    const GROUP_LEN: usize = 8;
+    pub(crate) const GROUP_LEN: usize = 8;
 
     /// The last digits of the token of a member, or of an entry to which members may move. They
     /// show another client that the entry can be written later than its readers took the lock.

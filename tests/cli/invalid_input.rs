@@ -178,7 +178,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     (
         "",
         "run -N redis://a r:fencing-counter true",
-        "invalid value 'r:fencing-counter' for '[RESOURCE]': a resource cannot end in \":fencing-counter\" or \":somebody-waits\", because quorlock uses these suffixes for its own keys[help]",
+        "invalid value 'r:fencing-counter' for '[RESOURCE]': the resource name ends in a suffix of quorlock's own keys, such as \":wait-queue\" or \":fencing-counter\"; choose another name[help]",
     ),
     (
         "",

@@ -138,14 +138,22 @@ fn requests_beyond_the_limit_are_not_reported_as_taken_permits() {
 }
 
 #[test]
-fn resource_named_like_a_queue_is_an_ordinary_lock() {
-    let servers = servers(3);
-    let _holder = start(&mut run(&servers, &["r:wait-queue", "sleep", "600"]));
+fn resource_named_like_a_queue_is_refused_instead_of_skipped() {
+    let servers = servers(1);
+    let _holder = start(&mut run(&servers, &["r", "sleep", "600"]));
     wait_until_held(&servers);
+    let _waiter = start_waiting(&servers, &["r", "true"]);
+    assert_code(&output(&mut run(&servers, &["-n", "-E", "0", "r:wait-queue", "true"])), 64);
+}
+
+/// Release 0.2.0 allows that name.
+#[test]
+fn earlier_lock_named_like_a_queue_is_listed() {
+    let servers = servers(1);
+    servers[0].command(&["SET", "r:wait-queue", &"a".repeat(40), "EX", "600"]).unwrap();
     let all = status(&servers, &["--all"]);
-    assert!(stdout(&all).starts_with("\"r:wait-queue\": held by "), "{all:?}");
+    assert!(stdout(&all).starts_with("\"r:wait-queue\": held"), "{all:?}");
     assert_code(&output(&mut run(&servers, &["r", "true"])), 0);
-    assert_code(&status(&servers, &["r:wait-queue"]), 0);
 }
 
 #[test]

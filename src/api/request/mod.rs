@@ -14,11 +14,10 @@ use crate::{
     redlock::{
         engine::{Question, Topic},
         kind::{LockKind, slots},
-        lease::COUNTER_SUFFIX,
         request::Spec,
         rules::{KeepAliveParams, Supervision},
         util::names,
-        wire::{failover::marker::MARKER_KEY, queue::RESERVED_SUFFIX},
+        wire::reserved::{is_failover_key, is_helper_key},
     },
     types::{Fencing, Resource, Time, Token, Ttl},
 };
@@ -395,11 +394,8 @@ impl<'a, L> LockRequest<'a, L> {
             if resource.len() > RESOURCE_LEN_MAX {
                 return Err(InvalidRequest::ResourceTooLong(resource.len()));
             }
-            // Only Sentinel and cluster nodes store the failover marker.
-            let is_marker =
-                resource.ends_with(MARKER_KEY) && config.nodes.iter().any(NodeConfig::fails_over);
-            if is_marker
-                || [COUNTER_SUFFIX, RESERVED_SUFFIX].iter().any(|end| resource.ends_with(end))
+            if is_helper_key(resource)
+                || is_failover_key(resource) && config.nodes.iter().any(NodeConfig::fails_over)
             {
                 return Err(InvalidRequest::ResourceReserved);
             }

@@ -42,6 +42,24 @@ pub fn tagged_key(key: &[u8], suffix: &[u8]) -> Option<SmallVec<u8, 128>> {
     (slot_of(&name) == slot_of(key)).then_some(name)
 }
 
+/// Returns `name` without the tag that [`tagged_key`] may have appended.
+pub(crate) fn without_tag(name: &[u8]) -> &[u8] {
+    match name {
+        [stem @ .., b'{', b'@'..=b'O', b'@'..=b'O', b'@'..=b'O', b'@'..=b'O', b'}'] => stem,
+        _ => name,
+    }
+}
+
+/// Returns `name` without the `{N}` that [`key_in_slots`] may have appended.
+pub(crate) fn without_number(name: &[u8]) -> &[u8] {
+    let Some(open) = name.strip_suffix(b"}") else { return name };
+    let digits = open.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+    match &open[..open.len() - digits] {
+        [stem @ .., b'{'] if digits > 0 => stem,
+        _ => name,
+    }
+}
+
 /// Returns a hash tag of four characters from `@` to `O` that hashes to `slot`.
 ///
 /// A CRC is linear, so flipping a fixed set of bits in the tag flips one bit of its slot.

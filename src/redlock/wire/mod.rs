@@ -21,6 +21,7 @@ pub mod notification;
 pub mod occupants;
 mod queries;
 pub mod queue;
+pub(crate) mod reserved;
 pub mod resp;
 pub mod server_error;
 pub mod snapshot;

@@ -217,16 +217,17 @@ fn invalid_group_errors_name_the_group() {
 
 #[test]
 fn invalid_request_errors_state_the_allowed_values() {
-    const RESERVED: &str = "the resource name ends in a reserved suffix (\":fencing-counter\", \":somebody-waits\" or \"quorlock:run\"); choose another name";
+    const RESERVED: &str = "the resource name ends in a suffix of quorlock's own keys, such as \":wait-queue\" or \":fencing-counter\"; choose another name";
     type Ask = fn(LockRequest<'_, Locker>) -> LockRequest<'_, Locker>;
     let nodes = ["redis://127.0.0.1:1", "redis://127.0.0.1:2"];
     let locker = Builder::new().nodes(nodes).ttl_max(secs(60)).connect_lazily().unwrap();
     let long = "x".repeat(4097);
-    let requests: [(&str, Ask, &str); 9] = [
+    let requests: [(&str, Ask, &str); 10] = [
         ("", |it| it, "the resource name is empty"),
         (&long, |it| it, "the resource name is 4097 bytes long (at most 4096)"),
         ("r:fencing-counter", |it| it, RESERVED),
         ("r:somebody-waits", |it| it, RESERVED),
+        ("r:wait-queue", |it| it, RESERVED),
         (
             "r",
             |it| it.ttl(ms(9)),

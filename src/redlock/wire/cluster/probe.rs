@@ -49,6 +49,10 @@ pub(crate) struct Keys {
     pub(crate) record: Option<Box<[u8]>>,
 }
 
+/// The names of the backup marker and the slot record, without the key prefix and a hash tag.
+pub(crate) const BACKUP_KEY: &[u8] = b"quorlock:backup";
+pub(crate) const RECORD_KEY: &[u8] = b"quorlock:slots";
+
 impl Keys {
     /// Chooses key names that hash to `slots`, so that the master which owns those slots stores
     /// them.
@@ -59,8 +63,8 @@ impl Keys {
         let prefix = marker.trim_suffix(MARKER_KEY);
         Some(Self {
             marker: key_in_slots(slots, marker)?,
-            backup: alternate_key_in_slots(slots, &[prefix, b"quorlock:backup"].concat()),
-            record: key_in_slots(slots, &[prefix, b"quorlock:slots"].concat()),
+            backup: alternate_key_in_slots(slots, &[prefix, BACKUP_KEY].concat()),
+            record: key_in_slots(slots, &[prefix, RECORD_KEY].concat()),
         })
     }
 }
