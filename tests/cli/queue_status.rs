@@ -154,6 +154,10 @@ fn earlier_lock_named_like_a_queue_is_listed() {
     let all = status(&servers, &["--all"]);
     assert!(stdout(&all).starts_with("\"r:wait-queue\": held"), "{all:?}");
     assert_code(&output(&mut run(&servers, &["r", "true"])), 0);
+    let handle = format!("{}:600s:r:wait-queue", "a".repeat(40));
+    let released = output(&mut quorlock_on(&servers, &["release", &handle]));
+    assert_code(&released, 64);
+    assert!(stderr(&released).contains("quorlock's own keys"), "{released:?}");
 }
 
 #[test]

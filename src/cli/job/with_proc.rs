@@ -58,22 +58,18 @@ pub(super) struct ProcTracker {
 pub(super) fn kill(job: &MarkedJob, mut reaper: Option<Pid>) {
     let mut membership = Membership::new(job.command, &job.sessions);
     membership.daemon_sessions.extend(&job.daemon_sessions);
-    let this = processes::find(getpid());
-    let is_marked = |process: &Process| job.mark.is_some() && Mark::of(process.pid) == job.mark;
-    let is_known = |it: &Process| job.children.contains(&raw(it.pid)) || is_marked(it);
+    let is_known = |process: &Process| {
+        job.children.contains(&raw(process.pid))
+            || job.mark.is_some() && Mark::of(process.pid) == job.mark
+    };
     let mut seen = BTreeSet::new();
     let mut quiet_scans = 0;
     for _ in 0..SCANS_MAX {
         quiet_scans += 1;
-        // A chain of short processes would outrun a scan that only lists them.
-        let stop = |process: &Process| {
-            if membership.is_in_our_session(process, this.as_ref()) && is_marked(process) {
-                let _ = kill_process(process.pid, Signal::STOP);
-            }
-        };
+        stop_newest(job);
         let children = job.children.iter().copied().filter_map(Pid::from_raw).collect();
-        let tree = reaper.take().and_then(|reaper| processes::tree_of(reaper, stop));
-        let scan = tree.unwrap_or_else(|| processes::all_with_hidden(children, stop));
+        let tree = reaper.take().and_then(processes::tree_of);
+        let scan = tree.unwrap_or_else(|| processes::all_with_hidden(children));
         for member in membership.select(&scan, is_known).members {
             let pid = member.process.pid;
             if seen.insert(raw(pid)) && kill_process(pid, Signal::KILL).is_ok() {
@@ -82,6 +78,21 @@ pub(super) fn kill(job: &MarkedJob, mut reaper: Option<Pid>) {
         }
         if quiet_scans == QUIET_SCANS {
             break;
+        }
+    }
+}
+
+/// Stops those of the newest processes that certainly belong to `job`. A chain of short processes
+/// would otherwise outrun every scan.
+fn stop_newest(job: &MarkedJob) {
+    let Some(mark) = job.mark else { return };
+    let Some(this) = processes::find(getpid()) else { return };
+    let Some(last) = processes::last_pid() else { return };
+    let sessions = [this.session, job.command];
+    let pids = (1..=last).rev().take(NEWEST_PIDS).filter_map(Pid::from_raw);
+    for process in pids.filter_map(processes::find) {
+        if sessions.contains(&process.session) && Mark::of(process.pid) == Some(mark) {
+            let _ = kill_process(process.pid, Signal::STOP);
         }
     }
 }
@@ -248,7 +259,7 @@ impl ProcTracker {
             self.membership.sessions().all(is_in_tree)
         };
         // Only a full scan can show that a session has ended.
-        let scan = match processes::tree_of(getpid(), |_| {}) {
+        let scan = match processes::tree_of(getpid()) {
             Some(tree) if has_sessions(&tree) => tree,
             _ => self.scan(),
         };
@@ -287,7 +298,7 @@ impl ProcTracker {
     }
 
     fn scan(&self) -> Vec<Process> {
-        processes::all_with_hidden(self.children(), |_| {})
+        processes::all_with_hidden(self.children())
     }
 
     /// Returns the command and the orphans that this process has adopted.
@@ -321,6 +332,9 @@ const PIDS_PER_SCANNED_PROCESS: usize = 32;
 /// The number of consecutive scans that must find nothing new. A single one misses the child of a
 /// process that forks and exits during it.
 const QUIET_SCANS: u32 = 2;
+
+/// The number of recently allocated PIDs that are examined ahead of a scan.
+const NEWEST_PIDS: usize = 256;
 
 /// The limit on scans. It is reached only if a process that cannot be killed keeps forking.
 const SCANS_MAX: u32 = 100;

@@ -23,7 +23,7 @@ use crate::{
         exit::Failure,
         output::token_prefix,
         parse,
-        resource::{self, Mode, Target},
+        resource::{Mode, Target},
     },
 };
 
@@ -68,7 +68,8 @@ impl Handle {
         let params = parts.next()?;
         let names = parts.next()?;
         let (ttl, kind) = params.split_once(',').unwrap_or((params, ""));
-        let name = |text| resource::parse(OsString::from_vec(percent_decoded(text)?)).ok();
+        // The request refuses a reserved name, which an earlier release may have locked.
+        let name = |text| percent_decoded(text).filter(|it| !it.is_empty()).map(OsString::from_vec);
         let (mode, resources) = match kind {
             "" => (Mode::Exclusive, vec![name(names)?]),
             ALL => (Mode::Exclusive, names.split(',').map(name).collect::<Option<_>>()?),

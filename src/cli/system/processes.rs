@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeSet,
     fmt::Display,
-    fs, iter,
+    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -43,15 +43,20 @@ pub(crate) struct Process {
 
 /// Returns all processes, or an empty list if `/proc` is not usable.
 pub(crate) fn all() -> Vec<Process> {
-    scan(|_| {})
+    if !is_proc_usable() {
+        return Vec::new();
+    }
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let stats = entries.filter_map(|entry| {
+        Process::read(Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?)
+    });
+    reread_orphans(stats.collect(), find)
 }
 
 /// Returns [`all`] processes, and those of `children` and their descendants that `/proc` hides. With
 /// `hidepid`, it hides even a user's own process if that protects its memory.
-///
-/// Calls `visit` for each visible process as soon as it has been read, newest first.
-pub(crate) fn all_with_hidden(children: Vec<Pid>, visit: impl FnMut(&Process)) -> Vec<Process> {
-    let mut all = scan(visit);
+pub(crate) fn all_with_hidden(children: Vec<Pid>) -> Vec<Process> {
+    let mut all = all();
     let visible: BTreeSet<_> = all.iter().map(|process| raw(process.pid)).collect();
     for (pid, parent) in descend(getpid(), children) {
         if !visible.contains(&raw(pid)) {
@@ -59,24 +64,6 @@ pub(crate) fn all_with_hidden(children: Vec<Pid>, visit: impl FnMut(&Process)) -
         }
     }
     all
-}
-
-fn scan(visit: impl FnMut(&Process)) -> Vec<Process> {
-    if !is_proc_usable() {
-        return Vec::new();
-    }
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|it| Pid::from_raw(it.file_name().to_str()?.parse().ok()?));
-    let pids = newest_first(pids.collect(), last_pid().unwrap_or(i32::MAX));
-    reread_orphans(pids.filter_map(Process::read).inspect(visit).collect(), find)
-}
-
-/// Orders the ascending `pids` backwards from `last`, the latest that was allocated. The higher
-/// ones date from before the counter wrapped.
-fn newest_first(mut pids: Vec<Pid>, last: i32) -> impl Iterator<Item = Pid> {
-    let recent = pids.partition_point(|pid| raw(*pid) <= last);
-    pids.rotate_left(recent);
-    pids.into_iter().rev()
 }
 
 /// Updates the stale entries in `all`, a scan of the process table. Calls `reread` for each process
@@ -102,17 +89,17 @@ pub(crate) fn find(pid: Pid) -> Option<Process> {
 /// Returns the children of the main thread, which include adopted orphans, without a scan of all
 /// processes. Returns `None` if the kernel does not list them.
 pub(crate) fn listed_children() -> Option<Vec<Pid>> {
-    children_of_main_thread("self", getpid())
+    children_of_thread(Path::new(&format!("/proc/self/task/{}", raw(getpid()))))
 }
 
 /// Returns `root` and its descendants without a scan of all processes, or `None` if the kernel does
 /// not list children. It can miss a process whose parent or sibling exits meanwhile.
-///
-/// Calls `visit` for each descendant as soon as it has been read, newest branch first.
-pub(crate) fn tree_of(root: Pid, visit: impl FnMut(&Process)) -> Option<Vec<Process>> {
+pub(crate) fn tree_of(root: Pid) -> Option<Vec<Process>> {
+    let children = children_of_thread(Path::new(&format!("/proc/{0}/task/{0}", raw(root))))?;
     let mut tree = vec![find(root)?];
-    let descendants = descend(root, children_of_main_thread(raw(root), root)?);
-    tree.extend(descendants.filter_map(|(pid, parent)| find_child(pid, parent)).inspect(visit));
+    tree.extend(
+        descend(root, children).into_iter().filter_map(|(pid, parent)| find_child(pid, parent)),
+    );
     Some(tree)
 }
 
@@ -123,24 +110,21 @@ fn find_child(pid: Pid, parent: Pid) -> Option<Process> {
 
 /// Returns the `children` of `root` and the descendants that the kernel lists for them, each with
 /// its parent.
-fn descend(root: Pid, children: Vec<Pid>) -> impl Iterator<Item = (Pid, Pid)> {
+fn descend(root: Pid, children: Vec<Pid>) -> Vec<(Pid, Pid)> {
     let mut pending: Vec<_> = children.into_iter().map(|child| (child, root)).collect();
     let mut seen = BTreeSet::new();
-    iter::from_fn(move || {
-        let (pid, parent) =
-            iter::from_fn(|| pending.pop()).find(|(it, _)| seen.insert(raw(*it)))?;
-        let threads = fs::read_dir(format!("/proc/{}/task", raw(pid)));
-        for thread in threads.into_iter().flatten().flatten() {
-            let children = children_of_thread(&thread.path()).unwrap_or_default();
-            pending.extend(children.into_iter().map(|child| (child, pid)));
+    let mut found = Vec::new();
+    while let Some((pid, parent)) = pending.pop() {
+        if seen.insert(raw(pid)) {
+            found.push((pid, parent));
+            let threads = fs::read_dir(format!("/proc/{}/task", raw(pid)));
+            for thread in threads.into_iter().flatten().flatten() {
+                let children = children_of_thread(&thread.path()).unwrap_or_default();
+                pending.extend(children.into_iter().map(|child| (child, pid)));
+            }
         }
-        Some((pid, parent))
-    })
-}
-
-/// Returns the children of the main thread of `pid`, whose `entry` in `/proc` is a PID or `self`.
-fn children_of_main_thread(entry: impl Display, pid: Pid) -> Option<Vec<Pid>> {
-    children_of_thread(Path::new(&format!("/proc/{entry}/task/{}", raw(pid))))
+    }
+    found
 }
 
 fn children_of_thread(directory: &Path) -> Option<Vec<Pid>> {
@@ -333,14 +317,6 @@ mod tests {
             ..process(pid, 1, group, 7)
         });
         assert_eq!(groups_from_before(all.iter(), Duration::from_secs(1)), [10].into());
-    }
-
-    #[test]
-    fn newest_process_comes_first_after_the_pids_have_wrapped() {
-        let pids = [1, 300, 302, 32_000, 32_767].map(|pid| Pid::from_raw(pid).unwrap());
-        let order = |last| newest_first(pids.into(), last).map(raw).collect::<Vec<_>>();
-        assert_eq!(order(303), [302, 300, 1, 32_767, 32_000]);
-        assert_eq!(order(32_767), [32_767, 32_000, 302, 300, 1]);
     }
 
     #[test]
