@@ -2,6 +2,8 @@
 //! runs with and without `/proc`.
 #![cfg(target_os = "linux")]
 
+use std::os::unix::process::CommandExt;
+
 use crate::{
     descendants::{received, wait_until_kept, write_worker},
     without_proc::{install, prepare_with_ps, wait_for_scan},
@@ -223,6 +225,24 @@ fn watchdog_ends_a_chain_of_short_processes() {
         std::thread::sleep(Duration::from_millis(300));
         assert_eq!(steps(), before, "after {signal:?}");
     }
+}
+
+/// The kernel hangs up a group that becomes orphaned while one of its processes is stopped.
+#[test]
+fn watchdog_causes_no_signal_for_the_group_of_an_exiting_caller() {
+    let servers = servers(1);
+    let scratch = Scratch::new("orphaned");
+    write_worker(&scratch);
+    install(&scratch, "job", "for i in $(seq 100); do sleep 600 & done; echo $! >last; wait");
+    let line = "sed -i 's/USR1/CONT/' worker; sh worker & until [ -s pid ]; do sleep 0.05; done; \
+        quorlock run r job & until [ -s last ]; do sleep 0.05; done; kill -KILL $!; \
+        while read -r _ _ state _ </proc/$(cat last)/stat && [ $state = S -o $state = R ]; do :; done";
+    let mut caller = shell(&servers, &scratch, line);
+    start_telling(caller.process_group(0), &scratch).output();
+    eventually("the job's end", || !is_running(scratch.pid("last")));
+    scratch.end();
+    eventually("the worker's end", || !is_running(scratch.pid("pid")));
+    assert_eq!(received(&scratch), 0);
 }
 
 /// Runs a worker under `quorlock run -t 4`, and lets `stop` suspend quorlock. Asserts that the worker

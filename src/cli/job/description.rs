@@ -2,7 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use rustix::time::{ClockId, clock_gettime};
+use rustix::{
+    process::Pid,
+    time::{ClockId, clock_gettime},
+};
 use serde::{Deserialize, Serialize};
 
 use super::mark::Mark;
@@ -50,6 +53,13 @@ pub(super) struct MarkedJob {
     pub(super) sessions: Vec<i32>,
     /// The sessions that are known to belong to daemons.
     pub(super) daemon_sessions: Vec<i32>,
+}
+
+impl MarkedJob {
+    /// Returns `true` if the process `pid` has the job's mark.
+    pub(super) fn is_marked(&self, pid: Pid) -> bool {
+        self.mark.is_some() && Mark::of(pid) == self.mark
+    }
 }
 
 /// A job on a system without `/proc`.

@@ -203,19 +203,23 @@ impl Membership {
         self.sessions.contains(&process.session_or_group())
     }
 
-    /// Returns `true` if `process` is in the command's session or in that of `this` process. Such a
-    /// descendant is no daemon, whatever its ancestors are.
-    pub(super) fn is_in_our_session(&self, process: &Process, this: Option<&Process>) -> bool {
-        let ours = [this.and_then(|this| this.session), self.command];
-        process.session.is_none() || ours.contains(&process.session)
-    }
-
     fn is_daemon(&self, process: &Process, this: Option<&Process>) -> bool {
-        let has_left = !self.is_in_our_session(process, this);
+        let has_left = !is_in_our_session(process, this, self.command);
         let is_detached = process.terminal.is_none()
             || self.daemon_sessions.contains(&process.session_or_group());
         has_left && is_detached && !self.is_in_switched_session(process)
     }
+}
+
+/// Returns `true` if `process` is in the session of `this` process or of the `command`. Such a
+/// descendant is no daemon, whatever its ancestors are.
+pub(super) fn is_in_our_session(
+    process: &Process,
+    this: Option<&Process>,
+    command: Option<i32>,
+) -> bool {
+    let ours = [this.and_then(|this| this.session), command];
+    process.session.is_none() || ours.contains(&process.session)
 }
 
 /// Returns `true` if `parent` is a user-switching program, and `child` leads its session.

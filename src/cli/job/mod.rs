@@ -7,6 +7,7 @@
 //! A [`Tracker`] finds the processes, with `/proc` or with `ps`, and [`membership`] decides which
 //! of them belong to the job. If quorlock dies or stalls, a [`Watchdog`] kills those.
 
+mod chase;
 mod deadline;
 mod description;
 pub(crate) mod exec;

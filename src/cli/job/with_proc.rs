@@ -15,10 +15,11 @@ use rustix::{
 };
 
 use super::{
+    chase,
     description::{Description, MarkedJob},
     exec::Invocation,
     mark::Mark,
-    membership::{Member, Membership, Route, Selection},
+    membership::{self, Member, Membership, Route, Selection},
     newcomers::Newcomers,
     relay::Recipients,
     switched,
@@ -55,18 +56,22 @@ pub(super) struct ProcTracker {
 ///
 /// `reaper` is that quorlock, unless it has died. The search then starts with its descendants,
 /// because the lock could expire during a scan of all processes on a busy host.
-pub(super) fn kill(job: &MarkedJob, mut reaper: Option<Pid>) {
+pub(super) fn kill(job: &MarkedJob, reaper: Option<Pid>) {
+    let this = processes::find(getpid());
+    let is_member = |it: &Process| {
+        membership::is_in_our_session(it, this.as_ref(), job.command) && job.is_marked(it.pid)
+    };
+    chase::during(|| scan_and_kill(job, reaper), is_member);
+}
+
+fn scan_and_kill(job: &MarkedJob, mut reaper: Option<Pid>) {
     let mut membership = Membership::new(job.command, &job.sessions);
     membership.daemon_sessions.extend(&job.daemon_sessions);
-    let is_known = |process: &Process| {
-        job.children.contains(&raw(process.pid))
-            || job.mark.is_some() && Mark::of(process.pid) == job.mark
-    };
+    let is_known = |it: &Process| job.children.contains(&raw(it.pid)) || job.is_marked(it.pid);
     let mut seen = BTreeSet::new();
     let mut quiet_scans = 0;
     for _ in 0..SCANS_MAX {
         quiet_scans += 1;
-        stop_newest(job);
         let children = job.children.iter().copied().filter_map(Pid::from_raw).collect();
         let tree = reaper.take().and_then(processes::tree_of);
         let scan = tree.unwrap_or_else(|| processes::all_with_hidden(children));
@@ -78,21 +83,6 @@ pub(super) fn kill(job: &MarkedJob, mut reaper: Option<Pid>) {
         }
         if quiet_scans == QUIET_SCANS {
             break;
-        }
-    }
-}
-
-/// Stops those of the newest processes that certainly belong to `job`. A chain of short processes
-/// would otherwise outrun every scan.
-fn stop_newest(job: &MarkedJob) {
-    let Some(mark) = job.mark else { return };
-    let Some(this) = processes::find(getpid()) else { return };
-    let Some(last) = processes::last_pid() else { return };
-    let sessions = [this.session, job.command];
-    let pids = (1..=last).rev().take(NEWEST_PIDS).filter_map(Pid::from_raw);
-    for process in pids.filter_map(processes::find) {
-        if sessions.contains(&process.session) && Mark::of(process.pid) == Some(mark) {
-            let _ = kill_process(process.pid, Signal::STOP);
         }
     }
 }
@@ -332,9 +322,6 @@ const PIDS_PER_SCANNED_PROCESS: usize = 32;
 /// The number of consecutive scans that must find nothing new. A single one misses the child of a
 /// process that forks and exits during it.
 const QUIET_SCANS: u32 = 2;
-
-/// The number of recently allocated PIDs that are examined ahead of a scan.
-const NEWEST_PIDS: usize = 256;
 
 /// The limit on scans. It is reached only if a process that cannot be killed keeps forking.
 const SCANS_MAX: u32 = 100;

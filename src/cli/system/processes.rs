@@ -89,13 +89,13 @@ pub(crate) fn find(pid: Pid) -> Option<Process> {
 /// Returns the children of the main thread, which include adopted orphans, without a scan of all
 /// processes. Returns `None` if the kernel does not list them.
 pub(crate) fn listed_children() -> Option<Vec<Pid>> {
-    children_of_thread(Path::new(&format!("/proc/self/task/{}", raw(getpid()))))
+    children_of_main_thread("self", getpid())
 }
 
 /// Returns `root` and its descendants without a scan of all processes, or `None` if the kernel does
 /// not list children. It can miss a process whose parent or sibling exits meanwhile.
 pub(crate) fn tree_of(root: Pid) -> Option<Vec<Process>> {
-    let children = children_of_thread(Path::new(&format!("/proc/{0}/task/{0}", raw(root))))?;
+    let children = children_of_main_thread(raw(root), root)?;
     let mut tree = vec![find(root)?];
     tree.extend(
         descend(root, children).into_iter().filter_map(|(pid, parent)| find_child(pid, parent)),
@@ -125,6 +125,11 @@ fn descend(root: Pid, children: Vec<Pid>) -> Vec<(Pid, Pid)> {
         }
     }
     found
+}
+
+/// Returns the children of the main thread of `pid`, whose `entry` in `/proc` is a PID or `self`.
+fn children_of_main_thread(entry: impl Display, pid: Pid) -> Option<Vec<Pid>> {
+    children_of_thread(Path::new(&format!("/proc/{entry}/task/{}", raw(pid))))
 }
 
 fn children_of_thread(directory: &Path) -> Option<Vec<Pid>> {
