@@ -23,6 +23,7 @@ use crate::sim::{
     clock::{At, MS},
     oracle::Check,
     schedule::Mode,
+    tally::Tally,
     wire::token_of,
     world::{self, World, trace},
 };
@@ -544,9 +545,10 @@ impl World {
     pub fn is_overdue(&self, c: usize) -> bool {
         let now = self.clients[c].time(self.now.saturating_sub(2));
         let Client { engine, pending, releasing, .. } = &self.clients[c];
-        // A try waits for a node that has lost its flush marker.
+        // A try waits for a node that has lost its flush marker, or that holders pause after a restart.
+        let Tally { crashes, crashes_amnesia, crashes_long, failovers, .. } = self.tally;
         let may_pause = self.plan.restart_guard != RestartGuard::Off
-            && self.tally.crashes_amnesia + self.tally.crashes_long + self.tally.failovers > 0;
+            && crashes + crashes_amnesia + crashes_long + failovers > 0;
         let pause = |it: &Pending| TRY_PATIENCE * u32::from(may_pause && !it.waits && !it.adopts);
         let mut settled_by = pending
             .iter()
