@@ -227,6 +227,24 @@ fn watchdog_ends_a_chain_of_short_processes() {
     }
 }
 
+/// Only its parent leads to a process without the job's mark, as after `sudo`.
+#[test]
+fn watchdog_finds_an_unmarked_worker_of_a_script_that_keeps_forking() {
+    for signal in [Signal::STOP, Signal::KILL] {
+        let servers = servers(1);
+        let scratch = Scratch::new("unmarked");
+        write_worker(&scratch);
+        let job = "bash -c 'ulimit -x 9; exec sh worker' & while [ -e job ]; do sleep 0; done";
+        install(&scratch, "job", job);
+        let line = "exec setsid quorlock run -t 4 r job";
+        let running = start_telling(&mut shell(&servers, &scratch, line), &scratch);
+        let worker = scratch.pid("pid");
+        running.signal(signal);
+        assert_code(&output(&mut run(&servers, &["r", "true"])), 0);
+        assert!(!is_running(worker), "after {signal:?}");
+    }
+}
+
 /// The kernel hangs up a group that becomes orphaned while one of its processes is stopped.
 #[test]
 fn watchdog_causes_no_signal_for_the_group_of_an_exiting_caller() {

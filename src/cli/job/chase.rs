@@ -1,49 +1,33 @@
-//! Kills the processes that a job starts during a sweep.
+//! Finds the processes that start during a sweep.
 //!
-//! A chain of short processes outruns every scan, but each of its steps takes a new PID. The chase
-//! kills at once, because `STOP` would let the kernel hang up the group of quorlock's caller.
+//! A chain of short processes outruns every scan, but each of its steps takes a new PID.
 
-use std::{
-    ops::RangeInclusive,
-    thread::{self, ScopedJoinHandle},
-    time::Duration,
-};
+use std::{ops::RangeInclusive, thread, time::Duration};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Pid;
 
 use crate::cli::system::processes::{self, Process};
 
-/// Runs `sweep`, and meanwhile kills each new process for which `is_member` holds.
-pub(super) fn during(sweep: impl Fn() + Sync, is_member: impl Fn(&Process) -> bool) {
-    let Some(last) = processes::last_pid() else { return sweep() };
-    thread::scope(|scope| match thread::Builder::new().spawn_scoped(scope, &sweep) {
-        Ok(sweeper) => chase(last, is_member, &sweeper),
+/// Runs `sweep`, and meanwhile calls `visit` for each new process that is still running.
+pub(super) fn during(sweep: impl Fn() + Sync, visit: impl Fn(Process)) {
+    let Some(mut examined) = processes::last_pid() else { return sweep() };
+    thread::scope(|scope| {
         // The job may have used up the limit on processes.
-        Err(_) => sweep(),
-    });
-}
-
-/// Kills the members with a PID after `examined`, until the `sweeper` has finished.
-fn chase(
-    mut examined: i32,
-    is_member: impl Fn(&Process) -> bool,
-    sweeper: &ScopedJoinHandle<'_, ()>,
-) {
-    let member = |pid| Pid::from_raw(pid).and_then(processes::find).filter(&is_member);
-    while !sweeper.is_finished()
-        && let Some(last) = processes::last_pid()
-    {
-        if last == examined {
-            thread::sleep(PAUSE);
-        }
-        for process in allocated(examined, last).filter_map(member) {
-            // The parent dies first, so that no script starts its next step.
-            for victim in member(process.parent).iter().chain([&process]) {
-                let _ = kill_process(victim.pid, Signal::KILL);
+        let Ok(sweeper) = thread::Builder::new().spawn_scoped(scope, &sweep) else {
+            return sweep();
+        };
+        while !sweeper.is_finished()
+            && let Some(last) = processes::last_pid()
+        {
+            if last == examined {
+                thread::sleep(PAUSE);
             }
+            // Only the newest step of a chain is still running.
+            let pids = allocated(examined, last).rev().filter_map(Pid::from_raw);
+            pids.filter_map(processes::find).filter(|it| !it.is_zombie()).for_each(&visit);
+            examined = last;
         }
-        examined = last;
-    }
+    });
 }
 
 /// Returns the PIDs after `examined` up to `last`, or those since the counter has wrapped.

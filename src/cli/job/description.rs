@@ -8,7 +8,8 @@ use rustix::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::mark::Mark;
+use super::{mark::Mark, membership::Membership};
+use crate::cli::system::processes::raw;
 
 /// The facts from which another process can find a job.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -56,6 +57,17 @@ pub(super) struct MarkedJob {
 }
 
 impl MarkedJob {
+    pub(super) fn membership(&self) -> Membership {
+        let mut membership = Membership::new(self.command, &self.sessions);
+        membership.daemon_sessions.extend(&self.daemon_sessions);
+        membership
+    }
+
+    /// Returns `true` if the process `pid` is known to descend from quorlock.
+    pub(super) fn includes(&self, pid: Pid) -> bool {
+        self.children.contains(&raw(pid)) || self.is_marked(pid)
+    }
+
     /// Returns `true` if the process `pid` has the job's mark.
     pub(super) fn is_marked(&self, pid: Pid) -> bool {
         self.mark.is_some() && Mark::of(pid) == self.mark

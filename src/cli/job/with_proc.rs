@@ -61,13 +61,23 @@ pub(super) fn kill(job: &MarkedJob, reaper: Option<Pid>) {
     let is_member = |it: &Process| {
         membership::is_in_our_session(it, this.as_ref(), job.command) && job.is_marked(it.pid)
     };
-    chase::during(|| scan_and_kill(job, reaper), is_member);
+    // A script dies with its new child, so that it starts no further step. `STOP` would let the
+    // kernel hang up the group of quorlock's caller.
+    let kill_branch = |new: Process| {
+        if is_member(&new) {
+            let parent = Pid::from_raw(new.parent).and_then(processes::find).filter(is_member);
+            let mut branch = processes::tree_of(parent.unwrap_or(new).pid).unwrap_or_default();
+            branch.extend(this.clone());
+            for member in job.membership().select(&branch, |it| job.includes(it.pid)).members {
+                let _ = kill_process(member.process.pid, Signal::KILL);
+            }
+        }
+    };
+    chase::during(|| scan_and_kill(job, reaper), kill_branch);
 }
 
 fn scan_and_kill(job: &MarkedJob, mut reaper: Option<Pid>) {
-    let mut membership = Membership::new(job.command, &job.sessions);
-    membership.daemon_sessions.extend(&job.daemon_sessions);
-    let is_known = |it: &Process| job.children.contains(&raw(it.pid)) || job.is_marked(it.pid);
+    let mut membership = job.membership();
     let mut seen = BTreeSet::new();
     let mut quiet_scans = 0;
     for _ in 0..SCANS_MAX {
@@ -75,7 +85,7 @@ fn scan_and_kill(job: &MarkedJob, mut reaper: Option<Pid>) {
         let children = job.children.iter().copied().filter_map(Pid::from_raw).collect();
         let tree = reaper.take().and_then(processes::tree_of);
         let scan = tree.unwrap_or_else(|| processes::all_with_hidden(children));
-        for member in membership.select(&scan, is_known).members {
+        for member in membership.select(&scan, |it| job.includes(it.pid)).members {
             let pid = member.process.pid;
             if seen.insert(raw(pid)) && kill_process(pid, Signal::KILL).is_ok() {
                 quiet_scans = 0;
