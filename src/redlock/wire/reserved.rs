@@ -18,7 +18,7 @@ use crate::{
 
 /// Returns `true` if `name` can be that of a key which accompanies a lock or exists on every node.
 pub(crate) fn is_helper_key(name: &[u8]) -> bool {
-    let queue = name.strip_suffix(TAIL_SUFFIX).or(name.strip_suffix(RELEASE_RECORD_SUFFIX));
+    let queue = name.strip_suffix(TAIL_SUFFIX).or_else(|| name.strip_suffix(RELEASE_RECORD_SUFFIX));
     name.ends_with(COUNTER_SUFFIX)
         || name.ends_with(RESERVED_SUFFIX)
         || without_tag(queue.unwrap_or(name)).ends_with(QUEUE_SUFFIX)
