@@ -77,6 +77,11 @@ impl Token {
         let digits = self.as_str()[Self::DATE_AT..].strip_suffix(Self::DATED_SUFFIX)?;
         u32::from_str_radix(digits, 16).ok()
     }
+
+    /// Returns `true` if `byte` can be part of a token.
+    pub(crate) fn is_digit(byte: u8) -> bool {
+        matches!(byte, b'0'..=b'9' | b'a'..=b'f')
+    }
 }
 
 // The tokens of a reader group.
@@ -133,8 +138,11 @@ impl FromStr for Token {
     fn from_str(text: &str) -> Result<Self, InvalidRequest> {
         let digits: [u8; Self::LEN] =
             text.as_bytes().try_into().map_err(|_| InvalidRequest::Token)?;
-        let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-        if digits.iter().all(is_digit) { Ok(Self { digits }) } else { Err(InvalidRequest::Token) }
+        if digits.iter().all(|byte| Self::is_digit(*byte)) {
+            Ok(Self { digits })
+        } else {
+            Err(InvalidRequest::Token)
+        }
     }
 }
 

@@ -68,9 +68,7 @@ pub(super) fn kill(job: &MarkedJob, reaper: Option<Pid>) {
             let parent = Pid::from_raw(new.parent).and_then(processes::find).filter(is_member);
             let mut branch = processes::tree_of(parent.unwrap_or(new).pid).unwrap_or_default();
             branch.extend(this.clone());
-            for member in job.membership().select(&branch, |it| job.includes(it.pid)).members {
-                let _ = kill_process(member.process.pid, Signal::KILL);
-            }
+            kill_members(job, &mut job.membership(), &branch);
         }
     };
     chase::during(|| scan_and_kill(job, reaper), kill_branch);
@@ -85,9 +83,8 @@ fn scan_and_kill(job: &MarkedJob, mut reaper: Option<Pid>) {
         let children = job.children.iter().copied().filter_map(Pid::from_raw).collect();
         let tree = reaper.take().and_then(processes::tree_of);
         let scan = tree.unwrap_or_else(|| processes::all_with_hidden(children));
-        for member in membership.select(&scan, |it| job.includes(it.pid)).members {
-            let pid = member.process.pid;
-            if seen.insert(raw(pid)) && kill_process(pid, Signal::KILL).is_ok() {
+        for pid in kill_members(job, &mut membership, &scan) {
+            if seen.insert(raw(pid)) {
                 quiet_scans = 0;
             }
         }
@@ -95,6 +92,13 @@ fn scan_and_kill(job: &MarkedJob, mut reaper: Option<Pid>) {
             break;
         }
     }
+}
+
+/// Kills the members of `job` in `scan`, and returns those that the signal has reached.
+fn kill_members(job: &MarkedJob, membership: &mut Membership, scan: &[Process]) -> Vec<Pid> {
+    let members = membership.select(scan, |process| job.includes(process.pid)).members;
+    let pids = members.into_iter().map(|member| member.process.pid);
+    pids.filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).collect()
 }
 
 impl Tracker for ProcTracker {

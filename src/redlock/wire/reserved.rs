@@ -35,7 +35,7 @@ pub(crate) fn is_failover_key(name: &[u8]) -> bool {
 fn is_record(name: &[u8], infix: &[u8], len: usize) -> bool {
     let name = without_tag(name);
     let (stem, digits) = name.split_at(name.len().saturating_sub(len));
-    stem.ends_with(infix) && digits.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+    stem.ends_with(infix) && digits.iter().all(|digit| Token::is_digit(*digit))
 }
 
 #[cfg(test)]
