@@ -150,11 +150,13 @@ fn resource_named_like_a_queue_is_refused_instead_of_skipped() {
 #[test]
 fn earlier_lock_named_like_a_queue_is_listed() {
     let servers = servers(1);
-    servers[0].command(&["SET", "r:wait-queue", &"a".repeat(40), "EX", "600"]).unwrap();
+    let token = "a".repeat(40);
+    servers[0].command(&["SET", "r:wait-queue", &format!("{token} ann"), "EX", "600"]).unwrap();
     let all = status(&servers, &["--all"]);
-    assert!(stdout(&all).starts_with("\"r:wait-queue\": held"), "{all:?}");
+    assert!(stdout(&all).starts_with("\"r:wait-queue\": held by "), "{all:?}");
     assert_code(&output(&mut run(&servers, &["r", "true"])), 0);
-    let handle = format!("{}:600s:r:wait-queue", "a".repeat(40));
+    assert_code(&status(&servers, &["r:wait-queue"]), 64);
+    let handle = format!("{token}:600s:r:wait-queue");
     let released = output(&mut quorlock_on(&servers, &["release", &handle]));
     assert_code(&released, 64);
     assert!(stderr(&released).contains("quorlock's own keys"), "{released:?}");
